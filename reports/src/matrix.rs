@@ -76,6 +76,18 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
         "cancel" => "the broker cancels the consumer",
         "stop" => "the process gets SIGTERM during the work",
         "node" => "the node of the connection is killed for a second",
+        "outage" => "the connections break, and new ones are refused for 30 s",
+        "long outage" => "the connections break, and new ones are refused for 5 min",
+        "silence" => "no data passes for 3 min, so heartbeats time out",
+        "balancer" => "the connections break, and for 12 s each new one is accepted and closed",
+        "second cut" => "the connection breaks, and again at a frame of the reconnect",
+        "idle cut" => "the network forgets the idle connection, and does not tell the process",
+        "long nack" => "the broker refuses every message for 3 s",
+        "long block" => "the broker blocks the connection for 30 s",
+        "blocked cut" => "the connection breaks while the broker blocks it",
+        "slow queue" => "a later publish to another queue is confirmed first, with and without a cut",
+        "slow job" => "the work on a message outlasts a reconnect, the consumer timeout or three heartbeats",
+        "deploy" => "a new process starts, and the old one gets SIGTERM at once or after 2 s",
         "lose request" => "the connection breaks before the request arrives",
         "lose reply" => "the connection breaks after the request took effect, before its reply",
         "late reply" => "the reply comes after the client's timeout, or after 35 s",
@@ -89,6 +101,22 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
 
 /// The faults that only a request to a server other than the broker has, in the order of their columns.
 const REQUEST_FAULTS: [&str; 7] = ["lose request", "lose reply", "late reply", "error", "hold", "restart", "down"];
+
+/// The faults that each process gets once in each role, in the order of their columns.
+const SITUATIONS: [&str; 12] = [
+    "outage",
+    "long outage",
+    "silence",
+    "balancer",
+    "second cut",
+    "idle cut",
+    "slow job",
+    "deploy",
+    "long nack",
+    "long block",
+    "blocked cut",
+    "slow queue",
+];
 
 /// Some rows of the matrix, and the columns that apply to them.
 #[doc(hidden)]
@@ -142,6 +170,18 @@ impl ExplorationRecord {
         points.all(|point| point.verdict == Verdict::Undecided)
     }
 
+    /// Counts the points of a cause, and names their faults: "3 points (cut, crash before)".
+    #[doc(hidden)]
+    pub fn describe_points(&self, cause: &FailureCause) -> String {
+        let mut faults = Vec::new();
+        for point in cause.points.iter().filter_map(|index| self.points.get(*index)) {
+            if !faults.contains(&point.fault.as_str()) {
+                faults.push(point.fault.as_str());
+            }
+        }
+        format!("{} ({})", plural(cause.points.len(), "point"), faults.join(", "))
+    }
+
     /// A vacuous point with a cause has reached its fault, and has failed the scenario's expectations.
     pub(crate) fn outcome(&self, point: usize) -> PointOutcome {
         let has_cause = self.cause_of(point).is_some();
@@ -179,18 +219,22 @@ impl ExplorationRecord {
         Some(MatrixCell { outcome, point, matching, planned: runs.len() })
     }
 
-    /// Splits the matrix into requests and other events. They share few faults, so one table would be twice as wide.
+    /// Splits the matrix into events, situations and requests. They share few faults, so one table would be too wide.
     #[doc(hidden)]
     pub fn tables(&self) -> Vec<MatrixTable<'_>> {
         let applies = |event: &str, fault: &str| self.summarize_cell(event, fault).is_some();
         let is_request = |event: &&str| REQUEST_FAULTS.iter().any(|fault| applies(event, fault));
         let (mut requests, others): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(is_request);
-        requests.sort_by_key(|event| self.planned_rows.iter().position(|row| row == event));
+        let is_situation = |event: &&str| SITUATIONS.iter().any(|fault| applies(event, fault));
+        let (mut situations, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_situation);
+        for rows in [&mut situations, &mut requests] {
+            rows.sort_by_key(|event| self.planned_rows.iter().position(|row| row == event));
+        }
         let mut tables = Vec::new();
-        for (heading, events) in [("Event", others), ("Request", requests)] {
+        for (heading, events) in [("Event", others), ("Process", situations), ("Request", requests)] {
             let mut faults = self.columns();
             faults.retain(|fault| events.iter().any(|event| applies(event, fault)));
-            faults.sort_by_key(|fault| REQUEST_FAULTS.iter().position(|other| other == fault));
+            faults.sort_by_key(|fault| REQUEST_FAULTS.iter().chain(&SITUATIONS).position(|other| other == fault));
             if !events.is_empty() {
                 tables.push(MatrixTable { heading, events, faults });
             }

@@ -4,8 +4,9 @@ use ferret_events::ChannelId;
 use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
 
 use crate::{
+    findings::OrphanedTags,
     message::Properties,
-    recording::{Publish, Recording},
+    recording::{ExitCause, Publish, Recording},
 };
 
 /// A run with more publishes lists none, because an incomplete list would suggest that messages are missing.
@@ -13,7 +14,8 @@ const MESSAGES_MAX: usize = 10_000;
 
 pub fn traffic(recording: &Recording) -> Traffic {
     let messages = if recording.publishes.len() <= MESSAGES_MAX { messages(recording) } else { Vec::new() };
-    Traffic { connections: connections(recording), messages }
+    let has_orderly_stop = recording.exits.values().flatten().any(|exit| exit.cause == ExitCause::Stopped);
+    Traffic { connections: connections(recording), messages, has_orderly_stop }
 }
 
 fn connections(recording: &Recording) -> Vec<ConnectionTraffic> {
@@ -23,6 +25,7 @@ fn connections(recording: &Recording) -> Vec<ConnectionTraffic> {
             process: process.to_owned(),
             name: connection.name.clone(),
             opened_ns: connection.opened,
+            heartbeat_ns: connection.heartbeat,
             ended_ns: connection.end.as_ref().map(|(at, _)| *at),
             ..ConnectionTraffic::default()
         }));
@@ -56,6 +59,7 @@ fn messages(recording: &Recording) -> Vec<MessageTraffic> {
         deliveries: Vec::new(),
     };
     let mut messages: Vec<MessageTraffic> = recording.publishes.iter().map(message).collect();
+    let orphans = OrphanedTags::of(recording);
     for delivery in recording.consumed() {
         let Some(message) = delivery.publish.and_then(|index| messages.get_mut(index)) else { continue };
         message.deliveries.push(DeliveryTraffic {
@@ -63,6 +67,8 @@ fn messages(recording: &Recording) -> Vec<MessageTraffic> {
             queue: recording.queue(delivery.queue).name.to_string(),
             at_ns: delivery.at,
             acked_ns: delivery.acked(),
+            tag: delivery.tag,
+            earlier_holder: orphans.namesake(delivery).and_then(|earlier| earlier.publish),
         });
     }
     messages

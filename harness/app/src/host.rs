@@ -183,6 +183,12 @@ pub trait Network {
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
+
+    /// Returns the idle time after which the client's socket sends a TCP keep-alive, if it is known to do so.
+    #[doc(hidden)]
+    fn client_keep_alive(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// Returns the variables for a cluster with these URLs. The first node listens on `port` of 127.0.0.1.

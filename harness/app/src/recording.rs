@@ -52,6 +52,8 @@ pub struct Recording {
     pub gets: Vec<Get>,
     pub publishes: Vec<Publish>,
     pub deliveries: Vec<Delivery>,
+    /// The first settlement with an unknown delivery tag on each channel.
+    pub unknown_tags: Vec<UnknownTag>,
     pub requests: Vec<Request>,
     /// The broker's policies, each time that they were read with a new result. Empty if they are not watched.
     pub policy_changes: Vec<PolicyChange>,
@@ -61,8 +63,8 @@ pub struct Recording {
     name_uses: BTreeMap<String, u32>,
     /// The number of TCP connections from the application.
     pub dials: u64,
-    /// When an attempt to connect ended before its handshake was complete.
-    pub failed_dials: Vec<Time>,
+    /// The attempts to connect that ended before their handshake was complete, in the order of their ends.
+    pub failed_dials: Vec<FailedDial>,
     /// In a live run, the last time at which a port was closed. The kernel refuses such attempts unseen.
     pub last_closed_port: Option<Time>,
     /// By the name of the scenario's process, in order.
@@ -73,6 +75,17 @@ pub struct Recording {
     pub amqp_1_client: Option<String>,
     /// The result of the latest drain of each queue.
     pub drained: BTreeMap<QueueId, Drained>,
+}
+
+pub struct FailedDial {
+    pub began: Time,
+    pub ended: Time,
+}
+
+pub struct UnknownTag {
+    pub at: Time,
+    pub channel: ChannelId,
+    pub tag: u64,
 }
 
 /// One attempt to empty a queue.
@@ -195,6 +208,8 @@ pub struct Connection {
     pub is_drain: bool,
     pub opened: Time,
     pub end: Option<(Time, EndCause)>,
+    /// When a fault dropped the connection without telling the client.
+    pub forgotten: Option<Time>,
     /// Intervals in which the broker blocked the connection.
     pub blocked: Vec<(Time, Time)>,
     /// Intervals in which the client did not read its socket, so the proxy did not read the broker's.
@@ -217,6 +232,8 @@ pub struct Channel {
     pub client: ClientId,
     pub opened: Time,
     pub end: Option<(Time, EndCause)>,
+    /// Whether a step has closed the channel in the broker's name.
+    pub is_ended_by_fault: bool,
     /// The time and prefetch of each `basic.qos` with the `global` flag.
     pub shared_prefetch: Vec<(Time, u16)>,
 }

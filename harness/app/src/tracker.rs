@@ -21,7 +21,9 @@ use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};
 use super::{
     client::Login,
     mark, message,
-    recording::{Channel, Connection, EndCause, MILLISECOND, NEVER, Name, Process, Recorder, Recording, SECOND, Time},
+    recording::{
+        Channel, Connection, EndCause, FailedDial, MILLISECOND, NEVER, Name, Process, Recorder, Recording, SECOND, Time,
+    },
 };
 
 pub const METHOD: u8 = 1;
@@ -45,6 +47,8 @@ pub enum Origin {
 pub struct Tracker {
     recorder: Rc<Recorder>,
     pub node: NodeId,
+    /// When the client began to connect, if a fault can make the proxy see the end of that attempt much later.
+    pub dialled: Option<Time>,
     origin: Origin,
     name: Option<String>,
     capabilities: serde_json::Value,
@@ -137,6 +141,7 @@ impl Tracker {
         Self {
             recorder: Rc::clone(recorder),
             node,
+            dialled: None,
             origin,
             name: None,
             capabilities: serde_json::Value::Null,
@@ -298,7 +303,7 @@ impl Tracker {
     /// The TCP connection has ended.
     pub fn closed(&mut self, now: Time, client_left: bool) {
         if self.client.is_none() && !self.is_drain() {
-            self.recorder.write().failed_dials.push(now);
+            self.recorder.write().failed_dials.push(FailedDial { began: self.dialled.unwrap_or(now), ended: now });
         }
         let in_order = matches!(self.closing, Some((_, EndCause::ByClient)));
         let (at, end) = self
@@ -318,6 +323,27 @@ impl Tracker {
         });
     }
 
+    /// Records that the network has dropped the connection. The client's later frames are recorded as lost with it.
+    pub fn forget(&mut self) {
+        let now = self.recorder.now();
+        self.closing = Some((now, EndCause::ConnectionLost));
+        self.update(|connection| connection.forgotten = Some(now));
+    }
+
+    /// Returns the open channels that have an unsettled delivery, and records that a fault ends them.
+    pub fn time_out_channels(&self) -> Vec<u16> {
+        let recording = &mut *self.recorder.write();
+        let mut numbers = Vec::new();
+        for (number, open) in self.channels.iter().filter(|_| self.closing.is_none()) {
+            let channel = &mut recording.channels[open.id.0 as usize];
+            if channel.end.is_none() && !open.consuming.unsettled.is_empty() {
+                channel.is_ended_by_fault = true;
+                numbers.push(*number);
+            }
+        }
+        numbers
+    }
+
     pub fn set_unread(&self, now: Time, is_unread: bool) {
         self.update(|connection| {
             toggle(&mut connection.unread, now, is_unread);
@@ -335,7 +361,13 @@ impl Tracker {
         self.finish_channel(now, number);
         let mut recording = self.recorder.write();
         let id = ChannelId(recording.channels.len() as u32);
-        recording.channels.push(Channel { client, opened: now, end: None, shared_prefetch: Vec::new() });
+        recording.channels.push(Channel {
+            client,
+            opened: now,
+            end: None,
+            is_ended_by_fault: false,
+            shared_prefetch: Vec::new(),
+        });
         let is_kept = std::mem::replace(&mut self.has_had_channel, true);
         let connection = if is_kept { ferret_events::Connection::Kept } else { ferret_events::Connection::New };
         recording.record(now, EventKind::ChannelOpened { client, channel: id, node: self.node, connection });
@@ -399,7 +431,7 @@ fn take_tags(open: &mut BTreeMap<u64, usize>, tag: u64, multiple: bool) -> Vec<(
     open.extract_if(covered_tags(tag, multiple), |_, _| true).collect()
 }
 
-fn covered_tags(tag: u64, multiple: bool) -> RangeInclusive<u64> {
+pub fn covered_tags(tag: u64, multiple: bool) -> RangeInclusive<u64> {
     match (multiple, tag) {
         (true, 0) => 0..=u64::MAX,
         (true, _) => 0..=tag,

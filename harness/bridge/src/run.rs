@@ -1,6 +1,7 @@
 //! Runs and evaluates one seed of a scenario with processes.
 
 use std::{
+    cell::Cell,
     path::PathBuf,
     sync::{Arc, atomic::AtomicBool},
     time::Instant,
@@ -25,7 +26,7 @@ use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots};
 use crate::{
     error::Error,
     host::SimHost,
-    reference::References,
+    reference::{Reference, References},
     start_seed::{first_of_block, start_seed},
     support::check_support,
 };
@@ -58,23 +59,28 @@ pub fn run(
 ) -> Judged {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
-    let scenario = options.scenario_for_seed(scenario, seed);
+    let reference_seed = first_of_block(seed);
+    let reference_cpu = Cell::new(None);
+    let run_reference = |scenario: &Scenario| {
+        let reference = run_once(scenario, reference_seed, &RunOptions::default(), sharing, stop, &Progress::default());
+        reference_cpu.set(reference.output.cpu);
+        let is_complete = !matches!(reference.output.record.verdict, Verdict::Incomplete | Verdict::Internal);
+        (is_complete && !reference.output.record.invariants.is_empty()).then(|| Reference::of(reference.observations))
+    };
+    let reference_of = |scenario: &Scenario| sharing.references.get(scenario, reference_seed, run_reference);
+
+    let scenario = options.applied_to(scenario);
+    let surveyed = scenario.needs_survey(seed).then(|| reference_of(&scenario)).flatten();
+    let scenario = scenario.drawn_with_survey(seed, surveyed.as_ref().map(|reference| &reference.survey));
     let mut judged = run_once(&scenario, seed, options, sharing, stop, progress);
     let Judged { output, observations } = &mut judged;
     // A further run would write to a server outside.
     let is_self_contained = observations.application.replayable != Some(false);
-    let reference_seed = first_of_block(seed);
-    let mut reference_cpu = None;
-    let run_reference = |scenario: &Scenario| {
-        let reference = run_once(scenario, reference_seed, &RunOptions::default(), sharing, stop, &Progress::default());
-        reference_cpu = reference.output.cpu;
-        let is_complete = !matches!(reference.output.record.verdict, Verdict::Incomplete | Verdict::Internal);
-        (is_complete && !reference.output.record.invariants.is_empty()).then_some(reference.observations.flow)
-    };
     let is_wanted = is_self_contained && needs_reference(&output.record, observations);
-    let reference = is_wanted.then(|| sharing.references.flow(&scenario, reference_seed, run_reference)).flatten();
-    compare_runs(&mut output.record, observations, &scenario, reference.as_deref());
-    output.cpu = output.cpu.map(|own| own + reference_cpu.unwrap_or_default());
+    let reference = is_wanted.then(|| surveyed.or_else(|| reference_of(&scenario))).flatten();
+    compare_runs(&mut output.record, observations, &scenario, reference.as_ref().map(|reference| &reference.flow));
+    observations.drawn = scenario.swarm.is_some().then_some(scenario);
+    output.cpu = output.cpu.map(|own| own + reference_cpu.get().unwrap_or_default());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     judged

@@ -32,6 +32,7 @@ pub type Failure = Rc<Cell<Option<Errno>>>;
 pub struct Dialled {
     machine: Rc<Machine>,
     upstream: Cell<Option<Upstream>>,
+    timeouts: Box<dyn Fn() -> Option<TcpTimeouts>>,
 }
 
 struct Upstream {
@@ -40,8 +41,15 @@ struct Upstream {
 }
 
 impl Dialled {
-    pub fn new(machine: Rc<Machine>, stream: SimStream, failure: Failure) -> Rc<Self> {
-        Rc::new(Self { machine, upstream: Cell::new(Some(Upstream { stream, failure })) })
+    /// `timeouts` returns the current options of the process's socket.
+    pub fn new(
+        machine: Rc<Machine>,
+        stream: SimStream,
+        failure: Failure,
+        timeouts: impl Fn() -> Option<TcpTimeouts> + 'static,
+    ) -> Rc<Self> {
+        let upstream = Cell::new(Some(Upstream { stream, failure }));
+        Rc::new(Self { machine, upstream, timeouts: Box::new(timeouts) })
     }
 }
 
@@ -57,6 +65,10 @@ impl Network for Dialled {
 
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
         self.machine.sleep(duration)
+    }
+
+    fn client_keep_alive(&self) -> Option<Duration> {
+        Some((self.timeouts)()?.keep_alive?.idle)
     }
 }
 

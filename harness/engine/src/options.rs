@@ -31,9 +31,15 @@ impl RunOptions {
     /// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
     #[doc(hidden)]
     pub fn scenario_for_seed(&self, scenario: &Scenario, seed: u64) -> Scenario {
+        self.applied_to(scenario).drawn_by_swarm(seed)
+    }
+
+    /// Returns the scenario with these overrides.
+    #[doc(hidden)]
+    pub fn applied_to(&self, scenario: &Scenario) -> Scenario {
         let mut scenario = scenario.clone();
         scenario.sabotage = self.sabotage.or(scenario.sabotage);
         scenario.run.client = self.client.unwrap_or(scenario.run.client);
-        scenario.drawn_by_swarm(seed)
+        scenario
     }
 }

@@ -48,6 +48,8 @@ pub struct Scheduler {
     records: Vec<FaultRecord>,
     /// The faults that have begun and not ended, and whether each has a duration.
     active: BTreeMap<u32, bool>,
+    /// When each fault of a step with `outlasts-load` ends.
+    outlasting: BTreeMap<u32, Nanos>,
     due_for_processes: Vec<(u32, DrawnStep)>,
     /// The steps below this fault number have been offered to the workload.
     armed: u32,
@@ -110,6 +112,7 @@ impl Scheduler {
             triggers: TriggerTracker::default(),
             records: Vec::new(),
             active: BTreeMap::new(),
+            outlasting: BTreeMap::new(),
             due_for_processes: Vec::new(),
             armed: 0,
             heal: None,
@@ -195,7 +198,7 @@ impl Scheduler {
         });
         let description =
             action.describe(step.lasts, &self.scenario.queues, &roster.members) + &self.trigger_clause(&step);
-        self.active.insert(fault, step.lasts.is_some());
+        self.activate(fault, &step);
         if action == Action::Heal {
             self.heal = Some(fault);
         }

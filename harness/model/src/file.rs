@@ -507,7 +507,8 @@ pub(super) struct SwarmTable {
     /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate. Default 24.
     #[schemars(range(min = 0.1, max = 600))]
     pub(super) intensity: Field<f64>,
-    /// The range of fault durations, sampled on a logarithmic scale. Default 100ms..8s.
+    /// The range of fault durations, sampled on a logarithmic scale. Default 100ms..8s; with `[[processes]]`,
+    /// 100ms..5min.
     #[serde(rename = "for")]
     pub(super) lasts: Field<DurationRangeText>,
     /// Whether to randomize the baseline network latency, loss and duplication, and the fsync time. Default true.
@@ -521,6 +522,10 @@ pub(super) struct SwarmTable {
     /// Whether each seed also generates extra queues with clients, values for unset settings, and sequences of related
     /// faults. Default false.
     pub(super) combinations: Field<bool>,
+    /// How the steps for `[[processes]]` are drawn. With 2, they are aimed at the events of the run without faults.
+    /// With 1, a seed has the steps that it had before that version. Default 2.
+    #[schemars(range(min = 1, max = 2))]
+    pub(super) version: Field<u8>,
 }
 
 /// The pass criteria of a run.

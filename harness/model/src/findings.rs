@@ -17,7 +17,7 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 24] = [
+const FINDINGS: [(&str, Severity); 25] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
@@ -38,6 +38,7 @@ const FINDINGS: [(&str, Severity); 24] = [
     ("app-routing", Severity::Fail),
     ("app-stalls", Severity::Warn),
     ("app-subscribers", Severity::Warn),
+    ("app-tags", Severity::Warn),
     ("app-throughput", Severity::Fail),
     ("app-transient", Severity::Fail),
     ("app-unacked", Severity::Fail),

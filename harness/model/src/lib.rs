@@ -67,7 +67,7 @@ pub use required::skews_clocks;
 pub use risks::Risk;
 pub use routes::{Binding, BindingPath, Exchange, ExchangeKind, Routing, binding_matches};
 pub use subscribers::Subscribers;
-pub use swarm::{Kind as SwarmKind, Swarm};
+pub use swarm::{Kind as SwarmKind, RequestSpan, Survey, Swarm};
 pub use target::Target;
 pub use text::{ValueError, budget, duration, limit, parse_size};
 pub use trigger::{MessageCounter, Repeat, TRIGGER_EVENTS, Trigger, TriggerEvent};

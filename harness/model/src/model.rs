@@ -466,13 +466,15 @@ pub struct Step {
     pub lasts: Option<Spread<Duration>>,
     /// Whether the run can pass even if this step has no effect.
     pub may_miss: bool,
+    /// Whether the fault lasts for its whole duration, even past the end of the load.
+    pub outlasts_load: bool,
     pub action: Action<Vec<Target>>,
 }
 
 impl Step {
     /// Returns whether the step's fault or trigger refers to the user's application.
     pub fn needs_application(&self) -> bool {
-        matches!(self.action, Action::Process(_))
-            || matches!(self.trigger, Some(Trigger::Protocol(_) | Trigger::Request(_)))
+        let has_its_trigger = self.trigger.as_ref().and_then(Trigger::of_application).is_some();
+        matches!(self.action, Action::Process(_)) || has_its_trigger || self.outlasts_load
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct StepTable {
     pub(super) lasts: Field<DurationRangeText>,
     /// Allow the step to have no effect. Default false: a fault without effect fails the run.
     pub(super) may_miss: Field<bool>,
+    /// Let the fault last for the whole of `for`, even past the end of the load. Only with `[[processes]]`.
+    pub(super) outlasts_load: Field<bool>,
     /// Partition the network between nodes.
     pub(super) partition: Field<network::PartitionTable>,
     /// Drop all traffic from some nodes to others. The reverse direction still works.
@@ -133,12 +135,24 @@ pub(super) struct StepTable {
     pub(super) lose_confirm: Field<ProcessTargetTable>,
     /// Break the application's connection just before its next ack reaches the broker.
     pub(super) lose_ack: Field<ProcessTargetTable>,
-    /// Refuse the application's next publish with `basic.nack`.
+    /// Refuse the application's next publish, or with `for` all of them, with `basic.nack`.
     pub(super) nack: Field<ProcessTargetTable>,
     /// Cancel the application's consumers with `basic.cancel`.
     pub(super) cancel: Field<CancelTable>,
     /// Block the application's publishers with `connection.blocked`.
     pub(super) block: Field<ProcessTargetTable>,
+    /// Cut the application's connections, and refuse new ones.
+    pub(super) refuse: Field<ProcessTargetTable>,
+    /// Cut the application's connections, and close each new one after accepting it.
+    pub(super) close_on_accept: Field<ProcessTargetTable>,
+    /// Drop the application's idle connections without telling it.
+    pub(super) forget: Field<ProcessTargetTable>,
+    /// Delay the application's next publish, while its publishes to other queues pass.
+    pub(super) delay_publish: Field<ProcessTargetTable>,
+    /// Close the application's channels that have an unacked delivery, as the consumer timeout does.
+    pub(super) consumer_timeout: Field<ProcessTargetTable>,
+    /// Replace a process of the application by a new one that overlaps it.
+    pub(super) deploy: Field<ProcessTargetTable>,
     /// Break a connection between two processes before a request reaches the server.
     pub(super) lose_request: Field<RequestTable>,
     /// Break a connection between two processes after a request has taken effect, before its reply arrives.
@@ -233,9 +247,12 @@ pub(super) struct AfterTable {
     /// The number of replies to such requests.
     #[schemars(range(min = 1))]
     pub(super) reply: Field<u64>,
+    /// The number of set-up frames that the application got from the broker, such as `channel.open-ok`.
+    #[schemars(range(min = 1))]
+    pub(super) frame: Field<u64>,
     /// Count only the requests to this process.
     pub(super) to: Field<String>,
-    /// Count only the requests with this name or first word, such as `COMMIT`, `UPDATE` or `POST /charges`.
+    /// Count only the frames with this name, or the requests with this name or first word, such as `POST /charges`.
     pub(super) name: Field<String>,
     /// Count only the events of this process of `[[processes]]`.
     pub(super) process: Field<String>,

@@ -66,6 +66,11 @@ impl StepChecker<'_> {
             let message = format!("`{}` does not accept `for`", action.kind());
             self.problems.add(&field.span, message, "this action ends by itself", Some("leave `for` out".into()));
         }
+        let outlasts_load = table.outlasts_load.0.as_ref().filter(|at| at.value);
+        if let Some(field) = outlasts_load.filter(|_| table.lasts.0.is_none() || self.processes.is_empty()) {
+            let label = "it needs `for`, and a scenario with `[[processes]]`";
+            self.problems.add(&field.span, "`outlasts-load` has no effect", label, Some("leave it out".into()));
+        }
         let StepSchedule { at: begins, trigger, repeat } = begins?;
         Some(Step {
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
@@ -76,6 +81,7 @@ impl StepChecker<'_> {
             repeat,
             lasts,
             may_miss: table.may_miss.0.as_ref().is_some_and(|at| at.value),
+            outlasts_load: outlasts_load.is_some(),
             action,
         })
     }

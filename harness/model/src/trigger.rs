@@ -7,7 +7,7 @@ use warren_platform::NodeId;
 
 use super::{
     Spread,
-    application::{ApplicationTrigger, Moment, ProtocolTrigger, RequestPart, RequestTrigger},
+    application::{ApplicationTrigger, FrameTrigger, Moment, ProtocolTrigger, RequestPart, RequestTrigger},
     step_table::{AfterTable, StepTable},
     steps::StepChecker,
     text,
@@ -26,6 +26,8 @@ pub enum Trigger {
     Protocol(ProtocolTrigger),
     /// A proxy has seen this request of one process to another, or its reply.
     Request(RequestTrigger),
+    /// The proxy has seen this set-up frame of the broker.
+    Frame(FrameTrigger),
 }
 
 impl Trigger {
@@ -34,7 +36,7 @@ impl Trigger {
         match self {
             Self::Reached(counter, count) => Some(ProtocolTrigger::after(*counter, *count)),
             Self::Protocol(trigger) => Some(trigger.clone()),
-            Self::Happened(_) | Self::Request(_) => None,
+            Self::Happened(_) | Self::Request(_) | Self::Frame(_) => None,
         }
     }
 
@@ -43,6 +45,7 @@ impl Trigger {
         match self {
             Self::Protocol(trigger) => Some(ApplicationTrigger::Message(trigger.clone())),
             Self::Request(trigger) => Some(ApplicationTrigger::Request(trigger.clone())),
+            Self::Frame(trigger) => Some(ApplicationTrigger::Frame(trigger.clone())),
             Self::Reached(..) | Self::Happened(_) => None,
         }
     }
@@ -284,11 +287,11 @@ impl StepChecker<'_> {
     }
 
     fn count_trigger(&mut self, at: &At<AfterTable>, moment: Moment) -> Option<Trigger> {
-        let AfterTable { published, confirmed, delivered, acked, request, reply, .. } = &at.value;
-        let counts = [published, confirmed, delivered, acked, request, reply];
+        let AfterTable { published, confirmed, delivered, acked, request, reply, frame, .. } = &at.value;
+        let counts = [published, confirmed, delivered, acked, request, reply, frame];
         let given = counts.iter().filter(|field| field.0.is_some()).count();
         if given != 1 {
-            let keys = "`published`, `confirmed`, `delivered`, `acked`, `request` or `reply`";
+            let keys = "`published`, `confirmed`, `delivered`, `acked`, `frame`, `request` or `reply`";
             self.report_not_exactly_one_key(given > 1, &at.span, &format!("`{}`", moment.name()), keys);
             return None;
         }
@@ -296,6 +299,9 @@ impl StepChecker<'_> {
         let nth = *counts[position].value()?;
         if let Some(&kind) = MessageCounter::ALL.get(position) {
             return Some(ProtocolTrigger { moment, kind, nth, filter: self.event_filter(&at.value) }.into());
+        }
+        if frame.0.is_some() {
+            return Some(Trigger::Frame(self.frame_trigger(&at.value, moment, nth)));
         }
         let part = if request.0.is_some() { RequestPart::Request } else { RequestPart::Reply };
         Some(Trigger::Request(self.request_trigger(at, moment, part, nth)))

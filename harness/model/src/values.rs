@@ -274,6 +274,7 @@ pub mod names {
         RestartName, "restart policy", vec!["never", "on-failure", "always"];
         RoleName, "role", vec!["service", "load", "helper"];
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
+        SituationName, "situation", crate::application::Situation::ALL.map(|it| it.name()).to_vec();
         HealName, "heal target", vec!["all"];
         RingName, "ring", vec!["all"];
         DiskErrorName, "kind of disk error", vec!["sync", "read", "no-space"];

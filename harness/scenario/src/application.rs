@@ -2,7 +2,7 @@
 
 mod faults;
 
-use std::{ops::Range, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, ops::Range, path::PathBuf, time::Duration};
 
 use ferret_model as model;
 pub use ferret_model::application::{
@@ -32,6 +32,7 @@ pub struct Application {
     pub secrets: Vec<(String, Range<usize>)>,
     has_command_line: bool,
     links: Option<bool>,
+    unexplored: BTreeSet<model::application::Situation>,
     /// The steps of the scenario's text, in file order.
     steps: Vec<model::Step>,
 }
@@ -60,6 +61,7 @@ impl Application {
             secrets: application.secrets,
             has_command_line: application.has_command_line,
             links: application.links,
+            unexplored: application.unexplored,
             steps: parsed.steps.into_iter().filter(model::Step::needs_application).collect(),
         }
     }
@@ -87,6 +89,7 @@ impl Application {
             secrets,
             has_command_line,
             links,
+            unexplored,
             ..
         } = self.clone();
         model::application::Application {
@@ -100,6 +103,8 @@ impl Application {
             secrets,
             has_command_line,
             links,
+            unexplored,
+            first_swarm_seeds: BTreeSet::new(),
         }
     }
 }

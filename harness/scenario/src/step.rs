@@ -71,6 +71,7 @@ impl Step {
             repeat: self.repeat,
             lasts: self.lasts,
             may_miss: self.may_miss,
+            outlasts_load: false,
             action: self.action.to_model(),
         }
     }
@@ -95,6 +96,7 @@ impl Step {
     pub(crate) fn to_model_in(&self, parsed: &[model::Step]) -> model::Step {
         let Some(written) = self.written_in(parsed) else { return self.to_model() };
         let mut step = self.to_model_with(StepDetails { action: None, ..StepDetails::of(written) });
+        step.outlasts_load = written.outlasts_load;
         if self.action == written.action.clone().into() {
             step.action = written.action.clone();
         }
@@ -143,6 +145,7 @@ impl From<model::Trigger> for Trigger {
             model::Trigger::Reached(counter, count) => Self::Reached(counter, count),
             model::Trigger::Protocol(trigger) => Self::Reached(trigger.kind, trigger.nth),
             model::Trigger::Request(trigger) => Self::Reached(MessageCounter::Published, trigger.nth),
+            model::Trigger::Frame(trigger) => Self::Reached(MessageCounter::Published, trigger.nth),
             model::Trigger::Happened(event) => Self::Happened(event),
         }
     }

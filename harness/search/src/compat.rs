@@ -96,7 +96,9 @@ pub(crate) mod explore {
         runs: impl Iterator<Item = (&'a Point, &'a RunRecord)>,
         application: &Application,
     ) -> Vec<FailureCause> {
-        internal::causes(runs, &application.to_model())
+        let diagnosis = &internal::Diagnosis::default();
+        let runs: Vec<_> = runs.map(|(point, run)| internal::Explored { point, run, diagnosis }).collect();
+        internal::causes(runs.into_iter(), &application.to_model())
     }
 }
 

@@ -29,10 +29,12 @@ pub use ferret_run::thread_cpu;
 pub mod internal {
     pub use crate::{
         explore::{
-            advice::FailedRun,
-            causes::causes,
+            advice::{Diagnosis, FailedRun},
+            causes::{Explored, causes},
             coverage::Coverage,
             planner::Planner,
+            schedule::Schedule,
+            situations::{Observed, SituationPlanner},
             warnings::{warning_examples, warnings},
         },
         gate::{

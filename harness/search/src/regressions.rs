@@ -28,11 +28,32 @@ pub struct StoredSeed {
     pub reason: String,
 }
 
+/// One line of a seeds file.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Entry {
+    pub seed: u64,
+    #[serde(default)]
+    pub invariant: String,
+    #[serde(default)]
+    pub reason: String,
+    /// Whether a swarm aims the seed's steps at the events of the scenario's processes. Older entries lack the key.
+    #[serde(default)]
+    pub aimed: bool,
+}
+
+impl From<StoredSeed> for Entry {
+    fn from(StoredSeed { seed, invariant, reason }: StoredSeed) -> Self {
+        Self { seed, invariant, reason, aimed: false }
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     version: u32,
-    seeds: Vec<StoredSeed>,
+    seeds: Vec<Entry>,
 }
 
 /// Returns the path of the seeds file for the scenario in `file`.
@@ -52,6 +73,12 @@ pub fn scenario_of(file: &Path) -> PathBuf {
 /// # Errors
 /// Returns a diagnostic with its location if the file is malformed or has an unknown version.
 pub fn parse(path: &str, text: &str) -> Result<Vec<StoredSeed>, Problem> {
+    let stored = |Entry { seed, invariant, reason, .. }| StoredSeed { seed, invariant, reason };
+    Ok(parse_entries(path, text)?.into_iter().map(stored).collect())
+}
+
+#[doc(hidden)]
+pub fn parse_entries(path: &str, text: &str) -> Result<Vec<Entry>, Problem> {
     let diagnostic = |span, message: String, help: &str| {
         let mut problems = Problems::new(path, text);
         problems.add(&span, "these stored seeds cannot be read", message, Some(help.to_owned()));
@@ -68,7 +95,12 @@ pub fn parse(path: &str, text: &str) -> Result<Vec<StoredSeed>, Problem> {
 
 /// Returns the text of a seeds file with these seeds, sorted and without duplicates.
 pub fn render(seeds: &[StoredSeed]) -> String {
-    let mut sorted: Vec<&StoredSeed> = seeds.iter().collect();
+    render_entries(&Vec::from_iter(seeds.iter().cloned().map(Entry::from)))
+}
+
+#[doc(hidden)]
+pub fn render_entries(seeds: &[Entry]) -> String {
+    let mut sorted: Vec<&Entry> = seeds.iter().collect();
     sorted.sort_by_key(|stored| stored.seed);
     sorted.dedup_by_key(|stored| stored.seed);
     let mut text = String::from(
@@ -76,11 +108,12 @@ pub fn render(seeds: &[StoredSeed]) -> String {
          version = 1\n\
          seeds = [\n",
     );
-    for StoredSeed { seed, invariant, reason } in sorted {
+    for Entry { seed, invariant, reason, aimed } in sorted {
+        let aimed = if *aimed { ", aimed = true" } else { "" };
         let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
         let invariant = quoted(invariant);
         let reason = quoted(reason);
-        let _ = writeln!(text, "  {{ seed = {seed}, invariant = {invariant}, reason = {reason} }},");
+        let _ = writeln!(text, "  {{ seed = {seed}, invariant = {invariant}, reason = {reason}{aimed} }},");
     }
     text + "]\n"
 }

@@ -52,10 +52,13 @@ at one request.
 ";
 
 const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](applications.md#processes),
-on every backend. `process` names a group, or one process of it such as `billing-2`. `stop` and the last five faults can
-omit `process`, and then target the whole application, including a command after `--`.
+on every backend. `process` names a group, or one process of it such as `billing-2`. A fault that does not also apply to
+nodes or built-in clients can omit `process`. It then targets the whole application, including a command after `--`.
 
-After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
+- After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
+- After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`. Checks get that port, but
+  running clients do not.
+- In a live run, `refuse` accepts and closes each connection. There, TCP keep-alive does not notice `forget`.
 
 | fault | effect | example |
 |---|---|---|

@@ -3,6 +3,7 @@
 
 mod assertions;
 mod links;
+mod recovery;
 mod secrets;
 mod snapshots;
 mod sockets;

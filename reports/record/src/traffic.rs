@@ -10,6 +10,8 @@ pub struct Traffic {
     pub connections: Vec<ConnectionTraffic>,
     /// Every publish, in order. Empty for a run with very many publishes.
     pub messages: Vec<MessageTraffic>,
+    /// Whether a process exited with status 0 after a step's SIGTERM.
+    pub has_orderly_stop: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,6 +21,8 @@ pub struct ConnectionTraffic {
     /// The `connection_name` property.
     pub name: Option<String>,
     pub opened_ns: u64,
+    /// Zero if heartbeats are off.
+    pub heartbeat_ns: u64,
     pub ended_ns: Option<u64>,
     pub subscriptions: Vec<Subscription>,
     /// The queues that delivered a message on this connection.
@@ -50,4 +54,8 @@ pub struct DeliveryTraffic {
     pub at_ns: u64,
     /// When the process sent its ack. A fault may have kept the ack from the broker.
     pub acked_ns: Option<u64>,
+    pub tag: u64,
+    /// For an acked delivery: the index of another message that the process held with the same tag when an earlier
+    /// channel was lost.
+    pub earlier_holder: Option<usize>,
 }

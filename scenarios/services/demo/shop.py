@@ -3,6 +3,7 @@
 With MISTAKE=ack-early, billing acks before its work. With MISTAKE=twice, it does not skip an order that it has billed.
 """
 
+import fcntl
 import os
 import sys
 import time
@@ -32,17 +33,18 @@ def orders(channel: Channel) -> None:
 
 
 def billing(channel: Channel) -> None:
-    billed = set(read("bills"))
     channel.consume()
     while True:
         tag, order = channel.receive()
         if MISTAKE == "ack-early":
             channel.ack(tag)
-        if MISTAKE == "twice" or order not in billed:
-            time.sleep(0.08)  # the payment provider
-            append("bills", order)
-            billed.add(order)
-            print("billed", order)
+        # During a deploy, two processes can have the same order.
+        with open(os.path.join(os.environ["FERRET_DATA"], "lock"), "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if MISTAKE == "twice" or order not in set(read("bills")):
+                time.sleep(0.08)  # the payment provider
+                append("bills", order)
+                print("billed", order)
         if MISTAKE != "ack-early":
             channel.ack(tag)
 

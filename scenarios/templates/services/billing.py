@@ -15,9 +15,10 @@ def on_message(channel: broker.Channel, delivery: Basic.Deliver, _: BasicPropert
 
 
 def bill(order: str) -> None:
-    if order not in store.read("bills"):
-        time.sleep(0.03)
-        store.append("bills", order)
+    with store.locked("bills"):
+        if order not in store.read("bills"):
+            time.sleep(0.03)
+            store.append("bills", order)
 
 
 def consume(channel: broker.Channel) -> None:

@@ -1,6 +1,9 @@
-"""The database: one text file of order ids for each table. Each table has a single writer."""
+"""The database: one text file of order ids for each table."""
 
+import fcntl
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 ORDERS = [f"order-{number}" for number in range(1, 11)]
@@ -14,3 +17,11 @@ def read(table: str) -> list[str]:
 def append(table: str, order: str) -> None:
     with (DATA / table).open("a") as file:
         file.write(f"{order}\n")
+
+
+@contextmanager
+def locked(table: str) -> Iterator[None]:
+    """Keeps other writers out. During a deploy, two processes can have the same order."""
+    with (DATA / table).open("a") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield

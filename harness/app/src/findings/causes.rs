@@ -31,13 +31,16 @@ pub fn causes_in_connections(evidence: &Evidence<'_>, process: Option<&Option<Pr
         heartbeat_timeout(evidence, &is_concerned),
         channel_error(evidence.recording, &is_concerned),
         dead_connection(evidence, &is_concerned),
+        forgotten_connection(evidence.recording, &is_concerned),
     ];
     found.into_iter().flatten().collect()
 }
 
 /// Returns how long the client was silent, if the broker closed the connection for that and no fault explains it.
 pub fn missed_heartbeats(connection: &Connection, disturbances: &Disturbances) -> Option<Time> {
-    let (closed, EndCause::ConnectionLost) = connection.end.as_ref()? else { return None };
+    let (closed, EndCause::ConnectionLost) = connection.end.as_ref().filter(|_| connection.forgotten.is_none())? else {
+        return None;
+    };
     let silence = closed.saturating_sub(connection.last_frame);
     // The broker closes a connection after two intervals, and a client may send one heartbeat for each.
     let is_overdue = connection.heartbeat > 0 && silence >= connection.heartbeat * 3 / 2;
@@ -115,6 +118,21 @@ fn dead_connection(evidence: &Evidence<'_>, is_concerned: Filter<'_>) -> Option<
                 "At {}, {node} went down. The connection of {name} has no heartbeats, so it never detected that. Turn \
                  heartbeats on",
                 seconds(failed)
+            )
+        })
+    })
+}
+
+fn forgotten_connection(recording: &Recording, is_concerned: Filter<'_>) -> Option<String> {
+    connections(recording, is_concerned).find_map(|(name, connection)| {
+        let forgotten = connection.forgotten?;
+        let is_successor = |other: &Connection| other.process == connection.process && other.opened > forgotten;
+        let was_unnoticed = connection.heartbeat == 0 && !recording.connections.iter().any(is_successor);
+        was_unnoticed.then(|| {
+            format!(
+                "At {}, the network forgot a connection of {name}. It has no heartbeats, so it never detected that. \
+                 Turn heartbeats on",
+                seconds(forgotten)
             )
         })
     })

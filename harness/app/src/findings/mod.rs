@@ -9,9 +9,10 @@ mod fates;
 mod publishing;
 mod recovery;
 mod stalls;
+mod tags;
 mod throughput;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::ChannelId;
 use ferret_model::{fates::ExpectedFates, findings::Severity};
@@ -21,6 +22,7 @@ use self::fates::{Copies, Verdicts};
 pub use self::{
     causes::{causes, causes_in_connections},
     stalls::Stall,
+    tags::{OrphanedTags, note as stale_tag_note},
 };
 use super::{
     ledger::{Account, Entry, Ledger},
@@ -56,6 +58,8 @@ pub struct Conclusion {
     pub checks: Checks,
     /// The scenario's processes that were not running at the end, with their last exit.
     pub ended: BTreeMap<String, ExitCause>,
+    /// The processes whose work a `deploy` has given to a new one.
+    pub replaced: BTreeSet<String>,
     /// The services that neither published nor received a message.
     pub idle_processes: Vec<String>,
     /// Facts about the wait that are not part of the verdict.
@@ -95,6 +99,7 @@ impl Conclusion {
             recent_from: if ending.is_cut_short { ending.at.saturating_sub(2 * SECOND) } else { ending.at },
             checks: Checks::NoEvidence,
             ended: BTreeMap::new(),
+            replaced: BTreeSet::new(),
             idle_processes: Vec::new(),
             notes: Vec::new(),
             expected: ExpectedFates::default(),
@@ -123,6 +128,7 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     results.extend(recovery.results.iter().cloned());
     results.push(throughput::check(ledger.evidence, ending.at));
     results.push(stalls::check(ledger.evidence, &stalls));
+    results.push(tags::check(ledger.evidence.recording));
     Findings { results, notes: verdicts.notes(), longest_stall: stalls.into_iter().next() }
 }
 

@@ -121,6 +121,15 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 Work::Publishes(..) => interrupted_publishers += 1,
                 Work::Consumes(_) | Work::Subscribes(_) => interrupted_consumers += 1,
             }
+            let connection = recording.connection(activity.channel);
+            // A forgotten connection is noticed only at its next frame, and a publisher that has finished sends none.
+            let is_unnoticed = connection.forgotten.is_some_and(|forgotten| match activity.is_subscription {
+                true => connection.heartbeat > 0 && ended < forgotten + 2 * connection.heartbeat + RESUME_TIMEOUT,
+                false => activity.last <= forgotten,
+            });
+            if is_unnoticed || connection.service().is_some_and(|name| conclusion.replaced.contains(name)) {
+                continue;
+            }
             let is_refused = matches!(end, EndCause::ChannelError { .. });
             let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |it| it.at.min(ended));
             let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
@@ -146,7 +155,6 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 continue;
             }
             let case = || activity.case(*work, *at, end, waiting);
-            let connection = recording.connection(activity.channel);
             let has_reconnected =
                 application(recording).any(|other| other.opened > *at && same_client(other, connection));
             if *end == EndCause::ConnectionLost && !has_reconnected {
@@ -351,7 +359,7 @@ fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
 
 /// Whether a client had time to resume. While clients keep failing to connect, only time without faults counts.
 fn had_time(Evidence { recording, disturbances, .. }: &Evidence<'_>, at: Time, ended: Time) -> bool {
-    let last_failure = recording.failed_dials.last().copied().max(recording.last_closed_port);
+    let last_failure = recording.failed_dials.last().map(|dial| dial.ended).max(recording.last_closed_port);
     let keeps_trying = last_failure.is_some_and(|last| last > at && last + RESUME_TIMEOUT > ended);
     let available = if keeps_trying { disturbances.active.longest_gap(at, ended) } else { ended.saturating_sub(at) };
     available >= RESUME_TIMEOUT
@@ -402,7 +410,9 @@ fn backoff(recording: &Recording) -> InvariantResult {
     );
     let unseen = "a live run cannot count the attempts that the port of a dead node refused";
     result.explanation = recording.last_closed_port.map(|_| unseen.to_owned());
-    if let Some(burst) = recording.failed_dials.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
+    let mut starts: Vec<Time> = recording.failed_dials.iter().map(|dial| dial.began).collect();
+    starts.sort_unstable();
+    if let Some(burst) = starts.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
         let what = format!("failed to connect more than {limit} times within a second");
         result.verdict = InvariantVerdict::Violated;
         result.explanation = Some(format!("the application {what}. Reconnect with exponential backoff"));

@@ -1,7 +1,7 @@
-//! Finds clients that made no progress during a long fault, although the cluster could have served them.
+//! Finds clients that made no progress during or after a fault, although the cluster could have served them.
 //!
-//! Ferret is sure of that in two cases: a resource alarm blocks only publishers, and a cluster of three or more nodes
-//! works without one of them.
+//! Ferret is sure of that in three cases: a resource alarm blocks only publishers, a cluster of three or more nodes
+//! works without one of them, and a client can reconnect as soon as a short fault is over.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,13 @@ use super::{Case, counted, duration, holds, violated_by};
 use crate::{
     intervals::{Outage, TRANSIT_TIME_MAX},
     ledger::{Account, Evidence, Ledger},
-    recording::{Consumer, ExitCause, NEVER, Process, SECOND, Time},
+    recording::{Consumer, EndCause, ExitCause, NEVER, Process, SECOND, Time},
 };
 
 /// A shorter pause can be an election, or a client's backoff.
 const STALL_MIN: Time = 10 * SECOND;
+/// A client may need this long to subscribe again after a short fault, besides the time for its current job.
+const RESUME_MAX: Time = 30 * SECOND;
 /// A publisher is steady if it has sent this many messages, and has not paused for this many times its usual interval.
 const STEADY: u64 = 3;
 
@@ -31,6 +33,10 @@ pub struct Stall {
 #[derive(Clone, Copy)]
 enum Kind {
     BlockedConsumer,
+    /// Whether the client had opened a connection in time, and was late only with its subscription.
+    LateConsumer {
+        had_connected: bool,
+    },
     Consumer(Outage),
     Publisher(Outage),
 }
@@ -38,6 +44,7 @@ enum Kind {
 /// Returns the stalls, longest first.
 pub fn find(ledger: &Ledger<'_>, ended: Time) -> Vec<Stall> {
     let mut stalls = blocked_consumers(ledger.evidence, ended);
+    stalls.extend(late_consumers(ledger));
     for outage in &ledger.evidence.disturbances.outages {
         let outage = Outage { to: outage.to.min(ended), ..*outage };
         if outage.to >= outage.from + STALL_MIN {
@@ -61,6 +68,10 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
                 "could not ack its messages from queue {queue} for {length}, because the broker had blocked the same \
                  connection for publishing"
             ),
+            Kind::LateConsumer { .. } => format!(
+                "needed {length} to subscribe to queue {queue} again, although its connection had been closed and no \
+                 fault was active"
+            ),
             Kind::Consumer(outage) => {
                 format!(
                     "consumed nothing from queue {queue} for {length}, while only {} was {}",
@@ -80,6 +91,10 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
     };
     let remedy = stalls.first().map_or("", |stall| match stall.kind {
         Kind::BlockedConsumer => "Use separate connections for publishing and for consuming",
+        Kind::LateConsumer { had_connected: true } => "Subscribe again as soon as the connection is back",
+        Kind::LateConsumer { had_connected: false } => {
+            "Reconnect when the socket closes, and not only when heartbeats are missing"
+        }
         Kind::Consumer(outage) | Kind::Publisher(outage) => {
             let closed = recording.connection(stall.channel).end.as_ref().map_or(NEVER, |(at, _)| *at);
             match closed < outage.from + stall.length / 2 {
@@ -90,9 +105,15 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
         }
     });
     let blocks: usize = recording.connections.iter().map(|connection| connection.blocked.len()).sum();
-    let checked = blocks + evidence.disturbances.outages.len();
+    let lost = recording.consumers.iter().filter(|consumer| lost_at(consumer).is_some()).count();
+    let checked = blocks + evidence.disturbances.outages.len() + lost;
     violated_by(
-        holds("app-stalls", "clients keep working while the cluster can serve them", checked, "alarms and outages"),
+        holds(
+            "app-stalls",
+            "clients keep working while the cluster can serve them",
+            checked,
+            "alarms and interruptions",
+        ),
         recording,
         stalls.iter().map(case),
         |count| format!("{} although the cluster was available", counted(count, "client stalled", "clients stalled")),
@@ -126,6 +147,42 @@ fn blocked_consumers(evidence: &Evidence<'_>, ended: Time) -> Vec<Stall> {
         }
     }
     stalls.into_values().collect()
+}
+
+fn lost_at(consumer: &Consumer) -> Option<Time> {
+    consumer.end.as_ref().filter(|(_, cause)| *cause == EndCause::ConnectionLost).map(|(at, _)| *at)
+}
+
+/// Finds the consumers that were told of a lost connection, and that let messages wait long before they came back.
+fn late_consumers(ledger: &Ledger<'_>) -> Vec<Stall> {
+    let Evidence { recording, disturbances, .. } = ledger.evidence;
+    let process = |channel| &recording.connection(channel).process;
+    let mut longest_jobs: BTreeMap<&Option<Process>, Time> = BTreeMap::new();
+    for delivery in recording.consumed() {
+        let longest = longest_jobs.entry(process(delivery.channel)).or_default();
+        *longest = delivery.acked().map_or(0, |at| at - delivery.at).max(*longest);
+    }
+    let mut latest: BTreeMap<_, &Consumer> = BTreeMap::new();
+    let mut stalls = Vec::new();
+    for next in recording.consumers.iter().filter(|it| recording.connection(it.channel).service().is_some()) {
+        let Some(previous) = latest.insert((process(next.channel), next.queue), next) else { continue };
+        let Consumer { queue, channel, .. } = *previous;
+        let Some(from) = lost_at(previous).filter(|_| recording.connection(channel).forgotten.is_none()) else {
+            continue;
+        };
+        let length = next.asked.saturating_sub(from);
+        let job = longest_jobs.get(process(channel)).copied().unwrap_or(0);
+        if length < RESUME_MAX + job || recording.next_exit(channel, from).is_some_and(|exit| exit.at < next.asked) {
+            continue;
+        }
+        // After a long fault, a client may rightly have backed off for as long.
+        let disturbed: Time = disturbances.active.overlapping(from, next.asked).map(|(from, to)| to - from).sum();
+        if disturbed < STALL_MIN && has_waited(ledger, queue, from, next.asked) {
+            let had_connected = recording.connection(next.channel).opened < from + RESUME_MAX;
+            stalls.push(Stall { queue, length, from, channel, kind: Kind::LateConsumer { had_connected } });
+        }
+    }
+    stalls
 }
 
 /// Only a replicated queue is certain to work without one node.

@@ -13,6 +13,8 @@ pub struct Command {
     pub frames: Vec<Bytes>,
     /// Whether the interceptor has seen the command's events.
     pub is_counted: bool,
+    /// Whether the relay has made a command of the broker agree with earlier faults.
+    pub is_translated: bool,
 }
 
 impl Command {
@@ -39,6 +41,10 @@ struct PartialMessage {
 }
 
 impl Commands {
+    pub fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && self.complete.is_empty() && self.partial.is_empty()
+    }
+
     /// Moves the complete commands out of the buffer.
     pub fn split(&mut self) {
         while let Some(length) = next_frame(&self.buffer).map(<[u8]>::len) {
@@ -55,7 +61,7 @@ impl Commands {
             };
             frames.push(frame);
             match missing {
-                0 => self.complete.push_back(Command { frames, is_counted: false }),
+                0 => self.complete.push_back(Command { frames, is_counted: false, is_translated: false }),
                 _ => _ = self.partial.insert(channel, PartialMessage { frames, missing }),
             }
         }

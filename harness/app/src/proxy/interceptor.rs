@@ -13,7 +13,9 @@ use std::{
 };
 
 use ferret_engine::ArmedStep;
-use ferret_model::application::{ApplicationTrigger, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart};
+use ferret_model::application::{
+    ApplicationTrigger, FrameEvent, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart,
+};
 use warren_platform::NodeId;
 
 use super::relay::Relay;
@@ -77,6 +79,10 @@ impl Owner {
         relays.push(Rc::downgrade(relay));
     }
 
+    pub fn has_relay(&self, is_wanted: impl Fn(&Relay) -> bool) -> bool {
+        self.relays.borrow().iter().filter_map(Weak::upgrade).any(|relay| is_wanted(&relay.borrow()))
+    }
+
     /// Calls `act` for each connection and wakes its task. Returns the sum of the results.
     pub fn for_each_relay(&self, act: impl Fn(&mut Relay) -> u64) -> u64 {
         let relays: Vec<_> = self.relays.borrow().iter().filter_map(Weak::upgrade).collect();
@@ -91,14 +97,18 @@ impl Owner {
 struct ConnectionFault {
     kind: ProcessFault,
     targets: Vec<Rc<Owner>>,
+    /// Whether the fault affects only one command.
+    is_single: bool,
     hits: u64,
 }
 
 impl ConnectionFault {
-    fn applies(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
-        // A fault without a duration affects only one command.
-        let is_spent = !kind.accepts_for() && self.hits > 0;
-        self.kind == kind && !is_spent && self.targets.iter().any(|it| Rc::ptr_eq(it, owner))
+    fn targets(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
+        self.kind == kind && self.targets.iter().any(|it| Rc::ptr_eq(it, owner))
+    }
+
+    fn is_spent(&self) -> bool {
+        self.is_single && self.hits > 0
     }
 }
 
@@ -117,6 +127,7 @@ struct State {
     log: Vec<ProtocolEvent>,
     /// The publish of each logged event.
     logged_publishes: Vec<Option<usize>>,
+    frames: Vec<FrameEvent>,
     routes: BTreeMap<Rc<Address>, CachedRoute>,
 }
 
@@ -149,6 +160,8 @@ struct CachedRoute {
     /// The route is valid while the application has made this many requests.
     requests: usize,
     queues: Vec<String>,
+    /// Whether the message can reach no other queue.
+    is_complete: bool,
 }
 
 /// A trigger that has counted its last event.
@@ -203,6 +216,10 @@ impl Interceptor {
         self.state.borrow().log.clone()
     }
 
+    pub fn frames(&self) -> Vec<FrameEvent> {
+        self.state.borrow().frames.clone()
+    }
+
     pub fn event_publishes(&self) -> Vec<Option<usize>> {
         self.state.borrow().logged_publishes.clone()
     }
@@ -240,6 +257,24 @@ impl Interceptor {
         self.start(&due, owner, network, None) == Some(Moment::Before)
     }
 
+    /// Counts a set-up frame. Returns whether a fault must begin before it is forwarded.
+    pub(super) fn count_frame(
+        self: &Rc<Self>,
+        owner: &Rc<Owner>,
+        network: &Rc<dyn Network>,
+        name: &'static str,
+    ) -> bool {
+        let frame =
+            FrameEvent { at_ns: self.recorder.now(), name, process: owner.name.clone(), group: owner.group.clone() };
+        let mut state = self.state.borrow_mut();
+        let due = state.count(|it| matches!(it, ApplicationTrigger::Frame(trigger) if trigger.counts(&frame)));
+        if owner.is_one_process && state.frames.len() < LOGGED_MAX {
+            state.frames.push(frame);
+        }
+        drop(state);
+        self.start(&due, owner, network, None) == Some(Moment::Before)
+    }
+
     /// Counts a request of `client`, or its reply. Returns the earliest moment of the steps that begin at it.
     pub fn count_request(
         self: &Rc<Self>,
@@ -251,7 +286,7 @@ impl Interceptor {
             ApplicationTrigger::Request(trigger) => {
                 trigger.part == request.part && trigger.filter.accepts(request.labels)
             }
-            ApplicationTrigger::Message(_) => false,
+            ApplicationTrigger::Message(_) | ApplicationTrigger::Frame(_) => false,
         });
         self.start(&due, client, network, Some(request.call))
     }
@@ -294,31 +329,47 @@ impl Interceptor {
         state.fired.push(FiredTrigger { fault, at: self.recorder.now(), owner: Rc::clone(owner), call, is_before });
     }
 
-    /// A publish is routed only if a trigger needs its queues, and only by its routing key.
+    /// A publish is routed only if a trigger needs its queues.
     fn queues_of(&self, event: &PendingEvent, state: &mut State) -> Vec<String> {
-        let recording = &*self.recorder.read();
-        let now = self.recorder.now();
-        let name = |queue| recording.queue(queue).name.to_string();
         let names_queue =
             |it: &WaitingStep| matches!(&it.step.trigger, ApplicationTrigger::Message(it) if it.filter.queue.is_some());
-        let is_needed = state.armed.values().any(names_queue);
-        let needs_routing = is_needed && event.queue.is_none();
-        let Some(address) = event.address.as_ref().filter(|_| needs_routing) else {
-            return event.queue.map(name).into_iter().collect();
-        };
-        if state.routes.get(address).is_none_or(|route| route.requests != recording.requests.len()) {
+        let needs_routing = event.queue.is_none() && state.armed.values().any(names_queue);
+        match event.address.as_ref().filter(|_| needs_routing) {
+            Some(address) => self.route(address, state).queues.clone(),
+            None => event.queue.map(|queue| self.recorder.read().queue(queue).name.to_string()).into_iter().collect(),
+        }
+    }
+
+    /// Returns the queues of a publish to `address`, if the address alone decides them.
+    pub(super) fn certain_queues(&self, address: &Rc<Address>) -> Option<Vec<String>> {
+        let state = &mut *self.state.borrow_mut();
+        let route = self.route(address, state);
+        (route.is_complete && !route.queues.is_empty()).then(|| route.queues.clone())
+    }
+
+    /// Routes a message by its routing key, without its headers.
+    fn route<'a>(&self, address: &Rc<Address>, state: &'a mut State) -> &'a CachedRoute {
+        let recording = &*self.recorder.read();
+        let requests = recording.requests.len();
+        if state.routes.get(address).is_none_or(|route| route.requests != requests) {
             let exports = self.exports.borrow();
             let disturbances = Disturbances::default();
             let topology = Topology::of(recording, &exports, &disturbances);
-            let route = topology.route(&address.exchange, &[&address.key], &Table::new(), Window::at(now));
-            let queues = route.queues.into_keys().map(name).collect();
-            state.routes.insert(Rc::clone(address), CachedRoute { requests: recording.requests.len(), queues });
+            let now = Window::at(self.recorder.now());
+            let route = topology.route(&address.exchange, &[&address.key], &Table::new(), now);
+            let is_complete = !route.is_incomplete && !route.may_use_headers;
+            let queues = route.queues.into_keys().map(|queue| recording.queue(queue).name.to_string()).collect();
+            state.routes.insert(Rc::clone(address), CachedRoute { requests, queues, is_complete });
         }
-        state.routes[address].queues.clone()
+        &state.routes[address]
     }
 
-    pub fn begin_fault(&self, number: u32, kind: ProcessFault, targets: &[Rc<Owner>]) {
-        self.state.borrow_mut().faults.insert(number, ConnectionFault { kind, targets: targets.to_vec(), hits: 0 });
+    /// `lasts` is true if the step has a duration.
+    pub fn begin_fault(&self, number: u32, kind: ProcessFault, targets: &[Rc<Owner>], lasts: bool) {
+        use ProcessFault::{DelayPublish, LoseAck, LoseConfirm, Nack};
+        let is_single = matches!((kind, lasts), (LoseConfirm | LoseAck | DelayPublish, _) | (Nack, false));
+        let fault = ConnectionFault { kind, targets: targets.to_vec(), is_single, hits: 0 };
+        self.state.borrow_mut().faults.insert(number, fault);
     }
 
     /// Returns how often the fault has affected a command.
@@ -332,12 +383,20 @@ impl Interceptor {
     }
 
     pub(super) fn is_active(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
-        self.state.borrow().faults.values().any(|fault| fault.applies(owner, kind))
+        self.state.borrow().faults.values().any(|fault| fault.targets(owner, kind))
+    }
+
+    /// Counts a further effect of a fault that affects only one command.
+    pub(super) fn hit_again(&self, owner: &Rc<Owner>, kind: ProcessFault) {
+        let mut state = self.state.borrow_mut();
+        let mut spent = state.faults.values_mut().filter(|fault| fault.targets(owner, kind) && fault.is_spent());
+        spent.next().into_iter().for_each(|fault| fault.hits += 1);
     }
 
     /// Returns whether a fault of this kind applies to the process now, and counts that as its effect.
     pub(super) fn hit(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
         let mut state = self.state.borrow_mut();
-        state.faults.values_mut().find(|fault| fault.applies(owner, kind)).map(|fault| fault.hits += 1).is_some()
+        let applies = |fault: &&mut ConnectionFault| fault.targets(owner, kind) && !fault.is_spent();
+        state.faults.values_mut().find(applies).map(|fault| fault.hits += 1).is_some()
     }
 }

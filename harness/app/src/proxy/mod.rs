@@ -11,23 +11,25 @@ mod tests;
 
 use std::{
     cell::RefCell,
-    future::poll_fn,
+    future::{pending, poll_fn},
     pin::{Pin, pin},
     rc::Rc,
     task::{Context, Poll},
     time::Duration,
 };
 
+use ferret_model::application::ProcessFault;
 use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
 use warren_codec::PROTOCOL_HEADER;
 use warren_platform::NodeId;
 
 use self::{
     interceptor::{Interceptor, Owner},
-    relay::{Ending, Relay, Side},
+    relay::{Ending, Forgetting, Relay, Side},
 };
 use crate::{
     Network, Process, Stream,
+    recording::FailedDial,
     tracker::{Origin, Tracker},
 };
 
@@ -57,7 +59,13 @@ impl Proxy {
         let now = recorder.now();
         let mut recording = recorder.write();
         recording.dials += 1;
-        recording.failed_dials.push(now);
+        recording.failed_dials.push(FailedDial { began: now, ended: now });
+    }
+
+    /// Returns whether a fault refuses an attempt to connect, and counts that as its effect.
+    #[doc(hidden)]
+    pub fn refuses(&self) -> bool {
+        self.interceptor.hit(&self.owner, ProcessFault::Refuse)
     }
 
     /// Records that a port refuses connections now, and that the host cannot see whether clients try it.
@@ -79,8 +87,9 @@ impl Proxy {
         let recorder = Rc::clone(&self.interceptor.recorder);
         recorder.write().dials += 1;
         let known = self.owner.process();
-        let tracker =
+        let mut tracker =
             Tracker::new(&recorder, node, Origin::Application(Box::new(move || known.clone().or_else(&find_process))));
+        tracker.dialled = Some(recorder.now());
         serve(tracker, Some(self), Box::new(client), network).await;
     }
 }
@@ -104,22 +113,42 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
         let _ = client.shutdown().await;
         return;
     }
+    // A host that cannot refuse a connection has accepted it.
+    let is_turned_away = |it: &Proxy| it.refuses() || it.interceptor.hit(&it.owner, ProcessFault::CloseOnAccept);
+    if proxy.as_ref().is_some_and(is_turned_away) {
+        return tracker.closed(tracker.recorder().now(), false);
+    }
     let Ok(mut broker) = network.connect(tracker.node).await else {
         return tracker.closed(tracker.recorder().now(), false);
     };
     let relay = Relay::new(tracker, proxy, Rc::clone(&network));
     relay.borrow_mut().half(Side::Broker).output.extend_from_slice(&header);
+    // After `forget`, a stream whose other end stays open and silent takes the broker's place.
+    let mut silent_end = None;
     let ending = loop {
-        let was_blocked = relay.borrow().is_blocked;
+        let state = || (relay.borrow().is_blocked, relay.borrow().forgetting == Forgetting::Done);
+        let before @ (is_blocked, is_forgotten) = state();
+        if is_forgotten && silent_end.is_none() {
+            let (near, far) = io::duplex(1);
+            broker = Box::new(near);
+            silent_end = Some(far);
+        }
         let pumped = poll_fn(|cx| match pump(&relay, cx, [&mut *client, &mut *broker]) {
-            Poll::Pending if relay.borrow().is_blocked != was_blocked => Poll::Ready(None),
+            Poll::Pending if state() != before => Poll::Ready(None),
             other => other.map(Some),
         });
         let heartbeat_due = async { network.sleep(HEARTBEAT_INTERVAL).await };
+        let keep_alive_due = async {
+            match network.client_keep_alive() {
+                Some(idle) => network.sleep(idle).await,
+                None => pending().await,
+            }
+        };
         tokio::select! {
             biased;
             ending = pumped => if let Some(ending) = ending { break ending },
-            () = heartbeat_due, if was_blocked => relay.borrow_mut().send_heartbeat(),
+            () = heartbeat_due, if is_blocked => relay.borrow_mut().send_heartbeat(),
+            () = keep_alive_due, if is_forgotten => break Ending::Cut,
         }
     };
     let unsent = relay.borrow_mut().close(ending);

@@ -7,11 +7,12 @@ use amq_protocol::protocol::{
     basic::{self, AMQPMethod as Basic},
     channel,
     connection::{self, AMQPMethod as Connection},
+    queue,
 };
 use ferret_engine::{ArmedStep, LocalBoxFuture};
 use ferret_model::{
     MessageCounter,
-    application::{ApplicationTrigger, Moment, ProcessFault, ProtocolTrigger},
+    application::{ApplicationTrigger, FrameTrigger, Moment, ProcessFault, ProtocolTrigger},
 };
 use proptest::prelude::*;
 use serde_json::json;
@@ -20,7 +21,7 @@ use warren_codec as codec;
 use super::{commands::Commands, *};
 use crate::{
     recording::Recorder,
-    tests::script::{ack, fields, frame, publish, select_confirms},
+    tests::script::{ack, declare_queue, fields, frame, publish, select_confirms},
     topology::Exports,
 };
 
@@ -36,12 +37,18 @@ impl Network for NoNetwork {
     }
 }
 
+/// Returns a clock that advances by 10 s at each reading, so that no two events are concurrent.
+fn ticks() -> impl Fn() -> u64 {
+    let now = std::cell::Cell::new(0);
+    move || now.replace(now.get() + 10_000_000_000)
+}
+
 /// A connection with one channel, which is in confirm mode and has a consumer `c`.
 struct Fixture(Rc<RefCell<Relay>>, Proxy);
 
 impl Fixture {
     fn new() -> Self {
-        let recorder = Recorder::new(Box::new(|| 0), 1, true);
+        let recorder = Recorder::new(Box::new(ticks()), 1, true);
         let proxy =
             Proxy { interceptor: Interceptor::new(&recorder, Exports::default()), owner: Owner::new("a", "a", true) };
         let tracker = Tracker::new(&recorder, NodeId(1), Origin::Application(Box::new(|| None)));
@@ -86,7 +93,25 @@ impl Fixture {
     }
 
     fn begin(&self, fault: ProcessFault) {
-        self.1.interceptor.begin_fault(0, fault, &[Rc::clone(&self.1.owner)]);
+        self.1.interceptor.begin_fault(0, fault, &[Rc::clone(&self.1.owner)], false);
+    }
+
+    /// Returns the methods that the client gets for a delivery with tag 1.
+    fn deliver(&self) -> Vec<AMQPClass> {
+        let deliver = basic::Deliver { consumer_tag: "c".into(), delivery_tag: 1, ..Default::default() };
+        let mut delivery = frame(&AMQPClass::Basic(Basic::Deliver(deliver)));
+        codec::put_content(&mut delivery, 1, &[0, 0], b"", 4096);
+        let [to_client, _] = self.send(Side::Broker, &delivery);
+        to_client
+    }
+
+    /// Declares the queues `q` and `other`, and returns a function that counts the publishes which the broker gets.
+    fn with_two_queues(&self) -> impl Fn(&str) -> usize {
+        for name in ["q", "other"] {
+            self.send(Side::Client, &frame(&declare_queue(name, &json!({}))));
+            self.send(Side::Broker, &frame(&AMQPClass::Queue(queue::AMQPMethod::DeclareOk(Default::default()))));
+        }
+        |queue| self.send(Side::Client, &publish("", queue, false, BasicProperties::default(), "body"))[1].len()
     }
 }
 
@@ -123,10 +148,7 @@ fn a_lost_confirm_or_ack_cuts_the_connection() {
     for (fault, sender) in [(ProcessFault::LoseConfirm, Side::Broker), (ProcessFault::LoseAck, Side::Client)] {
         let fixture = Fixture::new();
         fixture.begin(fault);
-        let deliver = basic::Deliver { consumer_tag: "c".into(), delivery_tag: 1, ..Default::default() };
-        let mut delivery = frame(&AMQPClass::Basic(Basic::Deliver(deliver)));
-        codec::put_content(&mut delivery, 1, &[0, 0], b"", 4096);
-        assert_eq!((fixture.publish()[1].len(), fixture.send(Side::Broker, &delivery)[0].len()), (1, 1));
+        assert_eq!((fixture.publish()[1].len(), fixture.deliver().len()), (1, 1));
         assert_eq!(fixture.send(sender, &frame(&ack(1))), [vec![], vec![]]);
         assert_eq!(fixture.0.borrow_mut().advance(), Some(Ending::Cut));
     }
@@ -151,6 +173,85 @@ fn a_block_and_a_black_hole_delay_a_publish_and_only_the_block_is_announced() {
         fixture.1.interceptor.end_fault(0);
         assert_eq!(fixture.send(Side::Client, &[]).map(|methods| methods.len()), [announcements, 1]);
     }
+}
+
+#[test]
+fn a_nack_with_a_duration_refuses_every_publish_until_it_ends() {
+    let fixture = Fixture::new();
+    fixture.1.interceptor.begin_fault(0, ProcessFault::Nack, &[Rc::clone(&fixture.1.owner)], true);
+    assert_eq!([(); 3].map(|()| fixture.publish().map(|methods| methods.len())), [[1, 0]; 3]);
+    fixture.1.interceptor.end_fault(0);
+    assert_eq!(fixture.publish()[1].len(), 1);
+    assert_eq!(fixture.send(Side::Broker, &frame(&ack(1)))[0], [ack(4)]);
+}
+
+#[test]
+fn only_a_publish_to_another_queue_overtakes_a_delayed_one() {
+    let fixture = Fixture::new();
+    let publish_to = fixture.with_two_queues();
+    fixture.begin(ProcessFault::DelayPublish);
+    assert_eq!(["q", "other", "q", "other"].map(&publish_to), [0, 1, 0, 1]);
+    assert_eq!(fixture.1.interceptor.hits(0), 3);
+    let up_to = |delivery_tag| AMQPClass::Basic(Basic::Ack(basic::Ack { delivery_tag, multiple: true }));
+    assert_eq!(fixture.send(Side::Broker, &frame(&up_to(2)))[0], [ack(2), ack(4)]);
+    fixture.1.interceptor.end_fault(0);
+    assert_eq!(fixture.send(Side::Client, &[])[1].len(), 2);
+    assert_eq!(fixture.send(Side::Broker, &frame(&up_to(4)))[0], [up_to(3)]);
+}
+
+#[test]
+fn a_delayed_publish_is_lost_in_a_cut_but_not_in_a_crash_of_its_client() {
+    for (ending, reaches_broker) in [(Ending::Cut, false), (Ending::Crashed, true)] {
+        let fixture = Fixture::new();
+        fixture.begin(ProcessFault::DelayPublish);
+        fixture.publish();
+        assert_eq!(!fixture.0.borrow_mut().close(ending).is_empty(), reaches_broker);
+    }
+}
+
+#[test]
+fn a_consumer_timeout_closes_the_channel_at_both_ends_and_its_number_can_be_used_again() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.0.borrow_mut().time_out_consumers(), 0);
+    fixture.deliver();
+    assert_eq!(fixture.0.borrow_mut().time_out_consumers(), 1);
+    let code = |methods: Vec<AMQPClass>| match &methods[..] {
+        [AMQPClass::Channel(channel::AMQPMethod::Close(close))] => close.reply_code,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(fixture.send(Side::Client, &frame(&ack(1))).map(code), [406, 200]);
+    assert_eq!(fixture.deliver(), []);
+    let closed = frame(&AMQPClass::Channel(channel::AMQPMethod::CloseOk(Default::default())));
+    let open = AMQPClass::Channel(channel::AMQPMethod::Open(Default::default()));
+    assert_eq!(fixture.send(Side::Client, &[closed.clone(), frame(&open)].concat()), [vec![], vec![]]);
+    assert_eq!(fixture.send(Side::Broker, &closed), [vec![], vec![]]);
+    assert_eq!(fixture.send(Side::Client, &[])[1], [open]);
+}
+
+#[test]
+fn a_connection_is_forgotten_once_it_is_idle_and_breaks_at_the_next_frame_of_its_client() {
+    let fixture = Fixture::new();
+    fixture.send(Side::Broker, &frame(&AMQPClass::Basic(Basic::QosOk(Default::default()))));
+    fixture.deliver();
+    fixture.begin(ProcessFault::Forget);
+    fixture.0.borrow_mut().forget();
+    assert_eq!(fixture.send(Side::Client, &frame(&ack(1)))[1], [ack(1)]);
+    assert_eq!(fixture.0.borrow_mut().advance(), None);
+    assert_eq!(fixture.1.interceptor.hits(0), 1);
+    assert_eq!(fixture.0.borrow_mut().cancel_consumers(None), 0);
+    assert_eq!(fixture.publish(), [vec![], vec![]]);
+    assert_eq!(fixture.0.borrow_mut().advance(), Some(Ending::Cut));
+}
+
+#[test]
+fn a_frame_trigger_holds_the_set_up_frame_of_its_name() {
+    let fixture = Fixture::new();
+    let trigger = FrameTrigger { moment: Moment::Before, nth: 1, process: None, name: Some("basic.qos-ok".into()) };
+    let trigger = ApplicationTrigger::Frame(trigger);
+    fixture.1.interceptor.arm(ArmedStep { fault: 0, trigger, delay: Duration::ZERO, action: None });
+    let opened = AMQPClass::Channel(channel::AMQPMethod::OpenOk(Default::default()));
+    let frames = [opened, AMQPClass::Basic(Basic::QosOk(Default::default()))];
+    assert_eq!(frames.map(|method| fixture.send(Side::Broker, &frame(&method))[0].len()), [1, 0]);
 }
 
 proptest! {

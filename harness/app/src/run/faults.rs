@@ -11,7 +11,7 @@ use crate::{
     links::{Effect, Links},
     proxy::{
         interceptor::{FiredTrigger, Interceptor, Owner, WaitingStep},
-        relay::Ending,
+        relay::{Ending, Relay},
     },
     recording::Time,
     services::instance::{Instance, State},
@@ -64,20 +64,24 @@ impl ProcessFaults {
     }
 
     /// Returns whether a fault is active that lasts for its whole time, even past the end of the load.
-    pub fn outlasts_load(&self) -> bool {
+    pub fn outlasts_load(&self, scheduler: &Scheduler) -> bool {
         self.active.iter().any(|fault| fault.step.lasts.is_some() && fault.is_of_call)
+            || scheduler.active_faults().any(|fault| scheduler.time_to_outlast(fault).is_some())
     }
 
     /// Returns the time before which [`Self::poll`] has nothing to do, unless something happens in the simulation.
     pub fn next_deadline(&self, scheduler: &Scheduler, now: Time) -> Option<Time> {
-        // The backend's faults end without an event for the application.
-        if self.is_holding() || scheduler.active_faults() > self.active.len() {
+        if self.is_holding() {
             return Some(now);
         }
+        // The backend's faults end without an event for the application.
+        let is_own = |number: u32| self.active.iter().any(|fault| fault.step.fault == number);
+        let of_backend = scheduler.active_faults().filter(|number| !is_own(*number));
+        let of_backend = of_backend.map(|number| now + nanos(scheduler.time_to_outlast(number).unwrap_or_default()));
         let deadlines = |ActiveFault { step, began, next_cut, .. }: &ActiveFault| {
             [step.lasts.map(|lasts| began + nanos(lasts)), step.action.every.map(|_| *next_cut)]
         };
-        self.active.iter().flat_map(deadlines).flatten().min()
+        self.active.iter().flat_map(deadlines).flatten().chain(of_backend).min()
     }
 
     /// Call this between two ticks.
@@ -154,6 +158,8 @@ impl ProcessFaults {
                 Kill => instance.end(now, Signal::Kill, lasts.then_some(true), "was killed by a fault"),
                 Stop => instance.end(now, Signal::Terminate, lasts.then_some(true), "was stopped by a fault"),
                 Pause => instance.owner.signal(Signal::Pause),
+                DiskStall => instance.stall_disk(),
+                Deploy => instance.ask_for_replacement(),
                 Restart => !instance.is_alive() && instance.state != State::Waiting,
                 _ => true,
             };
@@ -176,26 +182,41 @@ impl ProcessFaults {
         targets.extend(self.served.clone().filter(|_| name.is_none()));
         let cancel = |owner: &Rc<Owner>| owner.for_each_relay(|it| it.cancel_consumers(step.action.queue.as_deref()));
         let hits = match kind {
-            Kill | Stop | Pause | Restart => processes,
+            Kill | Stop | Pause | Restart | Deploy => processes,
             Reset => cut(&targets),
             Cancel => targets.iter().map(cancel).sum(),
-            Churn | Link(_) => 0,
-            BlackHole | Block | LoseConfirm | LoseAck | Nack => {
-                self.interceptor.begin_fault(step.fault, kind, &targets);
+            ConsumerTimeout => targets.iter().map(|owner| owner.for_each_relay(Relay::time_out_consumers)).sum(),
+            Churn | DiskStall | Link(_) => 0,
+            Refuse | CloseOnAccept => {
+                self.interceptor.begin_fault(step.fault, kind, &targets, lasts);
+                cut(&targets)
+            }
+            Forget => {
+                self.interceptor.begin_fault(step.fault, kind, &targets, lasts);
+                let forget = |relay: &mut Relay| {
+                    relay.forget();
+                    0
+                };
+                targets.iter().map(|owner| owner.for_each_relay(forget)).sum()
+            }
+            BlackHole | Block | LoseConfirm | LoseAck | Nack | DelayPublish => {
+                self.interceptor.begin_fault(step.fault, kind, &targets, lasts);
                 0
             }
         };
         ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call }
     }
 
-    fn is_over(&self, now: Time, ActiveFault { step, began, .. }: &ActiveFault) -> bool {
+    fn is_over(&self, now: Time, ActiveFault { step, began, targets, .. }: &ActiveFault) -> bool {
         use ProcessFault::*;
         match (step.lasts, step.action.fault) {
             (_, Link(_)) if self.links.is_fault_over(step.fault) => true,
+            (_, Forget) if !targets.iter().any(|owner| owner.has_relay(Relay::is_forgetting)) => true,
             (Some(lasts), _) => began + nanos(lasts) <= now,
-            (None, Kill | Stop | Restart | Reset | Cancel | Link(LinkFault::Reset)) => true,
+            (None, Kill | Stop | Restart | Reset | Cancel | ConsumerTimeout | Deploy | Link(LinkFault::Reset)) => true,
             (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
-            (None, Pause | Churn | BlackHole | Block | Link(_)) => false,
+            (None, Pause | DiskStall | Churn | BlackHole | Refuse | CloseOnAccept | Forget) => false,
+            (None, Block | DelayPublish | Link(_)) => false,
         }
     }
 
@@ -204,13 +225,19 @@ impl ProcessFaults {
         let ActiveFault { step, targets, hits, .. } = fault;
         let kind = step.action.fault;
         let on_link = if let Link(_) = kind { self.links.end_fault(step.fault) } else { Effect::default() };
-        let hits = hits + self.interceptor.hits(step.fault) + on_link.hits;
+        let mut hits = hits + self.interceptor.hits(step.fault) + on_link.hits;
+        if kind == DelayPublish {
+            // The first hit is the delay itself, and the others are the publishes that have overtaken it.
+            hits = hits.saturating_sub(1);
+        }
         let request = on_link.request;
         self.interceptor.end_fault(step.fault);
         for instance in instances.iter_mut().filter(|it| targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner))) {
             match kind {
                 Kill | Stop => instance.held_down = instance.held_down.saturating_sub(1),
                 Pause => instance.paused -= 1,
+                DiskStall => hits += instance.end_disk_stall(),
+                Deploy => instance.make_way(self.interceptor.recorder.now()),
                 _ => {}
             }
             if kind == Pause && instance.paused == 0 {
@@ -229,7 +256,15 @@ impl ProcessFaults {
             BlackHole => format!("delayed the data of {names}"),
             LoseConfirm => "dropped a confirm and cut its connection".to_owned(),
             LoseAck => "dropped an ack and cut its connection".to_owned(),
-            Nack => "nacked a publish".to_owned(),
+            Nack if hits == 1 => "nacked a publish".to_owned(),
+            Nack => format!("nacked {hits} publishes"),
+            DelayPublish => format!("delayed a publish, which {hits} overtook"),
+            Refuse => format!("cut or refused {}", counted("connection")),
+            CloseOnAccept => format!("closed {}", counted("connection")),
+            Forget => format!("forgot {}", counted("connection")),
+            ConsumerTimeout => format!("closed {}", counted("channel")),
+            DiskStall => format!("held {}", counted("file operation")),
+            Deploy => format!("replaced {names}"),
             Cancel => format!("cancelled {}", counted("consumer")),
             Block => format!("blocked {}", counted("connection")),
             Link(LinkFault::LoseRequest) => format!("dropped {request} and cut its connection"),

@@ -3,7 +3,10 @@
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
 use ferret_events::{History, Nanos};
 use ferret_flow::Flow;
-use ferret_model::application::ProtocolEvent;
+use ferret_model::{
+    Scenario,
+    application::{FrameEvent, ProtocolEvent},
+};
 use ferret_record::{ApplicationRecord, FaultRecord, InvariantResult, InvariantVerdict, MessageLedger};
 
 use super::{
@@ -14,7 +17,7 @@ use super::{
 use crate::{
     Ending,
     assertions::{AssertionOutput, AssertionResults},
-    findings::{Checks, Conclusion, Wait, duration, findings},
+    findings::{Checks, Conclusion, Wait, duration, findings, stale_tag_note},
     history::history,
     intervals::Disturbances,
     ledger::{Evidence, Ledger},
@@ -36,6 +39,12 @@ pub struct Observations {
     pub application: ApplicationRecord,
     /// The protocol events of the scenario's processes, in order.
     pub events: Vec<ProtocolEvent>,
+    /// Their set-up frames, in order.
+    pub frames: Vec<FrameEvent>,
+    /// When the timeline began.
+    pub load_began_ns: u64,
+    /// The scenario with the steps that its swarm drew for this run. Its secrets are not masked.
+    pub drawn: Option<Scenario>,
     /// The time and the process of each fsync. A live run does not see them.
     pub fsyncs: Vec<(u64, String)>,
     /// The likely causes if two simulations of the run differ.
@@ -69,6 +78,8 @@ impl AppRun<'_> {
         application.traffic = crate::exploration::traffic(recording);
         let findings = findings(&ledger, &conclusion);
         application.notes.extend(conclusion.notes.iter().cloned().chain(findings.notes));
+        let has_failed_check = self.checks.iter().any(CheckRun::has_failed);
+        application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
         let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty())
@@ -111,6 +122,8 @@ impl AppRun<'_> {
                 ledger: ledger.table(),
                 application,
                 events: self.interceptor.events(),
+                frames: self.interceptor.frames(),
+                load_began_ns: self.load_began,
                 flow: if interim.is_none() { self.flow(recording) } else { Flow::default() },
                 ..Observations::default()
             },
@@ -173,6 +186,8 @@ impl AppRun<'_> {
             let is_command = self.scenario.command_line().is_some() && exit == Some(ExitCause::Finished);
             conclusion.ended.insert(name.clone(), exit.filter(|_| !is_command).unwrap_or(ExitCause::Retired));
         }
+        let replaced = self.services.instances.iter().filter(|instance| instance.is_replaced());
+        conclusion.replaced = replaced.map(|instance| instance.owner.name.clone()).collect();
         let idle = self.services.under_test().filter(|it| self.quiet.traffic.is_idle(&recording, it));
         conclusion.idle_processes = idle.map(|instance| instance.owner.name.clone()).collect();
         conclusion.notes = self.notes(&recording);

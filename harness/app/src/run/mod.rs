@@ -47,7 +47,7 @@ use crate::{
         interceptor::{Interceptor, Owner},
     },
     recording::{Recorder, TOOLS, Time},
-    services::{Services, launcher::Launcher},
+    services::{Services, instance::FaultState, launcher::Launcher},
     topology::{Definitions, Exports, PolicyWatch},
 };
 
@@ -201,7 +201,13 @@ impl<'a> AppRun<'a> {
                 self.quiet.disturb(now);
                 self.calm_from = now + nanos(self.scenario.run.liveness);
             }
-            self.services.poll(host, now >= self.calm_from);
+            self.services.add_replacements(host, &self.interceptor, &self.links).await?;
+            let faults_now = match host.scheduler().has_active_fault() {
+                true => FaultState::Active,
+                false if now < self.calm_from => FaultState::Recent,
+                false => FaultState::None,
+            };
+            self.services.poll(host, faults_now);
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
             }

@@ -120,7 +120,8 @@ impl AppRun<'_> {
             command.retire(now);
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
             self.wait_until(host, Duration::MAX, Faults::On, has_exited).await?;
-        } else if self.interceptor.is_armed() || self.faults.is_holding() || self.faults.outlasts_load() {
+        } else if self.interceptor.is_armed() || self.faults.is_holding() || self.faults.outlasts_load(host.scheduler())
+        {
             self.wait_for_triggers(host).await?;
         }
         self.heal(host);
@@ -133,7 +134,14 @@ impl AppRun<'_> {
             let awaits_event = run.interceptor.is_armed() && !host.scheduler().has_active_fault();
             awaits_event && run.activity() == Activity::Working
         };
-        let is_over = |run: &mut Self, host: &mut H| !host.scheduler().has_timed_work() && !may_fire(run, host);
+        let is_over = |run: &mut Self, host: &mut H| {
+            // The application's time to finish counts from the end of the last fault.
+            let scheduler = host.scheduler();
+            let longest = scheduler.active_faults().filter_map(|fault| scheduler.time_to_outlast(fault)).max();
+            let load_ended = &mut run.quiet.limits.load_ended;
+            *load_ended = longest.map_or(0, |left| run.recorder.now() + nanos(left)).max(*load_ended);
+            !host.scheduler().has_timed_work() && !may_fire(run, host)
+        };
         loop {
             self.quiet.limits.has_virtual_time = host.has_virtual_time();
             let grace = Duration::from_nanos(self.quiet.limits.grace());
@@ -144,7 +152,7 @@ impl AppRun<'_> {
             if !self.is_viable() {
                 return Ok(());
             }
-            let needs_more_time = has_fired || self.faults.outlasts_load() || may_fire(self, host);
+            let needs_more_time = has_fired || self.faults.outlasts_load(host.scheduler()) || may_fire(self, host);
             if !needs_more_time {
                 return Ok(());
             }
@@ -301,7 +309,7 @@ impl AppRun<'_> {
         let recording = self.recorder.read();
         let has_consumed =
             |it: &&Instance| recording.consumers.iter().any(|one| recording.client_name(one.channel) == it.owner.name);
-        let mut ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
+        let mut ended = self.services.under_test().filter(|it| it.is_over() && !it.is_replaced()).filter(has_consumed);
         ended.find_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?)))
     }
 }

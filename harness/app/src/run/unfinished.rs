@@ -111,6 +111,10 @@ impl Search<'_> {
             return Some(Unfinished::required(what, Patience::Recovery));
         }
 
+        if connections().any(|connection| connection.forgotten.is_some() && connection.end.is_none()) {
+            return Some(Unfinished::optional(Patience::Recovery));
+        }
+
         // The process may be starting or backing off. It may as well connect only when it has work, or never.
         let may_connect_soon = !is_connected && self.now < lost + self.limits.liveness;
         may_connect_soon.then(|| Unfinished::optional(Patience::Short))
@@ -187,7 +191,8 @@ impl Search<'_> {
             }
             let is_reader = |instance: &&Instance| connection.service() == Some(&instance.owner.name);
             let instance = self.services.instances.iter().find(is_reader);
-            let is_gone = connection.service().is_none() || instance.is_some_and(Instance::is_over);
+            let is_gone =
+                connection.service().is_none() || instance.is_some_and(|it| it.is_over() && !it.is_replaced());
             let longest = readers.entry(queue).or_insert(Patience::Short);
             *longest = if is_gone { *longest } else { patience.max(*longest) };
         }

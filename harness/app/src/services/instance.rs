@@ -6,7 +6,10 @@ use ferret_events::nanos;
 use ferret_model::application::{Process, Ready, Restart, Role};
 use ferret_record::{ProcessLife, ProcessRecord};
 
-use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
+use super::{
+    launcher::{Launcher, SharedOutput, describe_exit, spawn},
+    replacement::Replacement,
+};
 use crate::{
     Signal, Variables,
     host::{Host, Sleep},
@@ -17,6 +20,8 @@ use crate::{
 /// A process is killed this long after SIGTERM.
 const STOP_TIMEOUT: Time = 10 * SECOND;
 const BACKOFF_MAX: Time = 2 * SECOND;
+/// The limit on the delay of a restart while a fault lasts.
+const FAULT_BACKOFF_MAX: Time = 60 * SECOND;
 /// A process is not restarted after this many failures in a row without a fault, a confirm or an ack.
 const FAILURES_MAX: u32 = 6;
 
@@ -32,6 +37,14 @@ pub enum State {
     /// The process has exited by itself with status 0.
     Finished,
     Down,
+}
+
+/// Whether faults can be the reason why a process fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultState {
+    Active,
+    Recent,
+    None,
 }
 
 /// An exit that no step caused, and that is not the normal end of the process's work.
@@ -62,11 +75,21 @@ pub struct Instance {
     pub(super) attached: Option<Vec<OsString>>,
     pub(super) variables: Variables,
     /// Whether the next exit is followed by a start, if Ferret overrides the restart policy.
-    restarts: Option<bool>,
+    pub(super) restarts: Option<bool>,
+    pub(super) replacement: Replacement,
     /// Whether Ferret is stopping the process permanently, and not for a step.
     is_retired: bool,
     failures: u32,
+    /// The time of the first of these failures.
+    failing_since: Time,
+    /// While a long fault postpones a restart: the time at which it would be due otherwise.
+    due_without_fault: Option<Time>,
     progress_at_start: u64,
+    /// The number of faults that stall its disk.
+    disk_stalls: u32,
+    /// The number of calls that waited for the disk in its earlier lives, and in all before the current stall.
+    stalled_in_earlier_lives: u64,
+    stalled_before: u64,
 }
 
 impl Instance {
@@ -88,7 +111,13 @@ impl Instance {
             restarts: None,
             is_retired: false,
             failures: 0,
+            failing_since: 0,
+            due_without_fault: None,
             progress_at_start: 0,
+            disk_stalls: 0,
+            stalled_in_earlier_lives: 0,
+            stalled_before: 0,
+            replacement: Replacement::None,
         }
     }
 
@@ -125,10 +154,14 @@ impl Instance {
         matches!(self.state, State::Finished | State::Down)
     }
 
-    /// Handles an exit, and starts or kills the process if that is due. `is_calm` is false while faults can make the
-    /// process fail.
-    pub(super) fn poll(&mut self, host: &mut impl Host, launcher: &Launcher, is_calm: bool) {
+    /// Handles an exit, and starts or kills the process if that is due.
+    pub(super) fn poll(&mut self, host: &mut impl Host, launcher: &Launcher, faults: FaultState) {
         let now = launcher.recorder.now();
+        if let Some(due) = self.due_without_fault.take_if(|_| faults != FaultState::Active)
+            && let State::Due(postponed) = &mut self.state
+        {
+            *postponed = due.min(*postponed);
+        }
         let status = self.owner.child.borrow().as_ref().and_then(|child| child.status());
         match (self.state, status) {
             (_, Some(status)) => {
@@ -136,7 +169,7 @@ impl Instance {
                 self.output.borrow_mut().end_line();
                 self.note_crash(exit, status, &launcher.recorder.read());
                 launcher.recorder.write().exits.entry(self.owner.name.clone()).or_default().push(exit);
-                self.exited(now, status, is_calm);
+                self.exited(now, status, faults);
             }
             (State::Due(at), _) if at <= now && self.held_down == 0 => self.start(host, launcher),
             (State::Stopping(at), _) if at <= now => _ = self.owner.signal(Signal::Kill),
@@ -202,8 +235,8 @@ impl Instance {
         was_interrupted || should_stay_up
     }
 
-    fn exited(&mut self, now: Time, status: ExitStatus, is_calm: bool) {
-        self.owner.child.take();
+    fn exited(&mut self, now: Time, status: ExitStatus, faults: FaultState) {
+        self.stalled_in_earlier_lives += self.owner.child.take().map_or(0, |child| child.stalled_calls());
         let life = self.lives.last_mut().expect("the process has started");
         let how = describe_exit(status);
         life.to_ns = Some(now);
@@ -211,7 +244,10 @@ impl Instance {
         let has_failed = self.state == State::Running && !status.success();
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
-        let failures_max = if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 };
+        let failures_max = if faults == FaultState::None { FAILURES_MAX } else { FAILURES_MAX / 2 };
+        if !is_looping || self.failures == 0 {
+            self.failing_since = now;
+        }
         self.failures = if is_looping { failures_max.min(self.failures + 1) } else { 0 };
         let by_policy = match self.spec.restart {
             Restart::Never => false,
@@ -220,7 +256,13 @@ impl Instance {
         };
         if self.restarts.take().unwrap_or(by_policy) && self.failures < FAILURES_MAX {
             let delay = nanos(self.spec.restart_delay);
-            self.state = State::Due(now + delay.max(BACKOFF_MAX.min(delay << self.failures.saturating_sub(1))));
+            let due = now + delay.max(BACKOFF_MAX.min(delay << self.failures.saturating_sub(1)));
+            // As under an orchestrator, the delay keeps growing in a long outage.
+            let failing_for = now - self.failing_since;
+            let is_postponed = faults == FaultState::Active && failing_for > BACKOFF_MAX;
+            let postponed = if is_postponed { now + FAULT_BACKOFF_MAX.min(failing_for / 2) } else { due };
+            self.due_without_fault = is_postponed.then_some(due);
+            self.state = State::Due(due.max(postponed));
             return;
         }
         self.state = if self.state == State::Running && !has_failed { State::Finished } else { State::Down };
@@ -247,6 +289,30 @@ impl Instance {
         self.restarts = self.restarts.or(restarts);
         self.lives.last_mut().into_iter().for_each(|life| life.end = Some(description.to_owned()));
         true
+    }
+
+    /// Returns false if the process is not running, or if its host cannot stall a disk.
+    pub fn stall_disk(&mut self) -> bool {
+        let Some(child) = self.owner.child.borrow().clone() else { return false };
+        if self.disk_stalls == 0 {
+            self.stalled_before = self.stalled_calls();
+        }
+        let is_stalled = child.set_disk_stalled(true);
+        self.disk_stalls += u32::from(is_stalled);
+        is_stalled
+    }
+
+    /// Returns the number of calls that have waited.
+    pub fn end_disk_stall(&mut self) -> u64 {
+        self.disk_stalls -= 1;
+        if let Some(child) = self.owner.child.borrow().as_ref().filter(|_| self.disk_stalls == 0) {
+            child.set_disk_stalled(false);
+        }
+        self.stalled_calls() - self.stalled_before
+    }
+
+    fn stalled_calls(&self) -> u64 {
+        self.stalled_in_earlier_lives + self.owner.child.borrow().as_ref().map_or(0, |child| child.stalled_calls())
     }
 
     /// Stops the process permanently.

@@ -8,6 +8,7 @@ pub mod instance;
 pub mod launcher;
 mod output;
 pub mod programs;
+mod replacement;
 
 use std::{ffi::OsString, ops::Range, process::ExitStatus, rc::Rc};
 
@@ -15,7 +16,7 @@ use ferret_model::application::{Application, Command, Process, Ready, Role};
 use ferret_record::ProcessRecord;
 
 use self::{
-    instance::{Instance, State},
+    instance::{FaultState, Instance, State},
     launcher::{Launcher, SharedOutput, SpawnError, describe_exit, spawn},
 };
 use crate::{
@@ -144,7 +145,7 @@ impl Services {
     }
 
     pub fn command(&mut self) -> Option<&mut Instance> {
-        self.instances.last_mut().filter(|instance| instance.attached.is_some())
+        self.instances.iter_mut().find(|instance| instance.attached.is_some())
     }
 
     /// Makes a group of the instances that are in none yet.
@@ -170,7 +171,7 @@ impl Services {
         self.instances.iter().filter(|instance| instance.spec.role != Role::Helper)
     }
 
-    pub fn poll(&mut self, host: &mut impl Host, is_calm: bool) {
+    pub fn poll(&mut self, host: &mut impl Host, faults: FaultState) {
         self.launcher.assertions.get_mut().poll(self.launcher.recorder.now());
         for index in 0..self.groups.len() {
             if self.start_failure.is_none() && !matches!(self.groups[index].stage, Stage::Ready) {
@@ -180,7 +181,7 @@ impl Services {
                 }
             }
         }
-        self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, is_calm));
+        self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, faults));
     }
 
     /// Returns when the passing of time alone can change the state of a process. A start is polled at every tick.

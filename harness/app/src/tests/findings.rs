@@ -195,7 +195,8 @@ fn a_consumer_must_regain_its_rate_and_its_prefetch() {
 fn failed_attempts_need_backoff_and_a_pool_does_not() {
     let run = |pause: u64| {
         let script = start();
-        script.recorder.write().failed_dials.extend((0..50).map(|attempt| attempt * pause * MILLISECOND));
+        let dial = |attempt| crate::recording::FailedDial { began: attempt * pause * MILLISECOND, ended: 0 };
+        script.recorder.write().failed_dials.extend((0..50).map(dial));
         script.found()
     };
     assert_eq!([run(5), run(200), start().repeat(50, |script, _| script.connect()).found()], ["app-patience", "", ""]);

@@ -362,3 +362,35 @@ fn the_silence_of_a_dead_connection_does_not_prove_that_a_message_was_missing() 
     };
     assert_eq!([run(true), run(false)], [[Fate::Expired], [Fate::Lost]]);
 }
+
+#[test]
+fn a_consumer_stalls_if_it_comes_back_long_after_a_short_fault() {
+    let run = |fault, pause| {
+        let mut script = with_messages(1);
+        script.consume("q", false).disconnect(false).fault(fault).wait(pause);
+        script.process("worker").consume("q", false).deliver(0).ack().end(AS_IT_IS).found()
+    };
+    assert_eq!([run(1, 90_000), run(1, 20_000), run(60_000, 60_000)], ["app-stalls", "", ""]);
+}
+
+#[test]
+fn an_unknown_tag_is_reported_only_if_it_was_held_on_an_earlier_channel() {
+    let run = |stale_tag| {
+        let mut script = with_messages(1);
+        script.consume("q", false).deliver(0).disconnect(false).process("worker").consume("q", false);
+        redeliver(&mut script, 0).ack().client(ack(stale_tag)).end(AS_IT_IS).found()
+    };
+    assert_eq!([run(1), run(7)], ["app-tags", ""]);
+}
+
+#[test]
+fn a_failed_publish_of_a_handler_is_a_warning_only_if_its_input_came_again_and_the_checks_hold() {
+    let run = |is_acked, change: Change| {
+        let mut script = with_messages(1);
+        script.consume("q", false).deliver(0).send("", "q", false, "retry").when(is_acked, Script::ack);
+        script.disconnect(false).process("worker").consume("q", false);
+        script.when(!is_acked, |it| redeliver(it, 0).ack()).end(change).found()
+    };
+    assert_eq!(run(false, CHECKS_HOLD), "app-retries~");
+    assert_eq!([run(false, AS_IT_IS), run(true, CHECKS_HOLD)], ["app-retries"; 2]);
+}

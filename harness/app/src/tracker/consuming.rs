@@ -15,7 +15,7 @@ use ferret_events::{EventKind, Nanos, QueueId, Settle};
 use super::{Context, declaring::Declaring, take_tags};
 use crate::{
     message::Properties,
-    recording::{Consumer, Delivery, EndCause, Get, Seen, Settlement, Time},
+    recording::{Consumer, Delivery, EndCause, Get, Seen, Settlement, Time, UnknownTag},
 };
 
 /// The class id of `basic`.
@@ -203,6 +203,9 @@ impl Consuming {
         let covers_all = multiple && tag == 0;
         let is_known = self.unsettled.contains_key(&tag) || covers_all;
         if !is_known {
+            if self.after_unknown_tag.is_none() {
+                cx.recording.unknown_tags.push(UnknownTag { at: cx.now, channel: cx.channel, tag });
+            }
             self.after_unknown_tag.get_or_insert_default();
         }
         for (tag, index) in take_tags(&mut self.unsettled, tag, multiple) {

@@ -8,7 +8,7 @@ use ferret_events::{ChannelId, QueueId};
 use ferret_model::MessageCounter::{self, Acked, Confirmed, Delivered, Published};
 use warren_codec::{self as codec, FrequentMethod};
 
-use super::{FIXED_BYTES, METHOD, RawFrame, Tracker, covered_tags};
+use super::{FIXED_BYTES, METHOD, OpenChannel, RawFrame, Tracker, covered_tags};
 use crate::{
     proxy::relay::Side,
     recording::{Address, Name},
@@ -84,6 +84,23 @@ impl Tracker {
     /// Returns the channel's id and the tag of its last publish, if it is in confirm mode.
     pub fn last_tag(&self, channel: u16) -> Option<(ChannelId, u64)> {
         self.channels.get(&channel).and_then(|open| Some((open.id, open.publishing.last_tag?)))
+    }
+
+    /// Returns the tags of the channel's publishes that have no answer, in order.
+    pub fn unconfirmed_tags(&self, channel: u16) -> impl Iterator<Item = u64> {
+        self.channels.get(&channel).into_iter().flat_map(|open| open.publishing.unconfirmed.keys().copied())
+    }
+
+    /// Returns whether the publish with this tag has no answer.
+    pub fn awaits(&self, channel: u16, tag: u64) -> bool {
+        self.channels.get(&channel).is_some_and(|open| open.publishing.unconfirmed.contains_key(&tag))
+    }
+
+    /// Returns whether the connection is open, and has no unconfirmed publish and no unsettled delivery.
+    pub fn is_idle(&self) -> bool {
+        let is_idle =
+            |open: &OpenChannel| open.publishing.unconfirmed.is_empty() && open.consuming.unsettled.is_empty();
+        self.has_had_channel && self.closing.is_none() && self.channels.values().all(is_idle)
     }
 
     /// Returns the channel and the tag of each active consumer of `queue`, or of any queue.

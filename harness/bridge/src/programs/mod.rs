@@ -195,6 +195,9 @@ impl Programs {
         let mut connection =
             Connection { programs: Rc::clone(&self), id, platform: platform.clone(), failure: Rc::clone(&failure) };
         let handshake = async {
+            if proxy.refuses() {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
             let stream = platform.dial(&client_address(node))?;
             self.state.borrow_mut().sockets.insert(id, stream.socket());
             self.copy_timeouts(id);
@@ -209,7 +212,8 @@ impl Programs {
         match result {
             Ok(stream) => {
                 self.change(|supervisor| supervisor.accept(id));
-                proxy.relay(connection, Dialled::new(machine, stream, failure), node, || None).await;
+                let timeouts = move || self.call(|supervisor| supervisor.timeouts(id));
+                proxy.relay(connection, Dialled::new(machine, stream, failure, timeouts), node, || None).await;
             }
             Err(error) => {
                 failure.set(Some(errno(&error)));

@@ -3,7 +3,7 @@
 
 use std::{mem, time::Duration};
 
-use ferret_events::{EventKind, nanos};
+use ferret_events::{EventKind, Nanos, nanos};
 use ferret_model::{
     Action, DrawnStep, MessageCounter, Trigger, TriggerEvent,
     application::{ApplicationTrigger, ProcessAction, ProtocolTrigger},
@@ -83,7 +83,7 @@ impl Scheduler {
             record.description = description;
             record.began_ns = Some(now.0.saturating_sub(held));
             self.recorder.record(EventKind::FaultBegan { fault });
-            self.active.insert(fault, step.lasts.is_some());
+            self.activate(fault, &step);
             Some(ProcessStep { fault, action, lasts: step.lasts })
         };
         due.into_iter().filter_map(begin).collect()
@@ -104,8 +104,23 @@ impl Scheduler {
     }
 
     #[doc(hidden)]
-    pub fn active_faults(&self) -> usize {
-        self.active.len()
+    pub fn active_faults(&self) -> impl Iterator<Item = u32> {
+        self.active.keys().copied()
+    }
+
+    /// Returns how long an active fault will last, if its step has `outlasts-load`.
+    #[doc(hidden)]
+    pub fn time_to_outlast(&self, fault: u32) -> Option<Duration> {
+        let ends = self.outlasting.get(&fault).filter(|_| self.active.contains_key(&fault))?;
+        Some(Duration::from_nanos(ends.0.saturating_sub(self.recorder.now().0)))
+    }
+
+    /// Records that a step's fault is active from now on.
+    pub(super) fn activate(&mut self, fault: u32, step: &DrawnStep) {
+        self.active.insert(fault, step.lasts.is_some());
+        if let Some(lasts) = step.lasts.filter(|_| self.scenario.steps[step.step].outlasts_load) {
+            self.outlasting.insert(fault, Nanos(self.recorder.now().0.saturating_add(nanos(lasts))));
+        }
     }
 
     /// Returns whether a step will begin or end at a known time.

@@ -55,7 +55,7 @@ impl TriggerTracker {
         match trigger {
             Trigger::Reached(counter, count) => self.count(*counter) >= *count,
             // The workload counts these events, and calls `Scheduler::fire_trigger`.
-            Trigger::Protocol(_) | Trigger::Request(_) => false,
+            Trigger::Protocol(_) | Trigger::Request(_) | Trigger::Frame(_) => false,
             Trigger::Happened(event) => self.fired.contains(event),
         }
     }
@@ -167,6 +167,7 @@ pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl
     let reason = match trigger {
         Trigger::Protocol(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Request(trigger) => format!("it waits for {}", trigger.describe()),
+        Trigger::Frame(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Reached(counter, count) => {
             return format!(
                 "its trigger never fired: {} of {count} messages were {}",
@@ -194,6 +195,7 @@ pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> Str
     match trigger {
         Trigger::Protocol(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Request(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
+        Trigger::Frame(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Reached(counter, count) => format!("once {count} messages were {}", counter.name()),
         Trigger::Happened(event) => match event {
             TriggerEvent::LeaderChanged(of) => format!("once {} had a new leader", queue(*of)),

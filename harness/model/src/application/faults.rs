@@ -4,9 +4,9 @@
 //! 1. In this file, add its variant, its descriptor, and its entries in `ProcessFault::ALL` and `process_keys`.
 //! 2. Add its key in `step_table.rs`.
 //! 3. Inject it in `run/faults.rs` of `ferret-app`.
-//! 4. If it acts on single frames, handle it in `proxy/relay.rs` of that crate.
+//! 4. If it acts on single frames, handle it in `proxy/relay/` of that crate.
 //!
-//! A swarm and an exploration choose from their own lists, so a new fault changes neither stored seeds nor gates.
+//! A swarm and an exploration choose from their own lists. The first version of the swarm must not get new faults.
 
 use std::{ops::Range, time::Duration};
 
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use super::link::{LinkFault, LinkOptions};
 use crate::{
     Action,
-    faults::{DEFAULTS, Fault, format_duration},
+    faults::{Capability, DEFAULTS, Fault, format_duration},
     step_table::StepTable,
     steps::StepChecker,
     values::{At, Field},
@@ -38,6 +38,13 @@ pub enum ProcessFault {
     Nack,
     Cancel,
     Block,
+    Refuse,
+    CloseOnAccept,
+    Forget,
+    DelayPublish,
+    ConsumerTimeout,
+    DiskStall,
+    Deploy,
     /// A fault between two processes.
     Link(LinkFault),
 }
@@ -63,7 +70,7 @@ pub(crate) struct Descriptor {
     pub(super) summary: &'static str,
 }
 
-/// A fault that ends by itself. Every backend supports the faults of processes, so none needs a capability.
+/// A fault that ends by itself.
 pub(super) const INSTANT: Fault = Fault { accepts_for: false, ..LASTING };
 /// A fault that accepts `for`.
 pub(super) const LASTING: Fault = Fault {
@@ -74,12 +81,33 @@ pub(super) const LASTING: Fault = Fault {
 
 const NOT_RUNNING: &str = "the process was not running";
 const NOT_CONNECTED: &str = "the process had no connection";
+const NOT_CONNECTING: &str = "the process had no connection, and tried to open none";
 
 impl ProcessFault {
     /// The faults of one process and of its connections to the broker.
-    pub const ALL: [Self; 12] = {
+    pub const ALL: [Self; 19] = {
         use ProcessFault::*;
-        [Kill, Stop, Pause, Restart, Reset, Churn, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block]
+        [
+            Kill,
+            Stop,
+            Deploy,
+            Pause,
+            DiskStall,
+            Restart,
+            Reset,
+            Churn,
+            BlackHole,
+            Refuse,
+            CloseOnAccept,
+            Forget,
+            LoseConfirm,
+            LoseAck,
+            Nack,
+            DelayPublish,
+            Cancel,
+            ConsumerTimeout,
+            Block,
+        ]
     };
 
     /// Returns [`Self::ALL`], and then the faults of links.
@@ -136,9 +164,57 @@ impl ProcessFault {
                 summary: "the connection breaks before the next ack reaches the broker, so the message is redelivered",
             },
             Self::Nack => &Descriptor {
-                fault: Fault { key: "nack", no_effect: "nothing was published in confirm mode", ..INSTANT },
+                fault: Fault { key: "nack", no_effect: "nothing was published in confirm mode", ..LASTING },
                 verb: "nack the next publish of",
-                summary: "the next publish in confirm mode reaches no queue, and is answered with basic.nack",
+                summary: "the next publish in confirm mode, or with `for` each one, reaches no queue and gets basic.nack",
+            },
+            Self::DelayPublish => &Descriptor {
+                fault: Fault {
+                    key: "delay-publish",
+                    no_effect: "no publish overtook another one in confirm mode",
+                    ..LASTING
+                },
+                verb: "delay the next publish of",
+                summary: "the next publish in confirm mode waits for its queues, so publishes to other queues are \
+                          confirmed first",
+            },
+            Self::Refuse => &Descriptor {
+                fault: Fault { key: "refuse", no_effect: NOT_CONNECTING, ..LASTING },
+                verb: "cut and refuse the connections of",
+                summary: "the process loses its connections, and every node refuses new ones",
+            },
+            Self::CloseOnAccept => &Descriptor {
+                fault: Fault { key: "close-on-accept", no_effect: NOT_CONNECTING, ..LASTING },
+                verb: "cut the connections, and close the new ones, of",
+                summary: "the process loses its connections, and new ones are accepted and closed, as by a load \
+                          balancer without a backend",
+            },
+            Self::Forget => &Descriptor {
+                fault: Fault { key: "forget", no_effect: "the process had no idle connection", ..LASTING },
+                verb: "forget the idle connections of",
+                summary: "each idle connection ends without a sign to the process, which learns of it when it next \
+                          sends something; the step ends then",
+            },
+            Self::ConsumerTimeout => &Descriptor {
+                fault: Fault { key: "consumer-timeout", no_effect: "no delivery was unacked", ..INSTANT },
+                verb: "time out the unacked deliveries of",
+                summary: "the broker closes each channel that has an unacked delivery, as after its consumer timeout",
+            },
+            Self::DiskStall => &Descriptor {
+                fault: Fault {
+                    key: "disk-stall",
+                    needs: Some(Capability::SimulatedDisk),
+                    no_effect: "the process changed no file",
+                    ..LASTING
+                },
+                verb: "stall the disk of",
+                summary: "each thread that changes a file waits until the step ends; only in virtual time",
+            },
+            Self::Deploy => &Descriptor {
+                fault: Fault { key: "deploy", no_effect: NOT_RUNNING, ..LASTING },
+                verb: "start a replacement beside",
+                summary: "a new process starts beside the old one, which is stopped at once, or with `for` when the \
+                          step ends",
             },
             Self::Cancel => &Descriptor {
                 fault: Fault { key: "cancel", no_effect: "there was no consumer that accepts basic.cancel", ..INSTANT },
@@ -192,8 +268,13 @@ impl ProcessAction {
             _ => self.process.as_deref().unwrap_or("the application").to_owned(),
         };
         let queue = self.queue.as_ref().map(|queue| format!(" on {queue}")).unwrap_or_default();
+        let verb = match (self.fault, lasts) {
+            (ProcessFault::Nack, Some(_)) => "nack the publishes of",
+            (ProcessFault::Deploy, None) => "replace",
+            (fault, _) => fault.descriptor().verb,
+        };
         let lasts = lasts.map(|lasts| format!(" for {}", format_duration(lasts))).unwrap_or_default();
-        format!("{} {process}{queue}{lasts}", self.fault.descriptor().verb)
+        format!("{verb} {process}{queue}{lasts}")
     }
 
     /// Returns the key and the value as they are written in a step.
@@ -275,10 +356,19 @@ impl StepTable {
             (LoseAck, &self.lose_ack),
             (Nack, &self.nack),
             (Block, &self.block),
+            (Refuse, &self.refuse),
+            (CloseOnAccept, &self.close_on_accept),
+            (Forget, &self.forget),
+            (DelayPublish, &self.delay_publish),
+            (ConsumerTimeout, &self.consumer_timeout),
+            (Deploy, &self.deploy),
         ] {
             if let Some(At { value, span }) = &field.0 {
                 add(fault, span, &value.process, None);
             }
+        }
+        if let Some(At { value, span }) = &self.disk_stall.0 {
+            add(DiskStall, span, &value.process, Some(("`node`", value.node.0.is_some())));
         }
         if let Some(At { value, span }) = &self.reset.0 {
             let is_set = value.node.0.is_some() || value.client.0.is_some();
@@ -301,6 +391,10 @@ impl StepChecker<'_> {
             let keys = format!("{others} or `process`");
             self.report_not_exactly_one_key(is_set, key.span, &what, &keys);
             return None;
+        }
+        if let Some(what) = step.disk_stall.value().and_then(|table| table.what.0.as_ref()) {
+            let help = "leave `what` out: every change of a file waits".to_owned();
+            self.problems.add(&what.span, "this key does not apply to a process", "it is for nodes", Some(help));
         }
         Some(ProcessAction {
             fault: key.fault,

@@ -2,8 +2,10 @@
 
 mod edit;
 pub(crate) mod faults;
+mod frame;
 pub(crate) mod link;
 mod request;
+mod situation;
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
@@ -11,7 +13,7 @@ pub(crate) mod trigger;
 mod write;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     path::{Path, PathBuf},
     time::Duration,
@@ -20,8 +22,10 @@ use std::{
 pub use self::{
     edit::{relative as relative_path, with_command},
     faults::{ProcessAction, ProcessFault},
+    frame::{FrameEvent, FrameTrigger},
     link::{LOSS_SCALE, LinkFault, LinkOptions, RequestError},
     request::{RequestFilter, RequestLabels, RequestPart, RequestTrigger},
+    situation::Situation,
     trigger::{ApplicationTrigger, EventFilter, Moment, ProtocolEvent, ProtocolTrigger, name_pattern},
 };
 use crate::{Scenario, Step, Trigger};
@@ -43,8 +47,12 @@ pub struct Application {
     pub quiet: Duration,
     pub keeps_data: bool,
     /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
-    /// exploration. If it is true, it always does, and a swarm draws their faults.
+    /// exploration. If it is true, it always does.
     pub links: Option<bool>,
+    /// The key `unexplored`: the situations that an exploration leaves out.
+    pub unexplored: BTreeSet<Situation>,
+    /// The stored seeds that were found with the first version of the swarm, and that keep its steps.
+    pub first_swarm_seeds: BTreeSet<u64>,
     pub processes: Vec<Process>,
     pub checks: Vec<Check>,
     /// The hash of the programs with which a reproducer was made.
@@ -173,6 +181,8 @@ impl Default for Application {
             quiet: QUIET,
             keeps_data: false,
             links: None,
+            unexplored: BTreeSet::new(),
+            first_swarm_seeds: BTreeSet::new(),
             processes: Vec::new(),
             checks: Vec::new(),
             programs_hash: None,

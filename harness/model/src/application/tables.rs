@@ -1,12 +1,15 @@
 //! The serde types of `[application]`, `[[processes]]` and `[[checks]]`, and their validation. See [`crate::file`].
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Application, Check, Command, Process, QUIET, Ready, Restart, Role};
+use super::{Application, Check, Command, Process, QUIET, Ready, Restart, Role, Situation};
 use crate::{
     Invariant, PANIC, Spread,
     check::Checker,
@@ -35,8 +38,10 @@ pub(crate) struct ApplicationTable {
     /// Whether the folder `FERRET_DATA` is kept after the run. Default false.
     keep_data: Field<bool>,
     /// Whether Ferret relays the connections between processes, and aims faults at their requests. Default: it does,
-    /// except that a swarm draws no such faults, and a live run relays them only for a step that needs it.
+    /// except that a live run relays them only for a step that needs it.
     links: Field<bool>,
+    /// The situations that an exploration leaves out, by the names of their columns.
+    unexplored: Vec<At<Name<names::SituationName>>>,
 }
 
 /// A process of your application. Ferret starts it, and steps can target it.
@@ -123,6 +128,8 @@ impl Checker<'_> {
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
             links: table.links.value().copied(),
+            unexplored: table.unexplored.iter().filter_map(|name| Situation::from_name(&name.value.text)).collect(),
+            first_swarm_seeds: BTreeSet::new(),
             processes: file.processes.iter().map(|at| self.process(&at.value, file)).collect(),
             checks: self.checks(file),
             programs_hash: file.repro.value().and_then(|repro| repro.programs.value().cloned()),
@@ -250,7 +257,8 @@ impl Checker<'_> {
             return;
         };
         let mut known: Vec<&str> = application.checks.iter().map(|check| check.name.as_str()).collect();
-        if !is_builtin_result(name) && !known.contains(&name.as_str()) {
+        let is_of_assertions = name.starts_with("assert:") || name == "assertions";
+        if !is_builtin_result(name) && !is_of_assertions && !known.contains(&name.as_str()) {
             known.extend(Invariant::ALL.map(Invariant::name));
             let help = Some(suggestion(name, &known));
             self.problems.add(span, format!("unknown invariant `{name}`"), "not an invariant or a check", help);

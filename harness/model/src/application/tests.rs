@@ -17,13 +17,29 @@ fn with_step(step: &str) -> Result<Scenario, String> {
 #[test]
 fn every_fault_and_trigger_survives_writing_and_parsing() {
     let before = "{ before = { acked = 3, process = 'billing-2', queue = 'q', redelivered = true }, nack = {} }";
-    for step in ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before.to_owned()]) {
+    let frame = "{ before = { frame = 2, name = 'basic.qos-ok' }, refuse = {}, for = '1h', outlasts-load = true }";
+    for step in ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before, frame].map(str::to_owned)) {
         let scenario = with_step(&step).unwrap();
         let again = Scenario::parse("shop.toml", &scenario.to_toml()).unwrap();
         let Step { action, trigger, .. } = &scenario.steps[0];
         assert!(step.contains(action.of_process().unwrap().fault.key()));
         assert_eq!(again.steps[0].action, *action);
         assert_eq!(again.steps[0].trigger, *trigger);
+        assert_eq!(again.steps[0].outlasts_load, step.contains("outlasts-load"));
+    }
+}
+
+#[test]
+fn a_key_that_cannot_work_in_its_step_is_refused() {
+    for (step, message) in [
+        ("{ before = { frame = 1, name = 'basic.qos' }, reset = { process = 'billing' } }", "unknown frame"),
+        ("{ before = { frame = 1, queue = 'q' }, reset = { process = 'billing' } }", "does not apply to a `frame`"),
+        ("{ at = '0s', refuse = {}, outlasts-load = true }", "`outlasts-load` has no effect"),
+        ("{ at = '0s', disk-stall = { process = 'billing', what = 'all' } }", "does not apply to a process"),
+        ("{ at = '0s', disk-stall = {} }", "needs exactly one of `node` or `process`"),
+    ] {
+        let problem = with_step(step).unwrap_err();
+        assert!(problem.contains(message), "{step}: {problem}");
     }
 }
 

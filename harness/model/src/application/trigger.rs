@@ -2,7 +2,7 @@
 
 use warren_platform::NodeId;
 
-use super::{RequestTrigger, faults::inline_table};
+use super::{FrameTrigger, RequestTrigger, faults::inline_table};
 use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, trigger::span, write::quoted};
 
 /// Whether the fault happens before or after the proxy forwards the event's frames.
@@ -17,6 +17,7 @@ pub enum Moment {
 pub enum ApplicationTrigger {
     Message(ProtocolTrigger),
     Request(RequestTrigger),
+    Frame(FrameTrigger),
 }
 
 /// The `nth` event of one kind that passes a filter.
@@ -62,6 +63,7 @@ impl ApplicationTrigger {
         match self {
             Self::Message(trigger) => trigger.moment,
             Self::Request(trigger) => trigger.moment,
+            Self::Frame(trigger) => trigger.moment,
         }
     }
 
@@ -69,6 +71,7 @@ impl ApplicationTrigger {
         match self {
             Self::Message(trigger) => trigger.nth,
             Self::Request(trigger) => trigger.nth,
+            Self::Frame(trigger) => trigger.nth,
         }
     }
 
@@ -76,6 +79,7 @@ impl ApplicationTrigger {
         match self {
             Self::Message(trigger) => trigger.describe(),
             Self::Request(trigger) => trigger.describe(),
+            Self::Frame(trigger) => trigger.describe(),
         }
     }
 }

@@ -26,6 +26,7 @@ impl Application {
 
     fn settings(&self) -> Table {
         let folder = self.folder.to_string_lossy();
+        let unexplored: Vec<&str> = self.unexplored.iter().map(|situation| situation.name()).collect();
         table([
             ("folder", (!folder.is_empty()).then(|| folder.as_ref().into())),
             ("setup", self.setup.as_ref().map(words)),
@@ -33,6 +34,7 @@ impl Application {
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
             ("links", self.links.map(Value::from)),
+            ("unexplored", (!unexplored.is_empty()).then(|| unexplored.into())),
         ])
     }
 

@@ -57,7 +57,7 @@ fn target_needs(target: &Target) -> Option<Capability> {
 
 fn trigger_needs(trigger: &Trigger) -> Option<Capability> {
     match trigger {
-        Trigger::Reached(..) | Trigger::Protocol(_) | Trigger::Request(_) => None,
+        Trigger::Reached(..) | Trigger::Protocol(_) | Trigger::Request(_) | Trigger::Frame(_) => None,
         Trigger::Happened(event) => match event {
             TriggerEvent::Down(_) | TriggerEvent::Restarted(_) | TriggerEvent::Redelivered(_) => None,
             TriggerEvent::LeaderChanged(_) => Some(Capability::QueueRoles),

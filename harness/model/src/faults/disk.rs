@@ -81,11 +81,12 @@ pub(crate) const DISK_STALL: Fault = Fault {
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-#[schemars(extend("required" = ["node"]))]
 pub(crate) struct DiskStallTable {
-    node: Field<OneOrMany>,
-    /// The operations that hang: only fsyncs (`sync`), or `all`. Default sync.
-    what: Field<Name<names::StallName>>,
+    pub(crate) node: Field<OneOrMany>,
+    /// A process of `[[processes]]`, instead of `node`.
+    pub(crate) process: Field<String>,
+    /// The operations of a node that hang: only fsyncs (`sync`), or `all`. Default sync.
+    pub(crate) what: Field<Name<names::StallName>>,
 }
 
 pub(crate) const DISK_ERROR: Fault = Fault {

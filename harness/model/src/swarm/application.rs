@@ -1,8 +1,7 @@
-//! Draws the faults for a scenario with processes: a few faults of the cluster at random times, and more faults of
-//! processes, most of them at protocol events.
+//! The first version of the draw for a scenario with processes. Stored seeds depend on it, so it must not change.
 //!
-//! The draw does not know which events a process has, so some steps never begin. Early events are likelier than late
-//! ones, because short runs have only those. No fault loses synced data, and no process is crashed unless it restarts.
+//! It draws a few faults of the cluster at random times, and more faults of processes, most of them at protocol events.
+//! It does not know which events a process has, so many steps never begin.
 
 use std::collections::BTreeSet;
 
@@ -25,11 +24,11 @@ const STREAM: u128 = 0x7072_6f63_6573_7365;
 const STEPS_MAX: u64 = 100;
 
 #[derive(Clone, Copy)]
-struct ClusterFault {
-    key: &'static str,
+pub(super) struct ClusterFault {
+    pub key: &'static str,
     /// The contents of the fault's table. `NODE` stands for its target.
-    table: &'static str,
-    has_duration: bool,
+    pub table: &'static str,
+    pub has_duration: bool,
 }
 
 const CLUSTER_FAULTS: [ClusterFault; 9] = [
@@ -46,13 +45,14 @@ const CLUSTER_FAULTS: [ClusterFault; 9] = [
 /// The faults from this index on need a second node.
 const FIRST_LINK_FAULT: usize = 6;
 
-/// The faults of processes that a swarm can draw.
+/// The faults of processes that this version draws.
 const PROCESS_FAULTS: [ProcessFault; 10] =
     [Kill, Stop, Pause, Reset, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block];
 
 /// Returns the faults of processes and of links that a swarm can draw.
 pub(super) fn drawn_faults() -> impl Iterator<Item = ProcessFault> {
-    PROCESS_FAULTS.into_iter().chain(LinkFault::ALL.map(Link))
+    let aimed = [Refuse, CloseOnAccept, Forget, DelayPublish, ConsumerTimeout, DiskStall, Deploy];
+    PROCESS_FAULTS.into_iter().chain(aimed).chain(LinkFault::ALL.map(Link))
 }
 
 /// Returns the text of the scenario with the steps of `seed`.
@@ -80,6 +80,11 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
         steps.extend(draw.rng.one_of(&of_processes).map(|(process, fault)| draw.process_step(process, fault)));
     }
     steps.extend(links::draw(scenario, swarm, seed));
+    write(scenario, swarm, seed, &steps)
+}
+
+/// Returns the text of the scenario with `steps`. Each has the keys of a step, without braces.
+pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, steps: &[String]) -> String {
     let table = |step: &String| {
         format!("{{ {step}, may-miss = true }}")
             .parse()
@@ -105,7 +110,7 @@ pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm) -> bool {
         || !process_faults(&scenario.application, swarm).is_empty()
 }
 
-fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {
+pub(super) fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {
     let possible = if scenario.cluster.nodes > 1 { &CLUSTER_FAULTS[..] } else { &CLUSTER_FAULTS[..FIRST_LINK_FAULT] };
     let is_allowed = |key| swarm.faults.iter().any(|kind| kind.name() == key);
     possible.iter().copied().filter(|fault| is_allowed(fault.key)).collect()
@@ -117,7 +122,7 @@ fn process_faults<'a>(application: &'a Application, swarm: &Swarm) -> Vec<(&'a P
     let pairs = processes.flat_map(|process| swarm.process_faults.iter().map(move |fault| (process, *fault)));
     let weight = |(process, fault): (&Process, ProcessFault)| match fault {
         Kill | Stop if process.restart == Restart::Never => 0,
-        Link(_) => 0,
+        _ if !PROCESS_FAULTS.contains(&fault) => 0,
         Kill => 6,
         Reset => 2,
         _ => 1,
@@ -157,7 +162,7 @@ impl Draw<'_> {
             (Moment::After, 1) => format!("{}, delay = \"{}ms\"", trigger.to_toml(), self.rng.log_uniform(1, 99)),
             _ => trigger.to_toml(),
         };
-        let lasts = if fault.accepts_for() && fault != Kill { self.duration() } else { String::new() };
+        let lasts = if fault.accepts_for() && !matches!(fault, Kill | Nack) { self.duration() } else { String::new() };
         format!("{start}, {}{lasts}", ProcessAction::new(fault, &process.name).to_toml())
     }
 

@@ -15,6 +15,7 @@
 //!
 //! With [`combinations`], a seed also generates whole workloads and sequences of related faults.
 
+mod aimed;
 mod application;
 mod clients;
 mod combinations;
@@ -28,6 +29,7 @@ mod text;
 
 use std::{collections::BTreeSet, time::Duration};
 
+pub use aimed::{RequestSpan, Survey};
 pub use kind::Kind;
 pub(crate) use text::put_steps;
 
@@ -51,6 +53,10 @@ pub struct Swarm {
     pub intensity: f64,
     /// The range of fault durations, sampled on a logarithmic scale.
     pub lasts: Spread<Duration>,
+    /// The longest fault of an aimed draw.
+    pub aimed_lasts_max: Duration,
+    /// Whether the steps for processes are aimed at the events of a run without faults (version 2).
+    pub is_aimed: bool,
     /// Whether to randomize the baseline network and disk behavior.
     pub weather: bool,
     /// Whether to randomize the client options that the file leaves unset.
@@ -72,6 +78,8 @@ impl Default for Swarm {
             process_faults: application::drawn_faults().collect(),
             intensity: 24.0,
             lasts: Spread { min: millis(100), max: millis(8_000) },
+            aimed_lasts_max: Duration::from_secs(300),
+            is_aimed: true,
             weather: true,
             clients: true,
             growth: true,
@@ -86,9 +94,23 @@ impl Scenario {
     /// without a swarm is returned unchanged.
     #[must_use]
     pub fn drawn_by_swarm(self, seed: u64) -> Self {
+        self.drawn_with_survey(seed, None)
+    }
+
+    /// Returns whether the steps of `seed` depend on a [`Survey`].
+    pub fn needs_survey(&self, seed: u64) -> bool {
+        let is_aimed = self.swarm.as_ref().is_some_and(|swarm| swarm.is_aimed);
+        is_aimed && self.has_processes() && !self.application.first_swarm_seeds.contains(&seed)
+    }
+
+    /// Like [`Self::drawn_by_swarm`]. The steps for processes are aimed at the events of `survey`, if there is one.
+    #[must_use]
+    pub fn drawn_with_survey(self, seed: u64, survey: Option<&Survey>) -> Self {
         let Some(swarm) = &self.swarm else { return self };
         let concrete = |swarm: &Swarm| {
-            let text = if self.has_processes() {
+            let text = if let Some(survey) = survey {
+                aimed::draw(&self, swarm, survey, seed)
+            } else if self.has_processes() {
                 application::draw(&self, swarm, seed)
             } else if swarm.combinations {
                 let (extended, drawn) = combinations::draw(&self, swarm, seed);
@@ -147,13 +169,15 @@ impl Checker<'_> {
             }
             let is_of_links = |name: &str| LinkFault::ALL.iter().any(|fault| ProcessFault::Link(*fault).key() == name);
             let listed = at.value.faults.value().into_iter().flatten().find(|name| is_of_links(&name.value.text));
-            if let Some(name) = listed.filter(|_| scenario.application.links != Some(true)) {
+            let draws_links = scenario.application.links.unwrap_or(swarm.is_aimed);
+            if let Some(name) = listed.filter(|_| !draws_links) {
                 let help = "write `links = true` under `[application]`".to_owned();
                 self.problems.add(&name.span, "this swarm draws no faults of links", "this is one", Some(help));
                 return;
             }
             let needs_builtin_clients = swarm.combinations || swarm.clients || swarm.growth;
-            if needs_builtin_clients || !application::can_draw(scenario, swarm) {
+            let can_draw = application::can_draw(scenario, swarm) || aimed::can_draw(scenario, swarm);
+            if needs_builtin_clients || !can_draw {
                 let help = "remove `combinations`, `clients` and `growth`, and allow a fault such as `kill` or `reset`";
                 let message = "this swarm cannot generate faults for `[[processes]]`";
                 self.problems.add(&at.span, message, "these settings are for built-in clients", Some(help.to_owned()));
@@ -187,7 +211,12 @@ impl Checker<'_> {
 
     pub(super) fn swarm(&mut self, field: &Field<SwarmTable>, has_processes: bool) -> Option<Swarm> {
         let Field(Some(at)) = field else { return None };
-        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations } = &at.value;
+        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations, version } =
+            &at.value;
+        if let Some(span) = span(version).filter(|_| !has_processes) {
+            let help = Some("leave it out".to_owned());
+            self.problems.add(span, "`version` has no effect", "it is only for `[[processes]]`", help);
+        }
         if combinations.or(false) {
             let spans = [("intensity", span(intensity)), ("for", span(lasts))];
             for (key, span) in spans.into_iter().chain([("clients", span(clients)), ("growth", span(growth))]) {
@@ -205,6 +234,7 @@ impl Checker<'_> {
             kinds.retain(|kind| kind.name() != name.value.text);
         }
         let shortest = Duration::from_millis(1);
+        let has_lasts = lasts.0.is_some();
         let lasts = self.duration_range(lasts, defaults.lasts, shortest..=Duration::from_secs(3_600));
         if kinds.is_empty() && !has_processes && !self.problems.any_within(&at.span) {
             let help = "list a kind under `faults` that is not under `without`, or remove both keys".to_owned();
@@ -220,6 +250,8 @@ impl Checker<'_> {
             process_faults: allowed_process_faults(&at.value),
             intensity: intensity.or(defaults.intensity),
             lasts,
+            aimed_lasts_max: if has_lasts { lasts.max } else { defaults.aimed_lasts_max },
+            is_aimed: version.or(2) == 2,
             weather: weather.or(defaults.weather),
             clients: clients.or(false),
             growth: growth.or(false),

@@ -20,6 +20,9 @@ impl Scenario {
         if let Some(lasts) = step.lasts {
             let _ = write!(text, ", for = {}", times(lasts));
         }
+        if step.outlasts_load && step.lasts.is_some() {
+            text.push_str(", outlasts-load = true");
+        }
         if step.may_miss {
             text.push_str(", may-miss = true");
         }
@@ -42,6 +45,7 @@ impl Scenario {
                 return ProtocolTrigger { moment, ..trigger.clone() }.to_toml() + &delay;
             }
             Some(Trigger::Request(trigger)) => return trigger.to_toml() + &delay,
+            Some(Trigger::Frame(trigger)) => return trigger.to_toml() + &delay,
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}
         }

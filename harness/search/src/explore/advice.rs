@@ -17,7 +17,6 @@ use ferret_reports::{InvariantResult, RunRecord, WorkStory};
 use super::{
     Point,
     causes::{is_check, summary},
-    probes::PROBES,
 };
 
 const ACK_LAST: &str = "Ack only after the work is stored, and after the confirms of the messages that it publishes";
@@ -28,7 +27,12 @@ const KEEP: &str = "Store the message with the work that causes it, and publish 
                     mark it as sent";
 const WRITE_ATOMICALLY: &str = "Compute the new value in the write itself, make the write conditional on a version, or \
                                 lock the row from the read to the commit";
+const FINISH_FIRST: &str = "On SIGTERM, stop consuming, and ack the work in progress before closing the connection";
+const DROP_STALE_TAGS: &str = "Keep each delivery's channel with it, and drop its ack if that channel has closed";
 const SUBSCRIBE_AGAIN: &str = "Handle `basic.cancel` by subscribing again";
+
+/// Separates a fix from its evidence.
+const EVIDENCE: &str = ". Evidence: ";
 
 /// The findings about the application begin with this. The other results are about the broker, or are checks.
 const FINDING_PREFIX: &str = "app-";
@@ -45,6 +49,24 @@ pub struct FailedRun<'a> {
     /// The traffic of the run without faults.
     pub baseline: &'a Traffic,
     pub story: Option<&'a WorkStory>,
+}
+
+/// The evidence about a mistake in the traffic of a failed run.
+#[derive(Clone, Debug, Default)]
+pub struct Diagnosis {
+    /// The usual fix, followed by its evidence.
+    pub usual_fix: Option<String>,
+    /// Whether each message that the failed check names was delivered more often than without faults.
+    pub is_repeated: bool,
+    /// Whether the process handled a SIGTERM, and exited with status 0.
+    pub is_orderly_stop: bool,
+}
+
+impl Diagnosis {
+    /// Returns the fix without its evidence.
+    pub(super) fn fix(&self) -> Option<&str> {
+        self.usual_fix.as_deref()?.split(EVIDENCE).next()
+    }
 }
 
 /// The last fault of the run.
@@ -72,6 +94,17 @@ struct Advice<'a> {
 }
 
 impl<'a> FailedRun<'a> {
+    pub fn diagnose(&self) -> Diagnosis {
+        let check = self.run.violated().find(|result| is_check(result, self.application));
+        let named = check.map(|check| self.named_messages(check)).unwrap_or_default();
+        let is_repeated = |id: &&str| deliveries(self.traffic, id).count() > deliveries(self.baseline, id).count();
+        Diagnosis {
+            usual_fix: self.usual_fix(),
+            is_repeated: !named.is_empty() && named.iter().all(is_repeated),
+            is_orderly_stop: self.traffic.has_orderly_stop,
+        }
+    }
+
     /// Returns the fix, followed by its evidence.
     pub fn usual_fix(&self) -> Option<String> {
         self.for_traffic().or_else(|| self.for_effects()).or_else(|| self.for_overtaken_write())
@@ -81,19 +114,19 @@ impl<'a> FailedRun<'a> {
     fn for_effects(&self) -> Option<String> {
         let effects = self.run.invariants.iter().find(|result| result.name == EFFECTS && result.lost.is_some())?;
         let (_, fix) = effects.explanation.as_deref()?.rsplit_once(". ")?;
-        Some(format!("{fix}. Evidence: {}", summary(effects)))
+        Some(format!("{fix}{EVIDENCE}{}", summary(effects)))
     }
 
     fn for_overtaken_write(&self) -> Option<String> {
         let arrow = self.story?.arrows.iter().find(|arrow| arrow.difference.as_deref() == Some(OVERTAKES))?;
-        Some(format!("{WRITE_ATOMICALLY}. Evidence: other work committed {} before the delayed work did", arrow.label))
+        Some(format!("{WRITE_ATOMICALLY}{EVIDENCE}other work committed {} before the delayed work did", arrow.label))
     }
 
     fn for_traffic(&self) -> Option<String> {
         let fault = Fault {
-            kind: PROBES[self.point.site.as_ref()?.probe].fault,
+            kind: self.point.site.as_ref()?.fault,
             process: self.point.target(self.events)?,
-            began_ns: self.run.faults.last().filter(|fault| fault.bit)?.began_ns?,
+            began_ns: self.run.faults.iter().max_by_key(|fault| fault.began_ns).filter(|it| it.bit)?.began_ns?,
         };
         let (checks, findings): (Vec<_>, Vec<_>) =
             self.run.violated().partition(|result| is_check(result, self.application));
@@ -101,11 +134,11 @@ impl<'a> FailedRun<'a> {
             return None;
         }
         let advice = self.ignored_cancel(&fault).or_else(|| match findings[..] {
-            [] => self.for_check(checks.first()?, &fault),
+            [] => self.stale_tag(&fault).or_else(|| self.for_check(checks.first()?, &fault)),
             [finding] => self.for_finding(finding, &fault),
             _ => None,
         })?;
-        Some(format!("{}. Evidence: {}", advice.fix.trim_end_matches('.'), advice.evidence))
+        Some(format!("{}{EVIDENCE}{}", advice.fix.trim_end_matches('.'), advice.evidence))
     }
 
     fn ignored_cancel(&self, fault: &Fault<'_>) -> Option<Advice<'a>> {
@@ -126,13 +159,34 @@ impl<'a> FailedRun<'a> {
         Some(Advice { fix: finding.remedy().filter(|_| went_on)?, evidence: summary(finding) })
     }
 
-    /// Returns the fix that fits every message which the last line of a failed check names.
-    fn for_check(&self, check: &InvariantResult, fault: &Fault<'_>) -> Option<Advice<'a>> {
+    /// Returns the ids of the messages that the last line of a failed check names.
+    fn named_messages(&self, check: &InvariantResult) -> Vec<&'a str> {
         let messages = self.traffic.messages.iter().chain(&self.baseline.messages);
         let ids: BTreeSet<&str> = messages.filter_map(|message| message.id.as_deref()).collect();
-        let words = check.lost.as_ref()?.split(|c: char| c.is_whitespace() || "\"'`,;=()[]{}<>".contains(c));
-        let named = words.filter_map(|word| ids.get(word).or_else(|| ids.get(word.trim_end_matches(['.', ':', '!']))));
-        let mut advice = named.map(|id| self.for_message(id, fault));
+        let line = check.lost.as_deref().unwrap_or_default();
+        let words = line.split(|c: char| c.is_whitespace() || "\"'`,;=()[]{}<>".contains(c));
+        let find = |word: &str| ids.get(word).or_else(|| ids.get(word.trim_end_matches(['.', ':', '!']))).copied();
+        words.filter_map(find).collect()
+    }
+
+    /// The check passed without the crash, and passes if the process crashes just after an ordinary ack.
+    fn stale_tag(&self, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let messages = self.traffic.messages.iter().filter(|_| self.point.tests_stale_tag());
+        let all = messages.flat_map(|message| &message.deliveries);
+        let before_crash =
+            all.filter(|it| it.process == fault.process && it.acked_ns.is_some_and(|at| fault.follows(at)));
+        let last = before_crash.filter(|it| it.earlier_holder.is_some()).max_by_key(|it| it.acked_ns)?;
+        let evidence = format!(
+            "just before the crash, {} acked delivery tag {}. It had held that tag on its lost channel, and the new \
+             channel had given it to another message",
+            fault.process, last.tag
+        );
+        Some(Advice { fix: DROP_STALE_TAGS, evidence })
+    }
+
+    /// Returns the fix that fits every message which a failed check names.
+    fn for_check(&self, check: &InvariantResult, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let mut advice = self.named_messages(check).into_iter().map(|id| self.for_message(id, fault));
         let first = advice.next()??;
         advice.all(|other| other.is_some_and(|other| other.fix == first.fix)).then_some(first)
     }
@@ -211,7 +265,7 @@ impl<'a> FailedRun<'a> {
             .flat_map(|message| &message.deliveries)
             .any(|other| other.queue == held.queue && other.acked_ns.is_some_and(|at| at < acked));
         (!was_overtaken).then(|| Advice {
-            fix: WORK_ATOMICALLY,
+            fix: if self.traffic.has_orderly_stop { FINISH_FIRST } else { WORK_ATOMICALLY },
             evidence: format!(
                 "the fault ended {} before its ack of {id}, which was then delivered again",
                 fault.process

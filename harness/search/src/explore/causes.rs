@@ -1,44 +1,130 @@
 //! Groups the failed runs of an exploration by their probable cause, and states each cause in one sentence.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use ferret_model::application::Application;
+use ferret_model::application::{Application, ProcessFault, Situation};
 use ferret_reports::{FailureCause, InvariantResult, RunRecord, Verdict};
 
-use super::Point;
+use super::{Point, advice::Diagnosis};
 
-/// Failures have the same cause if their faults hit the same process, and if they violate the same invariants in the
-/// same words. The caller fills in [`FailureCause::reproduce`] and [`FailureCause::remedy`].
-pub fn causes<'a>(
-    runs: impl Iterator<Item = (&'a Point, &'a RunRecord)>,
-    application: &Application,
-) -> Vec<FailureCause> {
-    let mut failed: Vec<_> =
-        runs.enumerate().filter(|(_, (_, run))| !matches!(run.verdict, Verdict::Pass | Verdict::Incomplete)).collect();
-    failed.sort_by_key(|(_, (point, _))| point.complexity());
-    let mut causes = Vec::<FailureCause>::new();
-    let mut known = BTreeMap::new();
-    for (index, (point, run)) in failed {
-        let (invariant, consequence) = consequence(run, application);
-        let violated: Vec<&String> = run.violated().map(|result| &result.name).collect();
-        let position = *known.entry((&point.group, violated, wording(&consequence))).or_insert(causes.len());
-        if position == causes.len() {
-            causes.push(FailureCause {
-                sentence: format!(
-                    "If {}, {}.{}",
-                    point.condition,
-                    consequence.trim_end_matches('.'),
-                    others(run, application)
-                ),
-                invariant: invariant.to_owned(),
-                remedy: String::new(),
-                points: Vec::new(),
-                reproduce: String::new(),
-            });
+/// The run of a point.
+#[derive(Clone, Copy)]
+pub struct Explored<'a> {
+    pub point: &'a Point,
+    pub run: &'a RunRecord,
+    pub diagnosis: &'a Diagnosis,
+}
+
+/// A kind of failure that a client handles with separate code.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Demand {
+    /// A crash, or the loss of a connection.
+    Interruption,
+    Nack,
+    Block,
+    Cancel,
+    Situation(Situation),
+}
+
+/// The parts of a failure that identify its cause.
+struct Signature<'a> {
+    group: &'a str,
+    /// The column of the matrix.
+    fault: &'a str,
+    /// The first violated invariant, and the words of its message.
+    symptom: (&'a str, BTreeSet<String>),
+    findings: BTreeSet<&'a str>,
+    /// The demand of the point itself, and then the simpler ones that it includes.
+    demands: Vec<Demand>,
+    diagnosis: &'a Diagnosis,
+}
+
+impl Signature<'_> {
+    /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
+    fn explains(&self, other: &Self) -> bool {
+        let [own, others] = [self.diagnosis, other.diagnosis];
+        if self.symptom != other.symptom || own.is_orderly_stop != others.is_orderly_stop {
+            return false;
         }
-        causes[position].points.push(index);
+        // A consumer that cannot take a duplicate fails wherever the duplicate comes from.
+        if own.is_repeated && others.is_repeated && !own.is_orderly_stop {
+            return true;
+        }
+        let shares_finding = self.findings == other.findings || !self.findings.is_disjoint(&other.findings);
+        let is_same_mistake = match own.fix().zip(others.fix()) {
+            Some((own, others)) => own == others,
+            None => other.demands.contains(&self.demands[0]),
+        };
+        self.group == other.group && (shares_finding || self.fault == other.fault) && is_same_mistake
     }
-    causes
+}
+
+fn demands(point: &Point) -> Vec<Demand> {
+    use Demand::{Block, Cancel, Interruption, Nack};
+    let outage = Demand::Situation(Situation::Outage);
+    match (point.situation, point.site.as_ref().and_then(|site| site.fault)) {
+        (Some(Situation::LongNack), _) | (None, Some(ProcessFault::Nack)) => vec![Nack],
+        (Some(Situation::LongBlock), _) | (None, Some(ProcessFault::Block)) => vec![Block],
+        (None, Some(ProcessFault::Cancel)) => vec![Cancel],
+        (None, _) => vec![Interruption],
+        (Some(Situation::Outage | Situation::LongOutage), _) => vec![outage, Interruption],
+        (Some(own @ (Situation::Balancer | Situation::Silence)), _) => {
+            vec![Demand::Situation(own), outage, Interruption]
+        }
+        (Some(own @ Situation::SecondCut), _) => {
+            vec![Demand::Situation(own), Demand::Situation(Situation::Balancer), outage, Interruption]
+        }
+        (Some(own @ Situation::BlockedCut), _) => vec![Demand::Situation(own), Block, Interruption],
+        (Some(own @ (Situation::Forgotten | Situation::SlowQueue | Situation::SlowJob | Situation::Deploy)), _) => {
+            vec![Demand::Situation(own), Interruption]
+        }
+    }
+}
+
+/// Starts a cause for each failure that no simpler one explains. The caller fills in [`FailureCause::reproduce`].
+pub fn causes<'a>(runs: impl Iterator<Item = Explored<'a>>, application: &Application) -> Vec<FailureCause> {
+    let has_failed = |(_, it): &(usize, Explored<'_>)| !matches!(it.run.verdict, Verdict::Pass | Verdict::Incomplete);
+    let mut failed: Vec<_> = runs.enumerate().filter(has_failed).collect();
+    failed.sort_by_key(|(_, explored)| explored.point.complexity());
+    let mut causes: Vec<(Vec<Signature<'_>>, FailureCause)> = Vec::new();
+    for (index, Explored { point, run, diagnosis }) in failed {
+        let (invariant, consequence) = consequence(run, application);
+        let findings = run.violated().filter(|result| !is_check(result, application));
+        let signature = Signature {
+            group: &point.group,
+            fault: point.label,
+            symptom: (invariant, wording(&consequence)),
+            findings: findings.map(|result| result.name.as_str()).collect(),
+            demands: demands(point),
+            diagnosis,
+        };
+        let has_other_fix = |known: &Signature<'_>| {
+            let differs = known.diagnosis.fix().zip(diagnosis.fix()).is_some_and(|(one, other)| one != other);
+            differs && !known.explains(&signature)
+        };
+        let explains = |known: &[Signature<'_>]| {
+            known.iter().any(|it| it.explains(&signature)) && !known.iter().any(has_other_fix)
+        };
+        if let Some((known, cause)) = causes.iter_mut().find(|(known, _)| explains(known)) {
+            known.push(signature);
+            cause.points.push(index);
+            continue;
+        }
+        let cause = FailureCause {
+            sentence: format!(
+                "If {}, {}.{}",
+                point.condition,
+                consequence.trim_end_matches('.'),
+                others(run, application)
+            ),
+            invariant: invariant.to_owned(),
+            remedy: diagnosis.usual_fix.clone().unwrap_or_default(),
+            points: vec![index],
+            reproduce: String::new(),
+        };
+        causes.push((vec![signature], cause));
+    }
+    causes.into_iter().map(|(_, cause)| cause).collect()
 }
 
 /// Returns the first violated invariant, and a clause that describes the failure.
@@ -78,9 +164,12 @@ pub(super) fn is_check(result: &InvariantResult, application: &Application) -> b
     application.checks.iter().any(|check| check.name == result.name)
 }
 
-/// Returns the words of a text without ids, numbers and plurals.
+/// Returns the words of a text without ids, plurals, and numbers other than 0.
 pub(super) fn wording(text: &str) -> BTreeSet<String> {
-    let words = text.split_whitespace().filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
+    let words = text
+        .split_whitespace()
+        .map(|word| if word == "0" { "zero" } else { word })
+        .filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
     let words = words.map(|word| word.trim_matches(|c: char| !c.is_alphabetic()));
     words
         .filter(|word| word.len() > 3 && !["were", "more"].contains(word))

@@ -2,7 +2,8 @@
 //!
 //! Events are equivalent if they have the same process, kind, queue, routing key and `behaviour`, and so probably come
 //! from the same code. Every fault is tried at one early event of each class. The commonest faults are also tried at
-//! its first and its last event, where start-up and shutdown code runs. `requests` plans the points between processes.
+//! its first and its last event, where start-up and shutdown code runs. `requests` plans the points between processes,
+//! and `situations` the longer and combined faults that each process gets once.
 
 pub(crate) mod advice;
 mod behaviour;
@@ -11,11 +12,13 @@ pub(crate) mod coverage;
 pub(crate) mod planner;
 mod probes;
 mod requests;
+pub(crate) mod schedule;
+pub(crate) mod situations;
 #[cfg(test)]
 mod tests;
 pub(crate) mod warnings;
 
-use ferret_model::application::{ProtocolEvent, ProtocolTrigger, name_pattern as pattern};
+use ferret_model::application::{ProcessFault, ProtocolEvent, ProtocolTrigger, Situation, name_pattern as pattern};
 
 pub use crate::compat::explore::*;
 
@@ -36,19 +39,36 @@ pub struct Point {
     label: &'static str,
     /// A fault with a lower rank depends less on timing, and finds more mistakes.
     rank: usize,
-    /// Whether this is the first or the last event of a longer class.
-    is_edge: bool,
+    round: Round,
+    situation: Option<Situation>,
+    /// The points that are planned if this one's run passes.
+    follow_up: Option<situations::FollowUp>,
     /// `None` for a point at a request.
     site: Option<EventSite>,
 }
 
-/// The AMQP event of a point's last step.
+/// The points of one round are all tried before those of the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Round {
+    /// At the typical event of a class.
+    Typical,
+    /// Planned from the run of a typical point.
+    FollowUp,
+    /// At the first or the last event of a longer class.
+    Edge,
+    /// Two independent faults, for `--depth 2`.
+    Pair,
+}
+
+/// The AMQP event at which a point is aimed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EventSite {
     trigger: ProtocolTrigger,
     route: Route,
-    /// An index into [`probes::PROBES`].
-    probe: usize,
+    /// The fault of the last step. `None` for the kill of a node.
+    fault: Option<ProcessFault>,
+    /// Whether a second fault may follow, with `--depth 2`.
+    is_common: bool,
 }
 
 impl Point {
@@ -64,7 +84,13 @@ impl Point {
 
     /// Orders points so that the one which is easiest to understand and to repeat comes first.
     fn complexity(&self) -> impl Ord + use<> {
-        (self.steps.len(), self.rank, self.is_edge)
+        (self.round == Round::Pair, self.situation.is_some(), self.steps.len(), self.rank, self.round)
+    }
+
+    /// Orders the rows of the matrix. Those of two independent faults come last.
+    #[doc(hidden)]
+    pub fn row_order(&self) -> impl Ord + use<> {
+        (self.round == Round::Pair, self.row)
     }
 
     /// Returns the instance whose AMQP event triggered the last step in a run with these `events`.

@@ -12,7 +12,7 @@ use ferret_model::{
 };
 
 use super::{
-    EventSite, Point, Route,
+    EventSite, Point, Round, Route,
     behaviour::{Behaviour, behaviours},
     pattern,
     probes::{PROBES, Probe},
@@ -37,19 +37,25 @@ pub struct Planner<'a> {
 }
 
 /// The equivalent events of a run.
-struct Class {
+pub(super) struct Class {
     /// Selects a superset of the events.
     trigger: ProtocolTrigger,
-    route: Route,
+    pub route: Route,
     /// "acks a message from orders".
-    predicate: String,
+    pub predicate: String,
     /// Indexes into the run's events.
-    events: Vec<usize>,
+    pub events: Vec<usize>,
 }
 
 impl Class {
-    fn steady_position(&self) -> usize {
+    pub fn steady_position(&self) -> usize {
         steady_position(self.events.len())
+    }
+
+    /// Returns the trigger that fires just after the event with this index.
+    pub fn trigger_at(&self, events: &[ProtocolEvent], index: usize) -> ProtocolTrigger {
+        let nth = events[..=index].iter().filter(|earlier| self.trigger.counts(earlier)).count() as u64;
+        ProtocolTrigger { nth, ..self.trigger.clone() }
     }
 }
 
@@ -66,11 +72,12 @@ impl Planner<'_> {
             let last = class.events.len() - 1;
             let steady = class.steady_position();
             for position in BTreeSet::from([0, steady, last]) {
-                points.extend(self.points(events, &class, class.events[position], position != steady));
+                let round = if position == steady { Round::Typical } else { Round::Edge };
+                points.extend(self.points(events, &class, class.events[position], round));
             }
         }
         points.extend(self.requests().iter().flat_map(RequestPlanner::points));
-        points.sort_by_key(|point| (point.is_edge, point.rank));
+        points.sort_by_key(|point| (point.round, point.rank));
         points
     }
 
@@ -78,7 +85,7 @@ impl Planner<'_> {
     ///
     /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
     pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {
-        if first.is_edge || first.site.as_ref().is_none_or(|site| !PROBES[site.probe].is_common) {
+        if first.round != Round::Typical || first.site.as_ref().is_none_or(|site| !site.is_common) {
             return Vec::new();
         }
         let is_recovery =
@@ -86,7 +93,7 @@ impl Planner<'_> {
         let mut points = Vec::new();
         for class in self.classes(events) {
             let Some(index) = class.events.iter().find(|index| is_recovery(&events[**index])) else { continue };
-            points.extend(self.points(events, &class, *index, true).into_iter().map(|second| Point {
+            points.extend(self.points(events, &class, *index, Round::Pair).into_iter().map(|second| Point {
                 steps: [first.steps.clone(), second.steps].concat(),
                 event: format!("after a fault: {}", second.event),
                 condition: format!("{}, and then {}", first.condition, second.condition),
@@ -152,7 +159,7 @@ impl Planner<'_> {
         notes
     }
 
-    fn requests(&self) -> Option<RequestPlanner<'_>> {
+    pub(super) fn requests(&self) -> Option<RequestPlanner<'_>> {
         self.flow.map(|flow| RequestPlanner { application: self.application, flow })
     }
 
@@ -161,7 +168,7 @@ impl Planner<'_> {
         self.requests().is_some_and(|requests| requests.sees_writes(group, server))
     }
 
-    fn classes(&self, events: &[ProtocolEvent]) -> Vec<Class> {
+    pub(super) fn classes(&self, events: &[ProtocolEvent]) -> Vec<Class> {
         classes(events, &self.flow.map(|flow| behaviours(flow, events)).unwrap_or_default())
     }
 
@@ -193,7 +200,7 @@ impl Planner<'_> {
         starts.flat_map(|start| [start.max(1), start + 1]).collect()
     }
 
-    fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, is_edge: bool) -> Vec<Point> {
+    fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, round: Round) -> Vec<Point> {
         let event @ ProtocolEvent { group, .. } = &events[index];
         let process = self.application.processes.iter().find(|it| it.name == *group && it.role != Role::Helper);
         let Some(process) = process.filter(|it| it.faults != Some(false)) else { return Vec::new() };
@@ -205,14 +212,13 @@ impl Planner<'_> {
             }
             Some(_) => true,
         };
-        let nth = events[..=index].iter().filter(|earlier| class.trigger.counts(earlier)).count() as u64;
         let mut points = Vec::new();
         for (number, probe) in PROBES.iter().enumerate() {
-            let fits_event = probe.kind == event.kind && (probe.is_common || !is_edge);
+            let fits_event = probe.kind == event.kind && (probe.is_common || round == Round::Typical);
             if !fits_event || !is_possible(probe) {
                 continue;
             }
-            let trigger = ProtocolTrigger { moment: probe.moment, nth, ..class.trigger.clone() };
+            let trigger = ProtocolTrigger { moment: probe.moment, ..class.trigger_at(events, index) };
             let action = match probe.fault {
                 Some(fault) => ProcessAction::new(fault, group).to_toml(),
                 None => format!("kill = {{ node = \"{}\" }}", event.node),
@@ -235,8 +241,15 @@ impl Planner<'_> {
                     subject: event.kind.noun().to_owned(),
                     label: probe.label,
                     rank: 10 * number,
-                    is_edge,
-                    site: Some(EventSite { trigger: trigger.clone(), route: class.route.clone(), probe: number }),
+                    round,
+                    situation: None,
+                    follow_up: None,
+                    site: Some(EventSite {
+                        trigger: trigger.clone(),
+                        route: class.route.clone(),
+                        fault: probe.fault,
+                        is_common: probe.is_common,
+                    }),
                 });
             }
         }
@@ -245,7 +258,7 @@ impl Planner<'_> {
 }
 
 /// Returns the time from an event until its process next publishes or acks, or else until its next event.
-fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
+pub(super) fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
     let event = &events[index];
     let unknown = Duration::from_millis(20);
     let mut later =

@@ -42,6 +42,7 @@ use crate::cli::{
         interrupt::Interrupt,
         limits::Limits,
         pool,
+        run_thread::with_drawn_steps,
         simulate::Simulate,
         simulation, sweep,
         sweep::{Sweep, SweepResult},
@@ -340,7 +341,7 @@ pub(crate) fn run<S: Simulate>(
     // Save failing seeds before shrinking, which may fail. An error while saving does not change the results or the
     // exit code.
     if args.save_failures
-        && let Err(error) = failing_seeds::save(&sweep_result.records, streams.err)
+        && let Err(error) = failing_seeds::save(&sweep_result.records, &selection.scenarios, streams.err)
     {
         writeln!(streams.err, "ferret: failing seeds were not saved: {error}")?;
     }
@@ -433,7 +434,7 @@ fn shrink_failures<S: Simulate>(
         let mut scenario = sweep.scenarios[run.scenario as usize].clone();
         scenario.sabotage = args.sabotage_of(&scenario).or(scenario.sabotage);
         scenario.run.client = args.client.unwrap_or(scenario.run.client);
-        let scenario = Scenario { swarm: None, ..scenario.drawn_by_swarm(run.seed) };
+        let scenario = with_drawn_steps(simulate, scenario, run.seed, interrupt);
         let search = shrink::Search {
             scenario: &scenario,
             seed: run.seed,

@@ -36,7 +36,7 @@ use crate::cli::{
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
         pool,
-        run_thread::simulate_on_new_thread,
+        run_thread::{simulate_on_new_thread, with_drawn_steps},
         simulate::{RunRequest, Simulate},
         simulation,
         trial_runner::{PanicSilencer, TrialRunner},
@@ -173,7 +173,7 @@ pub(crate) fn shrink<S: Simulate>(
     }
     let found_by = ferret_engine::replay_command(&changed, seed, args.sabotage, args.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
-    let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
+    let changed = with_drawn_steps(simulate, changed, seed, interrupt);
     let search = Search {
         scenario: &changed,
         seed,

@@ -96,18 +96,19 @@ impl Selection {
         selection
     }
 
-    fn add(&mut self, scenario: Scenario, file: &Path) {
+    fn add(&mut self, mut scenario: Scenario, file: &Path) {
         let stored = regressions::path_of(file);
-        let seeds = match read_text(&stored) {
-            Ok(text) => match regressions::parse(&stored.to_string_lossy(), &text) {
-                Ok(seeds) => seeds.into_iter().map(|one| one.seed).collect(),
+        let entries = match read_text(&stored) {
+            Ok(text) => match regressions::parse_entries(&stored.to_string_lossy(), &text) {
+                Ok(entries) => entries,
                 Err(problem) => return self.invalid.push((stored, vec![problem])),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return self.unreadable.push((stored, error)),
         };
+        scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect();
         self.scenarios.push(scenario);
-        self.regression_seeds.push(seeds);
+        self.regression_seeds.push(entries.iter().map(|entry| entry.seed).collect());
     }
 
     /// Returns each scenario with its saved regression seeds.

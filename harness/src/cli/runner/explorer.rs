@@ -1,6 +1,6 @@
 //! Executes an exploration: one run without faults, and then one run for each failure point.
 
-use std::{collections::BTreeSet, io, path::Path};
+use std::{collections::BTreeSet, io, path::Path, time::Duration};
 
 use ferret_app::internal::Observations;
 use ferret_flow::Flow;
@@ -10,7 +10,9 @@ use ferret_record::traffic::Traffic;
 use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict};
 use ferret_search::{
     explore::Point,
-    internal::{Coverage, FailedRun, Planner, causes, warnings},
+    internal::{
+        Coverage, Diagnosis, Explored, FailedRun, Observed, Planner, Schedule, SituationPlanner, causes, warnings,
+    },
 };
 use ferret_text::problem::Problem;
 use warren_types::text::quoted;
@@ -52,11 +54,11 @@ impl Explorer<'_> {
     /// # Errors
     /// If a live run fails, or a file cannot be written.
     pub(crate) fn run(&self, mut progress: impl FnMut(&RunRecord, &Path, usize)) -> Result<Exploration, LiveError> {
-        let application = &self.scenario.application;
-        let mut search = Search::new(application, self.can_kill_nodes());
+        let mut search = Search::new(self.scenario, self.can_kill_nodes());
         let mut runs = Vec::new();
         let mut scenarios = vec![self.derive(self.name.to_owned(), None)?];
-        for depth in 0..=self.depth {
+        let has_virtual_time = matches!(self.backend, Backend::Simulation(_));
+        while runs.len() < scenarios.len() {
             let first = runs.len();
             let reference = search.reference.clone();
             let trials: Vec<Trial<'_>> =
@@ -66,16 +68,21 @@ impl Explorer<'_> {
                 let observations = observations.take().unwrap_or_default();
                 self.trials.artifacts.record_write(self.save(trials[index].scenario, &trials[index].folder));
                 next[index] = match (first + index).checked_sub(1) {
-                    None => search.add_baseline(run, observations),
-                    Some(point) => search.add_run(point, run, &observations, depth < self.depth),
+                    None => search.add_baseline(run, observations, has_virtual_time),
+                    Some(point) => search.add_run(point, run, &observations, self.depth > 1),
                 };
-                progress(run, &trials[index].folder, scenarios.len() + next.iter().map(Vec::len).sum::<usize>());
+                let waiting = search.schedule.waiting() + next.iter().map(Vec::len).sum::<usize>();
+                progress(run, &trials[index].folder, scenarios.len() + waiting);
             })?;
             runs.extend(outcomes.into_iter().map(|outcome| outcome.record));
-            for point in next.into_iter().flatten() {
+            search.schedule.add(next.into_iter().flatten());
+            if runs.len() < scenarios.len() {
+                break;
+            }
+            for point in search.schedule.next_round() {
                 let name = format!("{}.{:03}-{}", self.name, scenarios.len(), point.slug());
                 scenarios.push(self.derive(name, Some(&point))?);
-                search.planned.push(PlannedPoint { point, usual_fix: None });
+                search.planned.push(PlannedPoint::new(point));
             }
         }
         let mut exploration = search.finish(runs);
@@ -146,7 +153,9 @@ pub(crate) fn with_fault_steps(scenario: &Scenario, steps: &[String], seed: u64)
 /// The plan of an exploration, and the evidence from its finished runs.
 struct Search<'a> {
     application: &'a Application,
+    load: Duration,
     can_kill_nodes: bool,
+    schedule: Schedule,
     record: ExplorationRecord,
     planned: Vec<PlannedPoint>,
     /// The traffic of the run without faults.
@@ -158,14 +167,22 @@ struct Search<'a> {
 
 struct PlannedPoint {
     point: Point,
-    /// Set if the point's run has failed, and its evidence supports a fix.
-    usual_fix: Option<String>,
+    /// Empty unless the point's run has failed.
+    diagnosis: Diagnosis,
+}
+
+impl PlannedPoint {
+    fn new(point: Point) -> Self {
+        Self { point, diagnosis: Diagnosis::default() }
+    }
 }
 
 impl<'a> Search<'a> {
-    fn new(application: &'a Application, can_kill_nodes: bool) -> Self {
+    fn new(scenario: &'a Scenario, can_kill_nodes: bool) -> Self {
         Self {
-            application,
+            application: &scenario.application,
+            load: scenario.run.duration,
+            schedule: Schedule::default(),
             can_kill_nodes,
             record: ExplorationRecord::default(),
             planned: Vec::new(),
@@ -176,45 +193,55 @@ impl<'a> Search<'a> {
     }
 
     /// Records the run without faults. Returns the points to try.
-    fn add_baseline(&mut self, run: &RunRecord, observations: Observations) -> Vec<Point> {
+    fn add_baseline(&mut self, run: &RunRecord, observations: Observations, has_virtual_time: bool) -> Vec<Point> {
         if run.verdict != Verdict::Pass {
             return Vec::new();
         }
         let planner = planner(self.application, self.can_kill_nodes, &observations);
         self.record.events = observations.events.len() as u64;
         self.record.untested = planner.untested(&observations.events);
-        let points = planner.first_faults(&observations.events);
+        let mut points = planner.first_faults(&observations.events);
+        let baseline = observed(&observations);
+        let situations = SituationPlanner { planner: &planner, baseline, load: self.load, has_virtual_time };
+        self.record.untested.extend(situations.extend(&mut points));
         self.baseline = observations.application.traffic;
         self.reference = Some(observations.flow);
         points
     }
 
-    /// Records the run of the planned point `index`. With `adds_fault`, returns the points that add a second fault.
+    /// Records the run of the planned point `index`. Returns the points that follow from it, and with `adds_fault`
+    /// also those that add a second fault.
     fn add_run(&mut self, index: usize, run: &RunRecord, observations: &Observations, adds_fault: bool) -> Vec<Point> {
         let Self { application, can_kill_nodes, .. } = *self;
         let events = &observations.events;
-        let PlannedPoint { point, usual_fix } = &mut self.planned[index];
+        let PlannedPoint { point, diagnosis } = &mut self.planned[index];
         self.coverage.add(point, run, events);
         if run.verdict == Verdict::Violated {
             let traffic = &observations.application.traffic;
             let story = observations.application.story.as_ref();
-            *usual_fix =
-                FailedRun { application, point, run, events, traffic, baseline: &self.baseline, story }.usual_fix();
+            *diagnosis =
+                FailedRun { application, point, run, events, traffic, baseline: &self.baseline, story }.diagnose();
+            self.schedule.record_failure(point);
         }
-        match run.faults.first().filter(|fault| fault.bit).and_then(|fault| fault.began_ns) {
-            Some(began) if adds_fault && run.verdict == Verdict::Pass => {
-                planner(application, can_kill_nodes, observations).second_faults(point, events, began)
-            }
-            _ => Vec::new(),
+        let has_passed = run.verdict == Verdict::Pass && run.faults.iter().all(|fault| fault.bit);
+        let Some(began) = run.faults.iter().filter_map(|fault| fault.began_ns).min().filter(|_| has_passed) else {
+            return Vec::new();
+        };
+        let mut points = point.follow_ups(observed(observations), began);
+        if adds_fault {
+            points.extend(planner(application, can_kill_nodes, observations).second_faults(point, events, began));
         }
+        points
     }
 
     /// `runs` has the run without faults, and then the runs of the first planned points.
     fn finish(self, mut runs: Vec<RunRecord>) -> Exploration {
-        let Self { application, mut record, planned, baseline, coverage, .. } = self;
-        let rows: BTreeSet<_> =
-            planned.iter().map(|it| (it.point.steps.len(), it.point.row, &it.point.event)).collect();
-        record.planned_rows = rows.into_iter().map(|(_, _, event)| event.clone()).collect();
+        let Self { application, mut record, mut schedule, mut planned, baseline, coverage, .. } = self;
+        while schedule.waiting() > 0 {
+            planned.extend(schedule.next_round().into_iter().map(PlannedPoint::new));
+        }
+        let rows: BTreeSet<_> = planned.iter().map(|it| (it.point.row_order(), &it.point.event)).collect();
+        record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
         let mut with_faults = runs.split_off(runs.len().min(1)).into_iter();
         let mut tried = Vec::new();
         let mut skipped = Vec::new();
@@ -224,20 +251,20 @@ impl<'a> Search<'a> {
                 None => skipped.push(planned.point),
             }
         }
-        let row = |point: &Point| (point.steps.len(), point.row);
-        tried.sort_by_key(|(planned, _)| row(&planned.point));
-        skipped.sort_by_key(row);
+        tried.sort_by_key(|(planned, _)| planned.point.row_order());
+        skipped.sort_by_key(Point::row_order);
         let (points, with_faults): (Vec<_>, Vec<_>) = tried.into_iter().unzip();
         let explored = || points.iter().map(|planned| &planned.point).zip(&with_faults);
 
         record.skipped = (skipped.len() + usize::from(runs.is_empty())) as u64;
         record.skipped_points = skipped.iter().map(skipped_point).collect();
         record.points = explored().map(|(point, run)| failure_point(point, run)).collect();
-        record.causes = causes(explored(), application);
+        let diagnosed = points.iter().zip(&with_faults);
+        let diagnosed = diagnosed.map(|(PlannedPoint { point, diagnosis }, run)| Explored { point, run, diagnosis });
+        record.causes = causes(diagnosed, application);
         for cause in &mut record.causes {
             let first = cause.points[0];
             cause.reproduce.clone_from(&with_faults[first].replay);
-            cause.remedy = points[first].usual_fix.clone().unwrap_or_default();
         }
         if let Some(without_faults) = runs.first() {
             record.broker.clone_from(&without_faults.broker);
@@ -254,6 +281,10 @@ impl<'a> Search<'a> {
 fn planner<'a>(application: &'a Application, can_kill_nodes: bool, observations: &'a Observations) -> Planner<'a> {
     let flow = observations.flow.has_links.then_some(&observations.flow);
     Planner { application, can_kill_nodes, fsyncs: &observations.fsyncs, flow }
+}
+
+fn observed(observations: &Observations) -> Observed<'_> {
+    Observed { events: &observations.events, frames: &observations.frames, traffic: &observations.application.traffic }
 }
 
 fn skipped_point(point: &Point) -> SkippedPoint {

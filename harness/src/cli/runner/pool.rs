@@ -186,9 +186,10 @@ impl<S: Simulate> Pool<'_, S> {
         self.artifacts.record_write(artifacts::write_run(&job.folder, run, self.keep));
         if job.uses_swarm() {
             // The text in an application's record is masked, and cannot be run.
-            let drawn = match job.scenario.has_processes() {
-                true => options.scenario_for_seed(job.scenario, job.seed),
-                false => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
+            let drawn = match first.observations.and_then(|observations| observations.drawn) {
+                Some(drawn) => drawn,
+                None if job.scenario.has_processes() => job.scenario.clone(),
+                None => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
             };
             if drawn.text != job.scenario.text {
                 let copy = copy_for_folder(&drawn, &job.folder);

@@ -26,6 +26,18 @@ pub(crate) fn simulate_on_new_thread<S: Simulate>(
     simulate_and_time(simulate, request, interrupt, &Progress::default()).simulated
 }
 
+/// Returns the scenario with the steps that its swarm draws for `seed`, and without the swarm.
+pub(crate) fn with_drawn_steps<S: Simulate>(
+    simulate: &S,
+    scenario: Scenario,
+    seed: u64,
+    interrupt: &Interrupt,
+) -> Scenario {
+    let run = || simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt).observations?.drawn;
+    let aimed = scenario.needs_survey(seed).then(run).flatten();
+    Scenario { swarm: None, ..aimed.unwrap_or_else(|| scenario.drawn_by_swarm(seed)) }
+}
+
 pub(crate) struct Timed<E> {
     pub(crate) simulated: Simulated<E>,
     /// The CPU time of all the run's threads, or its wall time if the OS does not report CPU time.

@@ -38,8 +38,8 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause, style:
         let _ = writeln!(text, "{}", wrapped("   usual fix: ", &escape_line(&cause.remedy), style.width));
     }
     let label = if record.is_undecided(cause) { "undecided at" } else { "failed at" };
-    let points = pluralize(cause.points.len() as u64, "point");
-    let _ = writeln!(text, "   {label}: {points}\n   reproduce: {}", cause.reproduce);
+    let points = wrapped(&format!("   {label}: "), &escape_line(&record.describe_points(cause)), style.width);
+    let _ = writeln!(text, "{points}\n   reproduce: {}", cause.reproduce);
     text
 }
 
@@ -58,7 +58,9 @@ fn warning(warning: &ExplorationWarning, style: Style) -> String {
 fn matrix(record: &ExplorationRecord, style: Style) -> String {
     let mut lines = Vec::new();
     let mut marks = BTreeMap::new();
+    let mut faults = Vec::new();
     for table in record.tables() {
+        faults.extend(table.faults.iter().copied().filter(|fault| !faults.contains(fault)).collect::<Vec<_>>());
         let events = &table.events;
         // The requests of one kind of work share the beginning of their rows, which becomes a heading.
         let split = |event: &str| {
@@ -96,7 +98,6 @@ fn matrix(record: &ExplorationRecord, style: Style) -> String {
         }
         lines.push(String::new());
     }
-    let faults = record.columns();
     let cells = marks.into_iter().rev().map(|((_, text), meaning)| (text, meaning));
     let empty = [("(empty)", "the fault does not apply")];
     let columns = faults.iter().filter_map(|fault| Some((*fault, describe_fault(fault)?)));

@@ -7,11 +7,13 @@ use crate::{
     findings::{Conclusion, Wait},
     intervals::TRANSIT_TIME_MAX,
     ledger::{Account, Ledger, Outcome},
-    recording::{Address, Answer, ExitCause, Process, Time},
+    recording::{Address, Answer, Delivery, ExitCause, Process, Publish, Time},
 };
 
 /// A body that was accepted more often at one address does not identify a message.
 const SAME_BODY_MAX: usize = 3;
+/// The input of a publish is looked for among this many of its process's latest deliveries.
+const HELD_MAX: usize = 1_000;
 
 /// The publishes that share a `message_id`, a body, or a publisher and an address.
 pub struct Copies<'a> {
@@ -23,6 +25,8 @@ pub struct Copies<'a> {
     last_by_body: BTreeMap<u64, usize>,
     /// The times of the confirmed publishes of each process to each address.
     confirmed: BTreeMap<(&'a Option<Process>, &'a Address), Vec<Time>>,
+    /// The deliveries to each process, in order.
+    deliveries: BTreeMap<&'a Option<Process>, Vec<&'a Delivery>>,
 }
 
 #[derive(Default)]
@@ -49,7 +53,12 @@ impl<'a> Copies<'a> {
             by_body: BTreeMap::new(),
             last_by_body: BTreeMap::new(),
             confirmed: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
         };
+        let recording = ledger.evidence.recording;
+        for delivery in recording.consumed() {
+            copies.deliveries.entry(&recording.connection(delivery.channel).process).or_default().push(delivery);
+        }
         for account in ledger.accounts.iter().filter(|account| account.entries[0].outcome != Outcome::RolledBack) {
             let Account { index, publish, .. } = *account;
             let address = &*publish.address;
@@ -114,7 +123,24 @@ impl<'a> Copies<'a> {
             _ if had_no_time => Retry::NoTime,
             (LaterCopy::Unrecognisable, _) => Retry::Unrecognisable,
             (LaterCopy::None, _) if first_after(publish.at).is_some() => Retry::OtherMessages,
+            (LaterCopy::None, _) if self.was_input_redelivered(publish) => Retry::InputRedelivered,
             (LaterCopy::None, _) => Retry::Never,
         }
+    }
+
+    /// Returns whether the publisher held deliveries at the publish, and the broker delivered each of them again.
+    fn was_input_redelivered(&self, publish: &Publish) -> bool {
+        let recording = self.ledger.evidence.recording;
+        let Some(deliveries) = self.deliveries.get(&recording.connection(publish.channel).process) else {
+            return false;
+        };
+        let earlier = &deliveries[..deliveries.partition_point(|delivery| delivery.at <= publish.at)];
+        let mut held = earlier.iter().rev().take(HELD_MAX).filter(|delivery| delivery.until() >= publish.at).peekable();
+        let came_again = |held: &&Delivery| {
+            let account = held.publish.and_then(|index| self.ledger.accounts.get(index));
+            let mut all = account.into_iter().flat_map(|account| &account.deliveries);
+            all.any(|other| other.queue == held.queue && other.at > publish.at)
+        };
+        held.peek().is_some() && held.all(came_again)
     }
 }

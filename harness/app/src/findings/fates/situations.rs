@@ -138,8 +138,9 @@ impl<'a> Situations<'a> {
     /// Returns why the broker took a delivery back without a fault. `last` is the delivery that was acked.
     fn takeback(&self, delivery: &Delivery, last: &Delivery) -> Option<Takeback> {
         let evidence = self.ledger.evidence;
-        let (at, end) = evidence.recording.channel(delivery.channel).end.as_ref()?;
-        if std::ptr::eq(delivery, last) || delivery.until() < *at {
+        let channel = evidence.recording.channel(delivery.channel);
+        let (at, end) = channel.end.as_ref()?;
+        if channel.is_ended_by_fault || std::ptr::eq(delivery, last) || delivery.until() < *at {
             return None;
         }
         if !end.is_consumer_timeout() {
@@ -190,9 +191,9 @@ impl<'a> Situations<'a> {
         let recording = self.ledger.evidence.recording;
         let deliveries = entry.queue.into_iter().flat_map(|queue| account.consumed_from(queue, recording));
         let was_taken_back = |delivery: &&Delivery| {
-            let is_timeout =
-                recording.channel(delivery.channel).end.as_ref().is_some_and(|(_, end)| end.is_consumer_timeout());
-            is_timeout
+            let channel = recording.channel(delivery.channel);
+            let is_timeout = channel.end.as_ref().is_some_and(|(_, end)| end.is_consumer_timeout());
+            (is_timeout && !channel.is_ended_by_fault)
                 || missed_heartbeats(recording.connection(delivery.channel), self.ledger.evidence.disturbances)
                     .is_some()
         };
@@ -234,7 +235,9 @@ impl<'a> Situations<'a> {
     fn failed(&self, account: &Account<'_>, entry: &Entry, failure: Failure) -> Situation {
         let is_silent = matches!(entry.outcome, Outcome::Unroutable(_));
         let retry = match self.copies.retry(account, is_silent, self.conclusion) {
-            Retry::Never | Retry::OtherMessages | Retry::Unrecognisable if self.is_notification(account, entry) => {
+            Retry::Never | Retry::OtherMessages | Retry::InputRedelivered | Retry::Unrecognisable
+                if self.is_notification(account, entry) =>
+            {
                 Retry::Notification
             }
             retry => retry,

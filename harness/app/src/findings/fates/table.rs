@@ -134,6 +134,8 @@ pub enum Retry {
     Never,
     /// It went on with other messages to the same address. One of them may be the same work under a new id.
     OtherMessages,
+    /// It was handling messages that the broker then delivered again, so their work may have taken another course.
+    InputRedelivered,
     /// Many messages have the same body and no id.
     Unrecognisable,
     /// Its process ended before it could retry.
@@ -227,11 +229,10 @@ pub fn verdict(situation: Situation, checks: Checks) -> Verdict {
         (Discarded(Discarding::Unwanted), _) => Pass,
 
         (Failed(_, Retry::Resent | Retry::NoTime), _) | (Failed(_, Retry::Crashed), Hold) => Pass,
-        (Failed(failure, Retry::Never), _) | (Failed(failure, Retry::OtherMessages), NoEvidence) => {
-            Fail(failure.finding())
-        }
+        (Failed(failure, Retry::Never), _)
+        | (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered), NoEvidence) => Fail(failure.finding()),
         (Failed(failure, Retry::Unrecognisable), NoEvidence) => Undecided(failure.finding()),
-        (Failed(failure, Retry::OtherMessages | Retry::Unrecognisable), Hold)
+        (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered | Retry::Unrecognisable), Hold)
         | (Failed(failure, Retry::Crashed), NoEvidence)
         | (Failed(failure, Retry::Notification), _) => Warning(failure.finding()),
         (WithoutSubscriber, _) => Warning(Subscribers),

@@ -377,6 +377,9 @@ fn failed(failure: Failure, retry: Retry) -> Vec<String> {
         Retry::OtherMessages => {
             &["No later message has its id or its body, so only a check can show a retry under a new id", remedy]
         }
+        Retry::InputRedelivered => {
+            &["Its process was handling messages that were redelivered, so only a check can show a loss", remedy]
+        }
         Retry::Unrecognisable => {
             &["Many messages have the same body, so a retry cannot be recognised. Give each message a `message_id`"]
         }

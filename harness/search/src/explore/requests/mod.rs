@@ -15,7 +15,7 @@ use self::{
     probes::{Probe, Role, Wording},
     sites::{Site, Sites},
 };
-use super::Point;
+use super::{Point, Round};
 
 /// The rows of requests follow those of AMQP events.
 const FIRST_ROW: usize = usize::MAX / 2;
@@ -28,7 +28,7 @@ pub(super) struct RequestPlanner<'a> {
     pub flow: &'a Flow,
 }
 
-impl RequestPlanner<'_> {
+impl<'a> RequestPlanner<'a> {
     pub fn points(&self) -> Vec<Point> {
         let flow = self.flow;
         let mut sites = Sites::of(flow).all;
@@ -107,6 +107,14 @@ impl RequestPlanner<'_> {
         writes.any(|call| server.is_none_or(|name| call.server.group == name) && self.why_spared(call).is_none())
     }
 
+    /// Returns the server of the first request that a handler of the group makes, if faults may be aimed at it.
+    pub fn server_of_handlers(&self, group: &str) -> Option<&'a str> {
+        let flow = self.flow;
+        let handles_message = |call: &Call| call.work.is_some_and(|work| flow.message_of(&flow.works[work]).is_some());
+        let mut calls = flow.calls.iter().filter(|call| call.client.group == group && handles_message(call));
+        calls.find(|call| self.why_spared(call).is_none()).map(|call| call.server.group.as_str())
+    }
+
     fn process(&self, group: &str) -> Option<&Process> {
         self.application.processes.iter().find(|process| process.name == group)
     }
@@ -168,7 +176,9 @@ impl RequestPlanner<'_> {
             subject: server.clone(),
             label: probe.label(),
             rank: probe.rank() + if is_unlikely { UNLIKELY_RANK } else { 0 },
-            is_edge: false,
+            round: Round::Typical,
+            situation: None,
+            follow_up: None,
             site: None,
         }
     }

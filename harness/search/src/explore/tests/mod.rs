@@ -1,12 +1,20 @@
 //! Tests of the plan of an exploration, on generated events.
 
 mod results;
+mod situations;
 
 use ferret_model::{MessageCounter, Scenario};
 use ferret_reports::Verdict;
 use warren_platform::NodeId;
 
-use super::{advice::FailedRun, causes::causes, coverage::Coverage, planner::Planner, warnings::warnings, *};
+use super::{
+    advice::{Diagnosis, FailedRun},
+    causes::{Explored, causes},
+    coverage::Coverage,
+    planner::Planner,
+    warnings::warnings,
+    *,
+};
 
 fn scenario(restart: &str) -> Scenario {
     let text = format!(
@@ -50,7 +58,7 @@ fn every_planned_timeline_is_valid() {
     let points = planner.first_faults(&events);
     let pairs = planner.second_faults(&points[0], &events, events[50].at_ns);
     assert!(!pairs.is_empty());
-    for point in points.iter().filter(|point| !point.is_edge).chain(&pairs) {
+    for point in points.iter().filter(|point| point.round == Round::Typical).chain(&pairs) {
         assert_eq!(scenario.with_steps(&point.steps, 1).unwrap().steps.len(), point.steps.len());
     }
 }
@@ -78,7 +86,8 @@ fn failures_that_differ_only_in_ids_have_one_cause() {
                 ..ferret_engine::sample_record()
             }
         });
-    let causes = causes(points.iter().zip(&runs), application);
+    let diagnosis = &Diagnosis::default();
+    let causes = causes(points.iter().zip(&runs).map(|(point, run)| Explored { point, run, diagnosis }), application);
     assert_eq!(causes.iter().map(|cause| cause.points.len()).collect::<Vec<_>>(), [2, 1]);
     assert_eq!(causes[0].sentence, format!("If {}, order-1 was never billed.", points[0].condition));
 }

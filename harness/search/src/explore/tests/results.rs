@@ -98,7 +98,7 @@ fn a_connection_is_not_tested_until_a_fault_has_had_an_effect_at_one_of_its_even
     let mut publishing = ConnectionTraffic { process: "relay".to_owned(), ..ConnectionTraffic::default() };
     publishing.published_to.insert(("events".to_owned(), "created".to_owned()));
     let connections = vec![connection(&["in \"quotes\""], 0), publishing, connection(&[], 0)];
-    let baseline = Traffic { connections, messages: Vec::new() };
+    let baseline = Traffic { connections, ..Traffic::default() };
     let notes = |coverage: &Coverage| coverage.untested(&application(), &baseline).join("\n");
     let mut coverage = Coverage::default();
 
@@ -125,6 +125,8 @@ fn input(id: &str, deliveries: &[(u64, Option<u64>)]) -> MessageTraffic {
         queue: "in".to_owned(),
         at_ns: at * MILLISECOND,
         acked_ns: acked.map(|acked| acked * MILLISECOND),
+        tag: 1,
+        earlier_holder: None,
     };
     MessageTraffic {
         id: Some(id.to_owned()),
@@ -154,13 +156,13 @@ fn advice(slug: &str, violated: Vec<InvariantResult>, traffic: &Traffic) -> Stri
         run: &run(violated),
         events: &relay_events(),
         traffic,
-        baseline: &Traffic { connections: Vec::new(), messages },
+        baseline: &Traffic { messages, ..Traffic::default() },
     };
     failed.usual_fix().unwrap_or_default()
 }
 
 fn check_advice(slug: &str, line: &str, messages: &[MessageTraffic]) -> String {
-    let traffic = Traffic { connections: Vec::new(), messages: messages.to_vec() };
+    let traffic = Traffic { messages: messages.to_vec(), ..Traffic::default() };
     advice(slug, vec![result("billed", InvariantVerdict::Violated, line, "")], &traffic)
 }
 
@@ -203,7 +205,7 @@ fn a_missing_publish_is_blamed_only_if_the_publisher_went_on() {
 #[test]
 fn a_cancel_is_blamed_only_if_the_process_did_not_subscribe_again() {
     let after_cancel = |subscribed_ms| {
-        let traffic = Traffic { connections: vec![connection(&[], subscribed_ms)], messages: Vec::new() };
+        let traffic = Traffic { connections: vec![connection(&[], subscribed_ms)], ..Traffic::default() };
         advice("delivery-cancel", vec![result("billed", InvariantVerdict::Violated, "wrong", "")], &traffic)
     };
     assert!(after_cancel(0).starts_with("Handle `basic.cancel`"));

@@ -1,22 +1,23 @@
 //! The state of one proxied connection. It forwards commands, and applies the faults of connections. It does no I/O.
+//!
+//! `publishes` has the faults that refuse or delay a publish, and `consumers` those that end a consumer.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    rc::Rc,
-    task::Waker,
-};
+mod consumers;
+mod publishes;
+
+use std::{cell::RefCell, mem, rc::Rc, task::Waker};
 
 use amq_protocol::protocol::{
     AMQPClass,
-    basic::{self, AMQPMethod as Basic},
     connection::{self, AMQPMethod as Connection},
 };
-use ferret_events::ChannelId;
-use ferret_model::{MessageCounter, application::ProcessFault};
+use ferret_model::{
+    MessageCounter,
+    application::{FrameEvent, ProcessFault},
+};
 use warren_codec as codec;
 
+use self::{consumers::EndedConsumers, publishes::DivertedPublishes};
 use super::{
     Proxy,
     commands::{Command, Commands},
@@ -46,6 +47,15 @@ pub enum Ending {
     Crashed,
 }
 
+/// The state of the fault `forget` on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forgetting {
+    No,
+    WhenIdle,
+    /// The broker's side is closed, and the client does not know it.
+    Done,
+}
+
 /// The data from and to one side.
 #[derive(Default)]
 pub struct Half {
@@ -62,10 +72,11 @@ pub struct Relay {
     network: Rc<dyn Network>,
     halves: [Half; 2],
     ending: Option<Ending>,
-    /// The tags of the publishes that the broker never got, in order. The broker's tags lag behind by their number.
-    nacked: BTreeMap<ChannelId, Vec<u64>>,
-    /// The consumers that the proxy has asked the broker to cancel.
-    cancelling: BTreeSet<(u16, String)>,
+    diverted: DivertedPublishes,
+    ended: EndedConsumers,
+    pub(super) forgetting: Forgetting,
+    /// Whether the broker has not answered the client's last request.
+    awaits_answer: bool,
     pub(super) is_blocked: bool,
     pub(super) waker: Waker,
 }
@@ -79,8 +90,10 @@ impl Relay {
             network,
             halves: Default::default(),
             ending: None,
-            nacked: BTreeMap::new(),
-            cancelling: BTreeSet::new(),
+            diverted: DivertedPublishes::default(),
+            ended: EndedConsumers::default(),
+            forgetting: Forgetting::No,
+            awaits_answer: false,
             is_blocked: false,
             waker: Waker::noop().clone(),
         };
@@ -97,7 +110,8 @@ impl Relay {
     pub(super) fn wants_input(&self, side: Side) -> bool {
         let half = &self.halves[side as usize];
         let is_passed_on = half.input.complete.is_empty() && self.halves[side.other() as usize].output.is_empty();
-        !half.has_ended && is_passed_on
+        let is_forgotten = side == Side::Broker && self.forgetting == Forgetting::Done;
+        !half.has_ended && is_passed_on && !is_forgotten
     }
 
     /// Forwards every command that no fault holds back. Returns how the connection has ended, if it has.
@@ -105,8 +119,15 @@ impl Relay {
         if self.is_blocked && !self.is_under(ProcessFault::Block) {
             self.set_blocked(false);
         }
+        if !self.is_under(ProcessFault::DelayPublish) {
+            self.release_publishes();
+        }
         for side in [Side::Client, Side::Broker] {
             self.half(side).input.split();
+            // The network answers the first packet of a connection that it has forgotten with a reset.
+            if self.forgetting == Forgetting::Done && !self.half(side).input.complete.is_empty() {
+                self.end(Ending::Cut);
+            }
             while self.ending.is_none()
                 && let Some(mut command) = self.half(side).input.complete.pop_front()
             {
@@ -115,13 +136,45 @@ impl Relay {
                     break;
                 }
             }
+            if self.half(side).has_ended && side == Side::Client {
+                self.release_publishes();
+            }
             let is_flushed = self.half(side).input.complete.is_empty() && self.half(side.other()).output.is_empty();
             let has_closed = self.half(side).has_ended && is_flushed;
             if has_closed && !self.is_under(ProcessFault::BlackHole) {
                 self.ending.get_or_insert(Ending::ClosedBy(side));
             }
         }
+        self.forget_if_idle();
         self.ending
+    }
+
+    fn forget_if_idle(&mut self) {
+        if self.forgetting != Forgetting::WhenIdle || self.ending.is_some() {
+            return;
+        }
+        let is_empty = |half: &Half| half.input.is_empty() && half.output.is_empty();
+        let Some(Proxy { interceptor, owner }) = &self.proxy else { return };
+        if !interceptor.is_active(owner, ProcessFault::Forget) {
+            self.forgetting = Forgetting::No;
+        } else if self.halves.iter().all(is_empty) && self.tracker.is_idle() && !self.is_blocked && !self.awaits_answer
+        {
+            interceptor.hit(owner, ProcessFault::Forget);
+            self.tracker.forget();
+            self.forgetting = Forgetting::Done;
+        }
+    }
+
+    /// Makes the connection end silently as soon as it is idle.
+    pub fn forget(&mut self) {
+        if self.forgetting == Forgetting::No {
+            self.forgetting = Forgetting::WhenIdle;
+        }
+    }
+
+    /// Returns whether the client has yet to notice a `forget`.
+    pub fn is_forgetting(&self) -> bool {
+        self.forgetting != Forgetting::No && self.ending.is_none()
     }
 
     /// Returns false if the command must stay in its queue.
@@ -131,29 +184,47 @@ impl Relay {
             return true;
         };
         let hit = |fault| interceptor.hit(&owner, fault);
-        let is_blocked_client = self.is_blocked && from == Side::Client;
-        let must_wait = owner.is_held() || hit(ProcessFault::BlackHole) || is_blocked_client;
+        let is_client_held = from == Side::Client && (self.is_blocked || self.is_reopened_early(command));
+        let must_wait = owner.is_held() || hit(ProcessFault::BlackHole) || is_client_held;
         if must_wait {
             return false;
         }
-        let is_new = !mem::replace(&mut command.is_counted, true);
-        if is_new && from == Side::Broker {
-            self.translate(command);
+        if self.take_if_closed(from, command) {
+            return true;
+        }
+        if from == Side::Broker && !mem::replace(&mut command.is_translated, true) {
+            self.translate_cancel(command);
+            if let Some(answers) = self.translate_confirm(command) {
+                answers.into_iter().rev().for_each(|answer| self.half(from).input.complete.push_front(answer));
+                return true;
+            }
         }
         let events = self.tracker.events_of(from, &command.frames);
-        if is_new && interceptor.count(&owner, &self.network, self.tracker.node, &events) {
-            return false;
+        if !mem::replace(&mut command.is_counted, true) {
+            let frame = command.method().filter(|_| from == Side::Broker).and_then(|(_, it)| FrameEvent::name_of(it));
+            let must_wait = match frame {
+                Some(name) => interceptor.count_frame(&owner, &self.network, name),
+                None => interceptor.count(&owner, &self.network, self.tracker.node, &events),
+            };
+            if must_wait {
+                return false;
+            }
         }
-        let channel = command.method().map_or(0, |(channel, _)| channel);
         match events.first().map(|event| event.kind) {
             Some(MessageCounter::Confirmed) if hit(ProcessFault::LoseConfirm) => self.ending = Some(Ending::Cut),
             Some(MessageCounter::Acked) if hit(ProcessFault::LoseAck) => self.ending = Some(Ending::Cut),
             Some(MessageCounter::Published) if hit(ProcessFault::Block) => self.set_blocked(true),
-            Some(MessageCounter::Published) if self.tracker.last_tag(channel).is_some() && hit(ProcessFault::Nack) => {
-                self.nack(channel, command);
+            Some(MessageCounter::Published) => {
+                self.publish(command, &events[0], &Proxy { interceptor, owner });
                 return true;
             }
             _ => {
+                if from == Side::Client {
+                    self.release_publishes_before(command);
+                }
+                if command.method().is_some_and(|(_, payload)| is_request_or_answer(from, payload)) {
+                    self.awaits_answer = from == Side::Client;
+                }
                 self.forward(from, command);
                 return true;
             }
@@ -176,37 +247,11 @@ impl Relay {
         }
     }
 
-    /// Records a command of the client that does not reach the broker.
-    fn discard(&mut self, command: &Command) {
+    /// Records a command of the client, and returns the bytes for the broker instead of sending them.
+    fn withhold(&mut self, command: &Command) -> Vec<u8> {
         let length = self.half(Side::Broker).output.len();
         self.forward(Side::Client, command);
-        self.half(Side::Broker).output.truncate(length);
-    }
-
-    fn nack(&mut self, channel: u16, publish: &Command) {
-        self.discard(publish);
-        let Some((id, delivery_tag)) = self.tracker.last_tag(channel) else { return };
-        self.nacked.entry(id).or_default().push(delivery_tag);
-        let nack = basic::Nack { delivery_tag, multiple: false, requeue: false };
-        self.forward(Side::Broker, &command(channel, &AMQPClass::Basic(Basic::Nack(nack))));
-    }
-
-    /// Rewrites a command of the broker so that it agrees with earlier faults.
-    fn translate(&mut self, original: &mut Command) {
-        let is_needed = !self.nacked.is_empty() || !self.cancelling.is_empty();
-        let Some((channel, payload)) = original.method().filter(|_| is_needed) else { return };
-        let Ok(AMQPClass::Basic(mut method)) = codec::decode_method(payload) else { return };
-        match &mut method {
-            Basic::Ack(basic::Ack { delivery_tag, .. }) | Basic::Nack(basic::Nack { delivery_tag, .. }) => {
-                let nacked = self.tracker.last_tag(channel).and_then(|(id, _)| self.nacked.get(&id));
-                nacked.into_iter().flatten().for_each(|tag| *delivery_tag += u64::from(*tag <= *delivery_tag));
-            }
-            Basic::CancelOk(ok) if self.cancelling.remove(&(channel, ok.consumer_tag.to_string())) => {
-                method = Basic::Cancel(basic::Cancel { consumer_tag: ok.consumer_tag.clone(), nowait: true });
-            }
-            _ => return,
-        }
-        *original = command(channel, &AMQPClass::Basic(method));
+        self.half(Side::Broker).output.split_off(length)
     }
 
     fn set_blocked(&mut self, is_blocked: bool) {
@@ -218,19 +263,6 @@ impl Relay {
         if self.tracker.has_capability("connection.blocked") {
             self.forward(Side::Broker, &command(0, &AMQPClass::Connection(method)));
         }
-    }
-
-    /// Cancels the consumers of `queue`, or all. The client gets the broker's reply as a `basic.cancel`, so no delivery
-    /// follows it. Returns the number of consumers.
-    pub fn cancel_consumers(&mut self, queue: Option<&str>) -> u64 {
-        let mut consumers = self.tracker.consumers(queue);
-        consumers
-            .retain(|it| self.tracker.has_capability("consumer_cancel_notify") && self.cancelling.insert(it.clone()));
-        for (channel, tag) in &consumers {
-            let cancel = Basic::Cancel(basic::Cancel { consumer_tag: tag.as_str().into(), nowait: false });
-            codec::put_method(&mut self.half(Side::Broker).output, *channel, &AMQPClass::Basic(cancel));
-        }
-        consumers.len() as u64
     }
 
     /// Returns false if the connection has already ended.
@@ -249,10 +281,13 @@ impl Relay {
 
     /// Records the end of the connection. Returns the bytes that were forwarded but not yet written to the broker.
     pub(super) fn close(&mut self, ending: Ending) -> Vec<u8> {
+        if ending == Ending::Crashed {
+            self.release_publishes();
+        }
         // The client has sent these publishes and acks. After a crash, it is as if it had not got that far.
         for command in mem::take(&mut self.half(Side::Client).input.complete) {
             if ending != Ending::Crashed && !self.tracker.events_of(Side::Client, &command.frames).is_empty() {
-                self.discard(&command);
+                self.withhold(&command);
             }
         }
         let client_left = matches!(ending, Ending::Crashed | Ending::ClosedBy(Side::Client));
@@ -262,8 +297,13 @@ impl Relay {
     }
 }
 
+/// Returns false for `basic.return`, `deliver`, `ack`, `reject` and `nack`, and for a client's `channel.close-ok`.
+fn is_request_or_answer(from: Side, payload: &[u8]) -> bool {
+    !matches!((from, payload), (_, [0, 60, 0, 50 | 60 | 80 | 90 | 120, ..]) | (Side::Client, [0, 20, 0, 41, ..]))
+}
+
 fn command(channel: u16, method: &AMQPClass) -> Command {
     let mut frame = Vec::new();
     codec::put_method(&mut frame, channel, method);
-    Command { frames: vec![frame.into()], is_counted: true }
+    Command { frames: vec![frame.into()], is_counted: false, is_translated: true }
 }

@@ -1,0 +1,41 @@
+//! Decides in which order an exploration tries its points, so that a limit on time or failures leaves out the least.
+
+use std::collections::BTreeSet;
+
+use super::{Point, Round};
+
+/// The points that are planned and have not been handed out.
+#[derive(Default)]
+pub struct Schedule {
+    waiting: Vec<Point>,
+    /// The groups that fail if they crash just after an event.
+    fragile: BTreeSet<String>,
+}
+
+impl Schedule {
+    pub fn add(&mut self, points: impl IntoIterator<Item = Point>) {
+        self.waiting.extend(points);
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub fn record_failure(&mut self, point: &Point) {
+        if point.label == "crash after" && point.round == Round::Typical && point.site.is_some() {
+            self.fragile.insert(point.group.clone());
+        }
+    }
+
+    /// Returns the points to try next, the likeliest first. Their runs may add further points.
+    pub fn next_round(&mut self) -> Vec<Point> {
+        // Such a run would fail for the simpler reason, and blame a delivery tag.
+        self.waiting.retain(|point| !(point.tests_stale_tag() && self.fragile.contains(&point.group)));
+        let Some(first) = self.waiting.iter().map(|point| point.round).min() else { return Vec::new() };
+        // Follow-ups and edges do not wait for each other's results.
+        let last = if first == Round::FollowUp { Round::Edge } else { first };
+        let mut points: Vec<Point> = self.waiting.extract_if(.., |point| point.round <= last).collect();
+        points.sort_by_key(|point| (point.round, point.rank));
+        points
+    }
+}

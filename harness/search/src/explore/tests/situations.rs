@@ -1,0 +1,157 @@
+//! Tests of the long and combined faults, of the order of points, and of the causes that their failures get.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use ferret_flow::Flow;
+use ferret_model::application::{FrameEvent, Role};
+use ferret_record::traffic::{DeliveryTraffic, MessageTraffic, Traffic};
+use ferret_reports::RunRecord;
+
+use super::{
+    super::{
+        schedule::Schedule,
+        situations::{Observed, SituationPlanner},
+    },
+    *,
+};
+
+/// The relay publishes to two addresses in turn.
+fn relay_events() -> Vec<ProtocolEvent> {
+    events(20, |number| ["a", "b"][number as usize % 2].to_owned())
+}
+
+fn plan(scenario: &Scenario, has_virtual_time: bool) -> (Vec<Point>, Vec<String>) {
+    let events = &relay_events();
+    let planner = &Planner {
+        application: &scenario.application,
+        can_kill_nodes: true,
+        fsyncs: &[],
+        flow: Some(&Flow::default()),
+    };
+    let baseline = Observed { events, frames: &[], traffic: &Traffic::default() };
+    let mut points = planner.first_faults(events);
+    let load = Duration::from_secs(5);
+    let notes = SituationPlanner { planner, baseline, load, has_virtual_time }.extend(&mut points);
+    (points, notes)
+}
+
+/// Returns the points that follow if each run has a reconnect at time 10, and an ack whose tag may be stale.
+fn follow_ups(points: &[Point]) -> Vec<Point> {
+    let frame = |(at_ns, name)| FrameEvent { at_ns, name, process: "relay".into(), group: "relay".into() };
+    let frames = [(1, "channel.open-ok"), (11, "channel.open-ok"), (12, "basic.qos-ok")].map(frame);
+    let delivery = DeliveryTraffic {
+        process: "relay".into(),
+        queue: "in".into(),
+        at_ns: 0,
+        acked_ns: Some(60_000_000),
+        tag: 2,
+        earlier_holder: Some(0),
+    };
+    let messages = vec![MessageTraffic { deliveries: vec![delivery], ..MessageTraffic::default() }];
+    let run =
+        Observed { events: &relay_events(), frames: &frames, traffic: &Traffic { messages, ..Traffic::default() } };
+    points.iter().flat_map(|point| point.follow_ups(run, 10)).collect()
+}
+
+fn situations(points: &[Point]) -> BTreeSet<Situation> {
+    points.iter().filter_map(|point| point.situation).collect()
+}
+
+#[test]
+fn every_situation_is_planned_with_a_valid_timeline() {
+    let scenario = scenario("always");
+    let (mut points, notes) = plan(&scenario, true);
+    points.extend(follow_ups(&points));
+    assert_eq!(situations(&points), Situation::ALL.into());
+    assert_eq!(notes, [""; 0]);
+    for point in &points {
+        assert_eq!(scenario.with_steps(&point.steps, 1).unwrap().steps.len(), point.steps.len());
+        assert!(ferret_reports::internal::describe_fault(point.fault()).is_some(), "{}", point.fault());
+    }
+}
+
+#[test]
+fn a_second_cut_comes_only_at_the_frames_of_the_reconnect() {
+    let points = follow_ups(&plan(&scenario("always"), true).0);
+    let cuts = points.iter().filter(|point| point.situation == Some(Situation::SecondCut));
+    let starts: BTreeSet<&str> = cuts.filter_map(|point| point.steps[1].split("}, ").next()).collect();
+    let expected = [(1, "basic.qos-ok"), (2, "channel.open-ok")];
+    let expected =
+        expected.map(|(nth, name)| format!(r#"{{ before = {{ frame = {nth}, process = "relay", name = "{name}" "#));
+    assert_eq!(Vec::from_iter(starts), expected);
+}
+
+#[test]
+fn excluded_situations_and_long_ones_in_real_time_are_left_out_and_named() {
+    let mut scenario = scenario("always");
+    scenario.application.unexplored = [Situation::Deploy].into();
+    let (points, notes) = plan(&scenario, false);
+    let expected = [Situation::Balancer, Situation::LongNack, Situation::BlockedCut, Situation::SlowQueue];
+    assert_eq!(situations(&points), expected.into());
+    assert!(notes[0].contains("need virtual time") && notes[1].starts_with("deploy, because"), "{notes:?}");
+}
+
+#[test]
+fn a_process_that_stops_with_the_load_gets_no_fault_that_would_outlast_it() {
+    let mut scenario = scenario("never");
+    scenario.application.processes[0].role = Role::Load;
+    let (points, notes) = plan(&scenario, true);
+    assert_eq!(situations(&points), [Situation::BlockedCut, Situation::SlowQueue].into());
+    assert!(notes[0].ends_with("because it stops with the load"), "{notes:?}");
+}
+
+#[test]
+fn follow_ups_precede_edges_and_no_tag_is_blamed_for_an_early_ack() {
+    for acks_early in [false, true] {
+        let mut schedule = Schedule::default();
+        schedule.add(plan(&scenario("always"), true).0);
+        let typical = schedule.next_round();
+        assert!(typical.iter().all(|point| point.round == Round::Typical));
+        schedule.add(follow_ups(&typical));
+        if acks_early {
+            schedule.record_failure(typical.iter().find(|point| point.slug() == "relay-ack-crash-after").unwrap());
+        }
+        let next = schedule.next_round();
+        assert_eq!([next[0].round, next[next.len() - 1].round], [Round::FollowUp, Round::Edge]);
+        assert_eq!(next.iter().any(Point::tests_stale_tag), !acks_early);
+        assert_eq!(schedule.waiting(), 0);
+    }
+}
+
+/// Returns the number of causes if the points with these slugs fail in the same words.
+fn count_causes(failures: &[(&str, Diagnosis)]) -> usize {
+    let scenario = scenario("always");
+    let (mut points, _) = plan(&scenario, true);
+    let other_group = Point { group: "other".into(), ..points[0].clone() };
+    points.push(other_group);
+    let run =
+        &RunRecord { verdict: Verdict::Undecided, reasons: vec!["wrong".into()], ..ferret_engine::sample_record() };
+    let explored = failures.iter().map(|(slug, diagnosis)| Explored {
+        point: points.iter().find(|point| point.slug() == *slug).unwrap(),
+        run,
+        diagnosis,
+    });
+    causes(explored, &scenario.application).len()
+}
+
+#[test]
+fn failures_have_one_cause_only_if_one_mistake_explains_them() {
+    let plain = Diagnosis::default;
+    let repeated = || Diagnosis { is_repeated: true, ..plain() };
+    let orderly = || Diagnosis { is_orderly_stop: true, ..repeated() };
+    let fix = |fix: &str| Diagnosis { usual_fix: Some(format!("{fix}. Evidence: {}", fix.len())), ..plain() };
+    for (first, second, count) in [
+        (("relay-ack-cut", plain()), ("relay-consumer-outage", plain()), 1),
+        (("relay-ack-cut", plain()), ("relay-publish-nack", plain()), 2),
+        (("relay-publisher-blocked-cut", plain()), ("relay-consumer-outage", plain()), 2),
+        (("relay-ack-cut", plain()), ("other-ack-cut", plain()), 2),
+        (("relay-ack-cut", repeated()), ("other-ack-cut", repeated()), 1),
+        (("relay-ack-cut", repeated()), ("relay-delivery-stop", repeated()), 1),
+        (("relay-ack-cut", repeated()), ("relay-delivery-stop", orderly()), 2),
+        (("relay-publish-cut", fix("Keep")), ("relay-publish-nack", fix("Keep")), 1),
+        (("relay-publish-cut", fix("Keep")), ("relay-ack-crash-after", fix("Ack last")), 2),
+    ] {
+        let slugs = [first.0, second.0];
+        assert_eq!(count_causes(&[first, second]), count, "{slugs:?}");
+    }
+}
