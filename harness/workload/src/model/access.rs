@@ -31,7 +31,7 @@ const PATTERNS: [&str; 14] = [
 
 pub(super) async fn run(context: &Context) -> Result {
     let mut admins = context.connect_all().await?;
-    let user = context.vhost.as_str();
+    let user = context.user.as_str();
     for name in NAMES {
         admins[0].declare(name, Kind::Classic, &json!({})).await?;
         admins[0].call(method!(Exchange exchange::Declare { exchange: name.into(), kind: "topic".into() })).await?;
@@ -39,9 +39,9 @@ pub(super) async fn run(context: &Context) -> Result {
     let login = Login { user, password: "first", mechanism: context.pick(&["PLAIN", "AMQPLAIN"]), ..Login::GUEST };
     let node = context.below(admins.len());
     let connect = |password| Connection::open(context, node, Login { password, ..login });
-    context.api("PUT", "users/{}", json!({ "password": "first", "tags": "" })).await?;
+    context.api("PUT", "users/{user}", json!({ "password": "first", "tags": "" })).await?;
     expect_code(connect("first").await, 530)?;
-    context.api("PUT", "users/{}", json!({ "password_hash": SECOND_HASH, "tags": "" })).await?;
+    context.api("PUT", "users/{user}", json!({ "password_hash": SECOND_HASH, "tags": "" })).await?;
     let mut rights = grant(context, &mut admins).await?;
     context.outlast_faults(&mut admins).await?;
     expect_code(connect("first").await, 403)?;
@@ -59,7 +59,7 @@ pub(super) async fn run(context: &Context) -> Result {
             request.check(&mut connection, &rights).await?;
         }
     }
-    let path = context.pick(&["permissions/{}/{}", "users/{}", "vhosts/{}"]);
+    let path = context.pick(&["permissions/{}/{user}", "users/{user}", "vhosts/{}"]);
     context.api("DELETE", path, Json::Null).await?;
     if path.starts_with("permissions") {
         catch_up(&mut admins).await?;
@@ -69,9 +69,9 @@ pub(super) async fn run(context: &Context) -> Result {
     }
     // Neither a new user nor a new virtual host inherits the permissions of a deleted one.
     context.create_vhost().await?;
-    context.api("PUT", "users/{}", json!({ "password": "third", "tags": "" })).await?;
+    context.api("PUT", "users/{user}", json!({ "password": "third", "tags": "" })).await?;
     expect_code(connect("third").await, 530)?;
-    context.api("DELETE", "users/{}", Json::Null).await.map(drop)
+    context.api("DELETE", "users/{user}", Json::Null).await.map(drop)
 }
 
 /// RabbitMQ's salted SHA-256 hash of the password `second`.
@@ -83,8 +83,10 @@ struct Rights([Regex; 5]);
 async fn grant(context: &Context, admins: &mut [Connection<'_>]) -> Result<Rights> {
     let patterns @ [configure, write, read, write_key, read_key] = [(); 5].map(|()| context.pick(&PATTERNS));
     let topics = json!({ "exchange": NAMES[0], "write": write_key, "read": read_key });
-    context.api("PUT", "topic-permissions/{}/{}", topics).await?;
-    context.api("PUT", "permissions/{}/{}", json!({ "configure": configure, "write": write, "read": read })).await?;
+    context.api("PUT", "topic-permissions/{}/{user}", topics).await?;
+    context
+        .api("PUT", "permissions/{}/{user}", json!({ "configure": configure, "write": write, "read": read }))
+        .await?;
     catch_up(admins).await?;
     Ok(Rights(patterns.map(|it| Regex::new(if it.is_empty() { "^$" } else { it }).expect("the patterns are valid"))))
 }

@@ -24,11 +24,14 @@ use crate::{PHASE_POLL, Phase};
 /// The time for nodes to restart and elect leaders after the heal.
 pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(8);
+const USER_PREFIX: &str = "ferret-login-";
 
 pub(super) struct Context {
     pub(super) platform: SimPlatform,
     pub(super) model: Rc<ModelClient>,
     pub(super) vhost: String,
+    /// The name for a user that the exercise creates.
+    pub(super) user: String,
     /// The exercises of a run are numbered from 1.
     pub(super) number: usize,
     pub(super) requests: RefCell<Vec<(Nanos, String)>>,
@@ -48,6 +51,7 @@ impl Context {
             platform: platform.clone(),
             model: Rc::clone(model),
             vhost: format!("{VHOST_PREFIX}{}", model.started.get()),
+            user: user_name(model.started.get()),
             number: model.started.get() as usize,
             requests: RefCell::default(),
             is_long,
@@ -123,9 +127,9 @@ impl Context {
         }
     }
 
-    /// Sends a management request. `{}` in `path` stands for the virtual host.
+    /// Sends a management request. In `path`, `{}` stands for the virtual host and `{user}` for the user.
     pub(super) async fn api(&self, method: &str, path: &str, body: Json) -> Result<Json> {
-        let path = format!("/api/{}", path.replace("{}", &self.vhost));
+        let path = format!("/api/{}", path.replace("{}", &self.vhost).replace("{user}", &self.user));
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let shown = if path.starts_with("/api/users") { "" } else { &body };
         self.log(self.api_node, format!("{method} {path} {shown}").trim_end());
@@ -178,4 +182,11 @@ impl Context {
         super::requests::catch_up(&mut all).await?;
         Ok(all)
     }
+}
+
+/// Most users are named differently from their virtual host, which exposes a broker that confuses the two. Every fourth
+/// has the same name, which exposes a broker that keeps both in one namespace.
+fn user_name(exercise: u64) -> String {
+    let prefix = if exercise.is_multiple_of(4) { VHOST_PREFIX } else { USER_PREFIX };
+    format!("{prefix}{exercise}")
 }
