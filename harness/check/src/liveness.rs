@@ -22,6 +22,7 @@ mod starvation;
 mod stuck_dead_letters;
 mod unanswered;
 mod unexplained_disconnects;
+mod unfinished_removal;
 mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ use crate::{
     liveness::{
         blocked::find_blocked_while_empty,
         consumer_timeout::check_consumer_timeout,
+        detached_consumers::check_revoked_consumers,
         disk_usage::check_disk_usage,
         exited_nodes::{NodeExit, unexplained_exits},
         leaderless::check_leaderless,
@@ -50,6 +52,7 @@ use crate::{
         starvation::{ConsumerKey, Holder, ReplayResult, replay_queues},
         unanswered::find_unanswered_publish,
         unexplained_disconnects::check_disconnects,
+        unfinished_removal::check_removals,
         unsent::check_assignments_sent,
     },
     queues::{
@@ -77,6 +80,11 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let exits = unexplained_exits(ledger, &running, healed);
     if let Some(reason) = unrecoverable_reason(ledger, &running, &exits) {
         return Judgement::not_recoverable(checked, reason);
+    }
+    let revoked = check_revoked_consumers(ledger, healed, bound);
+    let checked = checked + revoked.checked;
+    if let Some(witness) = LivenessCheck::DetachedConsumer.found(revoked.violation) {
+        return Judgement::violated(checked, witness);
     }
     let start = recovery_start(ledger, healed);
     let bound_end = start.saturating_add(bound);
@@ -169,14 +177,16 @@ impl DuringFaults {
         let commits = check_stalled_queue(ledger, bound);
         let elections = check_leaderless(ledger, bound);
         let shutdowns = check_shutdown_time(ledger);
-        let checked =
-            checked + leaders.checked + orphans.checked + commits.checked + elections.checked + shutdowns.checked;
+        let removals = check_removals(ledger, bound);
+        let tallies = [&leaders, &orphans, &commits, &elections, &shutdowns, &removals];
+        let checked = checked + tallies.iter().map(|tally| tally.checked).sum::<u64>();
         let violation = starved
             .or(LivenessCheck::StalledLeader.found(leaders.violation))
             .or(LivenessCheck::OrphanedMessage.found(orphans.violation))
             .or(LivenessCheck::StalledQueue.found(commits.violation))
             .or(LivenessCheck::Leaderless.found(elections.violation))
-            .or(LivenessCheck::SlowShutdown.found(shutdowns.violation));
+            .or(LivenessCheck::SlowShutdown.found(shutdowns.violation))
+            .or(LivenessCheck::UnfinishedRemoval.found(removals.violation));
         Self { checked, held, attached, violation }
     }
 }

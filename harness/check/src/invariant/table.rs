@@ -233,7 +233,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "a restarted node remembers every vote and every log entry that it acknowledged",
         unit: "acknowledgements of restarted nodes",
         impact: "a restarted node forgot what it had acknowledged",
-        excuses: "The node lost fsynced data, a leader overwrote the entries, or the queue was deleted.",
+        excuses: "The node lost fsynced data, a leader overwrote the entries, or the queue was deleted. A node with \
+                  a new disk must regain the committed entries before it counts as a voter.",
         data_loss: DataLoss::NeverExcuses,
         ..Descriptor::new(Invariant::Durability, |ledger, _| raft::durability::durability(ledger))
     },

@@ -34,6 +34,7 @@ pub enum LivenessCheck {
     RefusedClient,
     StuckDeadLetter,
     UnreclaimedSpace,
+    UnfinishedRemoval,
 }
 
 #[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses the last three fields"))]
@@ -208,6 +209,13 @@ pub(crate) const CHECKS: &[CheckDescriptor] = &[
         name: "liveness/unreclaimed-space",
         guarantee: "The disk space of acked messages is reclaimed.",
         during_faults: false,
+        from_outside: false,
+    },
+    CheckDescriptor {
+        check: LivenessCheck::UnfinishedRemoval,
+        name: "liveness/unfinished-removal",
+        guarantee: "A queue whose other members are healthy drops a removed node within the bound.",
+        during_faults: true,
         from_outside: false,
     },
 ];

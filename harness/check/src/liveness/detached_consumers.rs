@@ -3,12 +3,16 @@
 //! When a queue declares a node lost, it detaches that node's consumers without notifying the clients. When the node
 //! returns, it must reattach each consumer as soon as the client holds fewer messages than its prefetch. The time limit
 //! is the same as for a new consumer. A client cannot distinguish a detached consumer from an empty queue.
+//!
+//! A run whose queues are idle ends before the bound after the heal. So the consumers of a node that was declared lost
+//! are also checked at the end of the load, if the last fault ended a bound earlier.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind, QueueId};
 use warren_platform::{GroupId, NodeId, Observation};
 
+use super::ATTACH_BOUND_DIVISOR;
 use crate::{
     analysis::{
         ledger::{Ledger, Position},
@@ -30,6 +34,44 @@ struct Subscriber {
 /// Checks that each consumer that has had credit for `timeout` is attached to its queue at `deadline` (both in virtual
 /// nanoseconds). Returns the number checked and the first violation.
 pub(crate) fn check_consumers_attached(ledger: &Ledger<'_>, deadline: u64, timeout: u64) -> Tally {
+    check_selected(ledger, deadline, timeout, |_, _, _| true)
+}
+
+/// Checks that the consumers whose deliveries were revoked are attached again when the load ends at `healed`. `bound`
+/// is in virtual nanoseconds.
+pub(super) fn check_revoked_consumers(ledger: &Ledger<'_>, healed: Position, bound: u64) -> Tally {
+    let end = ledger.time(healed).0;
+    if ledger.fault_intervals().any_fault(end.saturating_sub(bound), end) || ledger.in_pruned_prefix(healed) {
+        return Tally::NOTHING_CHECKED;
+    }
+    // A node does not read the acks of a blocked connection, so it may not know of the credit.
+    let mut blocked = BTreeSet::new();
+    for (_, event) in ledger.external_events() {
+        if let EventKind::Blocked { channel } = event.kind {
+            blocked.insert(channel);
+        }
+    }
+    let mut revoked: BTreeMap<(GroupId, NodeId, u64), Position> = BTreeMap::new();
+    for (at, _, observation) in ledger.observations().take_while(|(at, ..)| *at < healed) {
+        if let Observation::Revoked { group, owner, channel } = *observation {
+            revoked.insert((group, owner, channel), at);
+        }
+    }
+    if revoked.is_empty() {
+        return Tally::NOTHING_CHECKED;
+    }
+    check_selected(ledger, end, bound / ATTACH_BOUND_DIVISOR, |channel, group, on_broker| {
+        let revoked_at = revoked.get(&(group, on_broker.node, on_broker.number));
+        revoked_at.is_some_and(|at| *at > on_broker.opened) && !blocked.contains(&channel)
+    })
+}
+
+fn check_selected(
+    ledger: &Ledger<'_>,
+    deadline: u64,
+    timeout: u64,
+    is_selected: impl Fn(ChannelId, GroupId, &BrokerChannel) -> bool,
+) -> Tally {
     let until = ledger.history.events.partition_point(|event| event.at.0 <= deadline);
     let pairs = pairing::broker_channels(ledger);
     let mut checked = 0;
@@ -45,6 +87,9 @@ pub(crate) fn check_consumers_attached(ledger: &Ledger<'_>, deadline: u64, timeo
         // If the queue was deleted and redeclared, use its current incarnation.
         let mut lives = ledger.groups.iter().rev().filter(|(group, of)| **of == name && !ledger.is_deleted(**group));
         let Some((&group, _)) = lives.next() else { continue };
+        if !is_selected(channel, group, broker_channel) {
+            continue;
+        }
         let Some(served) = attachment_state(ledger, group, broker_channel, until) else { continue };
         if let Err(Some(dropped)) = served
             && ledger.time(dropped).0.saturating_add(timeout) > deadline

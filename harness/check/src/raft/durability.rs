@@ -3,7 +3,8 @@
 //! Acknowledged state consists of votes sent, entries acknowledged to the leader, and entries that the node reported as
 //! durable (a leader counts its own log towards the majority). Other state may be lost. The requirement ends when a
 //! leader overwrites the entries, or when the queue is deleted and the other members close the group too. If only one
-//! member closes a group that stays active, it has lost that state even without a restart.
+//! member closes a group that stays active, it has lost that state even without a restart. [`probation`] checks
+//! a node that lost its disk.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness, describe_exit},
     },
-    raft::{logs::Logs, unsynced::UnsyncedAppends},
+    raft::{logs::Logs, probation, unsynced::UnsyncedAppends},
 };
 
 /// The state that one node has acknowledged for one group and must recover after a restart. The vote, log and term each
@@ -123,7 +124,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             logs.observe(node, observation);
         }
     }
-    Judgement::holds(checked)
+    Judgement::from_witness(checked, probation::find_early_end(ledger))
 }
 
 /// Returns whether the group commits an entry or elects a leader after `at`.

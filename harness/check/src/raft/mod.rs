@@ -5,6 +5,7 @@ mod divergence;
 pub(crate) mod durability;
 pub(crate) mod leadership;
 pub(crate) mod logs;
+mod probation;
 pub(crate) mod progress;
 pub(crate) mod quorum;
 pub(crate) mod rebootstrap;

@@ -318,6 +318,24 @@ fn a_connected_consumer_with_credit_must_stay_attached() {
 }
 
 #[test]
+fn a_revoked_consumer_must_be_attached_at_the_end_of_a_long_load() {
+    let detached = Observation::ConsumerDetached { group: GROUP, owner: N1, channel: 7, consumer: 1 };
+    let revoked = Observation::Revoked { group: GROUP, owner: N1, channel: 7 };
+    let again = Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
+    let dropped = [detached, revoked];
+    // The client leaves right after the heal, so only the end of the load can show the stall.
+    let is_reported = |story: Story| {
+        let result = story.healed().lost(ChannelId(9)).drained().result(Liveness);
+        LivenessCheck::violated_in(&result) == Some(LivenessCheck::DetachedConsumer)
+    };
+    assert!(is_reported(consumed(&dropped, true).wait(6)));
+    assert!(!is_reported(consumed(&[&dropped[..], &[again]].concat(), true).wait(6)));
+    assert!(!is_reported(consumed(&dropped, false).wait(6)));
+    assert!(!is_reported(consumed(&dropped, true).begin_fault(&[Victim::Node(N1)]).wait(2).end_fault().wait(4)));
+    assert!(!is_reported(consumed(&dropped, true).event(EventKind::Blocked { channel: ChannelId(9) }).wait(6)));
+}
+
+#[test]
 fn a_group_that_one_node_has_closed_must_still_have_a_leader_and_be_kept() {
     let closed = |story: Story, node| story.observe(node, Observation::GroupClosed { group: GROUP });
     let stepped = || run().observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });

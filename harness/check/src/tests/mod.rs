@@ -14,6 +14,7 @@ mod leaderless;
 mod liveness;
 mod lock;
 mod ownership;
+mod probation;
 mod queue;
 mod quorum;
 mod raft_log;
@@ -26,6 +27,7 @@ mod stuck_dead_letters;
 mod temporary;
 mod topology;
 mod two_priorities;
+mod unfinished_removal;
 mod unreclaimed_space;
 mod voter_data_loss;
 
