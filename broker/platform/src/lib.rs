@@ -137,6 +137,13 @@ pub trait Platform: Clone + 'static {
         1
     }
 
+    /// Returns whether the next frame for `peer` is dropped, as if its send queue were full. Only a simulation does
+    /// that.
+    #[doc(hidden)]
+    fn drops_frame(&self, _peer: NodeId) -> bool {
+        false
+    }
+
     /// Returns whether the chaos point fires this time. The real platform returns a constant `false`.
     fn chance(&self, point: Chaos) -> bool;
 

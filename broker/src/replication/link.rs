@@ -90,6 +90,8 @@ struct Peer {
     /// Another address to try, either advertised by the peer or configured on this node.
     alternate_address: RefCell<Option<Rc<str>>>,
     queue: RefCell<SendQueue>,
+    /// Calls [`Platform::drops_frame`]. A closure, so that `Links` needs no type parameter.
+    drops_frame: Box<dyn Fn() -> bool>,
     ready: Notify,
     /// The number of [`PING_INTERVAL`]s since the last frame from the peer.
     silent_intervals: Cell<u32>,
@@ -173,10 +175,12 @@ impl Links {
         let links = self.clone();
         let platform_ = platform.clone();
         let driver = driver.clone();
+        let sender = platform.clone();
         let entry = Rc::new(Peer {
             address: RefCell::new(address.into()),
             alternate_address: RefCell::default(),
             queue: RefCell::default(),
+            drops_frame: Box::new(move || sender.drops_frame(peer)),
             ready: Notify::new(),
             silent_intervals: Cell::default(),
             incoming_count: Cell::default(),
@@ -268,7 +272,8 @@ impl Links {
     /// Queues `frame` for `peer`; `false` if it was dropped.
     pub(crate) fn send(&self, peer: NodeId, frame: &Frame) -> bool {
         let Some(peer) = self.peers.borrow().get(&peer).cloned() else { return false };
-        if !peer.queue.borrow_mut().push(frame) {
+        let is_dropped = peer.queue.borrow().connected && (peer.drops_frame)();
+        if is_dropped || !peer.queue.borrow_mut().push(frame) {
             return false;
         }
         peer.ready.notify_one();

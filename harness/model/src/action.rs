@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Spread,
     application::ProcessAction,
-    faults::{Fault, client, clock, cluster, disk, network, process},
+    faults::{Fault, client, clock, cluster, disk, frames, network, process},
 };
 
 /// The action of a timeline step. `N` is the target type: [`super::Target`]s as written in the file, or
@@ -53,6 +53,12 @@ pub enum Action<N> {
         from: N,
         to: N,
         weather: LinkFault,
+    },
+    /// Each `from` node drops the fraction `share` of its frames for each `to` node. The connections stay open.
+    FrameLoss {
+        from: N,
+        to: N,
+        share: f64,
     },
     /// Silently drops all traffic to and from these nodes, including client traffic.
     BlackHole {
@@ -333,6 +339,7 @@ impl<N> Action<N> {
                 LinkFault::Reorder { .. } => &network::REORDER,
                 LinkFault::Bandwidth { .. } => &network::BANDWIDTH,
             },
+            Self::FrameLoss { .. } => &frames::FRAME_LOSS,
             Self::BlackHole { .. } => &network::BLACK_HOLE,
             Self::Flap { .. } => &network::FLAP,
             Self::RollingRestart { .. } => &process::ROLLING_RESTART,
@@ -392,6 +399,10 @@ impl<N> Action<N> {
             Self::Weather { from, to, weather } => {
                 let from = replace(from);
                 Action::Weather { from, to: replace(to), weather: weather.clone() }
+            }
+            Self::FrameLoss { from, to, share } => {
+                let from = replace(from);
+                Action::FrameLoss { from, to: replace(to), share: *share }
             }
             Self::BlackHole { node } => Action::BlackHole { node: replace(node) },
             Self::Flap { isolate, period } => Action::Flap { isolate: replace(isolate), period: *period },

@@ -522,6 +522,9 @@ pub(super) struct SwarmTable {
     /// Whether each seed also generates extra queues with clients, values for unset settings, and sequences of related
     /// faults. Default false.
     pub(super) combinations: Field<bool>,
+    /// With `combinations`: rare situations that the seeds test in turn, instead of the usual sequences of faults.
+    /// Default: none.
+    pub(super) focus: Field<Vec<At<Name<names::FocusName>>>>,
     /// How the steps for `[[processes]]` are drawn. With 2, they are aimed at the events of the run without faults.
     /// With 1, a seed has the steps that it had before that version. Default 2.
     #[schemars(range(min = 1, max = 2))]

@@ -10,7 +10,7 @@ use super::{
         faults::{CancelTable, ProcessTargetTable},
         link::{FailRequestTable, LinkLatencyTable, LinkLossTable, LinkTable, RequestTable},
     },
-    faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, network, process},
+    faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, frames, network, process},
     trigger::span,
     values::{DurationRangeText, DurationText, EventText, Field, Name, names},
 };
@@ -75,6 +75,8 @@ pub(super) struct StepTable {
     pub(super) reorder: Field<network::ReorderTable>,
     /// Limit the bandwidth of some links, in one direction.
     pub(super) bandwidth: Field<network::BandwidthTable>,
+    /// Drop a fraction of the frames that some nodes send to others, without breaking the connections.
+    pub(super) frame_loss: Field<frames::FrameLossTable>,
     /// Silently drop all traffic to and from some nodes, including client traffic.
     pub(super) black_hole: Field<NodeOrProcessTable>,
     /// Repeatedly isolate nodes and reconnect them.
@@ -194,6 +196,7 @@ impl StepTable {
             (&network::DUPLICATE, span(&self.duplicate)),
             (&network::REORDER, span(&self.reorder)),
             (&network::BANDWIDTH, span(&self.bandwidth)),
+            (&frames::FRAME_LOSS, span(&self.frame_loss)),
             (&network::BLACK_HOLE, span(&self.black_hole)),
             (&network::FLAP, span(&self.flap)),
             (&process::ROLLING_RESTART, span(&self.rolling_restart)),

@@ -282,6 +282,7 @@ pub mod names {
         StopName, "stop mode", vec!["kill", "stop"];
         FreezeName, "kind of freeze", vec!["both", "wall"];
         SwarmKindName, "fault", crate::swarm::fault_names();
+        FocusName, "situation", crate::swarm::Focus::ALL.map(crate::swarm::Focus::name).into();
         InvariantName, "invariant", Invariant::names().collect();
         InvariantOrCheck, "invariant",
             Invariant::names().chain(LivenessCheck::all().map(LivenessCheck::name)).collect();

@@ -13,8 +13,9 @@ use crate::{
 /// The action of a timeline step. `N` is the target type: [`crate::Target`]s as written in the file, or
 /// [`crate::DrawnTarget`]s after the random choices are made.
 ///
-/// A fault that has no variant here appears as [`Action::Client`] with [`ClientFault::Crash`], and runs as the
-/// scenario's text says. [`crate::Scenario::details`] describes the fault of a process.
+/// A fault that has no variant here runs as the scenario's text says. `frame-loss` appears as [`Action::Weather`] with
+/// [`LinkFault::Loss`], and any other as [`Action::Client`] with [`ClientFault::Crash`]. [`crate::Scenario::details`]
+/// describes the fault of a process.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action<N> {
     Partition(Partition<N>),
@@ -195,6 +196,7 @@ impl<N> From<Model<N>> for Action<N> {
             Model::Trouble { node, trouble } => Self::Trouble { node, trouble },
             Model::Client { client, trouble } => Self::Client { client, trouble },
             Model::Operate { node, admin_action } => Self::Operate { node, admin_action },
+            Model::FrameLoss { from, to, share } => Self::Weather { from, to, weather: LinkFault::Loss(share) },
             later => {
                 let client = later.of_process().and_then(|action| action.process.clone()).unwrap_or_default();
                 Self::Client { client, trouble: ClientFault::Crash }

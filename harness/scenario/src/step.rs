@@ -152,12 +152,15 @@ impl From<model::Trigger> for Trigger {
 }
 
 impl DrawnStep {
-    /// Converts a step that was drawn from `written`, which supplies the fault of a process.
+    /// Converts a step that was drawn from `written`, which supplies a fault that has no released variant.
     #[doc(hidden)]
     pub fn to_model(&self, written: &model::Step) -> model::DrawnStep {
-        let action = match written.action.of_process() {
-            Some(action) => model::Action::Process(action.clone()),
-            None => self.action.to_model(),
+        let action = match (&written.action, self.action.to_model()) {
+            (model::Action::Process(action), _) => model::Action::Process(action.clone()),
+            (&model::Action::FrameLoss { share, .. }, model::Action::Weather { from, to, .. }) => {
+                model::Action::FrameLoss { from, to, share }
+            }
+            (_, action) => action,
         };
         model::DrawnStep { step: self.step, at: self.at, lasts: self.lasts, action }
     }

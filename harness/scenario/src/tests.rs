@@ -58,8 +58,19 @@ fn a_changed_field_takes_precedence_over_the_text() {
 }
 
 #[test]
+fn frame_loss_survives_the_conversion() {
+    let text = "version = 1\nname = 'a'\nrun.duration = '5s'\ncluster.nodes = 3\nqueues = [{ name = 'orders' }]\n\
+        publishers = [{ name = 'pub', queue = 'orders', rate = 1 }]\n\
+        timeline.steps = [{ at = '1s', frame-loss = { from = 'n1', to = 'all', share = 0.5 } }]";
+    let parsed = model::Scenario::parse("a.toml", text).unwrap();
+    let released = Scenario::from(parsed.clone());
+    assert_eq!(released.to_model(), parsed);
+    assert_eq!(released.draw(1)[0].to_model(&parsed.steps[0]), parsed.draw(1)[0]);
+}
+
+#[test]
 fn every_released_action_converts_in_both_directions() {
-    for fault in GROUPS.iter().flat_map(|(_, faults)| *faults) {
+    for fault in GROUPS.iter().flat_map(|(_, faults)| *faults).filter(|fault| fault.key != "frame-loss") {
         for (_, example) in fault.examples {
             let text = format!(
                 "version = 1\nname = 'a'\nrun = {{ duration = '20s', disk.size = '64MiB' }}\n\

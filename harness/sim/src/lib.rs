@@ -19,6 +19,7 @@ mod clock;
 mod compat;
 pub mod disk;
 pub mod entropy;
+mod frame_loss;
 mod idle;
 mod isolate;
 mod log;

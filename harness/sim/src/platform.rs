@@ -153,6 +153,11 @@ impl Platform for SimPlatform {
         self.process.machine.world.paging_divisor.get()
     }
 
+    fn drops_frame(&self, peer: NodeId) -> bool {
+        let machine = &self.process.machine;
+        machine.frame_loss.drops(peer, &mut machine.rng.borrow_mut())
+    }
+
     fn chance(&self, point: Chaos) -> bool {
         let machine = &self.process.machine;
         let fires = machine.world.chaos.should_fire(point);

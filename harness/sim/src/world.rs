@@ -516,6 +516,19 @@ impl World {
         self.0.shared.wire.borrow_mut().set_loss(from, to, probability);
     }
 
+    /// Sets the probability that one node drops a frame for another. See [`warren_platform::Platform::drops_frame`].
+    #[doc(hidden)]
+    pub fn set_frame_loss(&self, from: MachineId, to: MachineId, probability: f64) {
+        self.trace_link(from, to, &format!("frame loss {probability}"));
+        self.machine(from).frame_loss.set(self.machine(to).node, probability);
+    }
+
+    /// Returns the number of frames that [`Self::set_frame_loss`] has dropped.
+    #[doc(hidden)]
+    pub fn frames_dropped(&self, from: MachineId, to: MachineId) -> u64 {
+        self.machine(from).frame_loss.dropped(self.machine(to).node)
+    }
+
     /// Sets the packet duplication probability for one direction of a link.
     pub fn set_duplicate(&self, from: MachineId, to: MachineId, probability: f64) {
         self.trace_link(from, to, &format!("duplicate {probability}"));

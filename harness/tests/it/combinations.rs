@@ -10,11 +10,11 @@ use ferret_search::internal::scenario_of;
 
 use super::{
     fixture::{TestScenario, parse, run},
-    swarm::{all_scenarios, assert_replays_without_swarm, has_combinations, kinds, with_swarm},
+    swarm::{all_scenarios, assert_replays_without_swarm, kinds, with_swarm},
 };
 
 fn hunt_scenario() -> Scenario {
-    all_scenarios().into_iter().find(has_combinations).expect("the hunt has one")
+    all_scenarios().into_iter().find(|it| it.name == "hunt-combinations").expect("the hunt has it")
 }
 
 fn generate(scenario: &Scenario, seeds: u64) -> impl Iterator<Item = Scenario> {

@@ -108,6 +108,17 @@ fn a_filled_disk_blocks_publishers_until_the_space_is_freed() {
 
 #[test]
 #[ignore = "second tier: slow"]
+fn no_publish_is_confirmed_while_all_frames_are_lost() {
+    let step = r#"{ at = "1s", frame-loss = { from = "all", to = "all", share = 1 }, for = "1s" }"#;
+    let output = TestScenario::with_steps(step).run();
+    let loss = assert_effect(&output, "drop 100 % of the frames of n1, n2, n3", "dropped ");
+    assert_eq!(confirms(&output, "pub", began(loss) + SECOND / 4, ended(loss)), 0);
+    assert!(confirms(&output, "pub", ended(loss), u64::MAX) > 0);
+    assert_passed(&output);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
 fn added_latency_delays_the_confirms() {
     let step = r#"{ at = "1s", latency = { from = "all", to = "all", add = "100ms..120ms" }, for = "2s" }"#;
     let output = TestScenario::with_steps(step).run();

@@ -32,6 +32,8 @@ pub enum Capability {
     LogEvents,
     /// Draining and reviving a node.
     Maintenance,
+    /// Dropping single frames of the protocol between nodes.
+    Frames,
 }
 
 impl Step {

@@ -17,6 +17,7 @@ pub(crate) mod clock;
 pub(crate) mod cluster;
 pub(crate) mod disk;
 mod format;
+pub(crate) mod frames;
 pub(crate) mod network;
 pub(crate) mod process;
 

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::{
     Capability, DEFAULTS, Fault, FaultOption,
     format::{TomlTargets, format_duration, format_nodes, format_range, percent},
+    frames::FRAME_LOSS,
     write_node,
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
 };
 
 pub(super) const FAULTS: &[Fault] =
-    &[PARTITION, ONE_WAY, FLAP, BLACK_HOLE, LATENCY, LOSS, DUPLICATE, REORDER, BANDWIDTH, RESET];
+    &[PARTITION, ONE_WAY, FLAP, BLACK_HOLE, LATENCY, LOSS, DUPLICATE, REORDER, BANDWIDTH, RESET, FRAME_LOSS];
 
 pub(crate) const PARTITION: Fault = Fault {
     key: "partition",

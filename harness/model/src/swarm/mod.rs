@@ -30,6 +30,7 @@ mod text;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use aimed::{RequestSpan, Survey};
+pub(crate) use combinations::Focus;
 pub use kind::Kind;
 pub(crate) use text::put_steps;
 
@@ -65,6 +66,8 @@ pub struct Swarm {
     pub growth: bool,
     /// Whether each seed also generates extra queues with clients, and sequences of related faults.
     pub combinations: bool,
+    /// The situations that replace the episodes of `combinations`, one for each seed.
+    pub focus: Vec<Focus>,
     /// Whether to keep the file's timeline, `thresholds` and `sometimes` conditions.
     pub keeps: bool,
 }
@@ -84,6 +87,7 @@ impl Default for Swarm {
             clients: true,
             growth: true,
             combinations: false,
+            focus: Vec::new(),
             keeps: false,
         }
     }
@@ -159,6 +163,7 @@ impl Checker<'_> {
         if !self.problems.is_empty() {
             return;
         }
+        self.check_focus(&at.value, scenario, swarm);
         if scenario.has_processes() {
             let keys = Vec::from_iter(application::fault_keys());
             for name in at.value.faults.value().into_iter().flatten().filter(|name| !keys.contains(&&*name.value.text))
@@ -211,7 +216,7 @@ impl Checker<'_> {
 
     pub(super) fn swarm(&mut self, field: &Field<SwarmTable>, has_processes: bool) -> Option<Swarm> {
         let Field(Some(at)) = field else { return None };
-        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations, version } =
+        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations, version, .. } =
             &at.value;
         if let Some(span) = span(version).filter(|_| !has_processes) {
             let help = Some("leave it out".to_owned());
@@ -256,6 +261,7 @@ impl Checker<'_> {
             clients: clients.or(false),
             growth: growth.or(false),
             combinations: combinations.or(false),
+            focus: Focus::listed_in(&at.value),
             keeps: true,
         })
     }

@@ -69,13 +69,12 @@ impl Nemesis {
                 Vec::new()
             }
             Action::Weather { from, to, weather } => {
-                let what = LinkProperty::of(weather);
-                let of_link = |resource| match resource {
-                    FaultResource::Link { from, to } => FaultResource::LinkQuality { from, to, property: what },
-                    other => other,
-                };
-                let links = self.links(&from.nodes, &to.nodes).into_iter().map(of_link).collect();
+                let links = self.link_properties(&from.nodes, &to.nodes, LinkProperty::of(weather));
                 self.impair(fault, links, &Impairment::LinkQuality(weather.clone()))
+            }
+            Action::FrameLoss { from, to, share } => {
+                let links = self.link_properties(&from.nodes, &to.nodes, LinkProperty::FrameLoss);
+                self.impair(fault, links, &Impairment::FrameLoss(*share))
             }
             Action::BlackHole { node } => {
                 let links = self.links_of(&node.nodes);
@@ -131,6 +130,15 @@ impl Nemesis {
     fn links(&self, from: &[NodeId], to: &[NodeId]) -> Vec<FaultResource> {
         let pairs = from.iter().flat_map(|from| to.iter().filter(move |to| *to != from).map(move |to| (from, to)));
         pairs.map(|(from, to)| FaultResource::Link { from: self.nodes[from], to: self.nodes[to] }).collect()
+    }
+
+    /// Returns `property` of each of [`Self::links`].
+    fn link_properties(&self, from: &[NodeId], to: &[NodeId], property: LinkProperty) -> Vec<FaultResource> {
+        let of_link = |resource| match resource {
+            FaultResource::Link { from, to } => FaultResource::LinkQuality { from, to, property },
+            other => other,
+        };
+        self.links(from, to).into_iter().map(of_link).collect()
     }
 
     /// Returns all links between nodes of different `parts`, in both directions and without duplicates.

@@ -65,6 +65,7 @@ pub enum LinkProperty {
     Duplicate,
     Reorder,
     Bandwidth,
+    FrameLoss,
 }
 
 impl LinkProperty {
@@ -90,6 +91,7 @@ pub enum Impairment {
     Pause,
     Down,
     LinkQuality(LinkFault),
+    FrameLoss(f64),
     SlowCpu(Duration),
     DiskError(DiskError),
     Misdirect(u64),
@@ -258,6 +260,7 @@ impl Impairments {
             Impairment::DiskError(DiskError::Read) => effect.hits += now.reads_failed - before.reads_failed,
             Impairment::DiskError(DiskError::NoSpace) => effect.hits += now.writes_failed - before.writes_failed,
             Impairment::LinkQuality(_)
+            | Impairment::FrameLoss(_)
             | Impairment::SlowCpu(_)
             | Impairment::Misdirect(_)
             | Impairment::Fill(_)
@@ -363,6 +366,9 @@ impl Impairments {
                     }
                 }
             }
+            (FaultResource::LinkQuality { from, to, .. }, Impairment::FrameLoss(share)) => {
+                world.set_frame_loss(from, to, *share);
+            }
             (FaultResource::Processor(machine), Impairment::SlowCpu(poll)) => world.set_poll_cost(machine, *poll),
             (FaultResource::WritePlacement(machine), Impairment::Misdirect(count)) => {
                 world.disk(machine).set_misdirections(*count)
@@ -393,6 +399,7 @@ impl Impairments {
                 LinkProperty::Duplicate => self.world.set_duplicate(from, to, defaults.duplicate),
                 LinkProperty::Reorder => self.world.set_reorder(from, to, None),
                 LinkProperty::Bandwidth => self.world.set_bandwidth(from, to, None),
+                LinkProperty::FrameLoss => self.world.set_frame_loss(from, to, 0.0),
             },
             FaultResource::Client(machine) => self.world.start(machine),
             FaultResource::Processor(machine) => self.world.set_poll_cost(machine, Duration::ZERO),
@@ -455,6 +462,7 @@ impl Impairments {
                     LinkProperty::Duplicate => link.duplicated,
                     LinkProperty::Reorder => link.held_back,
                     LinkProperty::Bandwidth => link.queued + link.overflowed,
+                    LinkProperty::FrameLoss => self.world.frames_dropped(from, to),
                 }
             }
             FaultResource::Processor(machine) => self.world.machine_counters(machine).processor.polls_delayed,

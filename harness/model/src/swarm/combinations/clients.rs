@@ -1,5 +1,7 @@
 //! Generates client groups with random options for a generated queue.
 
+mod focused;
+
 use rand::RngExt;
 use toml_edit::{InlineTable, Value};
 

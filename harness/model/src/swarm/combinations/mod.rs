@@ -4,15 +4,19 @@
 //! held on a node that stays down. Independent random faults rarely coincide like this, and there are too many pairs to
 //! write by hand. Each seed therefore has a [`plan`] of episodes, most of which target the same node. [`workloads`]
 //! places clients on that node and makes them burst or stop when an episode starts. [`sequences`] turns each episode
-//! into steps.
+//! into steps. With a [`focus`], a seed has one episode of a rarer kind instead.
 
 mod clients;
+mod focus;
 mod plan;
 mod routing;
 mod sequences;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod workloads;
 
+pub use focus::Focus;
 pub(super) use plan::LOAD_MIN;
 use toml_edit::DocumentMut;
 

@@ -7,6 +7,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::NodeId;
 
+use super::Focus;
 use crate::{
     Scenario,
     swarm::{
@@ -46,6 +47,8 @@ pub(super) enum EpisodeKind {
     DataLoss,
     /// No faults are injected, so no anomaly in this period can be excused by a fault.
     FaultFree,
+    /// The only episode of its plan. The rest of the load is fault-free, so that no later fault hides a stall.
+    Focus(Focus),
 }
 
 /// A period of related faults. Times are in milliseconds.
@@ -78,6 +81,15 @@ impl Plan {
         self.episodes.iter().any(|episode| episode.kind == kind)
     }
 
+    pub(super) fn focus(&self) -> Option<Focus> {
+        if let EpisodeKind::Focus(focus) = self.episodes[0].kind { Some(focus) } else { None }
+    }
+
+    /// Returns whether a node may lose synced data. Every queue must then tolerate the loss of a voter.
+    pub(super) fn may_lose_data(&self) -> bool {
+        self.has(EpisodeKind::DataLoss) || self.focus() == Some(Focus::RepeatedFault)
+    }
+
     pub(super) fn random_node(&self, rng: &mut Pcg64) -> NodeId {
         NodeId(rng.random_range(1..=self.nodes))
     }
@@ -99,6 +111,9 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
     } else {
         own
     };
+    if let Some(focus) = Focus::of_seed(swarm, seed) {
+        return focused(focus, nodes, load, &mut rng);
+    }
     let may_lose =
         may_change_cluster && nodes > 2 && swarm.faults.contains(&Kind::Wipe) && Kind::Wipe.applies_to(scenario, swarm);
     let loses = may_lose && rng.one_in(4);
@@ -132,6 +147,21 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
     let mut plan = Plan { nodes, victim, episodes, publish_until: None, load, small_disks, short_consumer_timeout };
     plan.publish_until = rng.one_in(3).then(|| plan.random_episode_start(&mut rng) + rng.log_uniform(10, 600));
     plan
+}
+
+fn focused(focus: Focus, nodes: u64, load: u64, rng: &mut Pcg64) -> Plan {
+    let at = rng.random_range(1_500..2_500);
+    let duration = rng.random_range(7_000..10_000);
+    let publish_until = if focus == Focus::IdleCluster { at } else { at + duration + 2_000 };
+    Plan {
+        nodes,
+        victim: NodeId(rng.random_range(1..=nodes)),
+        episodes: vec![Episode { kind: EpisodeKind::Focus(focus), at, duration }],
+        publish_until: Some(publish_until),
+        load,
+        small_disks: false,
+        short_consumer_timeout: false,
+    }
 }
 
 fn common_episode_kind(rng: &mut Pcg64) -> EpisodeKind {

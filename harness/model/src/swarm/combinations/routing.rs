@@ -29,7 +29,7 @@ impl Workloads<'_> {
     }
 
     fn exchange(&mut self, kind: &str, more: InlineTable) -> String {
-        let name = self.unique_name("x");
+        let name = self.exchange_name();
         let mut keys = table([("name", name.as_str().into()), ("type", kind.into())]);
         keys.extend(more);
         self.add("exchanges", keys);

@@ -3,6 +3,8 @@
 //!
 //! Steps of a kind that the swarm excludes are omitted. All times are in milliseconds.
 
+mod focused;
+
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::{Array, Value};
@@ -32,16 +34,18 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -
     let single = SingleFaults::new(scenario, swarm, seed);
     let mut sequences = Sequences { scenario, swarm, plan, rng, single, steps: Vec::new() };
     plan.episodes.iter().for_each(|episode| sequences.episode(*episode));
-    for _ in 0..sequences.rng.pick([0, 0, 1, 3]) {
+    let crashes = if plan.focus().is_some() { 0 } else { sequences.rng.pick([0, 0, 1, 3]) };
+    for _ in 0..crashes {
         sequences.crash_on_event();
     }
     let Sequences { mut steps, mut single, .. } = sequences;
     steps.retain(|step| step.at + MARGIN_MS < plan.load);
-    // Ensure that at least one fault is certain to have an effect.
-    if !steps
-        .iter()
-        .any(|step| step.when.is_none() && Kind::from_name(step.kind).is_some_and(Kind::is_always_effective))
-    {
+    // Ensure that at least one fault is certain to have an effect. A further crash would spoil a focused episode.
+    let is_effective = |step: &DrawnStep| {
+        let is_always_effective = Kind::from_name(step.kind).is_some_and(Kind::is_always_effective);
+        plan.focus().is_some() || step.when.is_none() && is_always_effective
+    };
+    if !steps.iter().any(is_effective) {
         steps.extend(single.effective_fault(plan.episodes[0].at));
     }
     steps.sort_by_key(|step| (step.when.is_some(), step.at));
@@ -74,6 +78,7 @@ impl Sequences<'_> {
                 }
             }
             EpisodeKind::FaultFree => {}
+            EpisodeKind::Focus(focus) => self.focused(focus, at, duration),
         }
     }
 
@@ -284,8 +289,8 @@ impl Sequences<'_> {
         let node = impaired.filter(|_| self.rng.one_in(3)).unwrap_or_else(|| self.plan.random_node(&mut self.rng));
         let (kind, key) = match self.rng.random_range(0..4) {
             // Do not change voters if the plan has data loss: the queue might no longer tolerate losing a voter.
-            0 if !self.plan.has(EpisodeKind::DataLoss) => (Kind::Grow, "node"),
-            1 if !self.plan.has(EpisodeKind::DataLoss) => (Kind::Shrink, "node"),
+            0 if !self.plan.may_lose_data() => (Kind::Grow, "node"),
+            1 if !self.plan.may_lose_data() => (Kind::Shrink, "node"),
             _ => (Kind::TransferLeader, "to"),
         };
         self.add(kind, at, None, [("queue", queue.into()), (key, node.to_string().into())]);

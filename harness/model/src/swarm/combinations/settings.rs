@@ -3,7 +3,7 @@
 use rand_pcg::Pcg64;
 use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
 
-use super::plan::Plan;
+use super::{Focus, plan::Plan};
 use crate::swarm::{draw::Baseline, sampling::Sampling};
 
 const STREAM: u128 = 0x7365_7474_696e_6773;
@@ -14,8 +14,11 @@ pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
     file["cluster"]["nodes"] = value(plan.nodes.cast_signed());
     let cluster = "cluster";
     let run = "run";
+    // A node that recovers from a snapshot has all entries at once, so a slow recovery usually needs the whole log.
+    let keeps_log = plan.focus() == Some(Focus::RepeatedFault) && !rng.one_in(3);
+    let compact_after = if keeps_log { 4_096 } else { rng.pick([16, 16, 64, 300, 4_096]) };
     let drawn: [(&str, &str, Option<Value>); 5] = [
-        (cluster, "compact-after", Some(rng.pick([16, 16, 64, 300, 4_096]).into())),
+        (cluster, "compact-after", Some(compact_after.into())),
         (cluster, "backlog", (rng.one_in(6) && !plan.small_disks).then(|| "4KiB".into())),
         (cluster, "consumer-timeout", plan.short_consumer_timeout.then(|| "3s".into())),
         (run, "chaos", Some(rng.pick([0, 0, 1, 3]).into())),

@@ -38,6 +38,9 @@ pub(super) struct Queue {
 pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> ClientEdits {
     let rng = Pcg64::new(u128::from(seed), STREAM);
     let mut workloads = Workloads { scenario, plan, rng, tables: Vec::new(), name_counter: 0, shared: Vec::new() };
+    if let Some(focus) = plan.focus() {
+        workloads.focused(focus);
+    }
     if plan.small_disks {
         let queue = workloads.plain_queue();
         workloads.bulk(&queue);
@@ -68,6 +71,20 @@ impl Workloads<'_> {
             if !self.scenario.text.contains(&name) {
                 return name;
             }
+        }
+    }
+
+    /// Returns a name for an exchange. With a focus, half are also the name of a queue, which exposes a broker that
+    /// confuses the two namespaces.
+    pub(super) fn exchange_name(&mut self) -> String {
+        let names = |of: &'static str| {
+            let tables = self.tables.iter().filter(move |(list, _)| *list == of);
+            tables.filter_map(|(_, keys)| keys.get("name")?.as_str())
+        };
+        let free = names("queues").rfind(|queue| names("exchanges").all(|exchange| exchange != *queue));
+        match free.map(str::to_owned) {
+            Some(name) if self.plan.focus().is_some() && self.rng.coin() => name,
+            _ => self.unique_name("x"),
         }
     }
 
@@ -111,7 +128,7 @@ impl Workloads<'_> {
         let name = self.unique_name("q");
         let mut keys = table([("name", name.as_str().into())]);
         let nodes = self.plan.nodes.cast_signed();
-        let few = !self.plan.has(EpisodeKind::DataLoss)
+        let few = !self.plan.may_lose_data()
             && self.maybe_set(5, &mut keys, "group-size", |rng| rng.pick([1, 1, 2]).min(nodes));
         if !few && nodes > 3 {
             self.maybe_set(2, &mut keys, "group-size", |_| nodes);
