@@ -79,14 +79,15 @@ impl RemovalChecker<'_, '_> {
             _ if is_last => all(),
             EventKind::FaultHits { .. } | EventKind::FaultEnded { .. } | EventKind::SyncedDataLost { .. } => all(),
             EventKind::NodeUp { .. } | EventKind::NodeDown { .. } => all(),
-            EventKind::Observed { ref observation, .. } => match *observation {
-                Observation::Members { group, .. }
-                | Observation::BecameLeader { group, .. }
-                | Observation::SteppedDown { group, .. }
-                | Observation::SnapshotInstalled { group, .. }
-                | Observation::Whole { group, .. } => vec![group],
-                _ => Vec::new(),
-            },
+            EventKind::Observed {
+                observation:
+                    Observation::Members { group, .. }
+                    | Observation::BecameLeader { group, .. }
+                    | Observation::SteppedDown { group, .. }
+                    | Observation::SnapshotInstalled { group, .. }
+                    | Observation::Whole { group, .. },
+                ..
+            } => vec![group],
             _ => Vec::new(),
         }
     }
