@@ -24,6 +24,9 @@ pub struct ExplorationRecord {
     #[serde(default)]
     pub planned_rows: Vec<String>,
     pub causes: Vec<FailureCause>,
+    /// Where the processes were in the first run of each cause. That run's record has the whole stacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<CauseStacks>,
     /// The warnings of the run without faults, and then those that faults added.
     #[serde(default)]
     pub warnings: Vec<ExplorationWarning>,
@@ -61,6 +64,15 @@ pub struct FailureCause {
     pub reproduce: String,
 }
 
+/// A summary of the stacks in the first run of a cause.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CauseStacks {
+    /// An index into [`ExplorationRecord::points`].
+    pub point: usize,
+    pub lines: Vec<String>,
+}
+
 /// A planned run that was not made, or was interrupted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -88,6 +100,12 @@ pub struct ExplorationWarning {
 }
 
 impl ExplorationRecord {
+    /// Returns the lines that summarise the stacks of a cause, if it has any.
+    #[doc(hidden)]
+    pub fn stack_lines(&self, cause: &FailureCause) -> &[String] {
+        self.stacks.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.lines)
+    }
+
     /// Returns the events, in the order of their first points.
     pub fn rows(&self) -> Vec<&str> {
         let skipped = self.skipped_points.iter().map(|point| point.event.as_str());

@@ -18,21 +18,22 @@ mod markdown;
 mod matrix;
 mod quantity;
 mod quoted;
+mod stacks;
 mod store;
 mod sweep;
 mod title;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
-pub use exploration::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
+pub use exploration::{CauseStacks, ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
 pub use ferret_record::{
     ApplicationRecord, Arrow, ArrowKind, Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, Channel,
-    ChaosRecord, CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord, Growth,
-    InvariantResult, InvariantVerdict, Latency, LatencyBucket, LeaderSpan, LinkSample, LinkedId, LinkedMessage,
-    MessageCounts, MessageFate, MessageIncident, MessageLedger, OperationBucket, OutageSpan, Outcome, OutputLine,
-    PANIC, ProcessLife, ProcessRecord, PrunedSummary, Publish, Quantiles, RECORD_VERSION, REPLICATION_INVARIANTS,
-    Receipt, Recovery, ReplicaEvent, ReplicaKind, RunFile, RunRecord, ScenarioInfo, ScenarioWarning, Settled,
-    SometimesResult, Standstill, ThresholdResult, Timeline, Verdict, WitnessEvent, WitnessKind, WorkStory, grouped,
-    is_reason, size, took, violated,
+    ChaosRecord, CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord,
+    FrameOrigin, Growth, InvariantResult, InvariantVerdict, Latency, LatencyBucket, LeaderSpan, LinkSample, LinkedId,
+    LinkedMessage, MessageCounts, MessageFate, MessageIncident, MessageLedger, OperationBucket, OutageSpan, Outcome,
+    OutputLine, PANIC, ProcessLife, ProcessRecord, ProcessStacks, PrunedSummary, Publish, Quantiles, RECORD_VERSION,
+    REPLICATION_INVARIANTS, Receipt, Recovery, ReplicaEvent, ReplicaKind, RunFile, RunRecord, ScenarioInfo,
+    ScenarioWarning, Settled, SometimesResult, Stack, StackFrame, StackKind, Standstill, ThresholdResult, Timeline,
+    Verdict, WitnessEvent, WitnessKind, WorkStory, grouped, is_reason, size, took, violated,
 };
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
@@ -59,6 +60,7 @@ pub mod internal {
     pub use crate::{
         markdown::render_gate_summary,
         matrix::{MatrixCell, PointCounts, PointOutcome, describe_fault},
+        stacks::summarize_stacks,
     };
 }
 

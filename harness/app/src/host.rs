@@ -91,6 +91,9 @@ pub trait Host: Backend {
     /// Reports the policies to `watch` until the run ends, if a client outside the proxy can change them.
     fn watch_policies(&mut self, _watch: PolicyWatch) {}
 
+    /// Notes that the processes are about to be judged and stopped. A replay can stop here for their stacks.
+    fn note_end(&mut self) {}
+
     /// Returns a copy of the cluster's history and of the fault records.
     fn snapshot(&self) -> (History, Vec<FaultRecord>);
 }

@@ -13,6 +13,7 @@ pub use crate::{
         code::CodeVersion,
         programs::{ProgramError, check_programs, programs_hash},
     },
+    stacks::{StackPoint, points_of_failure},
     standalone::{Accounting, StandaloneRecorder},
     topology::PolicyWatch,
 };

@@ -36,6 +36,7 @@ pub mod proxy;
 mod recording;
 mod run;
 mod services;
+mod stacks;
 mod standalone;
 #[cfg(test)]
 mod tests;

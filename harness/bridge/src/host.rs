@@ -2,7 +2,7 @@
 
 use std::{
     cell::Cell,
-    io,
+    io, mem,
     path::{Path, PathBuf},
     rc::Rc,
     sync::atomic::{AtomicBool, Ordering},
@@ -45,6 +45,8 @@ pub(crate) struct SimHost<'a> {
     setup: Setup,
     /// When the cluster became ready.
     zero: Nanos,
+    /// The number of faults that have been noted for stacks.
+    started_faults: usize,
 }
 
 impl<'a> SimHost<'a> {
@@ -56,14 +58,22 @@ impl<'a> SimHost<'a> {
         setup: Setup,
     ) -> Result<Self, Error> {
         let data = supervisor.data_folder().map_err(|error| Error::Supervisor { reason: error.to_string() })?;
-        let programs = Programs::new(supervisor, backend.clock());
         let admin = Machine::add(&mut backend, "the harness");
+        let programs = Programs::new(supervisor, Rc::clone(&admin), backend.clock());
         let ports = Ports::default();
-        admin.spawn({
-            let programs = Rc::clone(&programs);
-            Box::pin(programs.run(Rc::clone(&admin), Rc::clone(&ports)))
-        });
-        Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, setup, zero: Nanos(0) })
+        admin.spawn(Box::pin(Rc::clone(&programs).run(Rc::clone(&ports))));
+        Ok(Self {
+            backend,
+            programs,
+            notes: Vec::new(),
+            scenario,
+            ports,
+            admin,
+            data,
+            setup,
+            zero: Nanos(0),
+            started_faults: 0,
+        })
     }
 
     /// Waits for the nodes, and loads `[cluster] definitions`. The run's clock starts after that.
@@ -106,6 +116,14 @@ impl<'a> SimHost<'a> {
         Ok(result.take())
     }
 
+    fn note_started_faults(&mut self) {
+        let scheduler = self.backend.scheduler();
+        let count = scheduler.started_faults().count();
+        if mem::replace(&mut self.started_faults, count) != count {
+            scheduler.started_faults().for_each(|fault| self.programs.note_stack_point(Some(fault), None));
+        }
+    }
+
     fn all_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         self.scenario.cluster.node_ids().chain(self.scenario.cluster.spare_ids())
     }
@@ -129,6 +147,7 @@ impl Host for SimHost<'_> {
 
     async fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<Error> {
         self.backend.advance_up_to(faults, limit).map_err(simulation_error)?;
+        self.note_started_faults();
         match &*self.programs.failure.borrow() {
             _ if self.setup.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
             Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),
@@ -209,6 +228,10 @@ impl Host for SimHost<'_> {
     async fn definitions(&mut self) -> Option<Value> {
         // A failure of the simulation is reported again by the next tick.
         self.ask_cluster(async |cluster, platform| cluster.export_definitions(&platform).await).await.ok()?.ok()
+    }
+
+    fn note_end(&mut self) {
+        self.programs.note_stack_point(None, None);
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {

@@ -2,7 +2,8 @@
 //!
 //! `ferret-supervisor` controls the processes' clocks and threads. It is stepped by a task of the simulation
 //! (`programs`). Each process has a `machine` in the simulated network, on which its proxy runs. `ferret-app` drives
-//! and judges the run through the `host`, as it does for a live run.
+//! and judges the run through the `host`, as it does for a live run. A replay can end early with the `stacks` of its
+//! processes.
 
 mod assertions;
 mod compat;
@@ -13,6 +14,7 @@ mod probe;
 mod programs;
 mod reference;
 mod run;
+mod stacks;
 mod start_seed;
 mod support;
 mod upstream;
@@ -27,7 +29,8 @@ pub mod internal {
     pub use crate::{
         probe::{ProbeError, probe, probe_snapshots},
         reference::References,
-        run::{Sharing, mark_unreplayable, run},
+        run::{Sharing, mark_unreplayable, run, run_for_stacks},
+        stacks::no_stacks_at,
         support::{SupportError, check_support},
     };
 }

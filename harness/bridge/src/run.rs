@@ -9,7 +9,7 @@ use std::{
 
 use ferret_app::{
     AppRun,
-    internal::{Judged, Observations, compare_runs, mask_scenario, needs_reference},
+    internal::{Judged, Observations, StackPoint, compare_runs, mask_scenario, needs_reference},
 };
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{
@@ -27,6 +27,7 @@ use crate::{
     error::Error,
     host::SimHost,
     reference::{Reference, References},
+    stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
     support::check_support,
 };
@@ -62,7 +63,8 @@ pub fn run(
     let reference_seed = first_of_block(seed);
     let reference_cpu = Cell::new(None);
     let run_reference = |scenario: &Scenario| {
-        let reference = run_once(scenario, reference_seed, &RunOptions::default(), sharing, stop, &Progress::default());
+        let reference =
+            run_once(scenario, reference_seed, &RunOptions::default(), sharing, None, stop, &Progress::default());
         reference_cpu.set(reference.output.cpu);
         let is_complete = !matches!(reference.output.record.verdict, Verdict::Incomplete | Verdict::Internal);
         (is_complete && !reference.output.record.invariants.is_empty()).then(|| Reference::of(reference.observations))
@@ -72,7 +74,7 @@ pub fn run(
     let scenario = options.applied_to(scenario);
     let surveyed = scenario.needs_survey(seed).then(|| reference_of(&scenario)).flatten();
     let scenario = scenario.drawn_with_survey(seed, surveyed.as_ref().map(|reference| &reference.survey));
-    let mut judged = run_once(&scenario, seed, options, sharing, stop, progress);
+    let mut judged = run_once(&scenario, seed, options, sharing, None, stop, progress);
     let Judged { output, observations } = &mut judged;
     // A further run would write to a server outside.
     let is_self_contained = observations.application.replayable != Some(false);
@@ -86,12 +88,28 @@ pub fn run(
     judged
 }
 
+/// Repeats a run up to one of its instants. The result has the stacks there, unless the run differed before. The rest
+/// of the result means nothing. The scenario's swarm must have been drawn.
+pub fn run_for_stacks(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    sharing: &Sharing,
+    point: &StackPoint,
+    stop: &AtomicBool,
+) -> Judged {
+    let mut scenario = options.applied_to(scenario);
+    scenario.application.keeps_data = false;
+    run_once(&scenario, seed, options, sharing, Some(point), stop, &Progress::default())
+}
+
 /// Makes one run of a scenario whose swarm has been drawn.
 fn run_once(
     scenario: &Scenario,
     seed: u64,
     options: &RunOptions,
     sharing: &Sharing,
+    stack_point: Option<&StackPoint>,
     stop: &AtomicBool,
     progress: &Progress,
 ) -> Judged {
@@ -110,6 +128,7 @@ fn run_once(
                 options: *options,
                 sharing,
                 kept_data: kept_data.as_ref().map(|folder| folder.path().to_owned()),
+                stack_point: stack_point.cloned(),
             };
             let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
             ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
@@ -156,16 +175,19 @@ struct Trial {
     sharing: Sharing,
     /// The folder that gets a copy of `FERRET_DATA` at the end.
     kept_data: Option<PathBuf>,
+    /// The instant at which the run ends with the stacks of its processes.
+    stack_point: Option<StackPoint>,
 }
 
 fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
-    let Trial { ref scenario, seeds, ref options, ref sharing, ref kept_data } = *trial;
+    let Trial { ref scenario, seeds, ref options, ref sharing, ref kept_data, ref stack_point } = *trial;
     let seed = seeds.run;
     let setup =
         Setup { start_seed: seeds.start, run_seed: seed, epoch: ferret_sim::entropy::EPOCH, stop: Arc::clone(stop) };
     let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
     let backend = SimBackend::build_with_start_seed(scenario, seeds, options, progress);
     let mut host = SimHost::new(backend, scenario, supervisor, setup)?;
+    host.programs.stack_points.borrow_mut().wanted.clone_from(stack_point);
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
             return Err(error);
@@ -188,6 +210,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     run.is_complete &= !matches!(result, Ok(false));
     progress.enter(Phase::Judging);
     let fsyncs = host.programs.fsyncs();
+    let points = host.programs.stack_points.take();
     let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
@@ -216,6 +239,12 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.application.notes.extend(notes);
     observations.caveats = programs.caveats;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
+    let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };
+    observations.stack_points = points.noted.into_values().map(rebase).collect();
+    observations.stack_points.sort_by_key(|point| point.at_ns);
+    if let Some((point, dumps)) = stack_point.as_ref().zip(points.dumps) {
+        observations.application.stacks = stacks_at(point, scenario, dumps);
+    }
     if !programs.outside.is_empty() {
         let why =
             format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));

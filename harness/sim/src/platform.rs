@@ -78,6 +78,12 @@ impl SimPlatform {
     pub fn trace(&self, a: u64, b: u64) {
         self.process.machine.world.trace(Some(self.machine()), TraceKind::Client, a, b);
     }
+
+    /// Returns the hash of the whole simulation's trace so far.
+    #[doc(hidden)]
+    pub fn trace_hash(&self) -> u64 {
+        self.process.machine.world.trace_hash()
+    }
 }
 
 impl Platform for SimPlatform {

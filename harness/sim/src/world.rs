@@ -120,6 +120,10 @@ impl Shared {
         self.trace.add(TraceEvent { at: Nanos(self.now()), machine, kind, a, b });
     }
 
+    pub(super) fn trace_hash(&self) -> u64 {
+        self.trace.hash().0
+    }
+
     pub(super) fn observe(&self, node: NodeId, observation: Observation) {
         (self.sink)(Nanos(self.now()), node, observation);
     }

@@ -16,6 +16,7 @@
 //! | `sockets` | TCP connections, ports and contacts outside |
 //! | `files` | file times, named pipes and hidden folder entries |
 //! | `programs` | commands and processes |
+//! | `stacks` | the runtime of a process, and how it prints its stacks |
 //! | `report` | the events and caveats for the caller |
 //! | `log` | the log of calls and scheduling decisions |
 //!
@@ -45,6 +46,7 @@ mod report;
 mod reuse;
 mod scheduler;
 mod sockets;
+mod stacks;
 mod supervisor;
 mod support;
 mod terminal;
@@ -59,6 +61,7 @@ pub mod internal {
         programs::Program,
         reuse::{Counts, Reuse, Session, Snapshots, Summary},
         sockets::{KeepAlive, LinkEnds, TcpTimeouts},
+        stacks::{Dump, DumpError, Runtime},
         supervisor::{Setup, Snapshot, SnapshotError, TimedWait},
         support::{Unsupported, check_support},
     };

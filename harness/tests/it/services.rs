@@ -7,6 +7,7 @@ mod recovery;
 mod secrets;
 mod snapshots;
 mod sockets;
+mod stacks;
 mod virtual_time;
 
 use std::{

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{WitnessEvent, WorkStory};
+use crate::{ProcessStacks, WitnessEvent, WorkStory};
 
 /// The output has no control characters and no known passwords. Long output keeps only its first and last lines.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -20,6 +20,9 @@ pub struct ApplicationRecord {
     /// The piece of work that a failed check or a fault concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<WorkStory>,
+    /// The stacks of the processes at the faults and at the end. Only a failed run in virtual time has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<ProcessStacks>,
     /// Not stored. An exploration reads it when the run ends.
     #[doc(hidden)]
     #[serde(skip)]

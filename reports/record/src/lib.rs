@@ -10,6 +10,7 @@ mod explanation;
 mod ledger;
 mod quantity;
 mod record;
+mod stacks;
 mod story;
 mod timeline;
 pub mod traffic;
@@ -33,6 +34,7 @@ pub use record::{
     REPLICATION_INVARIANTS, RunRecord, ScenarioInfo, SometimesResult, ThresholdResult, Verdict, WitnessEvent,
     WitnessKind, is_reason, violated,
 };
+pub use stacks::{FrameOrigin, ProcessStacks, Stack, StackFrame, StackKind};
 pub use story::{Arrow, ArrowKind, LinkedId, WorkStory};
 pub use timeline::{
     ClientLane, ConnectionSpan, DownSpan, Latency, LatencyBucket, LeaderSpan, OperationBucket, Quantiles, Standstill,

@@ -9,7 +9,7 @@
 use ferret_record::{FirstCase, split_first_case};
 use maud::{Markup, html};
 
-use super::application::{Application, Check};
+use super::application::{Application, Check, stack_summary};
 use crate::{
     ApplicationRecord, FaultRecord, InvariantResult, MessageIncident, RunRecord, Verdict, WitnessEvent, WitnessKind,
     escape::clip,
@@ -21,6 +21,7 @@ use crate::{
     },
     quantity::plural,
     quoted,
+    stacks::summarize_stacks,
 };
 
 /// The invariant that a process violates when it fails.
@@ -233,11 +234,16 @@ impl<'a> Finding<'a> {
     fn application_facts(&self, run: &RunRecord, application: &Application) -> Markup {
         let point = FailurePoint::new(run, self.incidents);
         let remedies = self.remedy.or(application.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
+        let stacks = summarize_stacks(run, &application.record.stacks);
         let has_no_trace =
             application.record.story.is_none() && self.check.is_some_and(|check| check.record.messages.is_empty());
         html! {
             dt { "Failure point" } dd { (point.render(run)) }
             (self.evidence(run, &point.abridge(self.events), true))
+            @if !stacks.is_empty() {
+                dt { "In the code" }
+                dd { (stack_summary(&stacks)) p.caption { a href="#stacks" { "All stacks" } } }
+            }
             (usual_fix(&remedies))
             @if remedies.is_empty() && !application.record.processes.is_empty() {
                 dt { "Next step" }

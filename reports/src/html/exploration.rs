@@ -142,6 +142,7 @@ fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup
         article.cause.(points.first().map_or("bad", |point| tone(point.verdict))) {
             h3 { (cause.sentence) }
             @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (sentence(&cause.remedy)) } }
+            (super::application::stack_summary(record.stack_lines(cause)))
             (overview::command("Reproduce", &cause.reproduce))
             (links(&points, "cause", root))
         }

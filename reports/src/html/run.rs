@@ -89,6 +89,7 @@ pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Applic
             section.life #life hidden aria-live="polite" {}
             (timeline(run))
             @if let Some(Application { record, .. }) = application {
+                (application::stacks(run, record))
                 (application::log(run, record))
                 (application::checks(run, record))
                 (Ids::of(record).section())

@@ -51,6 +51,8 @@ pub struct Observations {
     pub caveats: Vec<String>,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
+    /// The instants at which a replay can take stacks. A live run has none.
+    pub stack_points: Vec<crate::stacks::StackPoint>,
 }
 
 impl AppRun<'_> {

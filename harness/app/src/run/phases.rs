@@ -63,6 +63,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         }
         self.run_checks(host).await?;
         if !self.scenario.application.processes.is_empty() {
+            host.note_end();
             self.conclusion = Some(self.conclude());
         }
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));

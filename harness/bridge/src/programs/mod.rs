@@ -4,6 +4,7 @@
 //! and every exit enters the trace. Output does not.
 
 mod connection;
+mod stacks;
 
 use std::{
     cell::{Cell, RefCell},
@@ -33,7 +34,7 @@ use rustix::io::Errno;
 use tokio::{io::AsyncReadExt, sync::Notify};
 use warren_platform::{NodeId, Platform};
 
-use self::connection::Connection;
+use self::{connection::Connection, stacks::StackPoints};
 use crate::{
     machine::Machine,
     upstream::{Dialled, Failure, errno, simulated_timeouts},
@@ -51,7 +52,10 @@ pub struct Programs {
     pub failure: RefCell<Option<String>>,
     /// Set if the connections between processes pass through the simulation.
     pub links: RefCell<Weak<Links>>,
+    pub stack_points: RefCell<StackPoints>,
     state: RefCell<State>,
+    /// The machine that runs the supervisor's task, and those of the links.
+    machine: Rc<Machine>,
     /// The time of the simulation.
     clock: Box<dyn Fn() -> Nanos>,
     changed: Notify,
@@ -77,6 +81,8 @@ struct Spawned {
     launch: Launch,
     /// `None` while the process runs.
     exit: Option<ExitStatus>,
+    /// False for a setup command, a probe or a check.
+    is_of_scenario: bool,
 }
 
 /// The route behind each bridged port.
@@ -91,12 +97,14 @@ pub struct Route {
 }
 
 impl Programs {
-    pub fn new(supervisor: Session, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
+    pub fn new(supervisor: Session, machine: Rc<Machine>, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
         Rc::new(Self {
             supervisor: supervisor.into(),
             failure: RefCell::default(),
             links: RefCell::default(),
+            stack_points: RefCell::default(),
             state: RefCell::default(),
+            machine,
             clock: Box::new(clock),
             changed: Notify::new(),
             last_traffic: Cell::default(),
@@ -123,7 +131,7 @@ impl Programs {
             true => supervisor.spawn_with_prelude(program, time),
             false => supervisor.spawn(program),
         })?;
-        self.state.borrow_mut().processes.insert(id, Spawned { launch, exit: None });
+        self.state.borrow_mut().processes.insert(id, Spawned { launch, exit: None, is_of_scenario: false });
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
     }
 
@@ -137,8 +145,8 @@ impl Programs {
         Duration::from_nanos(if rounded > earliest { rounded } else { now })
     }
 
-    /// `machine` runs this task, and those of the links.
-    pub async fn run(self: Rc<Self>, machine: Rc<Machine>, ports: Ports) {
+    pub async fn run(self: Rc<Self>, ports: Ports) {
+        let machine = Rc::clone(&self.machine);
         let platform = machine.platform();
         loop {
             let now = Duration::from_nanos(platform.nanos().0);
@@ -308,7 +316,12 @@ impl Child for Process {
         self.programs.state.borrow().processes[&self.id].exit
     }
 
+    fn note_trigger(&self, fault: u32) {
+        self.programs.note_stack_point(Some(fault), Some(self.id));
+    }
+
     fn join_links(&self) {
+        self.programs.state.borrow_mut().processes.entry(self.id).and_modify(|it| it.is_of_scenario = true);
         if self.programs.links.borrow().strong_count() > 0 {
             self.programs.call(|supervisor| supervisor.link(self.id));
         }

@@ -33,6 +33,7 @@ pub struct Unit {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[expect(clippy::large_enum_variant, reason = "the variants are released")]
 pub enum UnitState {
     Missing,
     /// The existing result is for another input.

@@ -8,7 +8,7 @@ use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::Nanos;
 use ferret_explain::internal::Narrator;
 use ferret_model::{Repro, duration};
-use ferret_reports::Verdict;
+use ferret_reports::{Verdict, internal::summarize_stacks};
 
 use crate::cli::{
     error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
@@ -19,8 +19,10 @@ use crate::cli::{
         run_thread::{simulate_and_time, simulate_on_new_thread},
         simulate::{RunRequest, Simulate, Simulated},
         simulation,
+        stacks::add_stacks,
     },
     terminal::{
+        application::stack_lines,
         invalid::require_valid,
         outcome,
         outcome::verdict_name,
@@ -94,7 +96,7 @@ pub(crate) fn replay<S: Simulate>(
     let options = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
     let request = RunRequest::new(scenario, scenario.run.seeds.from).with_options(options);
     let progress = Progress::default();
-    let simulated = simulate_and_time(simulate, request, interrupt, &progress).simulated;
+    let mut simulated = simulate_and_time(simulate, request, interrupt, &progress).simulated;
     print_events(args, &simulated, streams)?;
     let reached = progress.virtual_time();
     if interrupt.asked() {
@@ -107,6 +109,7 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
         return Ok(Exit::Pass);
     }
+    add_stacks(simulate, request, &mut simulated, interrupt);
     let run_again = || simulate_on_new_thread(simulate, request, interrupt).record.trace_hash;
     let is_unchanged = || repro.build == build_id() && !repro.was_edited(&scenario.text);
     let trace = &simulated.record.trace_hash;
@@ -167,6 +170,8 @@ fn report_outcome<S>(
     let still_violated = record.violated().any(|result| result.name == repro.violates);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
+    let stacks = simulated.observations.as_ref().map_or(&[][..], |it| &it.application.stacks);
+    write!(streams.out, "{}", stack_lines(&summarize_stacks(record, stacks), "  "))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
     let mut changes = Vec::from_iter(application_change.map(str::to_owned));

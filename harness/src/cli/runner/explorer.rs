@@ -86,6 +86,7 @@ impl Explorer<'_> {
             }
         }
         let mut exploration = search.finish(runs);
+        self.trials.add_stacks(self.backend, &mut exploration.record, &exploration.runs, &scenarios);
         exploration.record.scenario.clone_from(&self.scenario.name);
         exploration
             .record

@@ -14,6 +14,7 @@ pub(crate) mod run_thread;
 pub(crate) mod simulate;
 pub(crate) mod simulation;
 pub(crate) mod sometimes;
+pub(crate) mod stacks;
 pub(crate) mod sweep;
 pub(crate) mod ticker;
 pub(crate) mod trial_runner;

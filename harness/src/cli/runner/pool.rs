@@ -32,6 +32,7 @@ use crate::cli::{
         limits::Limits,
         simulate::{RunRequest, Simulate},
         sometimes,
+        stacks::add_stacks,
         ticker::Ticker,
     },
 };
@@ -177,6 +178,7 @@ impl<S: Simulate> Pool<'_, S> {
         let request = RunRequest::new(job.scenario, job.seed).with_options(options);
         let mut first = simulate_and_verify(self.simulate, request, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
+        add_stacks(self.simulate, request, &mut first, self.interrupt);
         let run = RunFiles {
             record: &first.record,
             observations: first.observations.as_ref(),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ferret_model::Sometimes;
-use ferret_reports::{RunRecord, Verdict, lock_overlaps};
+use ferret_reports::{RunRecord, Verdict, internal::summarize_stacks, lock_overlaps};
 
 use crate::cli::{
     files::artifacts::read_observations,
@@ -20,7 +20,7 @@ use crate::cli::{
         ticker::{Ticker, now},
     },
     terminal::{
-        application::{application_summary, fates_line},
+        application::{application_summary, fates_line, stack_lines},
         assertions::is_builtin,
         escape::{CLEAR_LINE, Shown},
         metrics::format_metrics,
@@ -103,13 +103,14 @@ pub(crate) fn run_with_text_output<S: Simulate>(
     Ok(records)
 }
 
-/// Formats the fates of an application's messages, which the run has stored in its folder.
+/// Formats an application's stacks and the fates of its messages, which the run has stored in its folder.
 fn fates(job: &Job<'_>, record: &RunRecord, is_only_run: bool, style: Style) -> String {
     let observations = job.scenario.has_processes().then(|| read_observations(&job.folder)).flatten();
-    match observations {
-        Some(observations) if is_only_run => application_summary(record, &observations, style),
-        Some(observations) => fates_line(&observations.ledger, style),
-        None => String::new(),
+    let Some(observations) = observations else { return String::new() };
+    let stacks = stack_lines(&summarize_stacks(record, &observations.application.stacks), "  ");
+    match is_only_run {
+        true => stacks + &application_summary(record, &observations, style),
+        false => stacks + &fates_line(&observations.ledger, style),
     }
 }
 

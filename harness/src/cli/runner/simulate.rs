@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
-use ferret_app::internal::Observations;
+use ferret_app::internal::{Observations, StackPoint};
 use ferret_bridge::internal::Reuse;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};
@@ -19,12 +19,14 @@ pub struct RunRequest<'a> {
     pub options: RunOptions,
     /// What a run with processes may take over from earlier runs.
     pub reuse: Reuse,
+    /// The instant of an earlier run at which this one ends, with the stacks of its processes.
+    pub stacks_at: Option<&'a StackPoint>,
 }
 
 impl<'a> RunRequest<'a> {
     /// Creates a request with the default options.
     pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
-        Self { scenario, seed, options: RunOptions::default(), reuse: Reuse::Everything }
+        Self { scenario, seed, options: RunOptions::default(), reuse: Reuse::Everything, stacks_at: None }
     }
 
     pub fn with_options(self, options: RunOptions) -> Self {

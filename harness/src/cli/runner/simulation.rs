@@ -49,15 +49,17 @@ impl Simulate for Simulator {
     type Event = TraceEvent;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
-        let RunRequest { scenario, seed, options, reuse } = request;
+        let RunRequest { scenario, seed, options, reuse, stacks_at } = request;
         let (output, observations) = if scenario.has_processes() {
             let sharing = self.shared().map_or_else(Sharing::nothing, |it| Sharing {
                 snapshots: Arc::clone(&it.snapshots),
                 references: Arc::clone(&it.references),
                 reuse,
             });
-            let Judged { output, observations } =
-                ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress);
+            let Judged { output, observations } = match stacks_at {
+                Some(point) => ferret_bridge::internal::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
+                None => ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress),
+            };
             (output, Some(observations))
         } else {
             (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)

@@ -18,7 +18,7 @@ use ferret_live::{
     internal::{LiveOutcome, LiveRun, supported_scenario},
 };
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
+use ferret_reports::{CauseStacks, ExplorationRecord, RunRecord, internal::summarize_stacks};
 
 use crate::cli::{
     files::{
@@ -29,7 +29,9 @@ use crate::cli::{
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
         pool,
+        run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate, Simulated},
+        stacks::add_stacks,
     },
 };
 
@@ -39,7 +41,14 @@ const STACK_BYTES: usize = 32 << 20;
 const LIVE_RUNS_PER_CORE: usize = 3;
 
 /// Simulates a scenario with a seed.
-pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> FinishedRun + Sync + 'a;
+pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64, Purpose) -> FinishedRun + Sync + 'a;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Verdict,
+    /// The run has failed before, and is repeated for its stacks.
+    Stacks,
+}
 
 /// A live or simulated run, before its files are written.
 pub(crate) struct FinishedRun {
@@ -50,10 +59,18 @@ pub(crate) struct FinishedRun {
 
 /// Returns the function for [`Backend::Simulation`].
 pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
-    Box::new(move |scenario, seed| {
+    Box::new(move |scenario, seed, purpose| {
         let request = RunRequest::new(scenario, seed);
-        let Simulated { record, history, observations, .. } =
-            simulate_and_verify(simulate, request, Verify::Failures, interrupt, &Progress::default());
+        let Simulated { record, history, observations, .. } = match purpose {
+            Purpose::Verdict => {
+                simulate_and_verify(simulate, request, Verify::Failures, interrupt, &Progress::default())
+            }
+            Purpose::Stacks => {
+                let mut simulated = simulate_on_new_thread(simulate, request, interrupt);
+                add_stacks(simulate, request, &mut simulated, interrupt);
+                simulated
+            }
+        };
         FinishedRun { record, history, observations }
     })
 }
@@ -149,13 +166,55 @@ impl Trials<'_> {
         results.into_iter().map(|(_, result)| result).collect()
     }
 
+    /// Adds stacks to the files of the first run of each cause, and their summary to `exploration`. `runs` has the run
+    /// without faults, and then the run of each point.
+    pub(crate) fn add_stacks(
+        &self,
+        backend: Backend<'_>,
+        exploration: &mut ExplorationRecord,
+        runs: &[RunRecord],
+        scenarios: &[Scenario],
+    ) {
+        let Backend::Simulation(simulate) = backend else { return };
+        for point in exploration.causes.iter().filter_map(|cause| cause.points.first().copied()) {
+            let run = &runs[point + 1];
+            let scenario = scenarios.iter().find(|scenario| scenario.name == run.scenario.name);
+            let mut stacks = CauseStacks::default();
+            stacks.point = point;
+            stacks.lines = scenario.and_then(|it| self.add_stacks_to_run(simulate, it, run)).unwrap_or_default();
+            exploration.stacks.push(stacks);
+        }
+    }
+
+    /// Returns the summary of the stacks.
+    fn add_stacks_to_run(
+        &self,
+        simulate: &SimulateFn<'_>,
+        scenario: &Scenario,
+        run: &RunRecord,
+    ) -> Option<Vec<String>> {
+        let folder = self.artifacts.run_folder(&scenario.name, run.seed);
+        let mut stored = artifacts::read_observations(&folder).filter(|_| !self.interrupt.asked())?;
+        if stored.application.replayable == Some(false) {
+            return Some(vec!["no stack, because this run is not replayable".to_owned()]);
+        }
+        let FinishedRun { record, history, observations } = simulate(scenario, run.seed, Purpose::Stacks);
+        if record.trace_hash != run.trace_hash {
+            return (!self.interrupt.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
+        }
+        stored.application.stacks = observations?.application.stacks;
+        let files = RunFiles { record: run, observations: Some(&stored), history: &history, spool: None };
+        self.artifacts.record_write(artifacts::write_run(&folder, files, self.keep));
+        Some(summarize_stacks(run, &stored.application.stacks))
+    }
+
     fn run_one<'a>(
         &self,
         trial: &Trial<'a>,
         kept: &mut Option<(&'a Broker, Runner<'a>)>,
     ) -> Result<Outcome, LiveError> {
         let FinishedRun { mut record, history, observations } = match trial.backend {
-            Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed),
+            Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed, Purpose::Verdict),
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
                 let (_, runner) = match kept {

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use ferret_app::internal::Observations;
 use ferret_live::{UNCONFIRMED, were};
 use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
+use ferret_text::visible::escape_line;
 
 use crate::cli::terminal::style::{Style, wrapped};
 
@@ -39,6 +40,11 @@ pub(crate) fn application_summary(
         ));
     }
     text
+}
+
+/// Formats the lines that summarise a run's stacks.
+pub(crate) fn stack_lines(lines: &[String], indent: &str) -> String {
+    lines.iter().map(|line| format!("{indent}{}\n", escape_line(line))).collect()
 }
 
 /// Formats the fates on one line, for a run among many.

@@ -10,6 +10,7 @@ use ferret_reports::{
 use ferret_text::visible::escape_line;
 
 use crate::cli::terminal::{
+    application::stack_lines,
     invalid::pluralize,
     style::{Style, wrapped},
 };
@@ -37,6 +38,7 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause, style:
     if !cause.remedy.is_empty() {
         let _ = writeln!(text, "{}", wrapped("   usual fix: ", &escape_line(&cause.remedy), style.width));
     }
+    text += &stack_lines(record.stack_lines(cause), "   ");
     let label = if record.is_undecided(cause) { "undecided at" } else { "failed at" };
     let points = wrapped(&format!("   {label}: "), &escape_line(&record.describe_points(cause)), style.width);
     let _ = writeln!(text, "{points}\n   reproduce: {}", cause.reproduce);

@@ -106,6 +106,7 @@ const ORIG_RAX: usize = 15;
 const RIP: usize = 16;
 const RSP: usize = 19;
 const ARGUMENTS: [usize; 6] = [14, 13, RDX, 7, 9, 8];
+const FUNCTION_ARGUMENTS: [usize; 6] = [14, 13, RDX, RCX, 9, 8];
 
 /// The general registers of a stopped thread.
 #[derive(Clone, Copy, PartialEq)]
@@ -138,6 +139,22 @@ impl Registers {
 
     pub fn stack(&self) -> GuestPtr<u64> {
         GuestPtr::new(self.0[RSP])
+    }
+
+    /// Returns the address of the next instruction.
+    pub fn instruction(&self) -> u64 {
+        self.0[RIP]
+    }
+
+    /// Makes the thread enter a C function with up to six arguments. The return address belongs at [`Self::stack`].
+    pub fn with_function(mut self, address: u64, args: &[u64]) -> Self {
+        /// The interrupted function may have data below its stack pointer.
+        const RED_ZONE_BYTES: u64 = 128;
+        for (index, value) in FUNCTION_ARGUMENTS.iter().zip(args) {
+            self.0[*index] = *value;
+        }
+        self.0[RSP] = (self.0[RSP] - RED_ZONE_BYTES) / 16 * 16 - 8;
+        self.at(address).without_call()
     }
 
     /// Makes the thread continue at `address`.

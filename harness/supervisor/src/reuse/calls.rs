@@ -18,6 +18,7 @@ use crate::{
     assertions::AssertionWrites,
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, LinkEnds, TcpTimeouts},
+    stacks::{Dump, DumpError},
     supervisor::{SnapshotError, TimedWait},
 };
 
@@ -167,6 +168,14 @@ impl Session {
     /// The run must have been made with [`Reuse::Nothing`](super::Reuse::Nothing), or it may have no files.
     pub fn copy_data_to(&self, folder: &Path) -> Result<(), SnapshotError> {
         self.supervisor.as_ref().map_or(Ok(()), |supervisor| supervisor.copy_data_to(folder))
+    }
+
+    /// Returns the stacks of the commands, unless the session has failed. This ruins the programs, so the call is not
+    /// recorded, and the session fails after it.
+    pub fn end_with_stacks(&mut self, commands: &[ProcessId]) -> Option<Vec<Vec<Result<Dump, DumpError>>>> {
+        let dumps = self.leave_cache()?.dump_stacks(commands);
+        self.failure = Some(Error::Stopped);
+        Some(dumps)
     }
 
     /// Ends the run, and kills its programs. Later calls have no effect.

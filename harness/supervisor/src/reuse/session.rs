@@ -131,6 +131,16 @@ impl Session {
         reply
     }
 
+    /// Returns the programs in their present state, for a use that ruins them. Nothing more is recorded.
+    pub(super) fn leave_cache(&mut self) -> Option<&mut Supervisor> {
+        if self.supervisor.is_none() && self.failure.is_none() {
+            self.failure = self.catch_up().err();
+        }
+        self.publish();
+        self.sharing = None;
+        self.supervisor.as_mut().filter(|_| self.failure.is_none())
+    }
+
     /// Creates the supervisor, in the state that follows the replayed calls.
     fn catch_up(&mut self) -> Result<(), Error> {
         let replayed = self.sharing.as_mut().map(|sharing| mem::take(&mut sharing.replayed)).unwrap_or_default();

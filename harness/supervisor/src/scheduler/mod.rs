@@ -11,6 +11,7 @@
 //! - [`audit`] checks those decisions.
 //! - [`disk`] holds back the threads that use a stalled disk.
 //! - [`prelude`] runs the threads of one command alone.
+//! - [`stacks`] runs only the threads that print a process's stacks.
 //! - [`saving`] copies all of this for a snapshot.
 
 mod audit;
@@ -18,6 +19,7 @@ mod budget;
 mod disk;
 mod prelude;
 mod saving;
+mod stacks;
 mod threads;
 mod wakeups;
 

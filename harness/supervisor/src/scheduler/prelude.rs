@@ -18,14 +18,7 @@ impl Scheduler {
     /// none.
     pub fn choose_within_command(&mut self, now: Nanos) -> bool {
         let command = self.current().command;
-        let next = self.current.map_or(0, |index| index + 1);
-        let can_run = |index: &usize| {
-            let thread = &self.threads[*index];
-            thread.command == command && thread.ready_at().is_some_and(|at| at <= now)
-        };
-        let chosen = (next..self.threads.len()).chain(0..next).find(can_run);
-        self.current = chosen.or(self.current);
-        chosen.is_some()
+        self.choose_among(now, |thread| thread.command == command)
     }
 
     /// Returns the number of calls that a command has made in its prelude, which began at `start`.

@@ -7,6 +7,7 @@
 //! - [`connections`] is the interface for ports and connections.
 //! - [`prelude`] runs the beginning of a restarted program alone.
 //! - [`saving`] takes snapshots, and continues from them.
+//! - [`stacks`] makes a process print its stacks.
 
 mod blocking;
 mod connections;
@@ -14,6 +15,7 @@ mod dispatch;
 mod lifecycle;
 pub(crate) mod prelude;
 mod saving;
+mod stacks;
 mod step;
 mod transfer;
 

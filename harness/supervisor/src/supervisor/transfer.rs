@@ -246,7 +246,7 @@ fn clear_sender_address(caller: &Caller, layout: Buffers) -> io::Result<()> {
 }
 
 /// Returns the buffers of a call.
-fn buffers(caller: &Caller, layout: Buffers) -> io::Result<Vec<IoVector>> {
+pub(super) fn buffers(caller: &Caller, layout: Buffers) -> io::Result<Vec<IoVector>> {
     let (vector, count) = match layout {
         Buffers::Single | Buffers::Addressed => {
             return Ok(vec![IoVector { start: caller.pointer(1), length: caller.args[2] }]);

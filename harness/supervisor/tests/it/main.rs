@@ -21,6 +21,7 @@ mod network;
 mod processes;
 mod reuse;
 mod snapshots;
+mod stacks;
 mod tcp;
 mod time;
 mod transfers;

@@ -1,10 +1,11 @@
-//! The parts of a run's page that only an application has: the checks and the log.
+//! The parts of a run's page that only an application has: the checks, the log and the stacks.
 //!
 //! The page embeds their input as JSON. The script draws the lanes of the processes from it, and the page can be
 //! rendered again for another verdict.
 
 mod checks;
 mod log;
+mod stacks;
 
 use maud::{Markup, PreEscaped, html};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::{
     checks::{Check, checks},
     log::log,
+    stacks::{stack_summary, stacks},
 };
 use crate::{ApplicationRecord, escape::json_in_script};
 

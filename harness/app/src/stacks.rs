@@ -1,0 +1,98 @@
+//! The instants of a simulated run at which a replay can take the stacks of its processes.
+
+use ferret_model::{Scenario, application::Role};
+use ferret_record::{FaultRecord, InvariantResult, InvariantVerdict, RunRecord, Verdict};
+
+/// Each instant costs one replay, so only this many faults get stacks.
+const FAULTS_MAX: usize = 3;
+const PROCESSES_MAX: usize = 8;
+
+/// The findings that a stuck process can cause.
+const OF_STUCK_PROCESS: [&str; 10] = [
+    "app-channels",
+    "app-finishes",
+    "app-publishes",
+    "app-resumes",
+    "app-retries",
+    "app-returns",
+    "app-stalls",
+    "app-throughput",
+    "app-unacked",
+    "app-unconsumed",
+];
+
+/// An instant of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StackPoint {
+    /// The fault whose trigger fired, or that began. `None` is the end, before Ferret stops the processes.
+    pub fault: Option<u32>,
+    pub at_ns: u64,
+    /// The hash of the trace up to this instant.
+    pub trace_hash: u64,
+    /// The process whose event fired the trigger.
+    pub trigger: Option<String>,
+    /// The processes that were running.
+    pub processes: Vec<String>,
+}
+
+/// Selects the instants that can explain a failed run, and the processes at each, most relevant first.
+pub fn points_of_failure(record: &RunRecord, scenario: &Scenario, points: &[StackPoint]) -> Vec<StackPoint> {
+    if !matches!(record.verdict, Verdict::Violated | Verdict::Threshold | Verdict::Undecided) {
+        return Vec::new();
+    }
+    let under_test = scenario.application.processes.iter().filter(|process| process.role != Role::Helper);
+    let under_test: Vec<_> = under_test.flat_map(|process| process.instances()).collect();
+    let mut chosen = Vec::new();
+    let mut involved = Vec::new();
+    for point in points.iter().rev() {
+        let Some(fault) = point.fault.and_then(|fault| record.faults.get(fault as usize)) else { continue };
+        if fault.bit && chosen.len() < FAULTS_MAX {
+            let names = processes_of_fault(scenario, fault, point.trigger.as_ref());
+            chosen.insert(0, narrowed(point, if names.is_empty() { &under_test } else { &names }));
+            involved.extend(names.into_iter().filter(|name| under_test.contains(name)));
+        }
+    }
+    let findings: Vec<_> = record.invariants.iter().filter(|result| suggests_stuck_process(scenario, result)).collect();
+    if !findings.is_empty() {
+        let named = under_test.iter().filter(|name| findings.iter().any(|finding| names_process(finding, name)));
+        let suspects: Vec<_> = named.chain(&involved).chain(&under_test).cloned().collect();
+        chosen.extend(points.iter().find(|point| point.fault.is_none()).map(|end| narrowed(end, &suspects)));
+    }
+    chosen.retain(|point| !point.processes.is_empty());
+    chosen
+}
+
+/// Returns the process that fired a fault's trigger, and those that the fault names.
+fn processes_of_fault(scenario: &Scenario, fault: &FaultRecord, trigger: Option<&String>) -> Vec<String> {
+    let step = scenario.steps.iter().find(|step| step.number == fault.step);
+    let target = step.and_then(|step| step.action.of_process()?.process.clone());
+    let group = scenario.application.processes.iter().find(|process| Some(&process.name) == target.as_ref());
+    let mut targets = group.map_or_else(|| Vec::from_iter(target), |group| group.instances());
+    // A fault that names the group of its trigger's process hits only that process.
+    if trigger.is_some_and(|name| targets.contains(name)) {
+        targets.clear();
+    }
+    trigger.cloned().into_iter().chain(targets).collect()
+}
+
+fn suggests_stuck_process(scenario: &Scenario, result: &InvariantResult) -> bool {
+    let is_check = scenario.application.checks.iter().any(|check| check.name == result.name);
+    let has_failed = matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided);
+    (has_failed || result.is_warning()) && (is_check || OF_STUCK_PROCESS.contains(&result.name.as_str()))
+}
+
+/// The witness of a check also has the processes that handled a message correctly, so it does not count.
+fn names_process(finding: &InvariantResult, process: &str) -> bool {
+    OF_STUCK_PROCESS.contains(&finding.name.as_str()) && finding.witness.iter().any(|event| event.who == process)
+}
+
+/// Keeps the running processes among `names`, in that order.
+fn narrowed(point: &StackPoint, names: &[String]) -> StackPoint {
+    let mut processes = Vec::new();
+    for name in names.iter().filter(|name| point.processes.contains(name)) {
+        if !processes.contains(name) && processes.len() < PROCESSES_MAX {
+            processes.push(name.clone());
+        }
+    }
+    StackPoint { processes, ..point.clone() }
+}
