@@ -78,7 +78,7 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
         "node" => "the node of the connection is killed for a second",
         "outage" => "the connections break, and new ones are refused for 30 s",
         "long outage" => "the connections break, and new ones are refused for 5 min",
-        "silence" => "no data passes for 3 min, so heartbeats time out",
+        "silence" => "no data passes for 4 min, so heartbeats time out",
         "balancer" => "the connections break, and for 12 s each new one is accepted and closed",
         "second cut" => "the connection breaks, and again at a frame of the reconnect",
         "idle cut" => "the network forgets the idle connection, and does not tell the process",

@@ -110,6 +110,14 @@ impl Port {
         }
     }
 
+    /// Closes the port until `is_refusing` no longer holds. The next [`Self::accept`] opens it again.
+    pub async fn refuse_while(&mut self, is_refusing: impl Fn() -> bool) {
+        self.listener = None;
+        while is_refusing() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     fn follow_node(&mut self) -> io::Result<()> {
         let is_listening = *self.node.borrow_and_update();
         if !is_listening {

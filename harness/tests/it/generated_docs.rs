@@ -58,7 +58,7 @@ nodes or built-in clients can omit `process`. It then targets the whole applicat
 - After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
 - After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`. Checks get that port, but
   running clients do not.
-- In a live run, `refuse` accepts and closes each connection. There, TCP keep-alive does not notice `forget`.
+- In a live run, TCP keep-alive does not detect `forget`.
 
 | fault | effect | example |
 |---|---|---|

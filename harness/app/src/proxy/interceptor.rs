@@ -16,6 +16,7 @@ use ferret_engine::ArmedStep;
 use ferret_model::application::{
     ApplicationTrigger, FrameEvent, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart,
 };
+use tokio::sync::Notify;
 use warren_platform::NodeId;
 
 use super::relay::Relay;
@@ -41,6 +42,8 @@ pub struct Owner {
     pub child: RefCell<Option<Rc<dyn Child>>>,
     /// The number of confirms and acks so far.
     pub progress: Cell<u64>,
+    /// Notified when a fault of its connections begins.
+    pub(super) fault_began: Notify,
     holds: Cell<u32>,
     relays: RefCell<Vec<Weak<RefCell<Relay>>>>,
 }
@@ -370,6 +373,7 @@ impl Interceptor {
         let is_single = matches!((kind, lasts), (LoseConfirm | LoseAck | DelayPublish, _) | (Nack, false));
         let fault = ConnectionFault { kind, targets: targets.to_vec(), is_single, hits: 0 };
         self.state.borrow_mut().faults.insert(number, fault);
+        targets.iter().for_each(|owner| owner.fault_began.notify_waiters());
     }
 
     /// Returns how often the fault has affected a command.

@@ -68,6 +68,20 @@ impl Proxy {
         self.interceptor.hit(&self.owner, ProcessFault::Refuse)
     }
 
+    /// Returns whether the ports of the process must be closed now.
+    #[doc(hidden)]
+    pub fn is_refusing(&self) -> bool {
+        self.interceptor.is_active(&self.owner, ProcessFault::Refuse)
+    }
+
+    /// Waits until [`Self::is_refusing`] holds.
+    #[doc(hidden)]
+    pub async fn until_refusing(&self) {
+        while !self.is_refusing() {
+            self.owner.fault_began.notified().await;
+        }
+    }
+
     /// Records that a port refuses connections now, and that the host cannot see whether clients try it.
     #[doc(hidden)]
     pub fn port_is_closed(&self) {
@@ -113,7 +127,7 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
         let _ = client.shutdown().await;
         return;
     }
-    // A host that cannot refuse a connection has accepted it.
+    // A live host may have accepted a connection just before it closed the port.
     let is_turned_away = |it: &Proxy| it.refuses() || it.interceptor.hit(&it.owner, ProcessFault::CloseOnAccept);
     if proxy.as_ref().is_some_and(is_turned_away) {
         return tracker.closed(tracker.recorder().now(), false);

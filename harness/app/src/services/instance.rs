@@ -14,7 +14,7 @@ use crate::{
     Signal, Variables,
     host::{Host, Sleep},
     proxy::{interceptor::Owner, relay::Ending},
-    recording::{EndCause, Exit, ExitCause, Recording, SECOND, Time},
+    recording::{Consumer, DIRECT_REPLY, EndCause, Exit, ExitCause, Recording, SECOND, Time},
 };
 
 /// A process is killed this long after SIGTERM.
@@ -227,7 +227,12 @@ impl Instance {
     fn has_quit(&self, recording: &Recording) -> bool {
         let started = self.lives.last().map_or(0, |life| life.from_ns);
         let mut of_this_life = recording.consumers.iter().rev().take_while(|consumer| consumer.asked >= started);
-        let last_consumer = of_this_life.find(|consumer| recording.client_name(consumer.channel) == self.owner.name);
+        // A publisher may subscribe to the replies to its requests.
+        let is_own = |consumer: &&Consumer| {
+            recording.client_name(consumer.channel) == self.owner.name
+                && *recording.queue(consumer.queue).name != *DIRECT_REPLY
+        };
+        let last_consumer = of_this_life.find(is_own);
         let was_interrupted =
             last_consumer.and_then(|it| it.end.as_ref()).is_some_and(|(_, end)| *end != EndCause::ByClient);
         let is_server = last_consumer.is_some() || self.spec.role == Role::Helper || self.spec.ready != Ready::Started;

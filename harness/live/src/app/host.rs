@@ -64,7 +64,18 @@ impl LiveHost {
         let network = self.network();
         let tls = self.tls.clone();
         spawn(async move {
-            while let Ok((client, from)) = listener.accept(|| proxy.port_is_closed()).await {
+            loop {
+                let accepted = tokio::select! {
+                    biased;
+                    () = proxy.until_refusing() => None,
+                    accepted = listener.accept(|| proxy.port_is_closed()) => Some(accepted),
+                };
+                let Some(accepted) = accepted else {
+                    listener.refuse_while(|| proxy.is_refusing()).await;
+                    proxy.port_is_closed();
+                    continue;
+                };
+                let Ok((client, from)) = accepted else { break };
                 let proxy = proxy.clone();
                 let network = Rc::clone(&network);
                 let tls = tls.clone();

@@ -31,6 +31,8 @@ const LONG_OUTAGE: Duration = Duration::from_secs(300);
 const RECONNECT: Duration = Duration::from_secs(12);
 /// The time that a client gets to notice a dead connection: three of the default heartbeat intervals.
 const DETECTION: Duration = Duration::from_secs(180);
+/// Some clients give up only after more than three of the default heartbeat intervals.
+const SILENCE: Duration = Duration::from_secs(240);
 const NACKS: Duration = Duration::from_secs(3);
 /// The time from the first fault of a point to its cut.
 const CUT_DELAY: Duration = Duration::from_millis(500);
@@ -168,11 +170,11 @@ impl SituationPlanner<'_> {
         let longer = outage(Situation::LongOutage, LONG_OUTAGE).map(|it| Point { round: Round::FollowUp, ..it });
         let follow_up = longer.map(|point| FollowUp::Point(Box::new(point)));
         let balancer = format!("a load balancer closes each connection for {}", format_duration(RECONNECT));
-        let silence = format!("no data passes for {}", format_duration(DETECTION));
+        let silence = format!("no data passes for {}", format_duration(SILENCE));
         let forgotten = "the network forgets the connection as soon as it is idle";
         vec![
             outage(Situation::Outage, OUTAGE).map(|point| Point { follow_up, ..point }),
-            self.point(anchor, Situation::Silence, &silence, [anchor.fault(BlackHole).lasting(DETECTION)]),
+            self.point(anchor, Situation::Silence, &silence, [anchor.fault(BlackHole).lasting(SILENCE)]),
             self.point(anchor, Situation::Balancer, &balancer, [anchor.fault(CloseOnAccept).lasting(RECONNECT)]),
             self.point(anchor, Situation::Forgotten, forgotten, [anchor.fault(Forget).lasting(DETECTION)]),
         ]

@@ -27,6 +27,7 @@ fn the_correct_application_passes_the_faults_of_balancers_brokers_and_deploys() 
         for effect in ["publishes", "cut or refused", "forgot 1 connection", "closed 1 channel", "replaced billing"] {
             assert!(effects.contains(effect), "{verb}: {effects}");
         }
+        assert!(record["application"]["processes"][0].to_string().contains("Connection refused"), "{verb}");
         assert_eq!(record["application"]["processes"][2]["name"], "billing-new");
     }
 }
