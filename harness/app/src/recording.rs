@@ -208,7 +208,7 @@ pub struct Connection {
     pub is_drain: bool,
     pub opened: Time,
     pub end: Option<(Time, EndCause)>,
-    /// When a fault dropped the connection without telling the client.
+    /// When a fault dropped the connection silently.
     pub forgotten: Option<Time>,
     /// Intervals in which the broker blocked the connection.
     pub blocked: Vec<(Time, Time)>,

@@ -147,7 +147,7 @@ pub(super) struct StepTable {
     pub(super) refuse: Field<ProcessTargetTable>,
     /// Cut the application's connections, and close each new one after accepting it.
     pub(super) close_on_accept: Field<ProcessTargetTable>,
-    /// Drop the application's idle connections without telling it.
+    /// Drop the application's idle connections silently.
     pub(super) forget: Field<ProcessTargetTable>,
     /// Delay the application's next publish, while its publishes to other queues pass.
     pub(super) delay_publish: Field<ProcessTargetTable>,

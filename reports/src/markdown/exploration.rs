@@ -92,7 +92,7 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> Str
     if !cause.remedy.is_empty() {
         let _ = writeln!(out, "- Usual fix: {}", text(&cause.remedy));
     }
-    let _ = writeln!(out, "- {result} at: {}", record.describe_points(cause));
+    let _ = writeln!(out, "- {result} at: {}", text(&record.describe_points(cause)));
     if let Some(point) = cause.points.first().and_then(|index| record.points.get(*index)) {
         let _ = writeln!(out, "- Report: {}", code(&format!("{}/report.html", point.folder)));
     }

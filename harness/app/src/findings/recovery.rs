@@ -123,15 +123,15 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             }
             let connection = recording.connection(activity.channel);
             // A forgotten connection is noticed only at its next frame, and a publisher that has finished sends none.
+            let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |it| it.at.min(ended));
             let is_unnoticed = connection.forgotten.is_some_and(|forgotten| match activity.is_subscription {
-                true => connection.heartbeat > 0 && ended < forgotten + 2 * connection.heartbeat + RESUME_TIMEOUT,
+                true => exited < ended || ended < forgotten + 2 * connection.heartbeat + RESUME_TIMEOUT,
                 false => activity.last <= forgotten,
             });
             if is_unnoticed || connection.service().is_some_and(|name| conclusion.replaced.contains(name)) {
                 continue;
             }
             let is_refused = matches!(end, EndCause::ChannelError { .. });
-            let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |it| it.at.min(ended));
             let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
             // The consumer is busy with a job that outlasts its heartbeats. The verdict on that job says so.
             let is_busy = missed_heartbeats(recording.connection(activity.channel), evidence.disturbances).is_some();
@@ -155,6 +155,18 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 continue;
             }
             let case = || activity.case(*work, *at, end, waiting);
+            if connection.forgotten.is_some() && connection.heartbeat == 0 && activity.is_subscription {
+                let text = format!(
+                    "had its idle connection forgotten by the network. It has no heartbeats, so it kept waiting there \
+                     for queue {}. Turn heartbeats on",
+                    activity.target
+                );
+                resumes.push(Case { text, ..case() });
+                if let Work::Consumes(queue) = work {
+                    abandoned.insert(*queue, Consumer::NeverResumed);
+                }
+                continue;
+            }
             let has_reconnected =
                 application(recording).any(|other| other.opened > *at && same_client(other, connection));
             if *end == EndCause::ConnectionLost && !has_reconnected {

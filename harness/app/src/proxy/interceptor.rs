@@ -321,6 +321,7 @@ impl Interceptor {
     fn fire(&self, fault: u32, owner: &Rc<Owner>, call: Option<usize>) {
         let state = &mut *self.state.borrow_mut();
         let Some(WaitingStep { step, .. }) = state.armed.remove(&fault) else { return };
+        owner.child.borrow().iter().for_each(|child| child.note_trigger(fault));
         if let Some(action) = step.action
             && matches!(action.fault, ProcessFault::Kill | ProcessFault::Pause)
             && owner.is_named(action.process.as_deref())

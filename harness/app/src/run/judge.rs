@@ -1,7 +1,7 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
-use ferret_events::{History, Nanos};
+use ferret_events::{History, Nanos, nanos};
 use ferret_flow::Flow;
 use ferret_model::{
     Scenario,
@@ -80,6 +80,7 @@ impl AppRun<'_> {
         application.traffic = crate::exploration::traffic(recording);
         let findings = findings(&ledger, &conclusion);
         application.notes.extend(conclusion.notes.iter().cloned().chain(findings.notes));
+        application.notes.extend(raw.faults.iter().find_map(|fault| self.shortened(fault)));
         let has_failed_check = self.checks.iter().any(CheckRun::has_failed);
         application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
@@ -150,6 +151,21 @@ impl AppRun<'_> {
             result.witness.retain(|event| event.at_ns <= failed_at);
         }
         results
+    }
+
+    /// Describes a fault that the end of the load has reduced to less than half of its duration.
+    fn shortened(&self, fault: &FaultRecord) -> Option<String> {
+        let step = self.scenario.steps.iter().find(|step| step.number == fault.step && !step.may_miss)?;
+        let planned = nanos(step.lasts?.min);
+        let lasted = fault.ended_ns.filter(|ended| *ended >= self.healed)?.checked_sub(fault.began_ns?)?;
+        (lasted < planned / 2 && self.scenario.has_processes()).then(|| {
+            format!(
+                "Step {} ended with the load, after {} of its {}. To test all of it, write `outlasts-load = true`",
+                step.number,
+                duration(lasted),
+                duration(planned)
+            )
+        })
     }
 
     fn flow(&self, recording: &Recording) -> Flow {

@@ -87,6 +87,8 @@ pub struct AppRun<'a> {
     began: Time,
     /// When the timeline began.
     load_began: Time,
+    /// When the faults were last healed.
+    healed: Time,
     /// Until this time, a fault can be the reason why a process keeps failing.
     calm_from: Time,
     /// When the application last became quiet, or Ferret last stopped waiting for it.
@@ -164,6 +166,7 @@ impl<'a> AppRun<'a> {
             final_activity: Activity::Finished,
             began: recorder.now(),
             load_began: 0,
+            healed: Time::MAX,
             calm_from: 0,
             waited_until: 0,
             conclusion: None,
@@ -258,6 +261,7 @@ impl<'a> AppRun<'a> {
 
     /// Ends the faults of processes and connections.
     pub fn heal(&mut self, host: &mut impl Host) {
+        self.healed = self.recorder.now();
         self.faults.heal(host.scheduler(), &mut self.services.instances);
     }
 

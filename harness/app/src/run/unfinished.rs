@@ -168,7 +168,9 @@ impl Search<'_> {
         let (publish, queue, patience) = waiting.min_by_key(|(.., patience)| std::cmp::Reverse(*patience))?;
         // The queue has had no consumer yet. An idle process may be one that is slow to start.
         let Some(patience) = patience else { return Some(Unfinished::optional(Patience::Recovery)) };
-        let what = format!("{} was waiting in queue {}", recording.message_name(publish), recording.queue(queue));
+        // Without a confirm, the message may never have reached the queue.
+        let state = if recording.publishes[publish].confirms { "was waiting in" } else { "was still expected from" };
+        let what = format!("{} {state} queue {}", recording.message_name(publish), recording.queue(queue));
         Some(Unfinished::required(what, patience))
     }
 

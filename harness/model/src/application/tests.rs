@@ -132,7 +132,7 @@ fn mistakes_are_reported() {
         ("{ at = '1s', kill = { process = 'billing', node = 'n1' } }", "exactly one of `node` or `process`"),
         ("{ at = '1s', kill = {} }", "exactly one of `node` or `process`"),
         ("{ at = '1s', nack = {}, heal = 'all' }", "2 actions"),
-        ("{ at = '1s', nack = {}, for = '1s' }", "`nack` does not accept `for`"),
+        ("{ at = '1s', lose-ack = {}, for = '1s' }", "`lose-ack` does not accept `for`"),
         ("{ before = { acked = 1 }, delay = '1ms', nack = {} }", "only `after` and `when` have a `delay`"),
     ] {
         assert!(with_step(step).unwrap_err().contains(message), "{step}");

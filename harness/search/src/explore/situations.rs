@@ -45,7 +45,7 @@ const STALE_ACKS_MAX: usize = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FollowUp {
     Point(Box<Point>),
-    /// A cut at the frames of the reconnect. The point has everything but that step.
+    /// A cut at the frames of the reconnect, and just after it. The point has everything but that step.
     SecondCuts(Box<Point>),
     /// A crash after each ack that may have had the tag of an earlier channel.
     StaleAcks,
@@ -351,7 +351,11 @@ impl Point {
         match &self.follow_up {
             None => Vec::new(),
             Some(FollowUp::Point(point)) => vec![(**point).clone()],
-            Some(FollowUp::SecondCuts(first_cut)) => first_cut.second_cuts(run.frames, began_ns),
+            Some(FollowUp::SecondCuts(first_cut)) => [
+                first_cut.second_cuts(run.frames, began_ns),
+                Vec::from_iter(first_cut.cut_at_first_use(run.events, began_ns)),
+            ]
+            .concat(),
             Some(FollowUp::StaleAcks) => self.crashes_after_stale_acks(run),
         }
     }
@@ -378,6 +382,17 @@ impl Point {
             self.followed_by(&trigger.to_toml(), Reset, &format!("again as it reconnects, just before {name}"))
         };
         chosen.into_iter().map(cut).collect()
+    }
+
+    /// Cuts the new connection at its first publish or delivery. That finds a channel which has lost its settings.
+    fn cut_at_first_use(&self, events: &[ProtocolEvent], began_ns: u64) -> Option<Self> {
+        let kind = self.site.as_ref()?.trigger.kind;
+        let mut own = events.iter().filter(|event| event.group == self.group && event.kind == kind);
+        let earlier = own.position(|event| event.at_ns > began_ns)?;
+        let moment = if kind == Published { Moment::Before } else { Moment::After };
+        let mut trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(kind, earlier as u64 + 1) };
+        trigger.filter.process = Some(self.group.clone());
+        Some(self.followed_by(&trigger.to_toml(), Reset, &format!("again at the next {}", kind.noun())))
     }
 
     fn crashes_after_stale_acks(&self, Observed { events, traffic, .. }: Observed<'_>) -> Vec<Self> {

@@ -12,7 +12,7 @@ fn effects(record: &Value) -> Vec<&str> {
 #[ignore = "second tier: real processes"]
 fn the_correct_application_passes_the_faults_of_balancers_brokers_and_deploys() {
     let shop = Shop::with_steps(
-        "{ before = { published = 1 }, nack = { process = 'orders' }, for = '500ms' },
+        "{ before = { published = 1 }, nack = { process = 'orders' }, for = '900ms' },
          { after = { confirmed = 2 }, refuse = { process = 'orders' }, for = '600ms', outlasts-load = true },
          { after = { confirmed = 4 }, close-on-accept = { process = 'orders' }, for = '600ms', outlasts-load = true },
          { after = { confirmed = 6 }, forget = { process = 'orders' }, for = '1s', outlasts-load = true },
@@ -38,7 +38,8 @@ fn a_fault_outlasts_the_load_only_on_request_and_a_crash_loop_slows_down_meanwhi
     let run = |key: &str| {
         let step = format!("{{ at = '100ms', refuse = {{ process = 'billing' }}, for = '5min'{key} }}");
         let shop = Shop::with_steps(&step).replace("shop.py", "print(\"reconnecting:\", error)", "raise");
-        shop.run("ferret run shop.toml", 0);
+        let output = shop.run("ferret run shop.toml", 0);
+        assert_eq!(output.contains("write `outlasts-load = true`"), key.is_empty(), "{output}");
         let record = shop.record();
         let lives = record["application"]["processes"][1]["lives"].as_array().unwrap();
         let started = lives.last().unwrap()["from_ns"].as_u64().unwrap();
@@ -52,7 +53,11 @@ fn a_fault_outlasts_the_load_only_on_request_and_a_crash_loop_slows_down_meanwhi
 fn a_stalled_disk_delays_the_ack_in_virtual_time_and_is_refused_in_a_live_run() {
     let step = "{ after = { delivered = 2 }, disk-stall = { process = 'billing' }, for = '8s', outlasts-load = true }";
     let shop = Shop::with_steps(step);
-    shop.expect("ferret run shop.toml", 0, "longest standstill of a client: 8");
+    shop.run("ferret run shop.toml", 0);
+    let output = shop.record()["application"]["processes"][1]["output"].take();
+    let is_second_bill = |line: &&Value| line.to_string().contains("billed order-2");
+    let billed = output.as_array().unwrap().iter().find(is_second_bill).unwrap()["at_ns"].as_u64().unwrap();
+    assert_eq!(billed / 1_000_000_000, 8);
     assert_eq!(effects(&shop.record()), ["held 1 file operation"]);
     shop.expect("ferret live shop.toml", 2, "disk-stall");
 }
@@ -99,4 +104,14 @@ fn a_stored_seed_keeps_the_steps_with_which_it_was_stored() {
 fn attempts_to_connect_that_a_black_hole_has_stalled_are_no_burst() {
     let step = "{ after = { acked = 2 }, black-hole = { process = 'billing' }, for = '10min', outlasts-load = true }";
     Shop::with_steps(step).run("ferret run shop.toml", 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_consumer_that_never_detects_a_forgotten_connection_fails_although_no_message_is_left() {
+    let step = "{ after = { acked = 5 }, forget = { process = 'billing' }, for = '1min', outlasts-load = true }";
+    let shop = Shop::with_steps(step);
+    shop.run("ferret run shop.toml", 0);
+    let shop = shop.replace("amqp.py", "self.socket.settimeout(10)", "");
+    shop.expect("ferret run shop.toml", 100, "Turn heartbeats on");
 }

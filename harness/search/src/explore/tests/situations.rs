@@ -71,14 +71,16 @@ fn every_situation_is_planned_with_a_valid_timeline() {
 }
 
 #[test]
-fn a_second_cut_comes_only_at_the_frames_of_the_reconnect() {
+fn a_second_cut_comes_at_the_frames_of_the_reconnect_and_at_the_next_message() {
     let points = follow_ups(&plan(&scenario("always"), true).0);
     let cuts = points.iter().filter(|point| point.situation == Some(Situation::SecondCut));
     let starts: BTreeSet<&str> = cuts.filter_map(|point| point.steps[1].split("}, ").next()).collect();
+    let (starts, first_uses): (Vec<&str>, Vec<&str>) = starts.into_iter().partition(|start| start.contains("frame"));
+    assert_eq!(first_uses.len(), 2, "{first_uses:?}");
     let expected = [(1, "basic.qos-ok"), (2, "channel.open-ok")];
     let expected =
         expected.map(|(nth, name)| format!(r#"{{ before = {{ frame = {nth}, process = "relay", name = "{name}" "#));
-    assert_eq!(Vec::from_iter(starts), expected);
+    assert_eq!(starts, expected);
 }
 
 #[test]
