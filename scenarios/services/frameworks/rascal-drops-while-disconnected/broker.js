@@ -1,10 +1,9 @@
 // Configures rascal with publisher confirms and reconnects.
 
-// @ts-expect-error: rascal has no type declarations.
 const rascal = require('rascal');
 
 async function connect() {
-  const retry = { min: 500, max: 2000, factor: 2, strategy: 'exponential' };
+  const retry = { min: 500, max: 2000, factor: 2, strategy: /** @type {const} */ ('exponential') };
   const vhost = {
     connection: { url: `${process.env.AMQP_URL}/?heartbeat=5`, retry },
     queues: { jobs: { options: { durable: true, arguments: { 'x-queue-type': 'quorum' } } } },
