@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 try:
     import pika
+    from pika.adapters.utils.connection_workflow import AMQPConnectorException
 except ModuleNotFoundError:
     sys.exit("pika is not installed. Run: python3 -m pip install pika")
 
@@ -26,7 +27,7 @@ def run(work: Callable[[Channel], None]) -> None:
                 channel.queue_declare("orders", durable=True, arguments={"x-queue-type": "quorum"})
                 work(channel)
                 return
-        except (pika.exceptions.AMQPError, OSError) as error:
+        except (pika.exceptions.AMQPError, AMQPConnectorException, OSError) as error:
             print(f"reconnecting after {error!r}", flush=True)
         time.sleep(delay)
         delay = min(2 * delay, 1)
