@@ -28,6 +28,9 @@ these faults, with this example.
 | documented | The library's manual describes the behaviour. |
 | limit | The behaviour is deliberate or cannot be avoided, and the manual promises nothing else. |
 
+The JavaScript, Go and Rust examples make the warnings `app-crashes` and `app-tags` fail a run. Without that, three of \
+their bugs are only warnings.
+
 A search for public reports covers a stored copy of GitHub's issues and pull requests. It can miss recent reports, and \
 those in other trackers.
 
