@@ -72,7 +72,7 @@ pub trait Host: Backend {
     fn data_folder(&self) -> &Path;
 
     /// Returns a file whose writes the host records, and passes to [`AppRun`](crate::AppRun) at the end. Without one,
-    /// the run reads the application's assertions from files of its own.
+    /// the run reads the application's assertions from separate files.
     fn assertion_file(&self) -> Option<PathBuf> {
         None
     }

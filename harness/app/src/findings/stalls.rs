@@ -153,7 +153,7 @@ fn lost_at(consumer: &Consumer) -> Option<Time> {
     consumer.end.as_ref().filter(|(_, cause)| *cause == EndCause::ConnectionLost).map(|(at, _)| *at)
 }
 
-/// Finds the consumers that were told of a lost connection, and that let messages wait long before they came back.
+/// Finds the consumers whose connection was closed, and that subscribed again late while messages waited.
 fn late_consumers(ledger: &Ledger<'_>) -> Vec<Stall> {
     let Evidence { recording, disturbances, .. } = ledger.evidence;
     let process = |channel| &recording.connection(channel).process;

@@ -1,6 +1,6 @@
 //! The fault `deploy`: a new process of a group starts beside an old one, which is then stopped permanently.
 //!
-//! The replacement is an instance of its own, with its own name and ports, so the findings distinguish the two.
+//! The replacement is a separate instance, with another name and ports, so the findings distinguish the two.
 
 use std::rc::Rc;
 

@@ -87,7 +87,7 @@ impl Point {
         (self.round == Round::Pair, self.situation.is_some(), self.steps.len(), self.rank, self.round)
     }
 
-    /// Orders the rows of the matrix. Those of two independent faults come last.
+    /// Orders the rows of the matrix. Rows with two independent faults are last.
     #[doc(hidden)]
     pub fn row_order(&self) -> impl Ord + use<> {
         (self.round == Round::Pair, self.row)

@@ -1,5 +1,5 @@
-//! The faults `cancel` and `consumer-timeout`. The relay makes the request to the broker, and tells the client that
-//! the broker has acted by itself.
+//! The faults `cancel` and `consumer-timeout`. The relay makes the request to the broker, and sends the client the
+//! frame of a broker that has acted by itself.
 
 use std::collections::BTreeSet;
 

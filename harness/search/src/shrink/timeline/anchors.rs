@@ -19,7 +19,7 @@ const COUNTS_MAX: u64 = 6;
 /// Returns `step` at moments after the run's last fault, the likeliest first.
 ///
 /// A fault that must fall into some work can come at any pause. One that must fall between two frames needs an event
-/// of its own kind.
+/// of the same kind.
 pub(super) fn moved(step: &Step, run: &TimelineRun) -> Vec<Step> {
     let mut ranked: Vec<(usize, Step)> = at_pauses(step, run).into_iter().enumerate().collect();
     ranked.extend((1..).step_by(2).zip(at_other_counts(step, run)));
@@ -38,7 +38,7 @@ pub(super) fn at_pauses(step: &Step, run: &TimelineRun) -> Vec<Step> {
     pauses.map(|index| after_last(step, &events[..=index], Duration::ZERO)).collect()
 }
 
-/// Returns `step` at the first events of its own kind that follow the run's last fault.
+/// Returns `step` at the first events of the same kind that follow the run's last fault.
 fn at_other_counts(step: &Step, run: &TimelineRun) -> Vec<Step> {
     let with = |trigger: Trigger| Step { trigger: Some(trigger), ..step.clone() };
     if let Some(Trigger::Request(trigger)) = &step.trigger {
