@@ -2,12 +2,14 @@
 //!
 //! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows.
 //! - [`disk`] recognises the calls that wait for a stalled disk.
+//! - [`durability`], [`unsynced`] and [`volume`] record the changes that a power loss can undo.
 //! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
 //! - [`symlinks`] follows the symbolic links in a path.
 
 mod disk;
+mod durability;
 mod fixed;
 mod importer;
 mod inodes;
@@ -15,6 +17,8 @@ mod listing;
 mod named_pipe;
 mod symlinks;
 mod times;
+mod unsynced;
+mod volume;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,12 +31,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(crate) use self::{disk::changes_disk, named_pipe::PipeOpen};
+pub(crate) use self::{
+    disk::changes_disk,
+    durability::{SyncEnd, WriteMode},
+    named_pipe::PipeOpen,
+};
 use self::{
+    durability::PendingSync,
     fixed::FixedFiles,
     importer::Importer,
     inodes::Inodes,
     times::{FileTimes, NewTimes, Shown, Status, is_cached_source},
+    unsynced::Unsynced,
+    volume::Volume,
 };
 use crate::{
     clock::{Clock, Nanos},
@@ -72,6 +83,10 @@ pub(crate) struct Files {
     importers: BTreeMap<Pid, Importer>,
     /// The first file outside the fresh folders that a program has changed.
     outside_change: Option<PathBuf>,
+    volume: Volume,
+    /// `None` unless the caller has asked for tracking.
+    unsynced: Option<Unsynced>,
+    pending_syncs: Vec<PendingSync>,
 }
 
 #[derive(Clone)]
@@ -81,6 +96,8 @@ pub(crate) struct SavedFiles {
     named_pipes: BTreeSet<FileId>,
     has_named_pipes: bool,
     importers: BTreeMap<Pid, Importer>,
+    unsynced: Option<Unsynced>,
+    pending_syncs: Vec<PendingSync>,
 }
 
 impl Files {
@@ -99,6 +116,9 @@ impl Files {
             has_named_pipes: false,
             importers: BTreeMap::new(),
             outside_change: None,
+            volume: Volume { shown: data.to_owned(), reached: init.reach(data) },
+            unsynced: None,
+            pending_syncs: Vec::new(),
         })
     }
 
@@ -118,6 +138,8 @@ impl Files {
             named_pipes: self.named_pipes.clone(),
             has_named_pipes: self.has_named_pipes,
             importers: self.importers.clone(),
+            unsynced: self.unsynced.clone(),
+            pending_syncs: self.pending_syncs.clone(),
         }
     }
 
@@ -127,6 +149,11 @@ impl Files {
         self.inodes.adopt(&saved.inodes, restored);
         self.named_pipes.extend(saved.named_pipes.iter().filter_map(|file| restored.file(*file)));
         self.has_named_pipes |= saved.has_named_pipes;
+        // An image tracks nothing.
+        if let Some(unsynced) = &saved.unsynced {
+            self.unsynced = Some(unsynced.restore(restored));
+            self.pending_syncs.clone_from(&saved.pending_syncs);
+        }
         for (pid, importer) in &saved.importers {
             self.importers.insert(restored.thread(*pid).pid, importer.restore(restored));
         }
@@ -159,7 +186,7 @@ impl Files {
             FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
             FileCall::Create(at) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::EACCES))?,
             FileCall::Stat(at, _) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::ENOENT))?,
-            _ if caller.execute()? != 0 => {}
+            _ if self.execute(caller, call, now)? != 0 => {}
             FileCall::Create(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.symlink_metadata() {
                     self.times.note_creation(file_id(&metadata), now);
@@ -283,15 +310,16 @@ impl Files {
             return Ok(Outcome::Waits(wait));
         }
         if flags & (libc::O_ACCMODE | libc::O_CREAT) != 0 {
-            self.open_for_writing(context, at.base, &path, flags)?;
+            self.open_for_writing(context, at, &path, flags)?;
         }
         Ok(Outcome::Done)
     }
 
-    fn open_for_writing(&mut self, context: &mut Context, base: i32, path: &Path, flags: i32) -> io::Result<()> {
+    fn open_for_writing(&mut self, context: &mut Context, at: PathAt, path: &Path, flags: i32) -> io::Result<()> {
         let caller = context.caller;
-        let is_new = !reach(caller, base, path).exists();
-        let Ok(fd) = u64::try_from(caller.execute()?) else { return Ok(()) };
+        let is_new = !reach(caller, at.base, path).exists();
+        let result = self.execute(caller, FileCall::Open(at, flags), context.clock.wall())?;
+        let Ok(fd) = u64::try_from(result) else { return Ok(()) };
         let metadata = fs::metadata(caller.fd_path(fd))?;
         if metadata.is_file() {
             if is_new || flags & libc::O_TMPFILE == libc::O_TMPFILE {
@@ -299,7 +327,7 @@ impl Files {
             } else if flags & libc::O_TRUNC != 0 {
                 self.times.note_write(file_id(&metadata), context.clock.wall());
             }
-            self.note_change(context, base, path, is_new);
+            self.note_change(context, at.base, path, is_new);
         }
         self.note_pipe(&metadata);
         if Terminal::of(&metadata).is_some() {

@@ -11,14 +11,15 @@ use std::{
     collections::BTreeMap,
     ffi::OsStr,
     fs,
-    os::unix::ffi::OsStrExt,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
     path::{Path, PathBuf},
 };
 
 use super::{importer::Importer, reach_argument};
 use crate::{
     clock::{Nanos, SECOND},
-    guest::{Caller, FileId, abi::Time, call::PathAt},
+    disk::NodeTimes,
+    guest::{Caller, FileId, abi::Time, call::PathAt, file_id},
     kernel::Restored,
 };
 
@@ -93,6 +94,24 @@ impl FileTimes {
     /// Adds the times of saved files to those of their copies.
     pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
         self.changed.extend(restored.files(&saved.changed));
+    }
+
+    /// Returns the times of a file for a [`Disk`](crate::disk::Disk). Times from before the run become its start.
+    pub fn export(&self, metadata: &fs::Metadata) -> NodeTimes {
+        let times = self.changed.get(&file_id(metadata)).copied().unwrap_or_default();
+        let modified = to_nanos(Time { seconds: metadata.mtime() as u64, fraction: metadata.mtime_nsec() as u64 });
+        let time = |shown| match (shown, times.modified) {
+            (Shown::Virtual(time), _) => time,
+            // A read changes the real time of access, so only that of modification is the same in every run.
+            (Shown::Real, Shown::Real) => modified,
+            _ => self.start,
+        };
+        NodeTimes { accessed: time(times.accessed), modified: time(times.modified), changed: time(times.changed) }
+    }
+
+    pub fn import(&mut self, file: FileId, times: NodeTimes) {
+        let [accessed, modified, changed] = [times.accessed, times.modified, times.changed].map(Shown::Virtual);
+        self.changed.insert(file, Times { accessed, modified, changed });
     }
 
     /// Replaces the times in the result of a successful `stat`.

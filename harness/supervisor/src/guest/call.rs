@@ -134,6 +134,38 @@ pub(crate) enum FileCall {
     List,
 }
 
+/// The arguments of a rename, besides the new path.
+pub(crate) struct Rename {
+    pub from: PathAt,
+    /// Whether it swaps the two entries.
+    pub exchanges: bool,
+}
+
+/// The size of a file after a [`FileCall::Resize`].
+pub(crate) enum NewSize {
+    Exactly(u64),
+    AtLeast(u64),
+    /// The call zeroes, removes or inserts a range.
+    Rearranged,
+}
+
+/// Where and how a [`Transfer`] writes to a regular file.
+#[derive(Clone, Copy)]
+pub(crate) struct Placement {
+    pub fd: u64,
+    pub position: Position,
+    pub length_max: u64,
+    /// The `O_` flags that apply to this call, in addition to those of the descriptor.
+    pub flags: i32,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Position {
+    /// The descriptor's own position.
+    Current,
+    At(u64),
+}
+
 /// The address and type of the result of a `stat` call.
 #[derive(Clone, Copy)]
 pub(crate) enum StatLayout {

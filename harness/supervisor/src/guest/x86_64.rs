@@ -11,8 +11,8 @@ use super::{
     Caller, GuestPtr,
     abi::Time,
     call::{
-        Args, Buffers, Call, ClockCall, FileCall, PathAt, Reach, SocketCall, StatLayout, SystemVCall, Timeout,
-        TimerCall, Transfer, Unit, WaitKind, failure,
+        Args, Buffers, Call, ClockCall, FileCall, NewSize, PathAt, Placement, Position, Reach, Rename, SocketCall,
+        StatLayout, SystemVCall, Timeout, TimerCall, Transfer, Unit, WaitKind, failure,
     },
     memory::guest_structs,
     sys::{self, Pid, RegisterRequest, RegisterSet},
@@ -309,6 +309,54 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
         | dup2 | dup3 | pipe | pipe2 | eventfd2 | epoll_create | epoll_create1 => Reach::Itself,
         _ => Reach::Others,
     })
+}
+
+/// Decodes a [`FileCall::ChangeEntry`] further. Returns `None` if it creates a hard link.
+pub(crate) fn decode_rename(caller: &Caller) -> Option<Rename> {
+    let call = Sysno::new(caller.registers.number() as usize)?;
+    let from = match call {
+        Sysno::rename => PathAt { base: libc::AT_FDCWD, path: caller.pointer(0) },
+        Sysno::renameat | Sysno::renameat2 => PathAt { base: caller.args[0] as i32, path: caller.pointer(1) },
+        _ => return None,
+    };
+    Some(Rename { from, exchanges: call == Sysno::renameat2 && caller.args[4] as u32 & libc::RENAME_EXCHANGE != 0 })
+}
+
+/// Decodes a [`FileCall::Resize`] further.
+pub(crate) fn decode_new_size(caller: &Caller) -> NewSize {
+    let args = caller.args;
+    match args[1] as i32 {
+        _ if caller.registers.number() != Sysno::fallocate as u64 => NewSize::Exactly(args[1]),
+        0 => NewSize::AtLeast(args[2].saturating_add(args[3])),
+        libc::FALLOC_FL_KEEP_SIZE => NewSize::AtLeast(0),
+        _ => NewSize::Rearranged,
+    }
+}
+
+/// Decodes a write to the regular file `fd` further. `buffer_bytes` is the total size of its buffers.
+pub(crate) fn decode_placement(caller: &Caller, fd: u64, buffer_bytes: u64) -> io::Result<Placement> {
+    let args = caller.args;
+    let mut placement = Placement { fd, position: Position::Current, length_max: buffer_bytes, flags: 0 };
+    match Sysno::new(caller.registers.number() as usize) {
+        Some(Sysno::pwrite64 | Sysno::pwritev) => placement.position = Position::At(args[3]),
+        Some(Sysno::pwritev2) => {
+            let flag_if = |given: i32, flag| if args[5] as i32 & given == 0 { 0 } else { flag };
+            placement.flags =
+                flag_if(libc::RWF_DSYNC | libc::RWF_SYNC, libc::O_DSYNC) | flag_if(libc::RWF_APPEND, libc::O_APPEND);
+            if args[3] != u64::MAX {
+                placement.position = Position::At(args[3]);
+            }
+        }
+        Some(Sysno::sendfile) => placement.length_max = args[3],
+        Some(Sysno::splice | Sysno::copy_file_range) => {
+            placement.length_max = args[4];
+            if args[3] != 0 {
+                placement.position = Position::At(caller.read(caller.pointer(3))?);
+            }
+        }
+        _ => {}
+    }
+    Ok(placement)
 }
 
 fn decode_time(call: Sysno) -> Option<Call> {

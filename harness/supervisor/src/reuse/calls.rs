@@ -16,6 +16,7 @@ use super::{
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
+    disk::{Disk, SyncOutcome},
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
@@ -92,6 +93,28 @@ impl Session {
     pub fn stalled_calls(&mut self, command: ProcessId) -> u64 {
         let Reply::StalledCalls(count) = self.call(Request::StalledCalls(command)) else { return 0 };
         count
+    }
+
+    pub fn import_disk(&mut self, disk: &Disk) {
+        self.call(Request::ImportDisk(Box::new(disk.clone())));
+    }
+
+    /// Returns `None` if the session has failed.
+    pub fn export_disk(&mut self) -> Option<Disk> {
+        let Reply::Disk(disk) = self.call(Request::ExportDisk) else { return None };
+        disk.map(|disk| *disk)
+    }
+
+    pub fn write_back(&mut self) {
+        self.call(Request::WriteBack);
+    }
+
+    pub fn hold_syncs(&mut self, command: ProcessId) {
+        self.call(Request::HoldSyncs(command));
+    }
+
+    pub fn finish_sync(&mut self, command: ProcessId, ticket: u64, outcome: SyncOutcome) {
+        self.call(Request::FinishSync(command, ticket, outcome));
     }
 
     pub fn timed_waits(&mut self, command: ProcessId) -> Vec<TimedWait> {

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
+    disk::{Disk, SyncOutcome},
     programs::Program,
     sockets::{LinkEnds, TcpTimeouts},
     supervisor::TimedWait,
@@ -29,6 +30,12 @@ pub(super) enum Request {
     Signal(ProcessId, Signal),
     SetDiskStalled(ProcessId, bool),
     StalledCalls(ProcessId),
+    ImportDisk(Box<Disk>),
+    ExportDisk,
+    WriteBack,
+    HoldSyncs(ProcessId),
+    /// With the ticket.
+    FinishSync(ProcessId, u64, SyncOutcome),
     TimedWaits(ProcessId),
     Link(ProcessId),
     LinkEnds(ConnectionId),
@@ -58,6 +65,7 @@ pub(super) enum Reply {
     Bytes(Vec<u8>),
     Count(usize),
     StalledCalls(u64),
+    Disk(Option<Box<Disk>>),
     Timeouts(TcpTimeouts),
     Notes {
         caveats: Vec<String>,
@@ -97,6 +105,11 @@ impl Request {
             Self::Signal(command, signal) => done(|| supervisor.signal(command, signal)),
             Self::SetDiskStalled(command, is_stalled) => done(|| supervisor.set_disk_stalled(command, is_stalled)),
             Self::StalledCalls(command) => Ok(Reply::StalledCalls(supervisor.stalled_calls(command))),
+            Self::ImportDisk(ref disk) => done(|| supervisor.import_disk(disk)),
+            Self::ExportDisk => Ok(Reply::Disk(supervisor.export_disk().map(Box::new))),
+            Self::WriteBack => done(|| supervisor.write_back()),
+            Self::HoldSyncs(command) => done(|| supervisor.hold_syncs(command)),
+            Self::FinishSync(command, ticket, outcome) => done(|| supervisor.finish_sync(command, ticket, outcome)),
             Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
             Self::Link(command) => done(|| supervisor.link(command)),
             Self::LinkEnds(id) => Ok(Reply::LinkEnds(supervisor.link_ends(id))),
@@ -135,6 +148,7 @@ impl Exchange {
         };
         let contents = match (&self.request, &self.reply) {
             (Request::Write(_, bytes), _) | (_, Reply::Bytes(bytes)) => bytes.len(),
+            (Request::ImportDisk(disk), _) | (_, Reply::Disk(Some(disk))) => disk.stored_bytes() as usize,
             (_, Reply::Step(step, _)) => step.events.iter().map(event_bytes).sum(),
             (_, Reply::TimedWaits(waits)) => size_of_val(&waits[..]),
             (_, Reply::Notes { assertions, .. }) => assertions.bytes(),

@@ -9,7 +9,7 @@
 //! - [`threads`] adds and removes threads.
 //! - [`wakeups`] parks threads, and decides when their calls are attempted again.
 //! - [`audit`] checks those decisions.
-//! - [`disk`] holds back the threads that use a stalled disk.
+//! - [`disk`] holds back the threads that use a stalled disk, or wait for a held sync.
 //! - [`prelude`] runs the threads of one command alone.
 //! - [`stacks`] runs only the threads that print a process's stacks.
 //! - [`saving`] copies all of this for a snapshot.
@@ -62,6 +62,8 @@ struct Group {
     is_disk_stalled: bool,
     /// The number of calls that have had to wait for the disk.
     stalled_calls: u64,
+    /// The ticket of its next sync, if the caller holds them.
+    next_ticket: Option<u64>,
 }
 
 impl Scheduler {

@@ -47,6 +47,7 @@ enum SavedState {
     Parked { wait: Box<SavedWait>, retry: bool, woken: bool },
     Delayed(Nanos),
     Stalled,
+    Syncing(u64),
 }
 
 impl Thread {
@@ -67,6 +68,7 @@ impl Thread {
             }
             State::Delayed(end) => SavedState::Delayed(*end),
             State::Stalled => SavedState::Stalled,
+            State::Syncing(ticket) => SavedState::Syncing(*ticket),
             State::Vforked(_) | State::Zombie => return Err(Obstacle::Transition),
         };
         if self.deliver != 0 || pending_signals(&self.tracee.proc_file("status")) != 0 {
@@ -112,6 +114,7 @@ impl Scheduler {
                 }
                 SavedState::Delayed(end) => State::Delayed(end),
                 SavedState::Stalled => State::Stalled,
+                SavedState::Syncing(ticket) => State::Syncing(ticket),
             };
             let name = ThreadName { number: self.threads_created + thread.name.number, ..thread.name.clone() };
             let command = ProcessId(self.groups.len() + thread.command.0);

@@ -33,6 +33,8 @@ pub(super) enum State {
     Delayed(Nanos),
     /// Before a call that changes a file, until the stall of the disk ends. Signals do not end the wait.
     Stalled,
+    /// In a held sync, until the caller finishes this ticket. Signals do not end the wait.
+    Syncing(u64),
     /// In `vfork`, until this child executes a program or exits.
     Vforked(Pid),
     /// A main thread that has exited before the other threads.
@@ -75,7 +77,7 @@ impl Thread {
             State::Parked(parked) if parked.retry || self.signalled => Some(0),
             State::Parked(parked) => parked.wait.deadline.map(Deadline::due),
             State::Delayed(end) => Some(*end),
-            State::Stalled | State::Vforked(_) | State::Zombie => None,
+            State::Stalled | State::Syncing(_) | State::Vforked(_) | State::Zombie => None,
         }
     }
 

@@ -54,7 +54,9 @@ impl Scheduler {
         match mem::replace(&mut thread.state, State::Ready) {
             State::Parked(Parked { wait, retry, woken }) => Some((wait, Wakeup { signalled, retry, woken })),
             State::Ready | State::Delayed(_) => None,
-            State::Stalled | State::Vforked(_) | State::Zombie => panic!("a thread that cannot run was chosen"),
+            State::Stalled | State::Syncing(_) | State::Vforked(_) | State::Zombie => {
+                panic!("a thread that cannot run was chosen")
+            }
         }
     }
 

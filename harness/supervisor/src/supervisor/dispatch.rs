@@ -1,11 +1,9 @@
-//! Passes each system call to its part, and handles those for randomness, CPUs, syncing and sending signals.
+//! Passes each system call to its part, and handles those for randomness, CPUs and sending signals.
 
 use std::io;
 
 use super::{Flow, Supervisor};
 use crate::{
-    Event,
-    clock::MILLISECOND,
     files::{can_sync, changes_disk},
     guest::{
         Caller, Pid,
@@ -67,7 +65,10 @@ impl Supervisor {
                 caller.answer(context.command.write_random(caller, caller.pointer(0), caller.args[1])?)?
             }
             Call::SyncFile if !can_sync(caller) => {}
-            Call::Sync | Call::SyncFile => self.sync(caller)?,
+            Call::Sync | Call::SyncFile => {
+                caller.answer(0)?;
+                self.sync(caller, matches!(call, Call::SyncFile).then_some(caller.args[0]));
+            }
             Call::GetAffinity if caller.args[1] < 8 => return Err(invalid()),
             Call::GetAffinity => {
                 caller.write(caller.pointer::<u64>(2), 1)?;
@@ -95,14 +96,6 @@ impl Supervisor {
             Outcome::Done => Ok(()),
             Outcome::Waits(wait) => self.begin_wait(wait),
         }
-    }
-
-    /// Skips an fsync, and lets it take a millisecond.
-    fn sync(&mut self, caller: &Caller) -> io::Result<()> {
-        caller.answer(0)?;
-        self.scheduler.delay(self.clock.now() + MILLISECOND, &mut self.log);
-        self.report.push(Event::Synced(self.scheduler.current().command()));
-        Ok(())
     }
 
     fn send_signal(&mut self, caller: &Caller, target: Pid) -> io::Result<Flow> {

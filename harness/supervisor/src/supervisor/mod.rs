@@ -5,6 +5,7 @@
 //! - [`blocking`] and [`transfer`] attempt the calls that can block.
 //! - [`lifecycle`] informs the parts of new programs and of deaths.
 //! - [`connections`] is the interface for ports and connections.
+//! - [`durability`] handles syncs, and is the interface for disks.
 //! - [`prelude`] runs the beginning of a restarted program alone.
 //! - [`saving`] takes snapshots, and continues from them.
 //! - [`stacks`] makes a process print its stacks.
@@ -12,6 +13,7 @@
 mod blocking;
 mod connections;
 mod dispatch;
+mod durability;
 mod lifecycle;
 pub(crate) mod prelude;
 mod saving;

@@ -6,6 +6,7 @@ use super::{Flow, Supervisor};
 use crate::{
     Error, Step,
     clock::{Expiry, MILLISECOND, Nanos},
+    files::SyncEnd,
     guest::{
         Caller, Tracee,
         sys::Request,
@@ -56,6 +57,7 @@ impl Supervisor {
         self.follow_real_clock(now - previous);
         self.scheduler.clear_suspects();
         self.fire_timers();
+        self.files.finish_syncs(|end| matches!(end, SyncEnd::At(time) if time <= now), true);
         while !self.setup.stop.load(Relaxed) {
             if self.report.ends_step() {
                 return Ok(());

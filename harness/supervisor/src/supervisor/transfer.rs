@@ -50,6 +50,7 @@ impl Supervisor {
             if transfer.writes && kind.is_file() {
                 self.files.note_write(file, &self.clock);
                 self.record_assertions(caller, transfer)?;
+                self.track_write(caller, transfer, &metadata)?;
             }
             return Ok(Flow::Quiet);
         }

@@ -18,6 +18,7 @@ mod files;
 mod limits;
 mod log;
 mod network;
+mod power_loss;
 mod processes;
 mod reuse;
 mod snapshots;
