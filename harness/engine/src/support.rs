@@ -12,8 +12,20 @@ pub struct Support {
 }
 
 impl Support {
-    /// The simulation has every capability.
+    /// The simulation of Warren has every capability.
     pub const SIMULATION: Self = Self { only: None, lacks: Vec::new() };
+
+    /// Returns the capabilities of RabbitMQ in virtual time.
+    pub fn simulated_rabbitmq() -> Self {
+        use Capability::{Admin, DiskLayout, FileData, Frames, LogEvents, Maintenance, WallClock, Wipe};
+        Self::SIMULATION
+            .without(&[Frames], "Ferret does not decode the Erlang distribution protocol")
+            .without(&[Wipe], "RabbitMQ does not let a wiped node rejoin under its old name")
+            .without(&[FileData, DiskLayout], "in virtual time, only the fsyncs of RabbitMQ use the simulated disk")
+            .without(&[WallClock], "in virtual time, RabbitMQ's wall clock cannot move apart from its monotonic clock")
+            .without(&[Admin, Maintenance], "Ferret does not run `rabbitmqctl` in virtual time")
+            .without(&[LogEvents], "RabbitMQ does not report snapshots or log compaction to Ferret")
+    }
 
     /// Declares a backend that has just these capabilities.
     pub fn only(capabilities: &'static [Capability]) -> Self {
@@ -39,5 +51,23 @@ impl Support {
             Some((_, reason)) => Some(*reason),
             None => self.only.is_some_and(|only| !only.contains(need)).then_some("only the simulation supports it"),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_model::Scenario;
+
+    use super::*;
+
+    #[test]
+    fn a_swarm_for_rabbitmq_draws_only_supported_steps() {
+        let text = "version = 1\nname = 's'\nrun.duration = '30s'\ncluster = { nodes = 3, broker = 'rabbitmq' }\n\
+                    queues = [{ name = 'q' }]\npublishers = [{ name = 'p', queue = 'q', rate = 1 }]\n\
+                    consumers = [{ name = 'c', queue = 'q' }]\nswarm = { intensity = 120, clients = true }";
+        let scenario = Scenario::parse("s.toml", text).unwrap();
+        for step in (1..=100).flat_map(|seed| scenario.clone().drawn_by_swarm(seed).steps) {
+            assert_eq!(Support::simulated_rabbitmq().refusal(&step.needs()), None, "{}", scenario.step(&step));
+        }
     }
 }

@@ -4,7 +4,8 @@ use ferret_engine::Support;
 use ferret_model::{
     ClientKind, Metric, Scenario, Step, Threshold,
     faults::Capability::{
-        BuiltinClients, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles, Wipe,
+        BuiltinClients, FileData, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles,
+        WallClock, Wipe,
     },
 };
 
@@ -29,11 +30,22 @@ impl Broker {
 }
 
 fn local_processes() -> Support {
-    Support::only(&[PeerLinks, Kill, GracefulStop, Pause, Wipe, Machine, BuiltinClients, QueueRoles]).only_if(
+    let support = Support::only(&[
+        PeerLinks,
+        Kill,
+        GracefulStop,
+        Pause,
+        Wipe,
         Machine,
-        is_preload_available(),
-        "this build has no preload library, which needs Linux with glibc",
-    )
+        WallClock,
+        FileData,
+        BuiltinClients,
+        QueueRoles,
+    ]);
+    if is_preload_available() {
+        return support;
+    }
+    support.without(&[Machine, WallClock, FileData], "this build has no preload library, which needs Linux with glibc")
 }
 
 fn existing_cluster(Commands { kill, start, pause, resume }: &Commands) -> Support {
@@ -41,7 +53,7 @@ fn existing_cluster(Commands { kill, start, pause, resume }: &Commands) -> Suppo
         .only_if(Kill, kill.is_some() && start.is_some(), "it needs `--kill` and `--start`")
         .only_if(Pause, pause.is_some() && resume.is_some(), "it needs `--pause` and `--resume`")
         .without(&[PeerLinks], "the traffic between the nodes does not pass through Ferret")
-        .without(&[GracefulStop, Wipe, Machine], "it needs nodes that Ferret has started")
+        .without(&[GracefulStop, Wipe, Machine, WallClock, FileData], "it needs nodes that Ferret has started")
         .without(&[QueueRoles], "Ferret does not know the queue leaders of an existing cluster")
 }
 

@@ -133,6 +133,7 @@ impl Checker<'_> {
             );
         }
         let name = self.name(&file.name, "a scenario");
+        let broker = self.broker(&file);
         let application = self.application(&file);
         let run = self.run(&file.run, default_tick(!file.processes.is_empty()));
         self.check_definitions_expanded(&file.cluster);
@@ -195,6 +196,7 @@ impl Checker<'_> {
                     Duration::ZERO..=Duration::from_secs(86_400),
                 ),
             },
+            broker,
             from: file.cluster.from.0.map(|at| at.value),
             rabbitmq_conf: file.cluster.rabbitmq_conf.0.map(|at| at.value).unwrap_or_default(),
             definitions,

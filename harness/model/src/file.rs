@@ -156,6 +156,13 @@ pub(super) struct ClusterTable {
     /// The number of broker nodes. They are named n1, n2, ….
     #[schemars(range(min = 1, max = 7))]
     pub(super) nodes: Field<u64>,
+    /// The broker of runs in virtual time. `rabbitmq` runs the installed RabbitMQ, which is much slower. `--broker`
+    /// overrides it. Default warren.
+    pub(super) broker: Field<Name<names::BrokerName>>,
+    /// With `broker = "rabbitmq"`: the version that must be installed. Ferret writes it into records and reproducers.
+    /// Default: any version.
+    #[schemars(extend("examples" = ["4.2.5"]))]
+    pub(super) broker_version: Field<String>,
     /// The number of extra nodes that an `add-member` step can add. Default 0.
     #[schemars(range(min = 0, max = 4))]
     pub(super) spares: Field<u64>,
@@ -190,7 +197,7 @@ pub(super) struct ClusterTable {
     /// the file again and imports all of it into the cluster that it starts, so the file must still exist. Nothing is
     /// imported with `--broker URL`. Runs with built-in clients do not read the file.
     pub(super) defined_by: Field<String>,
-    /// Lines for the rabbitmq.conf of `ferret live --broker rabbitmq`. They go before Ferret's own. Default: none.
+    /// Lines for the rabbitmq.conf of RabbitMQ nodes, simulated or live. They go before Ferret's own. Default: none.
     #[schemars(extend("examples" = ["net_ticktime = 10"]))]
     pub(super) rabbitmq_conf: Field<String>,
 }
@@ -504,14 +511,16 @@ pub(super) struct SwarmTable {
     pub(super) faults: Field<Vec<At<Name<names::SwarmKindName>>>>,
     /// The fault kinds to exclude.
     pub(super) without: Vec<At<Name<names::SwarmKindName>>>,
-    /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate. Default 24.
+    /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate. On RabbitMQ, a
+    /// whole run has at most a sixth of this number. Default 24.
     #[schemars(range(min = 0.1, max = 600))]
     pub(super) intensity: Field<f64>,
     /// The range of fault durations, sampled on a logarithmic scale. Default 100ms..8s; with `[[processes]]`,
     /// 100ms..5min.
     #[serde(rename = "for")]
     pub(super) lasts: Field<DurationRangeText>,
-    /// Whether to randomize the baseline network latency, loss and duplication, and the fsync time. Default true.
+    /// Whether to randomize the baseline network latency, loss and duplication, and the fsync time. Default true;
+    /// false on RabbitMQ.
     pub(super) weather: Field<bool>,
     /// Whether to randomize the client behavior that the file leaves unset: declaring, publishing, settling,
     /// cancelling, disconnecting, and concurrent deletes and purges. Default false; true with `--swarm`.

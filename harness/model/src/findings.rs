@@ -6,6 +6,8 @@ use serde::Deserialize;
 use super::Metric;
 
 pub const ACKS: &str = "app-acks";
+/// An Erlang process of a RabbitMQ node crashed. It is the only finding that is not about the clients.
+pub const BROKER_CRASHES: &str = "broker-crashes";
 pub const DROPS: &str = "app-drops";
 pub const DURABILITY: &str = "app-durability";
 pub const EFFECTS: &str = "app-effects";
@@ -17,7 +19,7 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 25] = [
+const FINDINGS: [(&str, Severity); 26] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
@@ -43,6 +45,7 @@ const FINDINGS: [(&str, Severity); 25] = [
     ("app-transient", Severity::Fail),
     ("app-unacked", Severity::Fail),
     ("app-unconsumed", Severity::Fail),
+    (BROKER_CRASHES, Severity::Warn),
 ];
 
 /// Whether a finding fails the run.
@@ -71,7 +74,7 @@ impl Severity {
     }
 }
 
-/// Whether a result of this name is about the clients, as opposed to an invariant of the broker.
+/// Whether a result of this name has a severity, as opposed to an invariant of the broker.
 pub fn is_finding(name: &str) -> bool {
     Severity::default_of(name).is_some()
 }

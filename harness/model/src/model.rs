@@ -8,8 +8,8 @@ use ferret_events::QueueRules;
 use warren_platform::{NodeId, Sabotage};
 
 use super::{
-    Action, ConsumerBehavior, DefinitionsSource, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger,
-    application::Application,
+    Action, ConsumerBehavior, DefinitionsSource, Exchange, Expect, Repeat, Repro, Routing, SimulatedBroker, Swarm,
+    Target, Trigger, application::Application,
 };
 
 /// A scenario, ready to be run with any seed.
@@ -28,6 +28,8 @@ pub struct Scenario {
     pub matching_sabotage: Option<Sabotage>,
     pub run: Run,
     pub cluster: Cluster,
+    /// The broker of simulated runs. Change it with [`Scenario::with_broker`], which also changes the text.
+    pub broker: SimulatedBroker,
     /// The older Warren version that the nodes start with. See `ferret_run::Release`.
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.

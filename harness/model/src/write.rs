@@ -34,6 +34,7 @@ impl Scenario {
         self.write_run(out);
         out.push_str("\n[cluster]\n");
         line(out, "nodes", self.cluster.nodes);
+        self.broker.write(out);
         if self.cluster.spares > 0 {
             line(out, "spares", self.cluster.spares);
         }

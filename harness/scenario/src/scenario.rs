@@ -57,6 +57,7 @@ impl Scenario {
         scenario.steps = self.steps.iter().map(|step| step.to_model_in(&parsed.steps)).collect();
         scenario.swarm = self.swarm.as_ref().map(|swarm| swarm.to_model_over(parsed.swarm.unwrap_or_default()));
         scenario.expect = self.expect.to_model_over(parsed.expect);
+        scenario.broker = parsed.broker;
         scenario.application = parsed.application;
         scenario.definitions = parsed.definitions;
         scenario
@@ -99,6 +100,7 @@ impl Scenario {
             steps: self.steps.iter().map(Step::to_model).collect(),
             swarm: self.swarm.as_ref().map(|swarm| swarm.to_model_over(model::Swarm::default())),
             expect: self.expect.to_model(),
+            broker: model::SimulatedBroker::default(),
             application: model::application::Application::default(),
             definitions: model::DefinitionsSource::default(),
         }

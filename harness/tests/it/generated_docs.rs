@@ -27,12 +27,13 @@ The [faults of the application](faults-application.md) work on every backend.
 | backend | command |
 |---|---|
 | simulation | `ferret run` |
+| simulated RabbitMQ | `ferret run --broker rabbitmq` |
 | Warren | `ferret live` |
 | RabbitMQ | `ferret live --broker rabbitmq` |
 | existing cluster | `ferret live --broker amqp://HOST1,amqp://HOST2,amqp://HOST3` |
 
 `ferret live` lists the unsupported steps, each with the reason, before it starts anything. `--skip-impossible` leaves
-them out. The tables below use two conditions:
+them out. `ferret run --broker rabbitmq` refuses unsupported steps too. The tables below use two conditions:
 
 - *with commands*: you must supply shell commands that control the nodes, such as `--kill 'docker kill rabbit$NODE'`.
 - *built-in clients*: not available when [your application](applications.md) replaces the scenario's clients.
@@ -140,7 +141,7 @@ fn page_of_group(group: &str) -> Option<String> {
 fn faults_page() -> String {
     let head = |title: &str, columns: &str| {
         let names = backends(true, false).map(|(name, _)| name).join(" | ");
-        format!("\n## {title} by backend\n\n| {columns} | {names} |\n|---|---|---|---|---|---|\n")
+        format!("\n## {title} by backend\n\n| {columns} | {names} |\n|---|---|---|---|---|---|---|\n")
     };
     let mut page = FAULTS_INTRO.to_owned() + &head("Faults", "fault | group");
     for (group, faults) in GROUPS {
@@ -184,11 +185,12 @@ fn needs_of(trigger: &str, target: &str) -> Vec<Capability> {
     Scenario::parse("a.toml", &text).expect("the step is valid").steps[0].needs()
 }
 
-fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 4] {
+fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 5] {
     let command = || has_commands.then(String::new);
     let commands = Commands { kill: command(), start: command(), pause: command(), resume: command() };
     [
         ("simulation", Support::SIMULATION),
+        ("simulated RabbitMQ", Support::simulated_rabbitmq()),
         ("Warren", Broker::Warren(Program::new("ferret".into())).support(has_app)),
         ("RabbitMQ", Broker::RabbitMq(Program::new("rabbitmq-server".into())).support(has_app)),
         ("existing cluster", Broker::Existing(Vec::new(), commands).support(has_app)),
@@ -196,7 +198,7 @@ fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 4] {
 }
 
 /// Returns each backend's name, its table cell for `needs`, and the reason for a restriction.
-fn support(needs: &[Capability]) -> [(&'static str, &'static str, Option<&'static str>); 4] {
+fn support(needs: &[Capability]) -> [(&'static str, &'static str, Option<&'static str>); 5] {
     let cases = [
         ("no", backends(true, false)),
         ("with commands", backends(false, false)),
@@ -228,7 +230,7 @@ fn fault_section(schema: &Schema, fault: &Fault) -> String {
     {
         text += &format!("- With `{}`, {reason}.\n", option.text);
     }
-    if fault.needs == Some(Capability::Machine) {
+    if matches!(fault.needs, Some(Capability::Machine | Capability::WallClock | Capability::FileData)) {
         text += "- A live run needs Ferret's preload library (`LD_PRELOAD`), and therefore Linux with glibc.\n";
     }
     if fault.needs == Some(Capability::Admin) {

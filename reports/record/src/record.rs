@@ -16,6 +16,7 @@ pub const RECORD_VERSION: u32 = 1;
 pub struct RunRecord {
     /// [`RECORD_VERSION`].
     pub version: u32,
+    #[serde(serialize_with = "crate::broker::serialize_with_broker")]
     pub scenario: ScenarioInfo,
     pub seed: u64,
     /// The planted bug that was enabled, if any.
@@ -23,7 +24,7 @@ pub struct RunRecord {
     /// The client that overrides the scenario's client, if the command line set one.
     #[serde(default)]
     pub client: Option<String>,
-    /// The name and version of the broker in a live run. `None` in a simulation, which always tests Warren.
+    /// The name and version of the broker in a live run. `None` in a simulation, whose scenario names the broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<String>,
     /// A rolling hash of all simulation events, as 16 hexadecimal digits. Equal hashes mean identical runs.
@@ -94,6 +95,7 @@ impl RunRecord {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = crate::broker::describe_broker)]
 pub struct ScenarioInfo {
     pub name: String,
     pub description: String,

@@ -3,7 +3,7 @@
 use ferret_events::{History, QueueId};
 use ferret_model::{
     Scenario,
-    findings::{ACKS, DROPS, DURABILITY, POISON, Severity, is_finding},
+    findings::{ACKS, BROKER_CRASHES, DROPS, DURABILITY, POISON, Severity, is_finding},
 };
 use ferret_record::{InvariantResult, InvariantVerdict, grouped};
 
@@ -63,7 +63,8 @@ pub(super) fn of_builtin_clients(
         of_messages(DROPS, "no message is dropped by a TTL, a length limit or a reject"),
     ];
     let mut failing = scenario.expect.severities.clone();
-    failing.retain(|_, severity| *severity == Severity::Fail);
+    // The backend reports crashes.
+    failing.retain(|name, severity| *severity == Severity::Fail && name != BROKER_CRASHES);
     results.retain(|result| failing.remove(&result.name).is_some() || result.verdict == InvariantVerdict::Violated);
     results.extend(failing.keys().map(|name| holding(name, "checked only for an application", 0, "applications")));
     results

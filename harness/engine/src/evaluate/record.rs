@@ -41,7 +41,7 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
     }
 }
 
-/// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
+/// Returns the command that reproduces the run, with its broker, its planted bug and its client.
 pub fn replay_command(
     scenario: &Scenario,
     seed: u64,
@@ -51,6 +51,9 @@ pub fn replay_command(
     let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
     let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
     let mut line = format!("{program} run {}{swarm} --seed {seed}", quoted(&scenario.path));
+    if let Some(broker) = scenario.broker_option() {
+        line += &format!(" --broker {broker}");
+    }
     if let Some(sabotage) = sabotage {
         line += &format!(" --sabotage {}", sabotage.name());
     }

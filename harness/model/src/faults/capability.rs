@@ -20,7 +20,7 @@ pub enum Capability {
     Wipe,
     /// Intercepting a node's disk operations, clock readings and wake-ups.
     Machine,
-    /// Changing the state of a disk that only the simulation models.
+    /// Holding or discarding the writes of a process in virtual time.
     SimulatedDisk,
     /// Controlling and observing the scenario's own clients.
     BuiltinClients,
@@ -34,6 +34,12 @@ pub enum Capability {
     Maintenance,
     /// Dropping single frames of the protocol between nodes.
     Frames,
+    /// Changing a node's wall clock, but not its monotonic clock.
+    WallClock,
+    /// Failing a node's reads and writes, and corrupting its files.
+    FileData,
+    /// Changing the free space, the files and the sectors of a node's simulated disk.
+    DiskLayout,
 }
 
 impl Step {

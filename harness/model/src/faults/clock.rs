@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Capability, DEFAULTS, Fault,
+    Capability, DEFAULTS, Fault, FaultOption,
     format::{format_duration, percent},
 };
 use crate::{
@@ -23,7 +23,7 @@ pub(crate) const CLOCK_JUMP: Fault = Fault {
         "the wall clock jumps, and is corrected when the fault ends. A queue uses its leader's clock",
         r#"{ at = "5s", clock-jump = { node = "any", back = "5min" }, for = "6s", may-miss = true }"#,
     )],
-    needs: Some(Capability::Machine),
+    needs: Some(Capability::WallClock),
     hit_label: ("skewed", "clock reading"),
     no_effect: "nothing: the wall clock was not read during the fault",
     parse: |checker, step| {
@@ -112,6 +112,13 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
         r#"{ at = "5s", clock-freeze = { node = "leader:orders", what = "both" }, for = "4s" }"#,
     )],
     needs: Some(Capability::Machine),
+    option: Some(FaultOption {
+        text: "what = \"wall\"",
+        is_set: |action| {
+            matches!(action, Action::Trouble { trouble: MachineFault::ClockFreeze { wall_only: true }, .. })
+        },
+        needs: Capability::WallClock,
+    }),
     hit_label: ("skewed", "clock reading"),
     no_effect: "nothing: the clock was not read during the fault",
     parse: |checker, step| {

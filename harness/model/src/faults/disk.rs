@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Capability, DEFAULTS, Fault,
+    Capability, DEFAULTS, Fault, FaultOption,
     format::{format_range, plural},
     write_node,
 };
@@ -97,6 +97,16 @@ pub(crate) const DISK_ERROR: Fault = Fault {
     )],
     notes: "Fsyncs and reads fail with `EIO`, and writes with `ENOSPC`. The node may exit.",
     needs: Some(Capability::Machine),
+    option: Some(FaultOption {
+        text: "what = \"read\" or \"no-space\"",
+        is_set: |action| {
+            matches!(
+                action,
+                Action::Trouble { trouble: MachineFault::DiskError(DiskError::Read | DiskError::NoSpace), .. }
+            )
+        },
+        needs: Capability::FileData,
+    }),
     may_stop_node: true,
     hit_label: ("failed", "disk operation"),
     no_effect: "nothing: no matching disk operation ran during the fault",
@@ -147,7 +157,7 @@ pub(crate) const DISK_FILL: Fault = Fault {
     notes: "Requires `size` under `[run.disk]`; the example suits 64MiB. A node raises its disk alarm and blocks \
             publishers while less than a quarter of its disk is free. With no space left, writes that grow a \
             file fail with `ENOSPC`. Overlapping steps on one node do not add up: the earliest applies.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("affected", "disk operation"),
     no_effect: "nothing: the node did not read its free space or run out of it",
@@ -189,7 +199,7 @@ pub(crate) const BIT_ROT: Fault = Fault {
     notes: "The data counts as lost only after the process exits, because it is still in memory. A live run \
             flips bits anywhere in the node's files. This fault destroys synced data, so `invariants = \
             [\"all\"]` does not require `durability`.",
-    needs: Some(Capability::Machine),
+    needs: Some(Capability::FileData),
     accepts_for: false,
     may_stop_node: true,
     hit_label: ("flipped", "bit"),
@@ -226,7 +236,7 @@ pub(crate) const MISDIRECT: Fault = Fault {
         r#"{ at = "5s", misdirect = { node = "one-follower:orders", writes = 1 }, for = "6s" }"#,
     )],
     notes: "This fault destroys synced data, so `invariants = [\"all\"]` does not require `durability`.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("misdirected", "sector"),
     no_effect: "nothing: no fsync during the fault could be misdirected",
@@ -263,7 +273,7 @@ pub(crate) const LOSE_FILE: Fault = Fault {
     )],
     notes: "The node may refuse to start afterwards. This fault destroys synced data, so `invariants = \
             [\"all\"]` does not require `durability`.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     accepts_for: false,
     may_stop_node: true,
     hit_label: ("deleted", "file"),
@@ -304,7 +314,7 @@ pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
         r#"{ at = "2s", aimed-power-loss = { node = "all" }, for = "8s" }"#,
     )],
     notes: "Each cut comes within three fsyncs of the change, and lasts 100 ms. One node is down at a time.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     no_effect: "nothing: too few files changed; raise the load or `for`",
     parse: |checker, step| {
@@ -322,7 +332,7 @@ pub(crate) const BACK_UP: Fault = Fault {
     key: "back-up",
     examples: &[("the data folder is copied, for a later `restore`", r#"{ at = "2s", back-up = { node = "all" } }"#)],
     notes: "The copy is atomic and includes unsynced data.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     accepts_for: false,
     hit_label: ("copied", "file"),
     no_effect: "nothing: the data folder was empty",
@@ -343,7 +353,7 @@ pub(crate) const RESTORE: Fault = Fault {
     )],
     notes: "A node without an earlier `back-up` is skipped. This fault destroys synced data, so `invariants = \
             [\"all\"]` does not require `durability`.",
-    needs: Some(Capability::SimulatedDisk),
+    needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("restored", "file"),
     no_effect: "nothing: this node has no earlier `back-up`",

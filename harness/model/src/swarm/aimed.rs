@@ -93,7 +93,8 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, survey: &Survey, seed: u6
     let mut steps = draw.process_steps(most);
     steps.extend(draw.link_steps());
     let of_cluster = application::cluster_faults(scenario, swarm);
-    for _ in 0..draw.rng.random_range(u64::from(steps.is_empty())..=most) {
+    let count = draw.rng.random_range(u64::from(steps.is_empty())..=most);
+    for _ in 0..count.min(application::cluster_steps_max(scenario)) {
         steps.extend(draw.rng.one_of(&of_cluster).map(|fault| draw.cluster_step(fault, load)));
     }
     // A run in which no fault has an effect fails, and a cut at an event always has one.

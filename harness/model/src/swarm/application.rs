@@ -31,6 +31,7 @@ pub(super) struct ClusterFault {
     pub has_duration: bool,
 }
 
+/// RabbitMQ in virtual time supports all of these too.
 const CLUSTER_FAULTS: [ClusterFault; 9] = [
     ClusterFault { key: "kill", table: "node = NODE", has_duration: true },
     ClusterFault { key: "power-loss", table: "node = NODE", has_duration: true },
@@ -72,7 +73,8 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
     let certain: Vec<_> =
         of_cluster.iter().copied().filter(|fault| ["kill", "power-loss"].contains(&fault.key)).collect();
     let mut steps = Vec::from_iter(draw.rng.one_of(&certain).map(|fault| draw.cluster_step(fault)));
-    for _ in 0..draw.rng.random_range(u64::from(certain.is_empty())..=most) {
+    let count = draw.rng.random_range(u64::from(certain.is_empty())..=most);
+    for _ in 0..count.min(cluster_steps_max(scenario)) {
         steps.extend(draw.rng.one_of(&of_cluster).map(|fault| draw.cluster_step(fault)));
     }
     let most = (most + 4 * application.processes.len() as u64).min(STEPS_MAX);
@@ -108,6 +110,11 @@ pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm) -> bool {
     links::can_draw(scenario, swarm)
         || !cluster_faults(scenario, swarm).is_empty()
         || !process_faults(&scenario.application, swarm).is_empty()
+}
+
+/// The restart of a RabbitMQ node takes seconds of CPU time, so its cluster gets few faults.
+pub(super) fn cluster_steps_max(scenario: &Scenario) -> u64 {
+    if scenario.uses_rabbitmq() { 3 } else { STEPS_MAX }
 }
 
 pub(super) fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {

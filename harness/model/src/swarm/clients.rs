@@ -112,6 +112,21 @@ pub(super) fn draw(scenario: &Scenario, seed: u64) -> ClientEdits {
     draw.clients
 }
 
+/// Draws only options that every version of RabbitMQ accepts on every queue type, and that add no messages.
+pub(super) fn draw_for_rabbitmq(scenario: &Scenario, seed: u64) -> ClientEdits {
+    let mut draw = ClientGenerator { rng: Pcg64::new(u128::from(seed), STREAM), clients: ClientEdits::default() };
+    for index in 0..scenario.publishers.len() {
+        draw.publishers(index, false);
+    }
+    for (index, group) in scenario.consumers.iter().enumerate() {
+        let can_batch_acks = group.ack == AckMode::Manual && group.habits.forward.is_none();
+        draw.consumers(index, can_batch_acks && !conflicts_with(group, "ack-every"));
+    }
+    // Generated properties include priorities, by which a quorum queue of RabbitMQ 4 reorders messages.
+    draw.clients.keys.retain(|(_, _, key, _)| *key != "properties");
+    draw.clients
+}
+
 struct ClientGenerator {
     rng: Pcg64,
     clients: ClientEdits,

@@ -175,8 +175,12 @@ impl<'a> SingleFaults<'a> {
     }
 
     pub(super) fn any(&mut self, at: u64, lasts: u64) -> Vec<DrawnStep> {
+        self.draw.rng.one_of(&self.kinds).map(|kind| self.of_kind(kind, at, lasts)).unwrap_or_default()
+    }
+
+    pub(super) fn of_kind(&mut self, kind: Kind, at: u64, lasts: u64) -> Vec<DrawnStep> {
         let load = millis(self.draw.scenario.run.duration);
-        self.draw.rng.one_of(&self.kinds).map(|kind| self.draw.fault_at(kind, at, lasts, load)).unwrap_or_default()
+        self.draw.fault_at(kind, at, lasts, load)
     }
 
     /// Generates a fault that always has an effect, if the swarm allows such a kind. Otherwise generates any fault.

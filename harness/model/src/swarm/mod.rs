@@ -13,7 +13,8 @@
 //! otherwise fault-free period and without voter changes. Until that replica has caught up, one more failure could lose
 //! confirmed messages on any broker.
 //!
-//! With [`combinations`], a seed also generates whole workloads and sequences of related faults.
+//! With [`combinations`], a seed also generates whole workloads and sequences of related faults. [`rabbitmq`] has a
+//! smaller draw for RabbitMQ.
 
 mod aimed;
 mod application;
@@ -24,6 +25,7 @@ mod growth;
 mod kind;
 mod links;
 mod members;
+mod rabbitmq;
 mod sampling;
 mod text;
 
@@ -32,6 +34,7 @@ use std::{collections::BTreeSet, time::Duration};
 pub use aimed::{RequestSpan, Survey};
 pub(crate) use combinations::Focus;
 pub use kind::Kind;
+pub(crate) use rabbitmq::check_swarm_for_rabbitmq;
 pub(crate) use text::put_steps;
 
 use super::{
@@ -116,6 +119,8 @@ impl Scenario {
                 aimed::draw(&self, swarm, survey, seed)
             } else if self.has_processes() {
                 application::draw(&self, swarm, seed)
+            } else if self.uses_rabbitmq() {
+                text::write(&self, swarm, seed, &rabbitmq::draw(&self, swarm, seed))
             } else if swarm.combinations {
                 let (extended, drawn) = combinations::draw(&self, swarm, seed);
                 text::write(&extended, swarm, seed, &drawn)

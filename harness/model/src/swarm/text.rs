@@ -32,7 +32,8 @@ fn write_with(
     let count = steps.len();
     put_steps(&mut file, swarm.keeps, steps);
     if swarm.clients {
-        clients::draw(scenario, seed).write(&mut file);
+        let draw = if scenario.uses_rabbitmq() { clients::draw_for_rabbitmq } else { clients::draw };
+        draw(scenario, seed).write(&mut file);
     }
     // Write command-line overrides into the file, so that it reproduces the run.
     file["run"]["client"] = scenario.run.client.name().into();

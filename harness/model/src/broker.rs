@@ -1,0 +1,186 @@
+//! The broker of simulated runs: `broker` and `broker-version` under `[cluster]`.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use toml_edit::{DocumentMut, InlineTable};
+use warren_platform::Sabotage;
+
+use crate::{
+    Problem, Problems, Scenario,
+    check::Checker,
+    file::File,
+    swarm::check_swarm_for_rabbitmq,
+    trigger::span,
+    write::{line, quoted},
+};
+
+const BROKER_KEY: &str = "broker";
+const VERSION_KEY: &str = "broker-version";
+
+/// The broker whose nodes run in virtual time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum SimulatedBroker {
+    #[default]
+    Warren,
+    /// The installed RabbitMQ. If `version` is set, the installation must have that version.
+    RabbitMq { version: Option<String> },
+}
+
+impl SimulatedBroker {
+    pub const WARREN: &str = "warren";
+    pub const RABBITMQ: &str = "rabbitmq";
+
+    /// Returns the value of `[cluster] broker` and of `--broker`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Warren => Self::WARREN,
+            Self::RabbitMq { .. } => Self::RABBITMQ,
+        }
+    }
+
+    /// Returns the pinned version of RabbitMQ.
+    pub fn version(&self) -> Option<&str> {
+        match self {
+            Self::Warren => None,
+            Self::RabbitMq { version } => version.as_deref(),
+        }
+    }
+
+    /// Returns whether this broker has the planted bug. For `skip-sync`, the simulation skips RabbitMQ's fsyncs.
+    pub fn can_plant(&self, bug: Sabotage) -> bool {
+        *self == Self::Warren || bug == Sabotage::SkipSync
+    }
+
+    pub(crate) fn write(&self, out: &mut String) {
+        if *self != Self::Warren {
+            line(out, BROKER_KEY, quoted(self.name()));
+        }
+        if let Some(version) = self.version() {
+            line(out, VERSION_KEY, quoted(version));
+        }
+    }
+}
+
+impl Scenario {
+    /// Returns whether a simulated run of this scenario has RabbitMQ nodes.
+    pub fn uses_rabbitmq(&self) -> bool {
+        matches!(self.broker, SimulatedBroker::RabbitMq { .. })
+    }
+
+    /// Returns the scenario with another broker, which is also written into its text.
+    ///
+    /// # Errors
+    /// If the scenario has a setting that does not apply to `broker`.
+    pub fn with_broker(&self, broker: SimulatedBroker) -> Result<Self, Vec<Problem>> {
+        if broker == self.broker {
+            return Ok(self.clone());
+        }
+        let mut problems = Problems::new(&self.path, &self.text);
+        if broker != SimulatedBroker::Warren {
+            let file = toml::from_str(&self.text).expect("the text has been parsed before");
+            check_for_rabbitmq(&file, &mut problems);
+        }
+        if !problems.is_empty() {
+            return Err(problems.into_sorted());
+        }
+
+        let mut scenario = Self { text: text_with_broker(&self.text, &broker), broker, ..self.clone() };
+        let edited = Self::parse_unchecked(&self.path, &scenario.text).expect("only two keys have changed");
+        for step in &mut scenario.steps {
+            if let Some(moved) = edited.steps.iter().find(|moved| moved.number == step.number) {
+                step.span = moved.span.clone();
+                step.line = moved.line;
+            }
+        }
+        Ok(scenario)
+    }
+
+    /// Returns the value of `--broker` that selects this scenario's broker whatever its file says, or `None` if the
+    /// text names no broker.
+    pub fn broker_option(&self) -> Option<&'static str> {
+        let names_broker = || toml::from_str::<File>(&self.text).is_ok_and(|file| file.cluster.broker.0.is_some());
+        let is_named = self.uses_rabbitmq() || (self.text.contains(SimulatedBroker::WARREN) && names_broker());
+        is_named.then(|| self.broker.name())
+    }
+}
+
+fn text_with_broker(text: &str, broker: &SimulatedBroker) -> String {
+    let mut file: DocumentMut = text.parse().expect("the text has been parsed before");
+    let cluster = &mut file["cluster"];
+    cluster[BROKER_KEY] = broker.name().into();
+    if let Some(version) = broker.version() {
+        cluster[VERSION_KEY] = version.into();
+    } else if let Some(table) = cluster.as_table_like_mut() {
+        table.remove(VERSION_KEY);
+    }
+    cluster.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
+    keep_line_numbers(text, file.to_string())
+}
+
+/// Removes a blank line after each added line where that is possible, because messages give lines of the user's file.
+fn keep_line_numbers(original: &str, edited: String) -> String {
+    let values = edited.parse::<toml::Table>().ok();
+    let mut lines: Vec<&str> = edited.split_inclusive('\n').collect();
+    let mut index = original.lines().zip(edited.lines()).take_while(|(before, after)| before == after).count();
+    while lines.len() > original.lines().count() && index < lines.len() {
+        // A blank line may be a part of a multi-line string.
+        let keeps_values = || [&lines[..index], &lines[index + 1..]].concat().concat().parse().ok() == values;
+        if lines[index].trim().is_empty() && keeps_values() {
+            lines.remove(index);
+        } else {
+            index += 1;
+        }
+    }
+    lines.concat()
+}
+
+impl Checker<'_> {
+    pub(super) fn broker(&mut self, file: &File) -> SimulatedBroker {
+        let version = file.cluster.broker_version.0.as_ref();
+        if file.cluster.broker.name() != Some(SimulatedBroker::RABBITMQ) {
+            if let Some(at) = version {
+                let help = Some("write `broker = \"rabbitmq\"`, or leave `broker-version` out".to_owned());
+                self.problems.add(&at.span, "`broker-version` is only for RabbitMQ", "the broker is Warren", help);
+            }
+            return SimulatedBroker::Warren;
+        }
+        if let Some(at) = version.filter(|at| !is_version(&at.value)) {
+            let help = Some("write all three numbers, such as `broker-version = \"4.2.5\"`".to_owned());
+            self.problems.add(&at.span, "invalid version of RabbitMQ", "not a whole version", help);
+        }
+        check_for_rabbitmq(file, self.problems);
+        SimulatedBroker::RabbitMq { version: version.map(|at| at.value.clone()) }
+    }
+}
+
+/// Accepts `4.2.5`, and versions with a suffix such as `4.3.0-rc.1`.
+fn is_version(text: &str) -> bool {
+    let numbers = text.split(['-', '+']).next().unwrap_or_default();
+    let has_three_numbers = numbers.split('.').map(|part| part.parse::<u32>().is_ok()).eq([true; 3]);
+    has_three_numbers && text.chars().all(|it| it.is_ascii_alphanumeric() || ".-+".contains(it))
+}
+
+/// Reports each setting that RabbitMQ would ignore. A passing run would otherwise claim to have tested it.
+fn check_for_rabbitmq(file: &File, problems: &mut Problems) {
+    let cluster = &file.cluster;
+    let mut refuse = |key: &str, span: Option<&Range<usize>>, label: &str| {
+        let Some(span) = span else { return };
+        let help = format!("leave `{key}` out, or use the broker `warren`");
+        problems.add(span, format!("`{key}` does not work with RabbitMQ in virtual time"), label, Some(help));
+    };
+    let spares = span(&cluster.spares).filter(|_| cluster.spares.or(0) > 0);
+    let chaos = span(&file.run.chaos).filter(|_| file.run.chaos.or(0.0) > 0.0);
+    let planted = span(&file.sabotage).filter(|_| file.sabotage.name() != Some(Sabotage::SkipSync.name()));
+    refuse("from", span(&cluster.from), "a version of Warren");
+    refuse("spares", spares, "no step can add a RabbitMQ node");
+    refuse("chaos", chaos, "only Warren has chaos points");
+    refuse("size", span(&file.run.disk.size), "the disks of RabbitMQ nodes are unlimited");
+    refuse("sabotage", planted, "only `skip-sync` can be planted in RabbitMQ");
+    refuse("compact-after", span(&cluster.compact_after), "a setting of Warren");
+    refuse("backlog", span(&cluster.backlog), "a setting of Warren");
+    refuse("memory", span(&cluster.memory), "a setting of Warren; RabbitMQ's settings go into `rabbitmq-conf`");
+    check_swarm_for_rabbitmq(file, problems);
+}
