@@ -9,9 +9,15 @@ use ferret_scenario::Scenario;
 
 use crate::internal;
 
-/// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.
+/// Like [`ferret_run::run`], for a scenario with processes or on RabbitMQ. All events stay in memory.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
-    internal::run(&scenario.to_model(), seed, options, &internal::Sharing::nothing(), stop, progress).into()
+    let scenario = scenario.to_model();
+    let sharing = internal::Sharing::nothing();
+    if scenario.uses_rabbitmq() && !scenario.has_processes() {
+        let output = internal::run_builtin(&scenario, seed, options, &sharing, stop, progress);
+        return ferret_app::internal::Judged { output, observations: Default::default() }.into();
+    }
+    internal::run(&scenario, seed, options, &sharing, stop, progress).into()
 }
 
 /// Marks a run as not replayable, with a warning that gives the reason.

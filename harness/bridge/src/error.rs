@@ -1,7 +1,8 @@
-//! The reasons why an application's simulated run cannot start or continue.
+//! The reasons why a run with supervised programs cannot start or continue.
 
 use std::{io, time::Duration};
 
+use ferret_engine::Halt;
 use ferret_run::internal::ReleaseError;
 use ferret_sim::SimError;
 use warren_platform::NodeId;
@@ -32,4 +33,17 @@ pub(crate) enum Error {
     Definitions { reason: String },
     #[error("{node} did not accept clients within {timeout:?}, so the application cannot be judged")]
     NodeNotReady { node: NodeId, timeout: Duration },
+    #[error("RabbitMQ did not start on {node}. The end of its log:\n{}", log.join("\n"))]
+    NodeFailed { node: NodeId, log: Vec<String> },
+    #[error("the RabbitMQ nodes did not form one cluster. The end of the last node's log:\n{}", log.join("\n"))]
+    NoCluster { log: Vec<String> },
+    #[error("RabbitMQ refused the policies for the scenario's queues: {reason}")]
+    Policies { reason: String },
+}
+
+pub(crate) fn simulation_error(halt: Halt<SimError>) -> Halt<Error> {
+    match halt {
+        Halt::Interrupted => Halt::Interrupted,
+        Halt::Failed(error) => Error::Simulation(error).into(),
+    }
 }

@@ -25,9 +25,10 @@ use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
-    error::Error,
+    error::{Error, simulation_error},
     machine::Machine,
     programs::{Ports, Programs, Route},
+    rabbitmq::Cluster,
 };
 
 /// The time for the nodes to start, and for a request to their API.
@@ -38,6 +39,8 @@ pub(crate) struct SimHost<'a> {
     pub programs: Rc<Programs>,
     pub notes: Vec<String>,
     scenario: &'a Scenario,
+    /// `None` if the nodes run Warren.
+    rabbitmq: Option<Rc<Cluster>>,
     ports: Ports,
     /// The machine of the supervisor and of Ferret's own clients.
     admin: Rc<Machine>,
@@ -54,6 +57,7 @@ impl<'a> SimHost<'a> {
     pub fn new(
         mut backend: SimBackend<'a>,
         scenario: &'a Scenario,
+        rabbitmq: Option<Rc<Cluster>>,
         mut supervisor: Session,
         setup: Setup,
     ) -> Result<Self, Error> {
@@ -67,6 +71,7 @@ impl<'a> SimHost<'a> {
             programs,
             notes: Vec::new(),
             scenario,
+            rabbitmq,
             ports,
             admin,
             data,
@@ -79,18 +84,26 @@ impl<'a> SimHost<'a> {
     /// Waits for the nodes, and loads `[cluster] definitions`. The run's clock starts after that.
     pub async fn start_cluster(&mut self) -> PhaseResult<Error> {
         self.wait_for_nodes().await?;
-        let refused = |reason| Error::Definitions { reason };
-        if let Some((file, _)) = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))? {
-            let TestDefinitions { definitions, skipped, .. } = TestDefinitions::of(&file);
-            let request =
-                async move |cluster: Management, platform| cluster.import_definitions(&platform, &definitions).await;
-            let response = self.ask_cluster(request).await?;
-            let response = response.map_err(|error| refused(mask_secrets(&error.to_string(), &file)))?;
-            let skipped = skipped.into_iter().chain(skipped_entries(&response));
-            self.notes.extend(skipped.map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
-        }
+        let skipped = match &self.rabbitmq {
+            Some(cluster) => cluster.set_up(&mut self.backend, self.scenario, &self.setup.stop).await?,
+            None => self.load_definitions().await?,
+        };
+        self.notes.extend(skipped.iter().map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
         self.zero = self.backend.start_clock();
         Ok(())
+    }
+
+    /// Loads `[cluster] definitions` into Warren. Returns a line for each entry that was left out.
+    async fn load_definitions(&mut self) -> Result<Vec<String>, Halt<Error>> {
+        let refused = |reason| Error::Definitions { reason };
+        let file = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))?;
+        let Some((file, _)) = file else { return Ok(Vec::new()) };
+        let TestDefinitions { definitions, skipped, .. } = TestDefinitions::of(&file);
+        let request =
+            async move |cluster: Management, platform| cluster.import_definitions(&platform, &definitions).await;
+        let response = self.ask_cluster(request).await?;
+        let response = response.map_err(|error| refused(mask_secrets(&error.to_string(), &file)))?;
+        Ok(skipped.into_iter().chain(skipped_entries(&response)).collect())
     }
 
     /// Sends a request to the cluster's management interface, and lets time pass until the answer arrives.
@@ -216,6 +229,9 @@ impl Host for SimHost<'_> {
 
     async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
         for node in self.backend.members() {
+            if let Some(cluster) = &self.rabbitmq {
+                cluster.wait_for_boot(&mut self.backend, node, &self.setup.stop).await?;
+            }
             let management = self.backend.management(CLUSTER_TIMEOUT);
             let probe = async move |platform| management.wait_for_node(&platform, node).await;
             if self.complete(probe).await?.is_none() && self.backend.members().contains(&node) {
@@ -226,6 +242,9 @@ impl Host for SimHost<'_> {
     }
 
     async fn definitions(&mut self) -> Option<Value> {
+        if let Some(cluster) = &self.rabbitmq {
+            return cluster.definitions(&mut self.backend, &self.setup.stop).await;
+        }
         // A failure of the simulation is reported again by the next tick.
         self.ask_cluster(async |cluster, platform| cluster.export_definitions(&platform).await).await.ok()?.ok()
     }
@@ -260,7 +279,12 @@ impl Backend for SimHost<'_> {
         let seed = self.setup.run_seed;
         self.backend.reseed(seed);
         self.programs.call(|supervisor| supervisor.reseed(seed));
+        self.rabbitmq.iter().for_each(|cluster| cluster.begin_timeline());
         self.backend.begin_timeline();
+    }
+
+    fn timeline_delay(&self) -> Duration {
+        self.backend.timeline_delay()
     }
 
     fn end_faults(&mut self) -> Result<(), Error> {
@@ -274,11 +298,4 @@ impl Backend for SimHost<'_> {
 
 fn url(port: u16) -> String {
     format!("amqp://guest:guest@127.0.0.1:{port}")
-}
-
-fn simulation_error(halt: Halt<ferret_sim::SimError>) -> Halt<Error> {
-    match halt {
-        Halt::Interrupted => Halt::Interrupted,
-        Halt::Failed(error) => Error::Simulation(error).into(),
-    }
 }

@@ -3,6 +3,7 @@
 use std::{
     cell::Cell,
     path::PathBuf,
+    rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Instant,
 };
@@ -17,19 +18,20 @@ use ferret_engine::{
     progress::{Phase, Progress},
     run_phases,
 };
-use ferret_events::{EventKind, Victim};
+use ferret_events::{EventKind, Nanos, Victim};
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
-use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots};
+use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots, Summary};
 
 use crate::{
     error::Error,
     host::SimHost,
+    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs},
     reference::{Reference, References},
     stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
-    support::check_support,
+    support::{SupportError, check_support},
 };
 
 /// What a run may take over from other runs.
@@ -37,13 +39,14 @@ use crate::{
 pub struct Sharing {
     pub snapshots: Arc<Snapshots>,
     pub references: Arc<References>,
+    pub clusters: Arc<Clusters>,
     pub reuse: Reuse,
 }
 
 impl Sharing {
     /// Returns the value for a run that stands alone.
     pub fn nothing() -> Self {
-        Self { snapshots: Arc::default(), references: Arc::default(), reuse: Reuse::Nothing }
+        Self { snapshots: Arc::default(), references: Arc::default(), clusters: Arc::default(), reuse: Reuse::Nothing }
     }
 }
 
@@ -116,6 +119,8 @@ fn run_once(
     let simulate = || {
         release_of(scenario)?;
         check_support(scenario)?;
+        let find_rabbitmq = || Installation::for_scenario(scenario).map_err(SupportError::from);
+        let rabbitmq = scenario.uses_rabbitmq().then(find_rabbitmq).transpose()?;
         // The name must be drawn on this thread, whose randomness is real.
         let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
@@ -124,6 +129,7 @@ fn run_once(
             let sharing = Sharing { reuse, ..sharing.clone() };
             let trial = Trial {
                 scenario: scenario.clone(),
+                rabbitmq: rabbitmq.clone(),
                 seeds,
                 options: *options,
                 sharing,
@@ -170,6 +176,8 @@ pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
 struct Trial {
     scenario: Scenario,
+    /// `None` if the nodes run Warren.
+    rabbitmq: Option<Installation>,
     seeds: RunSeeds,
     options: RunOptions,
     sharing: Sharing,
@@ -180,13 +188,17 @@ struct Trial {
 }
 
 fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
-    let Trial { ref scenario, seeds, ref options, ref sharing, ref kept_data, ref stack_point } = *trial;
+    let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, ref kept_data, ref stack_point } = *trial;
     let seed = seeds.run;
     let setup =
         Setup { start_seed: seeds.start, run_seed: seed, epoch: ferret_sim::entropy::EPOCH, stop: Arc::clone(stop) };
     let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
-    let backend = SimBackend::build_with_start_seed(scenario, seeds, options, progress);
-    let mut host = SimHost::new(backend, scenario, supervisor, setup)?;
+    let cluster = rabbitmq.clone().map(|installation| Cluster::new(scenario, installation, seed, sharing, stop));
+    let backend = match &cluster {
+        Some(cluster) => boot_rabbitmq(trial, cluster, stop, progress)?,
+        None => SimBackend::build_with_start_seed(scenario, seeds, options, progress),
+    };
+    let mut host = SimHost::new(backend, scenario, cluster.clone(), supervisor, setup)?;
     host.programs.stack_points.borrow_mut().wanted.clone_from(stack_point);
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
@@ -202,7 +214,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
             Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
         });
     }
-    let programs = host.programs.finish();
+    let Remains { logs, leaders, summaries } = cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
+    let programs = combined([host.programs.finish()].into_iter().chain(summaries));
     if programs.must_repeat {
         return Err(Error::Diverged);
     }
@@ -220,12 +233,13 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let zero = raw.load_began.0;
     run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
-        let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
-        raw.found = ferret_check::internal::check(
-            &raw.history,
-            &CheckConfig { liveness_bound: scenario.run.liveness },
-            &white_box,
-        );
+        if cluster.is_some() {
+            add_logs(&mut raw, logs);
+        } else {
+            let white_box: Vec<_> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
+            let config = CheckConfig { liveness_bound: scenario.run.liveness };
+            raw.found = ferret_check::internal::check(&raw.history, &config, &white_box);
+        }
         // These events number queues and clients as the scenario does, and the application's history does not.
         raw.history.events.retain(|event| {
             !matches!(
@@ -236,6 +250,9 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         run.evaluate(raw, seed, options, None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
+    if cluster.is_some() {
+        output.record.timeline.leaders = leaders.since(Nanos(zero));
+    }
     observations.application.notes.extend(notes);
     observations.caveats = programs.caveats;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
@@ -256,8 +273,39 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     {
         abandon(&mut output.record, error);
     }
-    report_late_wakeups(&mut output.record, &mut observations, programs.late_wakeups);
+    observations.application.notes.extend(report_late_wakeups(&mut output.record, programs.late_wakeups));
     Ok(Judged { output, observations })
+}
+
+/// Returns a simulation whose RabbitMQ nodes have booted, with the start seed of `trial`.
+fn boot_rabbitmq<'a>(
+    trial: &Trial,
+    cluster: &Rc<Cluster>,
+    stop: &AtomicBool,
+    progress: &'a Progress,
+) -> Result<SimBackend<'a>, Error> {
+    let Trial { scenario, seeds, options, .. } = trial;
+    let boot_seeds = RunSeeds { start: BOOT_SEED, ..*seeds };
+    let mut backend = SimBackend::build_with_broker(scenario, boot_seeds, options, progress, Some(cluster.clone()));
+    progress.enter(Phase::Starting);
+    // An interruption also ends the next wait.
+    if let (Err(Halt::Failed(error)), _) = ferret_run::drive(options, cluster.boot(&mut backend, scenario, stop)) {
+        return Err(if combined(cluster.finish().summaries).must_repeat { Error::Diverged } else { error });
+    }
+    backend.reseed(seeds.start);
+    Ok(backend)
+}
+
+/// Joins the summaries of the sessions of one run. Only the first can have assertions and caveats for the user.
+pub(crate) fn combined(summaries: impl IntoIterator<Item = Summary>) -> Summary {
+    let join = |mut all: Summary, next: Summary| {
+        all.cpu_time += next.cpu_time;
+        all.outside.extend(next.outside);
+        all.late_wakeups.extend(next.late_wakeups);
+        all.must_repeat |= next.must_repeat;
+        all
+    };
+    summaries.into_iter().reduce(join).unwrap_or_default()
 }
 
 /// Names the processes of a scenario, whatever its timeline.
@@ -267,23 +315,24 @@ fn application_key(scenario: &Scenario) -> String {
     format!("{:?} {:?} {commands:?}", scenario.working_directory(), application.setup)
 }
 
-/// A late wake-up may be what made the application fail, so such a failure is Ferret's. A pass stays valid.
-fn report_late_wakeups(record: &mut RunRecord, observations: &mut Observations, late_wakeups: Vec<String>) {
-    let mut reasons: Vec<String> = late_wakeups
+/// A late wake-up may be what made a program fail, so such a failure is Ferret's. A pass stays valid, and the result
+/// then has its notes.
+pub(crate) fn report_late_wakeups(record: &mut RunRecord, late_wakeups: Vec<String>) -> Vec<String> {
+    let reasons: Vec<String> = late_wakeups
         .into_iter()
         .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
         .collect();
-    if record.verdict == Verdict::Pass {
-        observations.application.notes.append(&mut reasons);
-    } else if !reasons.is_empty() {
-        record.invariants.clear();
-        record.verdict = Verdict::Internal;
-        record.reasons = reasons;
+    if record.verdict == Verdict::Pass || reasons.is_empty() {
+        return reasons;
     }
+    record.invariants.clear();
+    record.verdict = Verdict::Internal;
+    record.reasons = reasons;
+    Vec::new()
 }
 
 /// Replaces the verdict of a run that ended for a reason other than its faults.
-fn abandon(record: &mut RunRecord, error: Error) {
+pub(crate) fn abandon(record: &mut RunRecord, error: Error) {
     record.invariants.clear();
     record.verdict = if matches!(error, Error::Simulation(_)) { Verdict::Internal } else { Verdict::Undecided };
     record.reasons = vec![error.to_string()];

@@ -1,26 +1,42 @@
-//! Checks, before a run, that this machine can run a scenario's processes in virtual time.
+//! Checks, before a run, that this machine can run a scenario's processes and RabbitMQ nodes in virtual time.
 
 use ferret_app::internal::{ProgramError, check_programs};
 use ferret_model::Scenario;
 use ferret_supervisor::internal::Unsupported;
 
-/// Why a scenario's processes cannot run in virtual time.
+use crate::rabbitmq::{Installation, InstallationError};
+
+/// Why a scenario's processes or nodes cannot run in virtual time.
 #[derive(Debug, thiserror::Error)]
 pub enum SupportError {
     /// A program that the scenario names cannot be started.
     #[error(transparent)]
     Program(#[from] ProgramError),
+    /// RabbitMQ is missing, or does not suit the scenario.
+    #[error(transparent)]
+    RabbitMq(#[from] InstallationError),
     /// The supervisor does not work on this machine. `path` is the scenario's file.
     #[error("{path}: {reason}. `ferret doctor` gives the remedy")]
     Machine { path: String, reason: Unsupported },
 }
 
-/// Checks that this machine can run the scenario's processes in virtual time.
+/// Checks that this machine can run the scenario's processes and RabbitMQ nodes in virtual time.
 ///
 /// # Errors
 /// If a program is missing, or the supervisor does not work here.
 pub fn check_support(scenario: &Scenario) -> Result<(), SupportError> {
     check_programs(scenario)?;
+    if scenario.uses_rabbitmq() {
+        Installation::for_scenario(scenario)?;
+    }
     ferret_supervisor::internal::check_support()
         .map_err(|reason| SupportError::Machine { path: scenario.path.clone(), reason })
+}
+
+/// Returns the version of the RabbitMQ that would run in virtual time.
+///
+/// # Errors
+/// If there is none.
+pub fn installed_rabbitmq() -> Result<String, SupportError> {
+    Ok(Installation::find()?.version)
 }

@@ -32,8 +32,11 @@ pub struct RawRun {
     pub owed: Option<&'static [Invariant]>,
     /// The results of checks made by the caller. They count towards the verdict.
     pub found: Vec<InvariantResult>,
-    /// Whether this is a live run, whose history has no events from inside the nodes.
+    /// Whether the history has no events from inside the nodes, as in a live run.
     pub from_outside: bool,
+    /// Whether the nodes were supervised programs in the simulation. A bug can be planted in their disks, and their
+    /// sizes are not measured.
+    pub has_supervised_nodes: bool,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.

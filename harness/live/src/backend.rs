@@ -10,7 +10,8 @@ use std::{
 
 use ferret_engine::{Backend, Faults, PhaseResult, rebase_fault_times};
 use ferret_events::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
-use ferret_model::{Action, QueueKind, Scenario};
+use ferret_model::{Action, Scenario};
+use ferret_rabbitmq::{LeaderSpans, installation::search_path, policies};
 use ferret_record::FaultRecord;
 use serde_json::Value;
 use warren_platform::NodeId;
@@ -23,7 +24,6 @@ use super::{
     faults::FaultInjector,
     growth::UsageSampler,
     host_stalls::HostStalls,
-    leader_spans::LeaderSpans,
     note,
     proxy::NetworkProxy,
     rabbitmq,
@@ -146,7 +146,7 @@ impl LiveBackend {
         let serves_untouched = matches!(broker, Broker::Warren(_));
         let file = if has_app { scenario.definitions_file() } else { Ok(None) };
         let (declared_definitions, vhost) = file.map_err(LiveError::io("read `[cluster] definitions`"))?.unzip();
-        let setup = without_policies_of(declared_definitions.as_ref(), &scenario);
+        let setup = policies::without_those_of(declared_definitions.as_ref(), &scenario);
         let options = StartOptions {
             view: &view,
             wires: NetworkProxy::default(),
@@ -165,7 +165,7 @@ impl LiveBackend {
                 let (mut cluster, version) = rabbitmq::start(program.initial_path(), &setup, folder, options).await?;
                 let newer = program.older.is_some().then(|| format!("{version} and then {}", program.path.display()));
                 cluster.set_program(&program.path);
-                cluster.set_variable("PATH", &rabbitmq::search_path(&program.path));
+                cluster.set_variable("PATH", &search_path(&program.path));
                 (cluster, newer.unwrap_or(version), None)
             }
             Broker::Existing(endpoints, commands) => {
@@ -300,17 +300,4 @@ fn start_recording(history: History, began: Instant, cluster: &Cluster) -> Rc<Re
     let recorder = Rc::new(Recorder::start(history, move || Nanos(nanos(began.elapsed())), |_| {}));
     cluster.nodes().into_iter().for_each(|node| recorder.record(EventKind::NodeUp { node }));
     recorder
-}
-
-/// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.
-fn without_policies_of(definitions: Option<&Value>, scenario: &Scenario) -> Scenario {
-    let mut scenario = scenario.clone();
-    let defined = definitions.and_then(|file| file["queues"].as_array()).map(Vec::as_slice).unwrap_or_default();
-    for queue in scenario.queues.iter_mut().filter(|queue| defined.iter().any(|entry| entry["name"] == queue.name)) {
-        queue.rules.by_policy = false;
-        if queue.kind == QueueKind::Mirrored {
-            queue.kind = QueueKind::Classic;
-        }
-    }
-    scenario
 }

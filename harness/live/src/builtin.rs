@@ -1,14 +1,14 @@
 //! Runs the scenario's built-in clients against real processes.
 
-use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool};
 
 use ferret_engine::{
     BuiltinClients, Evaluation, RawRun, RunOptions, RunOutput, WorkloadState, client_roles, evaluate,
     progress::Progress, run_phases,
 };
-use ferret_model::{ClientKind, QueueKind, Scenario};
+use ferret_model::Scenario;
 use ferret_record::Verdict;
-use ferret_workload::link::Link;
+use ferret_run::internal::{add_patient_clients, declare_quorum_queues};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
@@ -16,9 +16,8 @@ use super::{
     Broker, LiveError, NodeEndpoint,
     backend::LiveBackend,
     clients::{ClientGroups, Clients},
-    note, rabbitmq,
+    note,
     runner::LiveOutcome,
-    sleep,
 };
 
 /// Runs `scenario` with the built-in clients and checks the history.
@@ -48,7 +47,7 @@ pub async fn execute(
         let seconds = lasted.as_secs();
         record.reasons.push(format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log"));
     }
-    if let Some(text) = rabbitmq::default_limit_note(scenario, &history) {
+    if let Some(text) = ferret_rabbitmq::policies::default_limit_note(scenario, &history) {
         note(&text);
     }
     record.broker = Some(broker);
@@ -69,7 +68,8 @@ async fn run_clients(
     let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
     let platform = platform(folder)?;
     if !matches!(broker, Broker::Warren(_)) {
-        declare_quorum_queues(backend, &platform).await;
+        let urls: Vec<String> = backend.endpoints().values().map(|endpoint| endpoint.url(&endpoint.address)).collect();
+        declare_quorum_queues(&scenario, &platform, &urls).await;
     }
     start_clients(backend, platform, backend.endpoints(), &workload_state);
     let mut workload = BuiltinClients { scenario: &scenario, state: workload_state, stop };
@@ -94,34 +94,6 @@ pub(super) fn start_clients(
 ) {
     let scenario = Rc::clone(&backend.scenario);
     let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), endpoints));
-    // A client that closed its channel after a publish timeout would hide the missing confirm from `liveness`.
-    let mut without_timeout = Scenario::clone(&scenario);
-    without_timeout.run.publish_timeout = Duration::MAX;
-    let (groups, controls) =
-        ferret_run::internal::add_clients(&*clients, &Rc::new(without_timeout), state, &backend.view);
-    controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
+    let (groups, controls) = add_patient_clients(&*clients, &scenario, state, &backend.view);
     backend.injector.clients = Some(ClientGroups { clients, groups, controls });
-}
-
-/// Declares the quorum queues before the clients start.
-///
-/// If several clients declare a new queue at once, RabbitMQ can answer one of them before the queue's replicas run.
-/// That client's `basic.consume` then fails with `noproc`, which would violate `liveness` without any fault.
-async fn declare_quorum_queues(backend: &LiveBackend, platform: &RealPlatform) {
-    const TIMEOUT: Duration = Duration::from_secs(10);
-    let queues = &backend.scenario.queues;
-    let endpoints = backend.endpoints();
-    let names: Vec<String> = queues.iter().map(|queue| queue.name.clone()).collect();
-    // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
-    for (queue, endpoint) in
-        queues.iter().filter(|queue| queue.kind == QueueKind::Quorum).zip(endpoints.values().cycle())
-    {
-        let url = endpoint.url(&endpoint.address);
-        let setup = ferret_run::queue_declaration(queue, &names);
-        // The clients declare the queue again, so a failure here needs no handling.
-        tokio::select! {
-            _ = Link::connect(ClientKind::Native, platform, &url, &setup) => {}
-            () = sleep(TIMEOUT) => return,
-        }
-    }
 }

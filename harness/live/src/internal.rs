@@ -1,5 +1,7 @@
 //! Items for Ferret's own crates. This module is not a stable interface.
 
+pub use ferret_rabbitmq::installation::{in_home as rabbitmq_in, version as rabbitmq_version};
+
 pub use crate::{
     capabilities::{
         describe_unsupported, explain_unsupported, refusal, supported_scenario, unsupported_steps,
@@ -12,10 +14,7 @@ pub use crate::{
         client::ClientError,
     },
     management::{ApiCheckError, check_api},
-    rabbitmq::{
-        installation::{in_home as rabbitmq_in, version as rabbitmq_version},
-        unsupported,
-    },
+    rabbitmq::unsupported,
     requirements::{ProbeError, erlang_release, output_of, preload_library},
     runner::{LiveOutcome, LiveRun},
     warren::{NodeError, run_node},

@@ -8,10 +8,10 @@ use std::{
 };
 
 use ferret_model::MachineFault;
+use ferret_rabbitmq::installation;
 
 use crate::{
     machine::{Machine, PreloadFault, is_preload_available},
-    rabbitmq::installation,
     sleep,
 };
 

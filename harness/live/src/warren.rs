@@ -8,6 +8,7 @@ use std::{
 };
 
 use ferret_model::{CONSUMER_TIMEOUT, Scenario};
+use ferret_rabbitmq::QueueNames;
 use warren::{
     internal::{DefinitionsError, LaunchError},
     node::{Config, Definitions},
@@ -21,7 +22,6 @@ use super::{
     LEADER_POLL_INTERVAL, LiveError, StartOptions, View,
     cluster::{Cluster, Launch, free_ports},
     management::Management,
-    queue_names::QueueNames,
     real::{sleep, spawn},
 };
 

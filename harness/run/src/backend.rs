@@ -1,6 +1,7 @@
 //! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
 mod application;
+mod external;
 mod idle;
 pub(crate) mod management;
 mod recovery;
@@ -30,7 +31,7 @@ use warren_platform::{Chaos, NodeId, Observation};
 use self::recovery::{EVENTS_MAX, Replicas};
 use super::{event_sink::BatchSender, machines, nodes, samples::Sampler};
 use crate::{
-    faults::{Machines, Nemesis},
+    faults::{Machines, Nemesis, external::ExternalBroker},
     model::{self, ModelGroups},
     tenants::{self, has_client_for},
 };
@@ -119,6 +120,18 @@ impl<'a> SimBackend<'a> {
         options: &RunOptions,
         progress: &'a Progress,
     ) -> Self {
+        Self::build_with_broker(scenario, seeds, options, progress, None)
+    }
+
+    /// Like [`Self::build_with_start_seed`]. The nodes of an external `broker` boot first, so its world has no clients.
+    #[doc(hidden)]
+    pub fn build_with_broker(
+        scenario: &Scenario,
+        seeds: RunSeeds,
+        options: &RunOptions,
+        progress: &'a Progress,
+        broker: Option<Rc<dyn ExternalBroker>>,
+    ) -> Self {
         let scenario = Rc::new(scenario.clone());
         let mut history = empty_history(&scenario);
         let roles = client_roles(&scenario);
@@ -127,7 +140,7 @@ impl<'a> SimBackend<'a> {
             let History { nodes, queues, skewed_clocks, .. } = history;
             history = History { nodes, queues, skewed_clocks, ..History::default() };
         }
-        let view = Rc::new(RefCell::new(ClusterView::default()));
+        let view = broker.as_ref().map_or_else(Rc::default, |broker| broker.view());
         let replicas = Rc::new(RefCell::new(Replicas::default()));
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
         let disturbances = Rc::<RefCell<Disturbances>>::default();
@@ -168,8 +181,12 @@ impl<'a> SimBackend<'a> {
         world.set_sabotage(scenario.sabotage);
         world.set_chaos(scenario.run.chaos);
         let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
-        let nodes = nodes::add_nodes(&world, &scenario);
-        let (mut clients, controls) = match has_processes {
+        let nodes = match &broker {
+            Some(broker) => external::add_nodes(&world, &scenario, broker),
+            None => nodes::add_nodes(&world, &scenario),
+        };
+        let is_warren = broker.is_none();
+        let (mut clients, controls) = match has_processes || !is_warren {
             true => Default::default(),
             false => machines::add_clients(&world, &scenario, &workload_state, &view),
         };
@@ -179,20 +196,20 @@ impl<'a> SimBackend<'a> {
         for node in scenario.cluster.node_ids() {
             recorder.record(EventKind::NodeUp { node });
         }
-        if has_client_for(&scenario, Invariant::AmqpModel) {
+        if is_warren && has_client_for(&scenario, Invariant::AmqpModel) {
             model::add(&world, &scenario, &workload_state, disturbances);
         }
-        if has_client_for(&scenario, Invariant::TenantIsolation) {
+        if is_warren && has_client_for(&scenario, Invariant::TenantIsolation) {
             tenants::add(&world, &scenario, &workload_state);
         }
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seeds.run);
         let machines = Machines { world: world.clone(), nodes: nodes.clone(), clients, controls, operator };
-        let nemesis = Nemesis::with_steps(machines, scenario.clone(), recorder.clone(), view.clone(), drawn);
+        let nemesis = Nemesis::with_steps(machines, scenario.clone(), recorder.clone(), view.clone(), drawn, broker);
         Self {
             progress,
             until: options.until,
-            may_rest: idle::may_rest(&scenario),
+            may_rest: is_warren && idle::may_rest(&scenario),
             scenario,
             world,
             recorder,
@@ -265,11 +282,13 @@ impl<'a> SimBackend<'a> {
                 self.nemesis.node_exited(*node);
             }
         }
-        if self.workload_state.phase.get() == Phase::Drain && self.replicas.borrow().are_empty() {
+        self.nemesis.poll_boots();
+        let is_draining = self.workload_state.phase.get() == Phase::Drain;
+        if is_draining && self.sees_replicas() && self.replicas.borrow().are_empty() {
             self.recorder.give_up_unseen();
         }
         self.flush_events();
-        stepped
+        stepped.and_then(|()| self.check_external_broker())
     }
 
     fn flush_events(&mut self) {
@@ -304,6 +323,7 @@ impl<'a> SimBackend<'a> {
     pub fn into_raw_run(self) -> RawRun {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
+        let is_external = !self.sees_replicas();
         let mut faults = self.nemesis.records();
         let mut history = self.recorder.close();
         history.stored_at_end = self.sampler.stored(&self.world);
@@ -331,6 +351,8 @@ impl<'a> SimBackend<'a> {
             packets,
             load_began: zero,
             machines: self.world.machine_names(),
+            from_outside: is_external,
+            has_supervised_nodes: is_external,
             ..RawRun::default()
         }
     }
@@ -361,6 +383,14 @@ impl Backend for SimBackend<'_> {
         self.nemesis.begin();
     }
 
+    fn timeline_delay(&self) -> Duration {
+        self.nemesis.rolling_delay()
+    }
+
+    async fn wait_for_boots(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait_for_external_boots(stop).await
+    }
+
     fn end_faults(&mut self) -> Result<(), SimError> {
         self.healed = self.world.now();
         self.nemesis.heal();
@@ -369,10 +399,13 @@ impl Backend for SimBackend<'_> {
 
     fn has_recovered(&self) -> bool {
         // Before the drain, the best verdict is undecided.
-        self.liveness_at_rest() == Some(InvariantVerdict::Undecided)
+        self.sees_replicas() && self.liveness_at_rest() == Some(InvariantVerdict::Undecided)
     }
 
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        if !self.sees_replicas() {
+            return Ok(());
+        }
         self.converge(stop).await?;
         if self.liveness_at_rest() == Some(InvariantVerdict::Holds) {
             return Ok(());

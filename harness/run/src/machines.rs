@@ -21,13 +21,13 @@ use ferret_workload::{
     dead_letters,
     drain::{self, DrainPlan},
     getter::{self, GetterPlan},
-    link::{LinkSetup, Route},
+    link::{Link, LinkSetup, Route},
     lock::{self, LockerPlan},
     publisher::{self, PublisherPlan},
     publisher_faults::PublisherFaults,
     subscriber::{self, SubscriberPlan},
 };
-use warren_platform::NodeId;
+use warren_platform::{NodeId, Platform};
 
 use super::{
     addresses::cluster_address,
@@ -86,6 +86,41 @@ pub fn add_clients<V: ClientHost>(
         builder.add_admins();
     }
     (builder.machines, controls)
+}
+
+/// Like [`add_clients`], for real nodes. A publisher keeps a stalled channel open: closing it after the publish timeout
+/// would hide the missing confirm from `liveness`.
+pub fn add_patient_clients<V: ClientHost>(
+    host: &V,
+    scenario: &Scenario,
+    workload: &Rc<WorkloadState>,
+    view: &Rc<RefCell<ClusterView>>,
+) -> (BTreeMap<String, Vec<MachineId>>, PublisherControls) {
+    let mut without_timeout = scenario.clone();
+    without_timeout.run.publish_timeout = Duration::MAX;
+    let (groups, controls) = add_clients(host, &Rc::new(without_timeout), workload, view);
+    controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
+    (groups, controls)
+}
+
+/// Declares the quorum queues before the clients start. `urls` has one for each node.
+///
+/// If several clients declare a new queue at once, RabbitMQ can answer one of them before the queue's replicas run.
+/// That client's `basic.consume` then fails with `noproc`, which would violate `liveness` without any fault.
+pub async fn declare_quorum_queues<P: Platform>(scenario: &Scenario, platform: &P, urls: &[String]) {
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
+    let quorum_queues = scenario.queues.iter().filter(|queue| queue.kind == QueueKind::Quorum);
+    // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
+    for (queue, url) in quorum_queues.zip(urls.iter().cycle()) {
+        let setup = queue_declaration(queue, &names);
+        // The clients declare the queue again, so a failure here needs no handling.
+        tokio::select! {
+            biased;
+            _ = Link::connect(ClientKind::Native, platform, url, &setup) => {}
+            () = platform.sleep(TIMEOUT) => return,
+        }
+    }
 }
 
 /// Returns the setup of a channel that only declares `queue`. `names` lists all queues of the scenario.

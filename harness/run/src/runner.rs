@@ -38,6 +38,9 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         if scenario.has_processes() {
             return Err(SimError::Engine("a scenario with `[[processes]]` needs `ferret::bridge::run`".to_owned()));
         }
+        if scenario.uses_rabbitmq() {
+            return Err(SimError::Engine("a scenario on RabbitMQ needs `ferret::bridge::run`".to_owned()));
+        }
         release_of(&scenario).map_err(|error| SimError::Release(error.to_string()))?;
         let scenario = scenario.clone();
         let options = *options;

@@ -49,6 +49,10 @@ impl Sampler {
         }
     }
 
+    pub fn add_clients(&mut self, clients: impl IntoIterator<Item = MachineId>) {
+        self.clients.extend(clients);
+    }
+
     /// Takes the first sample that was due in a stretch of idle time. The later ones would show no change.
     pub fn sample_after_jump(&mut self, world: &World, now: Nanos) {
         if now.0 >= self.due {

@@ -42,6 +42,8 @@ pub(crate) type SavedPrograms = Programs<Handle>;
 #[derive(Clone)]
 pub(crate) struct Programs<O = File> {
     seed: u64,
+    /// Whether commands get the variables of this process.
+    pub inherits_environment: bool,
     /// Indexed by [`ProcessId`].
     commands: Vec<Command<O>>,
     processes: BTreeMap<Pid, Process>,
@@ -89,7 +91,8 @@ pub(crate) struct Context<'a> {
 
 impl Programs {
     pub fn new(seed: u64) -> Self {
-        Self { seed, commands: Vec::new(), processes: BTreeMap::new(), exited_cpu_time: Duration::ZERO }
+        let processes = BTreeMap::new();
+        Self { seed, inherits_environment: true, commands: Vec::new(), processes, exited_cpu_time: Duration::ZERO }
     }
 
     /// Returns the number of commands so far with this name.
@@ -132,11 +135,17 @@ impl Programs {
     pub fn save(&self, saver: &mut Saver) -> Result<SavedPrograms, Obstacle> {
         let commands = self.commands.iter().map(|command| command.map_output(|output| saver.keep(output)));
         let commands = commands.collect::<Result<_, _>>()?;
-        Ok(Programs { seed: self.seed, commands, processes: self.processes.clone(), exited_cpu_time: Duration::ZERO })
+        Ok(Programs {
+            seed: self.seed,
+            inherits_environment: self.inherits_environment,
+            commands,
+            processes: self.processes.clone(),
+            exited_cpu_time: Duration::ZERO,
+        })
     }
 
     pub fn restore(saved: &SavedPrograms, restored: &Restored) -> io::Result<Self> {
-        let mut programs = Self::new(saved.seed);
+        let mut programs = Self { inherits_environment: saved.inherits_environment, ..Self::new(saved.seed) };
         programs.adopt(saved, restored).map(|_| programs)
     }
 

@@ -1,20 +1,16 @@
-//! Steps the supervisor from a task of the simulation, and presents its processes and connections to `ferret-app`.
+//! Presents the supervisor's processes and connections to `ferret-app`.
 //!
-//! The task sleeps until a timer of a process is due, or until something is sent to a process. Every byte that passes
-//! and every exit enters the trace. Output does not.
+//! Every exit enters the trace. Output does not.
 
-mod connection;
 mod stacks;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
-    io, mem,
+    io,
     os::unix::process::ExitStatusExt,
     process::ExitStatus,
     rc::{Rc, Weak},
-    task::{Poll, Waker},
     time::Duration,
 };
 
@@ -25,19 +21,19 @@ use ferret_app::{
 };
 use ferret_events::Nanos;
 use ferret_run::client_address;
-use ferret_sim::{internal::Socket, without_watchdog};
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{Program, Session, Summary},
 };
 use rustix::io::Errno;
-use tokio::{io::AsyncReadExt, sync::Notify};
+use tokio::io::AsyncReadExt;
 use warren_platform::{NodeId, Platform};
 
-use self::{connection::Connection, stacks::StackPoints};
+use self::stacks::StackPoints;
 use crate::{
+    driver::{Connection, Driver, Observer},
     machine::Machine,
-    upstream::{Dialled, Failure, errno, simulated_timeouts},
+    upstream::{Dialled, errno},
 };
 
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
@@ -47,7 +43,7 @@ const START_INTERVAL: u64 = 100_000_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
 
 pub struct Programs {
-    supervisor: RefCell<Session>,
+    driver: Rc<Driver>,
     /// Why the supervisor has stopped.
     pub failure: RefCell<Option<String>>,
     /// Set if the connections between processes pass through the simulation.
@@ -56,11 +52,6 @@ pub struct Programs {
     state: RefCell<State>,
     /// The machine that runs the supervisor's task, and those of the links.
     machine: Rc<Machine>,
-    /// The time of the simulation.
-    clock: Box<dyn Fn() -> Nanos>,
-    changed: Notify,
-    /// When bytes last passed a connection.
-    last_traffic: Cell<Nanos>,
 }
 
 #[derive(Default)]
@@ -71,10 +62,6 @@ struct State {
     fsyncs: Vec<(u64, String)>,
     /// When a process last exited.
     last_exit: Nanos,
-    readers: BTreeMap<ConnectionId, Waker>,
-    writers: BTreeMap<ConnectionId, Waker>,
-    /// The simulated socket of each connection.
-    sockets: BTreeMap<ConnectionId, Socket>,
 }
 
 struct Spawned {
@@ -99,15 +86,12 @@ pub struct Route {
 impl Programs {
     pub fn new(supervisor: Session, machine: Rc<Machine>, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
         Rc::new(Self {
-            supervisor: supervisor.into(),
+            driver: Driver::new(supervisor, clock),
             failure: RefCell::default(),
             links: RefCell::default(),
             stack_points: RefCell::default(),
             state: RefCell::default(),
             machine,
-            clock: Box::new(clock),
-            changed: Notify::new(),
-            last_traffic: Cell::default(),
         })
     }
 
@@ -138,42 +122,22 @@ impl Programs {
     /// Returns the time from which a program has been loading its code. That is after the end of its predecessor, and
     /// for a check also after the application's last traffic.
     fn start_time(&self, is_check: bool) -> Duration {
-        let Nanos(now) = (self.clock)();
+        let Nanos(now) = self.driver.now();
         let last_exit = self.state.borrow().last_exit;
-        let Nanos(earliest) = if is_check { last_exit.max(self.last_traffic.get()) } else { last_exit };
+        let Nanos(earliest) = if is_check { last_exit.max(self.driver.last_traffic()) } else { last_exit };
         let rounded = now - now % START_INTERVAL;
         Duration::from_nanos(if rounded > earliest { rounded } else { now })
     }
 
     pub async fn run(self: Rc<Self>, ports: Ports) {
-        let machine = Rc::clone(&self.machine);
-        let platform = machine.platform();
-        loop {
-            let now = Duration::from_nanos(platform.nanos().0);
-            let (step, reconfigured) = match self.call(|supervisor| supervisor.step(now)) {
-                Ok(step) => step,
-                Err(error) => return drop(self.failure.replace(Some(error.to_string()))),
-            };
-            step.events.into_iter().for_each(|event| self.dispatch(event, &machine, &ports));
-            reconfigured.into_iter().for_each(|id| self.copy_timeouts(id));
-            mem::take(&mut self.state.borrow_mut().writers).into_values().for_each(Waker::wake);
-            // The proxy must see a frame before its process goes on, so that a crash can come right after the frame.
-            yield_to_woken_tasks().await;
-            match step.next.map(|next| next.saturating_sub(now)) {
-                Some(Duration::ZERO) => {}
-                Some(wait) => tokio::select! {
-                    biased;
-                    () = self.changed.notified() => {}
-                    () = platform.sleep(wait.min(Duration::from_secs(86_400))) => {}
-                },
-                None => self.changed.notified().await,
-            }
-        }
+        let dispatcher = Dispatcher { programs: &self, ports: &ports };
+        let error = self.driver.run(&self.machine.platform(), &dispatcher).await;
+        self.failure.replace(Some(error.to_string()));
     }
 
     fn dispatch(self: &Rc<Self>, event: Event, machine: &Rc<Machine>, ports: &Ports) {
         let platform = machine.platform();
-        let State { processes, readers, fsyncs, last_exit, .. } = &mut *self.state.borrow_mut();
+        let State { processes, fsyncs, last_exit, .. } = &mut *self.state.borrow_mut();
         match event {
             Event::Connected { port, connection: id } => {
                 let programs = Rc::clone(self);
@@ -182,7 +146,7 @@ impl Programs {
                     None => machine.spawn(Box::pin(programs.serve_link(id, Rc::clone(machine)))),
                 }
             }
-            Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
+            Event::Readable(_) => {}
             Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|it| (it.launch.output)(&bytes)),
             Event::Synced(id) => {
                 fsyncs.extend(processes.get(&id).map(|it| (platform.nanos().0, it.launch.name.clone())))
@@ -199,16 +163,14 @@ impl Programs {
     async fn serve(self: Rc<Self>, id: ConnectionId, route: Route) {
         let Route { proxy, machine, node } = route;
         let platform = machine.platform();
-        let failure = Failure::default();
-        let mut connection =
-            Connection { programs: Rc::clone(&self), id, platform: platform.clone(), failure: Rc::clone(&failure) };
+        let mut connection = Connection::new(&self.driver, id, &platform);
+        let failure = Rc::clone(&connection.failure);
         let handshake = async {
             if proxy.refuses() {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let stream = platform.dial(&client_address(node))?;
-            self.state.borrow_mut().sockets.insert(id, stream.socket());
-            self.copy_timeouts(id);
+            self.driver.share_timeouts(id, &stream);
             stream.connected().await.map(|()| stream)
         };
         let result = tokio::select! {
@@ -233,10 +195,7 @@ impl Programs {
     /// Connects a process to another one, and then runs the proxy of their link.
     async fn serve_link(self: Rc<Self>, id: ConnectionId, machine: Rc<Machine>) {
         let platform = machine.platform();
-        let connection = |id| {
-            let failure = Failure::default();
-            Box::new(Connection { programs: Rc::clone(&self), id, platform: platform.clone(), failure })
-        };
+        let connection = |id| Box::new(Connection::new(&self.driver, id, &platform));
         let mut client = connection(id);
         let Some(link) = self.link_of(id) else { return };
         let timeout = async { platform.sleep(CONNECT_TIMEOUT).await };
@@ -260,40 +219,24 @@ impl Programs {
         self.links.borrow().upgrade()?.between(name(ends.client)?, name(ends.server)?)
     }
 
-    fn copy_timeouts(&self, id: ConnectionId) {
-        if let Some(socket) = self.state.borrow().sockets.get(&id)
-            && let Some(timeouts) = self.call(|supervisor| supervisor.timeouts(id))
-        {
-            socket.set_timeouts(simulated_timeouts(timeouts));
-        }
-    }
-
-    /// Calls the supervisor. Any call can take long, because it may be the first that the programs must execute.
     pub fn call<T>(&self, act: impl FnOnce(&mut Session) -> T) -> T {
-        without_watchdog(|| act(&mut self.supervisor.borrow_mut()))
+        self.driver.call(act)
     }
 
-    /// Calls `act`, and makes the task step the supervisor.
     fn change<T>(&self, act: impl FnOnce(&mut Session) -> T) -> T {
-        self.changed.notify_one();
-        self.call(|supervisor| {
-            supervisor.set_log_time(Duration::from_nanos((self.clock)().0));
-            act(supervisor)
-        })
+        self.driver.change(act)
     }
 }
 
-/// Moves the calling task to the end of the run queue.
-async fn yield_to_woken_tasks() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+struct Dispatcher<'a> {
+    programs: &'a Rc<Programs>,
+    ports: &'a Ports,
+}
+
+impl Observer for Dispatcher<'_> {
+    fn on_event(&self, event: Event) {
+        self.programs.dispatch(event, &self.programs.machine, self.ports);
+    }
 }
 
 struct Process {

@@ -32,7 +32,7 @@ impl Programs {
         let trace_hash = self.machine.platform().trace_hash();
         let point = StackPoint {
             fault,
-            at_ns: (self.clock)().0,
+            at_ns: self.driver.now().0,
             trace_hash,
             trigger: trigger.and_then(|id| Some(processes.get(&id)?.launch.name.clone())),
             processes: running().map(|(_, it)| it.launch.name.clone()).collect(),

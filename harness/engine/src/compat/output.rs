@@ -69,6 +69,7 @@ impl From<RawRun> for crate::RawRun {
             owed: raw.owed,
             found: raw.found,
             from_outside: raw.from_outside,
+            has_supervised_nodes: false,
             stopped: raw.stopped,
             failure: raw.failure,
         }

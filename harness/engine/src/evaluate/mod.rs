@@ -10,7 +10,7 @@ use std::mem;
 
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::simulation::SimError;
-use ferret_model::Scenario;
+use ferret_model::{Scenario, findings::BROKER_CRASHES};
 use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict};
 
 use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
@@ -97,7 +97,7 @@ impl FoundSummary {
     fn of(found: &[InvariantResult]) -> Self {
         Self {
             has_undecided: found.iter().any(|result| result.verdict == InvariantVerdict::Undecided),
-            has_checked_something: found.iter().any(|result| result.checked > 0),
+            has_checked_something: found.iter().any(|result| result.checked > 0 && result.name != BROKER_CRASHES),
         }
     }
 }
@@ -114,7 +114,7 @@ impl Evaluator<'_> {
         record.latency = mem::take(&mut metrics.latency);
         // Resource usage is not sampled on an existing cluster.
         let has_samples = !raw.from_outside || !raw.history.samples.disks.is_empty();
-        record.growth = has_samples.then(|| mem::take(&mut metrics.growth));
+        record.growth = (has_samples && !raw.has_supervised_nodes).then(|| mem::take(&mut metrics.growth));
         record.timeline = mem::take(&mut metrics.timeline);
     }
 
@@ -159,7 +159,7 @@ impl Evaluator<'_> {
         }
         findings::apply_severities(scenario, self.has_application, &mut results[first_found..]);
         if self.raw.from_outside || self.has_application {
-            let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside);
+            let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
             unchecked::excuse(scenario, unplanted, &mut results);
         }
         self.record.invariants = results;

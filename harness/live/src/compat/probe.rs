@@ -2,7 +2,8 @@
 
 use std::{path::Path, process::Command};
 
-pub use crate::rabbitmq::installation::{in_home as rabbitmq_in, version as rabbitmq_version};
+pub use ferret_rabbitmq::installation::{in_home as rabbitmq_in, version as rabbitmq_version};
+
 use crate::requirements;
 
 /// Runs a short command, and returns its standard output.

@@ -4,10 +4,7 @@
 //! which can partition them.
 
 mod epmd;
-mod features;
-pub(crate) mod installation;
 mod leaders;
-mod policies;
 
 use std::{
     collections::BTreeMap,
@@ -17,23 +14,24 @@ use std::{
     path::{Path, absolute},
 };
 
-use ferret_model::{CONSUMER_TIMEOUT, Scenario};
+use ferret_model::Scenario;
+use ferret_rabbitmq::{
+    features,
+    installation::{self, search_path},
+    policies,
+    settings::{configuration, node_name},
+};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_platform::NodeId;
 
-pub use self::{features::unsupported, installation::installed};
-pub(super) use self::{installation::search_path, policies::default_limit_note};
 use super::{
-    LiveError, READY_TIMEOUT, StartOptions,
+    Broker, LiveError, READY_TIMEOUT, StartOptions,
     cluster::{Cluster, Launch, free_ports},
     http_api::{ApiError, HttpApi},
     management::Management,
     readiness::OVERVIEW,
 };
-
-/// A timeout of one year, which no run reaches.
-const NO_TIMEOUT_MS: u128 = 365 * 86_400_000;
 
 /// The ports of a node.
 struct Ports {
@@ -41,6 +39,15 @@ struct Ports {
     /// The Erlang distribution address, for connections from other nodes.
     nodes: String,
     api: String,
+}
+
+/// Why `scenario` cannot run on `broker`, as far as that is known before a node starts.
+pub fn unsupported(scenario: &Scenario, broker: &Broker, has_app: bool) -> Option<String> {
+    let Broker::RabbitMq(program) = broker else { return None };
+    let mut versions = program.older.iter().chain([&program.path]).filter_map(|server| installation::version(server));
+    let removed = versions.find_map(|version| features::removed_feature(scenario, &version));
+    // An application declares its queues itself.
+    removed.or_else(|| features::refused_request(scenario).filter(|_| !has_app))
 }
 
 /// Starts the scenario's nodes with the script `server`, and tracks queue leaders in the background. Returns the
@@ -70,7 +77,7 @@ pub(super) async fn start(
         }
         let mapper = epmd::open(peer_ports).await.map_err(LiveError::io("open a port"))?;
         let data = folder.join(node.to_string());
-        let settings = settings(&scenario_settings(scenario), nodes[0], own, &cluster.log(node));
+        let settings = settings(scenario, own, &cluster.log(node));
         write_settings(&data, &settings, &secret).map_err(LiveError::io(format!("write to {}", data.display())))?;
         let launch = Launch {
             program: server.to_owned(),
@@ -117,40 +124,16 @@ fn random_cookie() -> io::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
 }
 
-/// Returns the scenario's `rabbitmq.conf` lines. Adds a non-default consumer timeout unless those lines set one.
-fn scenario_settings(scenario: &Scenario) -> String {
-    let own = scenario.rabbitmq_conf.trim_end();
-    let timeout = scenario.cluster.consumer_timeout;
-    // RabbitMQ does not accept 0 for `consumer_timeout`.
-    let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
-    match timeout == CONSUMER_TIMEOUT || own.contains("consumer_timeout") {
-        true => own.to_owned(),
-        false => format!("{own}\nconsumer_timeout = {millis}"),
-    }
-}
-
-/// Returns a node's `rabbitmq.conf`: the user's lines, followed by the settings that Ferret requires.
-fn settings(user_settings: &str, first: NodeId, ports: &Ports, log: &Path) -> String {
-    let mut lines: Vec<String> = vec![user_settings.trim_end().to_owned()];
-    if !user_settings.contains("cluster_partition_handling") {
-        // RabbitMQ's manual recommends this mode for three nodes.
-        lines.push("cluster_partition_handling = pause_minority".to_owned());
-    }
-    lines.extend([
+/// Returns a node's `rabbitmq.conf`.
+fn settings(scenario: &Scenario, ports: &Ports, log: &Path) -> String {
+    let lines = [
         format!("listeners.tcp.1 = {}", ports.clients),
         "management.tcp.ip = 127.0.0.1".to_owned(),
         format!("management.tcp.port = {}", port_of(&ports.api)),
         "log.console = false".to_owned(),
         format!("log.file = {}", log.display()),
-        "cluster_formation.peer_discovery_backend = classic_config".to_owned(),
-        format!("cluster_formation.classic_config.nodes.1 = {}", name(first)),
-        String::new(),
-    ]);
-    lines.join("\n")
-}
-
-fn name(node: NodeId) -> String {
-    format!("{node}@localhost")
+    ];
+    configuration(scenario, &lines)
 }
 
 fn write_settings(data: &Path, settings: &str, secret: &str) -> io::Result<()> {
@@ -172,7 +155,7 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         ("ERL_CRASH_DUMP_SECONDS", "0".to_owned()),
         // Makes the start script `exec` the Erlang VM, which then exits when its standard input closes.
         ("RABBITMQ_ALLOW_INPUT", "1".to_owned()),
-        ("RABBITMQ_NODENAME", name(node)),
+        ("RABBITMQ_NODENAME", node_name(node)),
         ("RABBITMQ_DIST_PORT", port_of(&ports.nodes).to_string()),
         ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}".to_owned()),
         ("RABBITMQ_MNESIA_BASE", data.display().to_string()),
@@ -184,21 +167,4 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
         ("RABBITMQ_ENABLED_PLUGINS_FILE", file("plugins")),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn user_settings_override_defaults() {
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let ports = Ports { clients: address(1), nodes: address(2), api: address(3) };
-        let written = |user_settings: &str| settings(user_settings, NodeId(1), &ports, Path::new("/x/n1.log"));
-        assert!(written("").contains("cluster_partition_handling = pause_minority"));
-        let autoheal = written("cluster_partition_handling = autoheal\n");
-        assert!(autoheal.starts_with("cluster_partition_handling = autoheal\nlisteners.tcp.1 = 127.0.0.1:1\n"));
-        assert!(!autoheal.contains("pause_minority"));
-        assert!(autoheal.contains("nodes.1 = n1@localhost\n"));
-    }
 }

@@ -75,7 +75,7 @@ impl Nemesis {
     ) -> Self {
         let scenario = Rc::new(scenario.to_model());
         let drawn = drawn.iter().map(|drawn| drawn.to_model(&scenario.steps[drawn.step])).collect();
-        Self::with_steps(Machines { world, nodes, clients, controls, operator }, scenario, recorder, view, drawn)
+        Self::with_steps(Machines { world, nodes, clients, controls, operator }, scenario, recorder, view, drawn, None)
     }
 
     #[doc(hidden)]

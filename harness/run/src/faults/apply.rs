@@ -167,15 +167,18 @@ impl Nemesis {
                 NodeDown::PowerLost => self.world.power_off(machine),
             }
             let after = self.world.disk(machine).counters();
+            let has_lost_power = after.power_losses > before.power_losses;
+            let external = self.external.as_ref().filter(|_| has_lost_power);
+            let lost_outside = external.map_or(0, |external| external.broker.lose_power(*node));
             let effect = self.impairments.effect(fault);
             effect.processes_ended += u64::from(was_running);
-            effect.bytes_lost += after.bytes_lost - before.bytes_lost;
+            effect.bytes_lost += after.bytes_lost - before.bytes_lost + lost_outside;
             if !was_running {
                 effect.notes.push(format!("{node} was down already"));
             }
             // A machine whose process is already dead can still lose power, which drops its page cache.
-            if was_running || after.power_losses > before.power_losses {
-                self.recorder.record(EventKind::NodeDown { node: *node, how });
+            if was_running || has_lost_power {
+                self.record_down(*node, how);
                 self.impairments.add(fault, FaultResource::Node(*node), Impairment::Down);
                 resources.push(FaultResource::Node(*node));
             }

@@ -9,6 +9,7 @@ mod apply;
 mod catalogue;
 mod data_folder;
 mod effect;
+pub(crate) mod external;
 mod impairments;
 mod maintenance;
 mod nemesis;

@@ -17,6 +17,7 @@ use warren_platform::NodeId;
 use super::{
     ClusterView,
     effect::Effect,
+    external::{ExternalBroker, ExternalNodes},
     impairments::{FaultResource, Impairment, Impairments, PublisherControls},
     operator::Operator,
     recurring::Recurring,
@@ -51,6 +52,8 @@ pub struct Nemesis {
     pub(super) operator: Operator,
     /// Whether the nemesis may have woken a task or changed an impairment since the last tick.
     pub(super) acted: bool,
+    /// Set if the nodes run another broker than Warren.
+    pub(crate) external: Option<ExternalNodes>,
 }
 
 /// The simulated machines that faults act on.
@@ -88,11 +91,12 @@ impl Nemesis {
         recorder: Rc<Recorder>,
         view: Rc<RefCell<ClusterView>>,
         drawn: Vec<DrawnStep>,
+        broker: Option<Rc<dyn ExternalBroker>>,
     ) -> Self {
         let Machines { world, nodes, clients, controls, operator } = machines;
         let impairments = Impairments::new(world.clone(), controls, drawn.len());
-        let scheduler =
-            Scheduler::for_steps(scenario.clone(), recorder.clone(), view.clone(), Leaders::Observed, drawn);
+        let leaders = if broker.is_some() { Leaders::Polled } else { Leaders::Observed };
+        let scheduler = Scheduler::for_steps(scenario.clone(), recorder.clone(), view.clone(), leaders, drawn);
         let absent = scenario.cluster.spare_ids().collect();
         Self {
             world,
@@ -112,6 +116,7 @@ impl Nemesis {
             impairments,
             operator,
             acted: true,
+            external: broker.map(ExternalNodes::new),
         }
     }
 
@@ -129,9 +134,9 @@ impl Nemesis {
         mem::take(&mut self.acted)
     }
 
-    /// Returns whether no fault, admin request or shutdown is in progress.
+    /// Returns whether no fault, admin request, shutdown or boot is in progress.
     pub(crate) fn is_idle(&self) -> bool {
-        self.active.is_empty() && self.stopping.is_empty()
+        self.active.is_empty() && self.stopping.is_empty() && self.booting().next().is_none()
     }
 
     /// Ends expired faults and starts the steps that are due.
@@ -208,7 +213,10 @@ impl Nemesis {
         if stopped_by.is_none() && self.exited_for_lost_file(node) {
             self.recorder.record(EventKind::SyncedDataLost { node });
         }
-        self.recorder.record(EventKind::NodeDown { node, how });
+        if how == NodeDown::Exited {
+            self.fail_boot(node);
+        }
+        self.record_down(node, how);
         self.view.borrow_mut().node_down(node);
         self.release_all(FaultResource::Process(node, self.nodes[&node]));
         let Some(fault) = stopped_by else { return };
@@ -252,6 +260,7 @@ impl Nemesis {
 
     fn inject(&mut self, BegunStep { fault, action, ends, notes, .. }: BegunStep) {
         self.acted = true;
+        self.widen_victims(fault);
         self.impairments.effect(fault).notes.extend(notes);
         self.impairments.effect(fault).hit_label = action.descriptor().hit_label;
         self.impairments.effect(fault).no_effect = action.descriptor().no_effect;
@@ -267,13 +276,13 @@ impl Nemesis {
     }
 
     /// Starts a node. Returns false if it was already running.
-    pub(super) fn start(&self, node: NodeId) -> bool {
+    pub(super) fn start(&mut self, node: NodeId) -> bool {
         let machine = self.nodes[&node];
         if self.world.is_running(machine) {
             return false;
         }
         self.world.start(machine);
-        self.recorder.record(EventKind::NodeUp { node });
+        self.record_start(node);
         true
     }
 

@@ -113,6 +113,14 @@ impl Nemesis {
                     Some(Recurring { next: Nanos(next.0.max(now.0) + nanos(after)), kind });
                 continue;
             }
+            if let RecurringAction::Rolling { remaining, .. } = &mut kind
+                && self.active[position].resources.is_empty()
+                && self.delays_rolling_restart(fault, remaining)
+            {
+                let next = Nanos(now.0 + nanos(self.scenario.run.tick));
+                self.active[position].recurring = Some(Recurring { next, kind });
+                continue;
+            }
             let resources = mem::take(&mut self.active[position].resources);
             let was_idle = resources.is_empty();
             self.release_resources(fault, resources);
@@ -166,7 +174,10 @@ impl Nemesis {
         self.world.upgrade(self.nodes[&node]);
         self.world.tell_to_stop(self.nodes[&node]);
         self.stopping.insert(node, fault);
-        self.recorder.record(EventKind::AskedToStop { node, fault });
+        // The event makes the checkers require what Warren promises of a shutdown.
+        if self.external.is_none() {
+            self.recorder.record(EventKind::AskedToStop { node, fault });
+        }
         Nanos(self.world.now().0 + nanos(STOP_TIMEOUT))
     }
 

@@ -365,6 +365,14 @@ impl DiskState {
 #[derive(Clone)]
 pub struct SimDisk(pub(super) Rc<DiskState>);
 
+impl SimDisk {
+    /// Returns whether a fault blocks every operation, and not only fsyncs.
+    #[doc(hidden)]
+    pub fn is_stalled(&self) -> bool {
+        self.0.is_stalled(Operation::Write)
+    }
+}
+
 impl Disk for SimDisk {
     type File = SimFile;
 

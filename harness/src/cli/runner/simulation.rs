@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_app::internal::Judged;
-use ferret_bridge::internal::{References, Sharing, Snapshots, SupportError};
+use ferret_bridge::internal::{Clusters, References, Sharing, Snapshots, SupportError};
 use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_run::{Bare, internal::ReleaseError};
@@ -14,7 +14,7 @@ use ferret_sim::TraceEvent;
 
 use crate::cli::runner::simulate::{RunRequest, Simulate, Simulated};
 
-/// Simulates complete Warren clusters. Most command-line tests use a scripted fake instead.
+/// Simulates complete clusters. Most command-line tests use a scripted fake instead.
 pub struct Simulation;
 
 /// Simulates the runs of one command. Those of an application share their start-up.
@@ -27,6 +27,7 @@ pub struct Simulator {
 struct Shared {
     snapshots: Arc<Snapshots>,
     references: Arc<References>,
+    clusters: Arc<Clusters>,
 }
 
 impl Default for Simulator {
@@ -50,17 +51,23 @@ impl Simulate for Simulator {
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
         let RunRequest { scenario, seed, options, reuse, stacks_at } = request;
-        let (output, observations) = if scenario.has_processes() {
-            let sharing = self.shared().map_or_else(Sharing::nothing, |it| Sharing {
+        let sharing = || {
+            self.shared().map_or_else(Sharing::nothing, |it| Sharing {
                 snapshots: Arc::clone(&it.snapshots),
                 references: Arc::clone(&it.references),
+                clusters: Arc::clone(&it.clusters),
                 reuse,
-            });
+            })
+        };
+        let (output, observations) = if scenario.has_processes() {
+            let sharing = sharing();
             let Judged { output, observations } = match stacks_at {
                 Some(point) => ferret_bridge::internal::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
                 None => ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress),
             };
             (output, Some(observations))
+        } else if scenario.uses_rabbitmq() {
+            (ferret_bridge::internal::run_builtin(scenario, seed, &options, &sharing(), stop, progress), None)
         } else {
             (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
         };
@@ -71,7 +78,7 @@ impl Simulate for Simulator {
     fn end_command(&self) -> Vec<String> {
         // The application's files may change before the next command, as they do in the demo.
         let ended = self.shared().map(|mut shared| mem::take(&mut *shared));
-        let reasons = ended.iter().flat_map(|shared| shared.snapshots.take_reasons());
+        let reasons = ended.iter().flat_map(|it| [it.snapshots.take_reasons(), it.clusters.take_reasons()]).flatten();
         reasons.map(|reason| format!("each run repeated the start-up, without a snapshot, because {reason}")).collect()
     }
 
@@ -97,7 +104,7 @@ pub(crate) enum CannotSimulate {
 
 pub(crate) fn check_support(scenario: &Scenario) -> Result<(), CannotSimulate> {
     ferret_run::internal::release_of(scenario)?;
-    if scenario.has_processes() {
+    if scenario.has_processes() || scenario.uses_rabbitmq() {
         ferret_bridge::internal::check_support(scenario)?;
     }
     Ok(())

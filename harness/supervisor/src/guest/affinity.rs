@@ -3,12 +3,20 @@
 //! Only one of them runs at a time, and a switch on one CPU is much cheaper than waking another. Determinism does not
 //! depend on this.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::{
+    cell::RefCell,
+    rc::{Rc, Weak},
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+};
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
-/// The number of this process's supervisors on each CPU.
+/// The number of this process's pinned threads on each CPU.
 static USERS: [AtomicUsize; CpuSet::MAX_CPU] = [const { AtomicUsize::new(0) }; CpuSet::MAX_CPU];
+
+thread_local! {
+    static PINNED: RefCell<Weak<Pinned>> = RefCell::default();
+}
 
 /// Restores the thread's affinity when it is dropped.
 pub(crate) struct Pinned {
@@ -17,8 +25,15 @@ pub(crate) struct Pinned {
 }
 
 impl Pinned {
-    /// Chooses the CPU with the fewest supervisors. Among those it prefers the kernel's current choice.
-    pub fn new() -> Option<Self> {
+    /// Pins the calling thread until its last supervisor has dropped the result.
+    pub fn of_thread() -> Option<Rc<Self>> {
+        let pinned = PINNED.with_borrow(Weak::upgrade).or_else(|| Self::new().map(Rc::new))?;
+        PINNED.set(Rc::downgrade(&pinned));
+        Some(pinned)
+    }
+
+    /// Chooses the CPU with the fewest pinned threads. Among those it prefers the kernel's current choice.
+    fn new() -> Option<Self> {
         let allowed = sched_getaffinity(None).ok()?;
         let current = sched_getcpu();
         let pinned = loop {

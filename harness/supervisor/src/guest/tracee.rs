@@ -12,7 +12,7 @@ use std::{
         fd::OwnedFd,
         unix::fs::{MetadataExt, OpenOptionsExt},
     },
-    rc::Rc,
+    rc::{Rc, Weak},
     sync::{Arc, atomic::AtomicBool},
 };
 
@@ -33,17 +33,26 @@ pub(crate) fn file_id(metadata: &Metadata) -> FileId {
     (metadata.dev(), metadata.ino())
 }
 
+/// Wait statuses that arrived during a wait for another thread, and those of dead threads.
+type Statuses = RefCell<BTreeMap<Pid, i32>>;
+
+thread_local! {
+    /// The supervisors of a thread share these, because a wait can return the status of any of their tracees.
+    static STATUSES: RefCell<Weak<Statuses>> = RefCell::default();
+}
+
 /// The state that the tracees of one supervisor share.
 pub(crate) struct Tracer {
-    /// Wait statuses that arrived during a wait for another thread, and those of dead threads.
-    statuses: RefCell<BTreeMap<Pid, i32>>,
+    statuses: Rc<Statuses>,
     pub watchdog: Watchdog,
 }
 
 impl Tracer {
     /// Once `stop` is set, the watchdog kills a program that does not reach its next call.
     pub fn new(stop: Arc<AtomicBool>) -> io::Result<Rc<Self>> {
-        Ok(Rc::new(Self { statuses: RefCell::default(), watchdog: Watchdog::start(stop)? }))
+        let statuses = STATUSES.with_borrow(Weak::upgrade).unwrap_or_default();
+        STATUSES.set(Rc::downgrade(&statuses));
+        Ok(Rc::new(Self { statuses, watchdog: Watchdog::start(stop)? }))
     }
 }
 

@@ -126,12 +126,18 @@ pub(super) enum ImageLookup {
 }
 
 impl Default for Snapshots {
-    /// Returns an empty cache. It stays empty if `FERRET_NO_SNAPSHOTS` is set, or if runs write complete logs.
     fn default() -> Self {
+        Self::for_sessions_per_run(1)
+    }
+}
+
+impl Snapshots {
+    /// Returns an empty cache. It stays empty if `FERRET_NO_SNAPSHOTS` is set, or if runs write complete logs.
+    pub fn for_sessions_per_run(sessions: usize) -> Self {
         let state = State {
             applications: BTreeMap::new(),
-            recordings: Lru::new(RECORDINGS_MAX),
-            snapshots: Lru::new(SNAPSHOTS_MAX),
+            recordings: Lru::new(RECORDINGS_MAX * sessions),
+            snapshots: Lru::new(SNAPSHOTS_MAX * sessions),
             images: Lru::new(IMAGES_MAX),
             reported: BTreeSet::new(),
             counts: Counts::default(),
@@ -140,9 +146,7 @@ impl Default for Snapshots {
         let is_enabled = env::var_os(VARIABLE).is_none_or(|value| value.is_empty()) && log_folder().is_none();
         Self { store: PageStore::new(PAGE_BYTES_MAX), is_enabled, state: Mutex::new(state) }
     }
-}
 
-impl Snapshots {
     /// Returns the reasons why applications with several runs were started again for each one. Each comes once.
     pub fn take_reasons(&self) -> Vec<String> {
         let State { applications, reported, .. } = &mut *self.lock();

@@ -3,7 +3,6 @@
 //! Once a session has failed, its calls have no effect, and the next step returns the error.
 
 use std::{
-    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -11,7 +10,7 @@ use std::{
 
 use super::{
     Session,
-    exchange::{Reply, Request},
+    exchange::{Reply, Request, SocketChanges},
 };
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
@@ -47,6 +46,22 @@ impl Session {
         }
     }
 
+    pub fn clear_environment(&mut self) {
+        self.call(Request::ClearEnvironment);
+    }
+
+    /// Like [`Self::reseed`], for a point within the start-up at which runs differ.
+    pub fn branch(&mut self, seed: u64) {
+        self.call(Request::Branch(seed));
+    }
+
+    pub fn connect(&mut self, port: u16) -> io::Result<ConnectionId> {
+        match self.call(Request::Connect(port)) {
+            Reply::Connection(server) => Ok(server),
+            other => Err(other.into_error()),
+        }
+    }
+
     pub fn free_port(&mut self) -> io::Result<u16> {
         self.port(Request::FreePort)
     }
@@ -66,13 +81,12 @@ impl Session {
         self.process(Request::SpawnWithPrelude(Box::new(program), time))
     }
 
-    /// Also returns the connections whose program has set an option.
-    pub fn step(&mut self, now: Duration) -> Result<(Step, BTreeSet<ConnectionId>), Error> {
+    pub fn step(&mut self, now: Duration) -> Result<(Step, SocketChanges), Error> {
         if self.supervisor.is_none() && self.is_stopped() {
             self.failure = Some(Error::Stopped);
         }
         match self.call(Request::Step(now)) {
-            Reply::Step(step, reconfigured) => Ok((step, reconfigured)),
+            Reply::Step(step, changes) => Ok((step, changes)),
             other => Err(into_failure(other)),
         }
     }

@@ -20,6 +20,9 @@ pub(super) struct Exchange {
 #[derive(Clone, PartialEq)]
 pub(super) enum Request {
     DataFolder,
+    ClearEnvironment,
+    Branch(u64),
+    Connect(u16),
     FreePort,
     Listen,
     Spawn(Box<Program>),
@@ -59,8 +62,7 @@ pub(super) enum Reply {
     Process(ProcessId),
     Connection(ConnectionId),
     LinkEnds(Option<LinkEnds>),
-    /// With the connections whose options have changed.
-    Step(Step, BTreeSet<ConnectionId>),
+    Step(Step, SocketChanges),
     TimedWaits(Vec<TimedWait>),
     Bytes(Vec<u8>),
     Count(usize),
@@ -77,6 +79,16 @@ pub(super) enum Reply {
     Failed(Error),
 }
 
+/// What the programs have done to their sockets in one step.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct SocketChanges {
+    /// The connections whose program has set an option.
+    pub reconfigured: BTreeSet<ConnectionId>,
+    /// The ports on which a program has begun to listen.
+    pub listened: BTreeSet<u16>,
+}
+
 /// An [`io::Error`] that can be compared and copied.
 #[derive(Clone, PartialEq)]
 pub(super) enum Refusal {
@@ -90,6 +102,9 @@ impl Request {
     pub fn apply(&self, supervisor: &mut Supervisor) -> Reply {
         let result = match *self {
             Self::DataFolder => Ok(Reply::Path(supervisor.data_folder().to_owned())),
+            Self::ClearEnvironment => done(|| supervisor.clear_environment()),
+            Self::Branch(seed) => done(|| supervisor.reseed(seed)),
+            Self::Connect(port) => supervisor.connect(port).map(Reply::Connection),
             Self::FreePort => supervisor.free_port().map(Reply::Port),
             Self::Listen => supervisor.listen_delayed().map(Reply::Port),
             Self::Spawn(ref it) => supervisor.spawn(&it.name, &it.words, &it.env, &it.folder).map(Reply::Process),
@@ -98,7 +113,10 @@ impl Request {
                 supervisor.run_start(&start, None, &mut |_, _| {}).map(Reply::Process)
             }
             Self::Step(now) => Ok(match supervisor.step(now) {
-                Ok(step) => Reply::Step(step, supervisor.take_reconfigured()),
+                Ok(step) => {
+                    let reconfigured = supervisor.take_reconfigured();
+                    Reply::Step(step, SocketChanges { reconfigured, listened: supervisor.take_listened() })
+                }
                 Err(error) => Reply::Failed(error),
             }),
             Self::Reseed(seed) => done(|| supervisor.reseed(seed)),

@@ -20,6 +20,7 @@ mod session;
 pub use self::{
     cache::{Counts, Snapshots},
     calls::Summary,
+    exchange::SocketChanges,
     session::Session,
 };
 

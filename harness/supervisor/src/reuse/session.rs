@@ -120,7 +120,7 @@ impl Session {
             return Reply::Failed(error.clone());
         }
         // Runs with other seeds branch here.
-        if matches!(request, Request::Reseed(_)) {
+        if matches!(request, Request::Reseed(_) | Request::Branch(_)) {
             self.publish();
             self.save_if_it_pays();
         }

@@ -1,9 +1,10 @@
-//! The caller's end of the connections that programs make to bridged ports.
+//! The caller's end of the connections that programs make to bridged ports, and of those that it makes to them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read},
     mem,
+    net::{Ipv4Addr, SocketAddr},
 };
 
 use super::{
@@ -20,6 +21,8 @@ pub(super) struct Bridge {
     announced: BTreeMap<ConnectionId, bool>,
     /// The connections whose options the caller has not seen.
     reconfigured: BTreeSet<ConnectionId>,
+    /// The ports of the listeners that the caller has not seen.
+    listened: BTreeSet<u16>,
     pub links: Links,
 }
 
@@ -54,6 +57,10 @@ impl Bridge {
         self.announced.entry(id).and_modify(|announced| *announced = false);
     }
 
+    pub fn note_listener(&mut self, port: u16) {
+        self.listened.insert(port);
+    }
+
     pub fn note_option(&mut self, id: ConnectionId) {
         if self.announced.contains_key(&id) {
             self.reconfigured.insert(id);
@@ -71,6 +78,19 @@ impl Sockets {
         let port = self.free_port()?;
         self.bridge.ports.insert(port, handshake);
         Ok(port)
+    }
+
+    pub fn connect_caller(&mut self, port: u16) -> io::Result<ConnectionId> {
+        let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let client_port = self.ephemeral_port().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let incoming = self.reach_listener(address(port), client_port)?.ok_or(io::ErrorKind::ConnectionRefused)?;
+        let accepted = self.enter_backlog(incoming, Peer::Caller, address(client_port))?;
+        self.bridge.add(accepted);
+        Ok(accepted)
+    }
+
+    pub fn take_listened(&mut self) -> BTreeSet<u16> {
+        mem::take(&mut self.bridge.listened)
     }
 
     pub fn complete_handshake(&mut self, id: ConnectionId) {

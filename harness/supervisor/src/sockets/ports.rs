@@ -155,6 +155,7 @@ impl Sockets {
         if result == 0 {
             self[id].phase = Phase::Listening;
             self.ports.reserved.insert(socket.local().port());
+            self.bridge.note_listener(socket.local().port());
         }
         Ok(result)
     }

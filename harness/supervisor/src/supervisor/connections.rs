@@ -70,6 +70,21 @@ impl Supervisor {
         self.change_sockets(|sockets| sockets.connect_link(id))
     }
 
+    /// Connects the caller to the program that listens on `port` of 127.0.0.1.
+    ///
+    /// # Errors
+    /// `ConnectionRefused` if no program listens there.
+    #[doc(hidden)]
+    pub fn connect(&mut self, port: u16) -> io::Result<ConnectionId> {
+        self.change_sockets(|sockets| sockets.connect_caller(port))
+    }
+
+    /// Returns the ports on which a program has begun to listen since the last call.
+    #[doc(hidden)]
+    pub fn take_listened(&mut self) -> BTreeSet<u16> {
+        self.sockets.take_listened()
+    }
+
     /// Ends the stream to the program, which can still write.
     #[doc(hidden)]
     pub fn shut_down(&mut self, id: ConnectionId) {

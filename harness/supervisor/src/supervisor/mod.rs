@@ -27,6 +27,7 @@ use std::{
     ffi::OsString,
     io,
     path::{Path, PathBuf},
+    rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -92,7 +93,7 @@ pub struct Supervisor {
     data: DataFolder,
     setup: Setup,
     failure: Option<Error>,
-    _pinned: Option<Pinned>,
+    _pinned: Option<Rc<Pinned>>,
 }
 
 /// A blocking call with a timeout.
@@ -146,7 +147,7 @@ impl Supervisor {
 
     fn start(setup: &Setup, given_data: Option<PathBuf>, log: Log) -> io::Result<Self> {
         let tracer = Tracer::new(Arc::clone(&setup.stop))?;
-        let pinned = Pinned::new();
+        let pinned = Pinned::of_thread();
         let init = Init::start(&tracer, given_data.as_deref())?;
         let mut report = Report::default();
         if !init.has_namespaces {
@@ -192,7 +193,7 @@ impl Supervisor {
         Ok(Tree::copy(&self.init.reach(self.data.path()), folder)?)
     }
 
-    /// Makes `seed` decide the further random bytes and the order of threads. Call it at most once.
+    /// Makes `seed` decide the further random bytes and the order of threads. Each call needs another seed.
     #[doc(hidden)]
     pub fn reseed(&mut self, seed: u64) {
         // The seed may be the first one, whose bytes must not repeat.
@@ -216,9 +217,16 @@ impl Supervisor {
         self.launch(&program, self.programs.starts(name), None)
     }
 
+    /// Starts later commands with only the variables that the caller gives them.
+    #[doc(hidden)]
+    pub fn clear_environment(&mut self) {
+        self.programs.inherits_environment = false;
+    }
+
     /// `ordinal` is the number of earlier starts. With `seed`, that decides the command's random bytes.
     fn launch(&mut self, program: &Program, ordinal: usize, seed: Option<u64>) -> io::Result<ProcessId> {
         let inherited = env::vars_os().filter(|(name, _)| !OWN_VARIABLES.iter().any(|own| name == own));
+        let inherited = inherited.filter(|_| self.programs.inherits_environment);
         let Launched { tracee, output } = self.init.spawn(&program.words, inherited, &program.env, &program.folder)?;
         let command = self.programs.add_command(program, ordinal, tracee.pid, output);
         seed.into_iter().for_each(|seed| self.programs.command_mut(command).reseed(seed));

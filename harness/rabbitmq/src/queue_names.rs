@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 /// A name refers to the queue in the scenario's virtual host, or else to the first queue seen with that name.
-pub(super) struct QueueNames {
+pub struct QueueNames {
     preferred_vhost: String,
     vhost_by_queue: BTreeMap<String, String>,
 }
 
 impl QueueNames {
-    pub(super) fn new(preferred_vhost: &str) -> Self {
+    pub fn new(preferred_vhost: &str) -> Self {
         Self { preferred_vhost: preferred_vhost.to_owned(), vhost_by_queue: BTreeMap::new() }
     }
 
     /// Registers a queue, and returns whether its name refers to it.
-    pub(super) fn selects(&mut self, vhost: &str, queue: &str) -> bool {
+    pub fn selects(&mut self, vhost: &str, queue: &str) -> bool {
         let selected = self.vhost_by_queue.entry(queue.to_owned()).or_insert_with(|| vhost.to_owned());
         if vhost == self.preferred_vhost {
             vhost.clone_into(selected);

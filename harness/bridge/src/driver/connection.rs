@@ -1,4 +1,4 @@
-//! A process's socket as a stream of the simulation.
+//! A program's socket as a stream of the simulation.
 
 use std::{
     io,
@@ -15,25 +15,30 @@ use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Programs;
+use super::Driver;
 use crate::upstream::Failure;
 
 /// Linux gives up on unacknowledged data after about this time, with its default `tcp_retries2`.
 const RETRANSMISSION_LIMIT: Duration = Duration::from_secs(925);
 
-/// The proxy's end of a connection with a process.
-pub(super) struct Connection {
-    pub programs: Rc<Programs>,
-    pub id: ConnectionId,
-    pub platform: SimPlatform,
+/// Ferret's end of a connection with a program.
+pub struct Connection {
+    driver: Rc<Driver>,
+    id: ConnectionId,
+    platform: SimPlatform,
+    /// The error that the program gets when this is dropped.
     pub failure: Failure,
 }
 
 impl Connection {
+    pub fn new(driver: &Rc<Driver>, id: ConnectionId, platform: &SimPlatform) -> Self {
+        Self { driver: Rc::clone(driver), id, platform: platform.clone(), failure: Failure::default() }
+    }
+
     fn passed(&self, bytes: &[u8]) {
         self.platform.trace(bytes.len() as u64, xxh3_64(bytes));
-        self.programs.last_traffic.set(self.platform.nanos());
-        self.programs.changed.notify_one();
+        self.driver.last_traffic.set(self.platform.nanos());
+        self.driver.changed.notify_one();
     }
 }
 
@@ -43,7 +48,7 @@ impl LinkStream for Connection {
     }
 
     fn timeout(&self, has_unacknowledged_data: bool) -> Option<Duration> {
-        let timeouts = self.programs.call(|supervisor| supervisor.timeouts(self.id))?;
+        let timeouts = self.driver.call(|supervisor| supervisor.timeouts(self.id))?;
         if has_unacknowledged_data {
             return Some(timeouts.user_timeout.unwrap_or(RETRANSMISSION_LIMIT));
         }
@@ -55,11 +60,11 @@ impl LinkStream for Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let readers = &mut self.programs.state.borrow_mut().readers;
+        let readers = &mut self.driver.readers.borrow_mut();
         // While a waker is registered, the supervisor has not reported new data.
         if !readers.contains_key(&self.id) {
             let space = buffer.initialize_unfilled();
-            match self.programs.call(|supervisor| supervisor.read(self.id, space)) {
+            match self.driver.call(|supervisor| supervisor.read(self.id, space)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => {
                     return Poll::Ready(
@@ -75,9 +80,9 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.programs.call(|supervisor| supervisor.write(self.id, bytes)) {
+        match self.driver.call(|supervisor| supervisor.write(self.id, bytes)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.programs.state.borrow_mut().writers.insert(self.id, cx.waker().clone());
+                self.driver.writers.borrow_mut().insert(self.id, cx.waker().clone());
                 Poll::Pending
             }
             written => Poll::Ready(written.inspect(|count| self.passed(&bytes[..*count]))),
@@ -89,16 +94,16 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.programs.change(|supervisor| supervisor.shut_down(self.id));
+        self.driver.change(|supervisor| supervisor.shut_down(self.id));
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.programs.state.borrow_mut().readers.remove(&self.id);
-        self.programs.state.borrow_mut().sockets.remove(&self.id);
-        self.programs.change(|supervisor| match self.failure.get() {
+        self.driver.readers.borrow_mut().remove(&self.id);
+        self.driver.sockets.borrow_mut().remove(&self.id);
+        self.driver.change(|supervisor| match self.failure.get() {
             Some(errno) => supervisor.fail(self.id, errno.raw_os_error()),
             None => supervisor.close(self.id),
         });

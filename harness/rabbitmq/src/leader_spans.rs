@@ -46,8 +46,7 @@ impl LeaderSpans {
 
 #[cfg(test)]
 mod tests {
-    use warren::storage::Members;
-    use warren_platform::{GroupMembers, Term};
+    use warren_platform::{GroupMembers, Members, Term};
 
     use super::*;
 

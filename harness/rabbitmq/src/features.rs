@@ -2,24 +2,12 @@
 
 use ferret_model::{QueueKind, Scenario};
 
-use super::installation;
-use crate::Broker;
-
-/// Why `scenario` cannot run on `broker`, as far as that is known before a node starts.
-pub fn unsupported(scenario: &Scenario, broker: &Broker, has_app: bool) -> Option<String> {
-    let Broker::RabbitMq(program) = broker else { return None };
-    let mut versions = program.older.iter().chain([&program.path]).filter_map(|server| installation::version(server));
-    let removed = versions.find_map(|version| removed_feature(scenario, &version));
-    // An application declares its queues itself.
-    removed.or_else(|| refused_request(scenario).filter(|_| !has_app))
-}
-
-pub(super) fn is_at_least_4(version: &str) -> bool {
+pub fn is_at_least_4(version: &str) -> bool {
     version.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|major| major >= 4)
 }
 
 /// Describes a feature of the scenario that `version` no longer has.
-pub(super) fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
+pub fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
     let queue = scenario.queues.iter().find(|queue| queue.kind == QueueKind::Mirrored && is_at_least_4(version))?;
     Some(format!(
         "queue `{}` is mirrored, and RabbitMQ {version} has no mirrored queues (removed in 4.0). Use a quorum queue, \
@@ -29,7 +17,7 @@ pub(super) fn removed_feature(scenario: &Scenario, version: &str) -> Option<Stri
 }
 
 /// Describes a request of the scenario's own clients that every version refuses.
-fn refused_request(scenario: &Scenario) -> Option<String> {
+pub fn refused_request(scenario: &Scenario) -> Option<String> {
     if let Some(exchange) = scenario.exchanges.iter().find(|exchange| exchange.delayed) {
         let name = &exchange.name;
         return Some(format!("exchange `{name}` is delayed, which needs a plugin that RabbitMQ does not include"));
@@ -53,10 +41,10 @@ fn refused_request(scenario: &Scenario) -> Option<String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    pub(in crate::rabbitmq) fn with_queue(keys: &str) -> Scenario {
+    pub(crate) fn with_queue(keys: &str) -> Scenario {
         let text = format!(
             "version = 1\nname = 's'\nrun = {{ duration = '1s' }}\ncluster = {{ nodes = 3 }}\n\
              queues = [{{ name = 'q', {keys} }}]\npublishers = [{{ name = 'p', queue = 'q', rate = 1 }}]"

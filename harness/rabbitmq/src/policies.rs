@@ -15,7 +15,7 @@ const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 ///
 /// With `lift_default_limit`, a queue without `delivery-limit` has no limit. The alternative, to give the default to
 /// the checkers, would make them excuse every missing message of a quorum queue.
-pub(super) fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
+pub fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
     let mut policies = BTreeMap::from_iter(policies(scenario, NodeId(1)));
     for queue in &scenario.queues {
         let mut set = |key: &str, value: Value| {
@@ -33,12 +33,25 @@ pub(super) fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTr
     policies
 }
 
+/// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.
+pub fn without_those_of(definitions: Option<&Value>, scenario: &Scenario) -> Scenario {
+    let mut scenario = scenario.clone();
+    let defined = definitions.and_then(|file| file["queues"].as_array()).map(Vec::as_slice).unwrap_or_default();
+    for queue in scenario.queues.iter_mut().filter(|queue| defined.iter().any(|entry| entry["name"] == queue.name)) {
+        queue.rules.by_policy = false;
+        if queue.kind == QueueKind::Mirrored {
+            queue.kind = QueueKind::Classic;
+        }
+    }
+    scenario
+}
+
 fn has_default_limit(queue: &Queue) -> bool {
     queue.kind == QueueKind::Quorum && queue.rules.delivery_limit.is_none()
 }
 
 /// A note for the user if a message of the scenario's own clients has reached the default delivery limit.
-pub(crate) fn default_limit_note(scenario: &Scenario, history: &History) -> Option<String> {
+pub fn default_limit_note(scenario: &Scenario, history: &History) -> Option<String> {
     let mut redeliveries = BTreeMap::new();
     let queue = history.events.iter().find_map(|event| match &event.kind {
         EventKind::Deliver { queue, delivery, .. } | EventKind::GetReply { queue, delivery: Some(delivery), .. }
@@ -63,7 +76,8 @@ pub(crate) fn default_limit_note(scenario: &Scenario, history: &History) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use super::{super::features::tests::with_queue, *};
+    use super::*;
+    use crate::features::tests::with_queue;
 
     #[test]
     fn the_default_limit_is_lifted_only_for_quorum_queues_without_a_limit() {

@@ -45,7 +45,7 @@ fn home(server: &Path) -> Option<PathBuf> {
     Some(server.canonicalize().ok()?.parent()?.parent()?.to_owned())
 }
 
-pub(crate) fn plugins(server: &Path) -> Option<PathBuf> {
+pub fn plugins(server: &Path) -> Option<PathBuf> {
     Some(home(server)?.join("plugins"))
 }
 
@@ -57,7 +57,7 @@ pub fn version(server: &Path) -> Option<String> {
 }
 
 /// The `PATH` for a node. The start script takes `erl` from it, and each RabbitMQ supports few Erlang versions.
-pub(crate) fn search_path(server: &Path) -> String {
+pub fn search_path(server: &Path) -> String {
     let path = env::var_os("PATH").unwrap_or_default();
     let erlang = erlang_folder(server).map(|folder| format!("{}:", folder.display()));
     format!("{}{}", erlang.unwrap_or_default(), path.to_string_lossy())

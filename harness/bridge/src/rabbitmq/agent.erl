@@ -1,0 +1,86 @@
+%% The agent that runs in each node's Erlang VM. It is evaluated, so it needs no compiler.
+%%
+%% It connects to Ferret before RabbitMQ boots. Each message is a letter and a payload; `agent.rs` lists them.
+spawn(fun() ->
+    inet_db:set_resolv_conf(""),
+    inet_db:set_lookup([file]),
+    inet_db:add_host({127, 0, 0, 1}, ["localhost"]),
+
+    Port = list_to_integer(os:getenv("FERRET_AGENT_PORT")),
+    {ok, Socket} = gen_tcp:connect({127, 0, 0, 1}, Port, [binary, {packet, 4}]),
+    Send = fun(Letter, Payload) -> gen_tcp:send(Socket, [Letter, Payload]) end,
+    Lines = fun(Text) -> binary:split(Text, <<"\n">>, [global, trim_all]) end,
+    Load = fun(Modules) -> lists:foreach(fun code:ensure_loaded/1, Modules) end,
+
+    %% RabbitMQ searches every folder of its plugins for each module that it loads, so it gets only those it needs.
+    LinkPlugins = fun(Installed, Folder) ->
+        filelib:ensure_path(Folder),
+        [file:make_symlink(filename:join(Installed, Name), filename:join(Folder, Name))
+         || Name <- filelib:wildcard("{rabbit,credentials_obfuscation}-*", Installed)]
+    end,
+
+    Row = fun(Queue) ->
+        {resource, VirtualHost, queue, Name} = amqqueue:get_name(Queue),
+        Placement = case amqqueue:get_pid(Queue) of
+            {_, Leader} ->
+                #{leader => Leader, members => maps:get(nodes, amqqueue:get_type_state(Queue), [])};
+            Pid when is_pid(Pid) ->
+                Mirrors = case erlang:function_exported(amqqueue, get_slave_pids, 1) of
+                    true -> amqqueue:get_slave_pids(Queue);
+                    false -> []
+                end,
+                #{node => node(Pid), slave_nodes => [node(Mirror) || is_list(Mirrors), Mirror <- Mirrors]};
+            _ ->
+                #{}
+        end,
+        Placement#{name => Name, vhost => VirtualHost}
+    end,
+    Watch = fun Watch(Known) ->
+        timer:sleep(250),
+        Queues = try rabbit_amqqueue:list() catch _:_ -> Known end,
+        Queues =/= Known andalso (catch Send($Q, rabbit_json:encode(lists:map(Row, Queues)))),
+        Watch(Queues)
+    end,
+
+    Handle = fun
+        ($L, Modules) ->
+            Load([binary_to_atom(Module) || Module <- Lines(Modules)]),
+            <<>>;
+        ($B, NodeName) ->
+            os:putenv("RABBITMQ_NODENAME", binary_to_list(NodeName)),
+            os:putenv("ERL_INETRC", os:getenv("FERRET_INETRC")),
+            LinkPlugins(os:getenv("FERRET_PLUGINS"), os:getenv("RABBITMQ_PLUGINS_DIR")),
+            try rabbit:boot() catch _:_ -> erlang:halt(1) end,
+            %% The monitor would start a shell every few seconds, to ask for the free space of a disk in memory.
+            rabbit_disk_monitor:set_enabled(false),
+            spawn(fun() -> Watch([]) end),
+            <<>>;
+        ($M, _) ->
+            [Load(Modules) || Application <- [rabbit, rabbit_common, ra, aten, ranch],
+                              {ok, Modules} <- [application:get_key(Application, modules)]],
+            lists:sort([[atom_to_binary(Module), $\n] || {Module, _} <- code:all_loaded()]);
+        ($N, _) ->
+            integer_to_binary(length(rabbit_nodes:list_running()));
+        ($I, Definitions) ->
+            ok = rabbit_definitions:import_raw(Definitions),
+            <<>>;
+        ($E, _) ->
+            rabbit_json:encode(rabbit_definitions:all_definitions())
+    end,
+    Answer = fun(Letter, Number, Payload) ->
+        try
+            Send($+, [Number, Handle(Letter, Payload)])
+        catch
+            error:{badmatch, {error, Text}} when is_binary(Text) -> Send($-, [Number, Text]);
+            _:Reason -> Send($-, [Number, unicode:characters_to_binary(io_lib:format("~0tp", [Reason]))])
+        end
+    end,
+    Serve = fun Serve() ->
+        receive
+            {tcp, Socket, <<Letter, Number:4/binary, Payload/binary>>} ->
+                spawn(fun() -> Answer(Letter, Number, Payload) end),
+                Serve()
+        end
+    end,
+    Serve()
+end).

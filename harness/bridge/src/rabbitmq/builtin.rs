@@ -1,0 +1,122 @@
+//! Runs and evaluates one seed of a scenario whose built-in clients use RabbitMQ.
+
+use std::{
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+    time::Instant,
+};
+
+use ferret_engine::{
+    BuiltinClients, Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, completed, evaluate,
+    progress::{Phase, Progress},
+    run_phases,
+};
+use ferret_model::Scenario;
+use ferret_record::Verdict;
+use ferret_run::internal::{RunSeeds, SimBackend};
+use ferret_supervisor::internal::Reuse;
+
+use super::{BOOT_SEED, Cluster, Installation, Remains, add_logs};
+use crate::{
+    error::{Error, simulation_error},
+    run::{Sharing, abandon, combined, report_late_wakeups},
+    support::{SupportError, check_support},
+};
+
+/// Runs a scenario without processes on RabbitMQ, on a dedicated thread, until it finishes or `stop` is set.
+///
+/// All events stay in memory. `sharing` changes only the cost of the run.
+pub fn run_builtin(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    sharing: &Sharing,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> RunOutput {
+    #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
+    let began = Instant::now();
+    let scenario = &options.scenario_for_seed(scenario, seed);
+    let attempt = |reuse| {
+        check_support(scenario)?;
+        let installation = Installation::for_scenario(scenario).map_err(SupportError::from)?;
+        let sharing = Sharing { reuse, ..sharing.clone() };
+        let trial = Trial { scenario: scenario.clone(), installation, seed, options: *options, sharing };
+        let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
+        ferret_run::on_simulation_thread(BOOT_SEED, stop, progress, work).map_err(Error::Simulation)?
+    };
+    let result = match attempt(sharing.reuse) {
+        Err(Error::Diverged) => attempt(Reuse::Nothing),
+        result => result,
+    };
+    let mut output = result.unwrap_or_else(|error| {
+        let mut output =
+            evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients: Clients::Builtin });
+        abandon(&mut output.record, error);
+        output
+    });
+    output.record.wall_seconds = began.elapsed().as_secs_f64();
+    progress.enter(Phase::Done);
+    output
+}
+
+/// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
+struct Trial {
+    scenario: Scenario,
+    installation: Installation,
+    seed: u64,
+    options: RunOptions,
+    sharing: Sharing,
+}
+
+fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<RunOutput, Error> {
+    let Trial { ref scenario, ref installation, seed, ref options, ref sharing } = *trial;
+    let cluster = Cluster::new(scenario, installation.clone(), seed, sharing, stop);
+    let seeds = RunSeeds { start: BOOT_SEED, run: seed };
+    let mut backend = SimBackend::build_with_broker(scenario, seeds, options, progress, Some(Rc::clone(&cluster) as _));
+    let (result, _) = ferret_run::drive(options, async {
+        progress.enter(Phase::Starting);
+        cluster.boot(&mut backend, scenario, stop).await?;
+        // A swarm varies the clients, so the runs share nothing after the boot.
+        backend.reseed(seed);
+        cluster.begin_timeline();
+        cluster.set_up(&mut backend, scenario, stop).await?;
+        let state = backend.start_clients(stop).await.map_err(simulation_error)?;
+        let mut clients = BuiltinClients { scenario, state, stop };
+        let is_complete = run_phases(&mut backend, &mut clients, progress).await.map_err(Error::Simulation)?;
+        if is_complete { Ok(()) } else { Err(Halt::Interrupted) }
+    });
+    let Remains { logs, leaders, summaries } = cluster.finish();
+    let programs = combined(summaries);
+    if programs.must_repeat {
+        return Err(Error::Diverged);
+    }
+    progress.enter(Phase::Judging);
+    let booting = backend.booting_nodes();
+    let mut raw = backend.into_raw_run();
+    match completed(result) {
+        Ok(is_complete) => raw.stopped = !is_complete,
+        Err(Error::Simulation(error)) => raw.failure = Some(error),
+        Err(error) => return Err(error),
+    }
+    let is_complete = !raw.stopped && raw.failure.is_none();
+    let zero = raw.load_began;
+    add_logs(&mut raw, logs);
+    let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
+    let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
+    output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
+    let record = &mut output.record;
+    record.timeline.leaders = leaders.since(zero);
+    for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
+        record.verdict = record.verdict.max(Verdict::Undecided);
+        record.reasons.push(format!("{node} was still booting {} s after its start: see its log", lasted.as_secs()));
+    }
+    if !programs.outside.is_empty() {
+        abandon(
+            record,
+            Error::Supervisor { reason: format!("the run is not replayable: {}", programs.outside.join(", ")) },
+        );
+    }
+    report_late_wakeups(record, programs.late_wakeups);
+    Ok(output)
+}

@@ -1,0 +1,167 @@
+//! Starts an Erlang VM that has loaded RabbitMQ's code, and waits to boot a node.
+//!
+//! Loading and compiling the code is most of the cost of a boot. It is the same for every node and every restart, and
+//! happens before the simulation's time begins. So all of them continue from one snapshot.
+
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
+
+use ferret_supervisor::{
+    ConnectionId, Event, ProcessId,
+    internal::{Disk, Program, Session},
+};
+use warren_platform::NodeId;
+
+use super::{
+    agent::{self, Message, Request},
+    installation::Installation,
+};
+
+/// The VM's time at which the simulation's time is zero.
+pub(super) const LEAD_TIME: Duration = Duration::from_secs(60);
+pub(super) const AMQP_PORT: u16 = 5672;
+pub(super) const DISTRIBUTION_PORT: u16 = 25672;
+/// The greatest size of a cluster. Every VM has a port for each of these nodes, so that all clusters share one.
+const NODES_MAX: u64 = 7;
+
+/// Only one thread runs at a time, so further schedulers and pollers would only add switches. A snapshot cannot hold
+/// the second mapping of the JIT compiler's code.
+const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true -start_epmd false \
+                            -kernel inet_dist_use_interface {127,0,0,1}";
+const CONFIGURATION_FILE: &str = "rabbitmq.conf";
+const PLUGINS_FILE: &str = "enabled_plugins";
+/// Peer discovery starts a second VM, which must not ask a name server either.
+const RESOLVER_FILE: &str = "inetrc";
+
+/// The programs and the bridged ports of a session.
+pub(super) struct Vm {
+    pub command: ProcessId,
+    pub agent: ConnectionId,
+    pub mapper_port: u16,
+    /// The port at which this node reaches each node.
+    pub peer_ports: BTreeMap<NodeId, u16>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VmError {
+    #[error(transparent)]
+    Supervisor(#[from] ferret_supervisor::Error),
+    #[error("cannot start Erlang: {0}")]
+    Start(#[from] io::Error),
+    #[error("Erlang did not start. Its output: {}", output.trim())]
+    NoAgent { output: String },
+}
+
+/// Returns the files of a node that has never run.
+pub(super) fn first_disk(configuration: &str) -> Disk {
+    let mut disk = Disk::default();
+    disk.add_file(CONFIGURATION_FILE, 0o644, configuration.as_bytes());
+    disk.add_file(PLUGINS_FILE, 0o644, b"[].\n");
+    disk.add_file(
+        RESOLVER_FILE,
+        0o644,
+        b"{lookup, [file]}.\n{resolv_conf, \"\"}.\n{host, {127,0,0,1}, [\"localhost\"]}.\n",
+    );
+    disk
+}
+
+/// Starts a VM in a new session, and makes it load `modules`.
+pub(super) fn start(session: &mut Session, installation: &Installation, modules: &str) -> Result<Vm, VmError> {
+    let data = session.data_folder()?;
+    let agent_port = session.listen_delayed()?;
+    let mapper_port = session.listen_delayed()?;
+    let open_port = |node| session.listen_delayed().map(|port| (NodeId(node), port));
+    let peer_ports = (1..=NODES_MAX).map(open_port).collect::<io::Result<_>>()?;
+    session.clear_environment();
+    let command = session.spawn(program(installation, &data, agent_port, mapper_port))?;
+
+    let mut stepper = Stepper { session, now: Duration::ZERO, output: Vec::new() };
+    let agent = stepper.run_until(|_, event| match event {
+        Event::Connected { port, connection } if port == agent_port => Some(connection),
+        _ => None,
+    })?;
+    stepper.session.accept(agent);
+    stepper.load(agent, "")?;
+    // The first node does not know the modules yet, and the others branch off here.
+    stepper.session.branch(1);
+    stepper.load(agent, modules)?;
+    Ok(Vm { command, agent, mapper_port, peer_ports })
+}
+
+/// Steps a session with a clock of its own.
+struct Stepper<'a> {
+    session: &'a mut Session,
+    now: Duration,
+    output: Vec<u8>,
+}
+
+impl Stepper<'_> {
+    fn load(&mut self, agent: ConnectionId, modules: &str) -> Result<(), VmError> {
+        // The list is far smaller than the connection's buffer.
+        self.session.write(agent, &Request::LoadModules(modules).encode(0))?;
+        self.run_until(|session, event| {
+            let mut reply = [0; 64];
+            let length = (event == Event::Readable(agent)).then(|| session.read(agent, &mut reply))?.ok()?;
+            Message::decode(reply.get(size_of::<u32>()..length)?).map(drop)
+        })
+    }
+
+    fn run_until<T>(&mut self, mut find: impl FnMut(&mut Session, Event) -> Option<T>) -> Result<T, VmError> {
+        while self.now < LEAD_TIME {
+            let (step, _) = self.session.step(self.now)?;
+            let mut found = None;
+            for event in step.events {
+                match event {
+                    Event::Output(_, bytes) => self.output.extend(bytes),
+                    other => found = found.or(find(self.session, other)),
+                }
+            }
+            if let Some(found) = found {
+                return Ok(found);
+            }
+            self.now = step.next.unwrap_or(LEAD_TIME);
+        }
+        Err(VmError::NoAgent { output: String::from_utf8_lossy(&self.output).into_owned() })
+    }
+}
+
+fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_port: u16) -> Program {
+    let file = |name: &str| data.join(name).display().to_string();
+    let variables = [
+        ("PATH", format!("{}:/usr/bin:/bin", installation.erlang.display())),
+        ("HOME", data.display().to_string()),
+        ("LANG", "C.UTF-8".to_owned()),
+        ("TZ", "UTC0".to_owned()),
+        ("ERL_FLAGS", ERLANG_FLAGS.to_owned()),
+        ("ERL_EPMD_ADDRESS", "127.0.0.1".to_owned()),
+        ("ERL_EPMD_PORT", mapper_port.to_string()),
+        ("ERL_CRASH_DUMP_SECONDS", "0".to_owned()),
+        // Smaller tables make smaller snapshots.
+        ("ERL_MAX_PORTS", "8192".to_owned()),
+        ("RABBITMQ_MAX_NUMBER_OF_PROCESSES", "131072".to_owned()),
+        ("RABBITMQ_SCHEDULER_BIND_TYPE", "u".to_owned()),
+        // The start script then only executes the VM, and the agent boots RabbitMQ.
+        ("RABBITMQ_ALLOW_INPUT", "1".to_owned()),
+        ("RABBITMQ_NODE_ONLY", "1".to_owned()),
+        ("RABBITMQ_DIST_PORT", DISTRIBUTION_PORT.to_string()),
+        ("RABBITMQ_MNESIA_BASE", data.display().to_string()),
+        ("RABBITMQ_LOG_BASE", data.display().to_string()),
+        ("RABBITMQ_CONFIG_FILE", file(CONFIGURATION_FILE)),
+        ("RABBITMQ_ENABLED_PLUGINS_FILE", file(PLUGINS_FILE)),
+        ("RABBITMQ_PLUGINS_DIR", file("plugins")),
+        // Ignore the configuration files of a system-wide RabbitMQ.
+        ("RABBITMQ_CONFIG_FILES", file("none/*.conf")),
+        ("RABBITMQ_ADVANCED_CONFIG_FILE", file("advanced.config")),
+        ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
+        ("FERRET_INETRC", file(RESOLVER_FILE)),
+        ("FERRET_PLUGINS", installation.plugins.display().to_string()),
+        ("FERRET_AGENT_PORT", agent_port.to_string()),
+    ];
+    // Peer discovery passes the cookie on to its VM, which would refuse a second one from `ERL_FLAGS`.
+    let arguments = ["-noinput", "-setcookie", "ferret", "-eval", agent::SOURCE];
+    Program {
+        name: "rabbitmq".to_owned(),
+        words: [installation.server.clone().into()].into_iter().chain(arguments.map(Into::into)).collect(),
+        env: variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        folder: data.to_owned(),
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads the lines of a node's log, and finds the crashes of Erlang processes in them.
+
+/// The levels of RabbitMQ's log, each with the level of Ferret's logs.
+const LEVELS: [(&str, &str); 8] = [
+    ("debug", "DEBUG"),
+    ("info", "INFO"),
+    ("notice", "INFO"),
+    ("warning", "WARN"),
+    ("error", "ERROR"),
+    ("critical", "ERROR"),
+    ("alert", "ERROR"),
+    ("emergency", "ERROR"),
+];
+/// A crash's reason is cut after this many characters.
+const REASON_CHARACTERS_MAX: usize = 240;
+
+/// A line such as `2026-01-01 00:00:00.000000+00:00 [info] <0.209.0> Starting`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Line<'a> {
+    pub level: &'static str,
+    /// The Erlang process and the message.
+    pub text: &'a str,
+}
+
+impl<'a> Line<'a> {
+    /// Output that did not come from the logger, such as the banner, is kept whole.
+    pub fn parse(line: &'a str) -> Self {
+        let logged = || {
+            let (timestamp, rest) = line.split_once(" [")?;
+            let (level, text) = rest.split_once("] ")?;
+            let (_, level) = LEVELS.into_iter().find(|(name, _)| *name == level)?;
+            timestamp.ends_with(|last: char| last.is_ascii_digit()).then_some(Self { level, text })
+        };
+        logged().unwrap_or(Self { level: "INFO", text: line })
+    }
+}
+
+/// An Erlang process that has ended with an error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Crash {
+    /// The index of the report's first line.
+    pub line: usize,
+    /// The function with which the process began, such as `ra_server_proc:init/1`.
+    pub initial_call: String,
+    /// The exception, with the beginning of its stack.
+    pub reason: String,
+}
+
+/// Finds the crash reports in the texts of one node's lines.
+pub fn crashes(texts: &[&str]) -> Vec<Crash> {
+    let crash_at = |line: usize| {
+        let (process, _) = split_process(texts[line]).filter(|(_, message)| *message == "crasher:")?;
+        let following = texts[line + 1..].iter().map_while(|text| split_process(text));
+        let report = following.take_while(|(other, _)| *other == process).map(|(_, message)| message);
+        let report: Vec<&str> = report.take_while(|message| !message.starts_with("ancestors:")).collect();
+        let initial_call = report.iter().find_map(|message| message.strip_prefix("initial call: "))?;
+        let exception = report.iter().position(|message| message.starts_with("exception "))?;
+        let reason = report[exception..].join(" ").chars().take(REASON_CHARACTERS_MAX).collect();
+        Some(Crash { line, initial_call: initial_call.to_owned(), reason })
+    };
+    (0..texts.len()).filter_map(crash_at).collect()
+}
+
+/// Splits a text into its Erlang process and its trimmed message.
+fn split_process(text: &str) -> Option<(&str, &str)> {
+    let (process, message) = text.strip_prefix('<')?.split_once('>')?;
+    Some((process, message.trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_loses_its_timestamp_only_if_the_logger_wrote_it() {
+        let line = Line::parse("2026-01-01 00:00:00.5+00:00 [warning] <0.9.0> closing [a] connection");
+        assert_eq!(line, Line { level: "WARN", text: "<0.9.0> closing [a] connection" });
+        let banner = "  Erlang:      27.3.4 [jit] ";
+        assert_eq!(Line::parse(banner), Line { level: "INFO", text: banner });
+    }
+
+    #[test]
+    fn a_crash_report_is_found_and_another_error_is_not() {
+        let texts = [
+            "<0.7.0> Error on AMQP connection",
+            "<0.9.0>   crasher:",
+            "<0.9.0>     initial call: ra_server_proc:init/1",
+            "<0.9.0>     pid: <0.9.0>",
+            "<0.9.0>     exception error: no match of right hand side value 3",
+            "<0.9.0>       in function  ra_log:write/2",
+            "<0.9.0>     ancestors: [<0.8.0>]",
+        ];
+        let reason = "exception error: no match of right hand side value 3 in function  ra_log:write/2".to_owned();
+        assert_eq!(crashes(&texts), [Crash { line: 1, initial_call: "ra_server_proc:init/1".to_owned(), reason }]);
+        assert_eq!(crashes(&texts[..1]), []);
+    }
+}

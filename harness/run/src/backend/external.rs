@@ -1,0 +1,91 @@
+//! The parts of the simulation backend for nodes that run another broker than Warren.
+
+use std::{collections::BTreeMap, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+
+use ferret_engine::{Backend, Faults, Halt, PhaseResult};
+use ferret_model::Scenario;
+use ferret_sim::{MachineId, SimError, World};
+use ferret_workload::WorkloadState;
+use warren_platform::NodeId;
+
+use super::SimBackend;
+use crate::{
+    faults::external::{BOOT_TIMEOUT, ExternalBroker},
+    machines,
+};
+
+pub(super) fn add_nodes(
+    world: &World,
+    scenario: &Scenario,
+    broker: &Rc<dyn ExternalBroker>,
+) -> BTreeMap<NodeId, MachineId> {
+    let add = |node: NodeId| {
+        let broker = Rc::clone(broker);
+        (node, world.add_machine(&node.to_string(), node, move |platform| Rc::clone(&broker).run_node(platform)))
+    };
+    scenario.cluster.node_ids().map(add).collect()
+}
+
+impl SimBackend<'_> {
+    /// Returns whether the nodes report the state of their replicas, as Warren's do.
+    pub(super) fn sees_replicas(&self) -> bool {
+        self.nemesis.external.is_none()
+    }
+
+    pub(super) fn check_external_broker(&self) -> Result<(), SimError> {
+        let failure = self.nemesis.external.as_ref().and_then(|external| external.broker.failure());
+        failure.map_or(Ok(()), |reason| Err(SimError::Engine(reason)))
+    }
+
+    pub(super) async fn wait_for_external_boots(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        // Without a majority, the remaining nodes cannot finish booting.
+        let is_over = |backend: &Self| {
+            let lacks_majority = backend.exited_nodes().count() * 2 >= backend.nodes.len();
+            backend.nemesis.booting().next().is_none() || lacks_majority
+        };
+        self.wait(stop, BOOT_TIMEOUT, Faults::Off, is_over).await
+    }
+
+    /// Returns the nodes whose process has ended by itself, and has not been started again.
+    #[doc(hidden)]
+    pub fn exited_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(|(_, machine)| self.world.has_exited(**machine)).map(|(node, _)| *node)
+    }
+
+    /// Returns the restarted nodes that do not accept clients yet, each with the time since its start.
+    #[doc(hidden)]
+    pub fn booting_nodes(&self) -> Vec<(NodeId, Duration)> {
+        self.nemesis.booting().collect()
+    }
+
+    /// Starts the scenario's built-in clients, once the nodes of an external broker have booted. Returns their state.
+    ///
+    /// # Errors
+    /// If the simulation fails or is interrupted.
+    #[doc(hidden)]
+    pub async fn start_clients(&mut self, stop: &AtomicBool) -> Result<Rc<WorkloadState>, Halt<SimError>> {
+        let scenario = Rc::clone(&self.scenario);
+        let declare = move |platform| {
+            let scenario = Rc::clone(&scenario);
+            Box::pin(async move {
+                let urls: Vec<_> = scenario.cluster.node_ids().map(url).collect();
+                machines::declare_quorum_queues(&scenario, &platform, &urls).await;
+            }) as _
+        };
+        // The name is not valid in a scenario, so it cannot collide.
+        let declarer = self.world.add_client("the declarer", declare);
+        self.world.wake_signal().raise();
+        self.wait(stop, Duration::MAX, Faults::Off, |backend| backend.world.has_exited(declarer)).await?;
+
+        let state = Rc::clone(&self.workload_state);
+        let (clients, controls) = machines::add_patient_clients(&self.world, &self.scenario, &state, &self.view);
+        self.sampler.add_clients(clients.values().flatten().copied());
+        self.nemesis.add_clients(clients, controls);
+        self.world.wake_signal().raise();
+        Ok(state)
+    }
+}
+
+fn url(node: NodeId) -> String {
+    format!("amqp://guest:guest@{}", crate::client_address(node))
+}
