@@ -72,6 +72,8 @@ pub struct Outage {
 pub struct NodeFailure {
     pub node: NodeId,
     pub at: Time,
+    /// When the node was up again, or [`NEVER`].
+    pub until: Time,
 }
 
 #[derive(Default)]
@@ -105,10 +107,11 @@ impl Disturbances {
         for (position, event) in history.events.iter().enumerate() {
             if let EventKind::NodeDown { node, .. } = event.kind {
                 let up = history.events[position..].iter().find(|later| later.kind == EventKind::NodeUp { node });
-                let down = (event.at.0, up.map_or(NEVER, |up| up.at.0));
+                let until = up.map_or(NEVER, |up| up.at.0);
+                let down = (event.at.0, until);
                 active.push(down);
                 of_cluster.push(down);
-                node_failures.push(NodeFailure { node, at: event.at.0 });
+                node_failures.push(NodeFailure { node, at: event.at.0, until });
             }
         }
         Self {

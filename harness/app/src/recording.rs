@@ -42,6 +42,8 @@ pub struct Recorder {
 pub struct Recording {
     /// Ferret started the cluster, so every client goes through the proxy.
     pub sees_all_clients: bool,
+    /// The broker identified itself as Warren in a handshake.
+    pub is_on_warren: bool,
     /// The events in order, for the history.
     pub seen: Vec<(Nanos, Seen)>,
     /// By [`ClientId`]: the name of the scenario's process, or else a unique name for the connection.

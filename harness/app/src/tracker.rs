@@ -262,8 +262,12 @@ impl Tracker {
     }
 
     fn broker_method(&mut self, now: Time, number: u16, method: AMQPClass) {
-        use connection::AMQPMethod::{Blocked, Close, OpenOk, Unblocked};
+        use connection::AMQPMethod::{Blocked, Close, OpenOk, Start, Unblocked};
         match method {
+            AMQPClass::Connection(Start(start)) => {
+                let properties = message::table(&start.server_properties);
+                self.recorder.write().is_on_warren = properties.get("product_name").is_some_and(|it| it == "Warren");
+            }
             AMQPClass::Connection(OpenOk(_)) => {
                 let connection = Connection {
                     name: self.name.take(),

@@ -8,6 +8,8 @@ use super::Metric;
 pub const ACKS: &str = "app-acks";
 /// An Erlang process of a RabbitMQ node crashed. It is the only finding that is not about the clients.
 pub const BROKER_CRASHES: &str = "broker-crashes";
+pub const DEPRECATED: &str = "app-deprecated";
+pub const DIFFERENCES: &str = "app-differences";
 pub const DROPS: &str = "app-drops";
 pub const DURABILITY: &str = "app-durability";
 pub const EFFECTS: &str = "app-effects";
@@ -19,12 +21,14 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 26] = [
+const FINDINGS: [(&str, Severity); 28] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
     ("app-confirms", Severity::Fail),
     ("app-crashes", Severity::Warn),
+    (DEPRECATED, Severity::Warn),
+    (DIFFERENCES, Severity::Warn),
     (DROPS, Severity::Warn),
     (DURABILITY, Severity::Warn),
     (EFFECTS, Severity::Warn),

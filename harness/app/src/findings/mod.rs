@@ -5,6 +5,7 @@
 mod broker;
 mod causes;
 mod consuming;
+pub mod differences;
 mod fates;
 mod publishing;
 mod recovery;

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     Ending,
     assertions::{AssertionOutput, AssertionResults},
-    findings::{Checks, Conclusion, Wait, duration, findings, stale_tag_note},
+    findings::{Checks, Conclusion, Wait, differences, duration, findings, stale_tag_note},
     history::history,
     intervals::Disturbances,
     ledger::{Evidence, Ledger},
@@ -88,6 +88,7 @@ impl AppRun<'_> {
         let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty())
             .then(|| [self.crashes_result(&evidence), self.finishes_result(&evidence, &findings.results, &conclusion)]);
         raw.found.extend(findings.results);
+        raw.found.extend(differences::check(&ledger, &raw.faults, conclusion.ending.at, &conclusion.severities));
         raw.found.extend(command);
         raw.found.extend(of_processes.into_iter().flatten());
         for check in &self.checks {

@@ -373,7 +373,7 @@ impl Script {
             node_failures: self
                 .outages
                 .iter()
-                .map(|outage| NodeFailure { node: outage.node, at: outage.from })
+                .map(|outage| NodeFailure { node: outage.node, at: outage.from, until: outage.to })
                 .collect(),
             ..Disturbances::during(self.faults.iter().copied().collect())
         };

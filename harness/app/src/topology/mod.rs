@@ -190,6 +190,11 @@ impl Topology<'_> {
         self.queues[queue.0 as usize].lifetimes.value(at).unwrap_or(&self.unknown_rules)
     }
 
+    /// Returns the type that `queue` gets if `spec` creates it.
+    pub fn declared_kind(&self, queue: QueueId, spec: &QueueSpec) -> String {
+        self.policies.queue(self.recording.queue(queue), spec).kind
+    }
+
     /// Returns the purges and deletions of `queue` in chronological order.
     pub fn removals(&self, queue: QueueId) -> &[Removal] {
         &self.queues[queue.0 as usize].removals

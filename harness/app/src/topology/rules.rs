@@ -39,6 +39,8 @@ pub struct QueueRules {
     pub delivery_limit: Option<u64>,
     pub dead_letter_exchange: Option<Name>,
     pub dead_letter_key: Option<String>,
+    /// RabbitMQ keeps each dead letter until its target has confirmed it.
+    pub dead_letters_at_least_once: bool,
 }
 
 impl QueueRules {
@@ -69,6 +71,8 @@ impl QueueRules {
             delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT)),
             dead_letter_exchange: text("dead-letter-exchange").map(|exchange| name.sibling(exchange)),
             dead_letter_key: text("dead-letter-routing-key").map(str::to_owned),
+            dead_letters_at_least_once: text("dead-letter-strategy") == Some("at-least-once")
+                && text("overflow") == Some("reject-publish"),
         }
     }
 
