@@ -82,8 +82,8 @@ pub(super) fn of_nodes(evidence: &Evidence<'_>, records: &[FaultRecord]) -> Vec<
     faults
 }
 
-/// Finds the publishes that got a late answer or none, although they needed no other node and no disk: those without a
-/// queue, and those to transient queues on the publisher's node.
+/// Finds the publishes that were answered late or never, although their routing needed no disk and no other node. They
+/// were unroutable, or went only to transient queues on the publisher's node.
 pub(super) fn delayed_routing(run: &Run<'_>) -> Vec<Case> {
     let Evidence { recording, topology, .. } = run.ledger.evidence;
     let homes = Homes::of(run);
