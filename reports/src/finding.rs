@@ -210,3 +210,12 @@ fn names_with(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {
 fn verb<'a>(n: usize, singular: &'a str, plural: &'a str) -> &'a str {
     if n == 1 { singular } else { plural }
 }
+
+/// Says which of the runs had RabbitMQ nodes, such as `on RabbitMQ 4.2.5, in virtual time`. `None` if none had.
+pub fn simulated_brokers(runs: &[RunRecord]) -> Option<String> {
+    let mut brokers: Vec<String> = runs.iter().filter_map(RunRecord::simulated_rabbitmq).collect();
+    let share = if brokers.len() < runs.len() { format!("{} of them ", brokers.len()) } else { String::new() };
+    brokers.sort();
+    brokers.dedup();
+    (!brokers.is_empty()).then(|| format!("{share}on {}, in virtual time", brokers.join(" and ")))
+}

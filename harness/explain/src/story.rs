@@ -95,7 +95,9 @@ impl Story {
         if message.is_none() && broken.is_none() {
             prose.extend(record.reasons.iter().skip(1).map(|reason| format!("Also, {reason}.")));
         }
-        prose.extend(lives.iter().map(|life| describe_lifecycle(narrator, life)));
+        // Only simulated Warren nodes report their log entries.
+        let knows_entries = record.broker_label().is_none();
+        prose.extend(lives.iter().map(|life| describe_lifecycle(narrator, life, knows_entries)));
         prose.extend(faults.iter().map(describe_fault));
         let explains_violation = message.is_none() && broken.is_some();
         let fired = record.chaos.iter().filter(|point| explains_violation && point.fired > 0);
@@ -106,7 +108,8 @@ impl Story {
         if message.is_some() {
             others.clear();
         }
-        let seed = format!("{} seed {}", record.scenario.name, record.seed);
+        let place = record.simulated_rabbitmq().map(|broker| format!(" ({broker}, in virtual time)"));
+        let seed = format!("{} seed {}{}", record.scenario.name, record.seed, place.unwrap_or_default());
         let headline = match (message, &broken) {
             (Some(message), _) => format!("{message} in {seed}"),
             (None, Some(result)) => {
@@ -228,7 +231,7 @@ fn is_relevant(fault: &FaultRecord, span: &RangeInclusive<u64>) -> bool {
 }
 
 /// Describes the lifecycle of a message in a few sentences.
-fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
+fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle, knows_entries: bool) -> String {
     let ledger = &narrator.ledger;
     let at = |time: Nanos| seconds(time.0);
     let mut sentences: Vec<String> = Vec::new();
@@ -277,7 +280,7 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
         gone.sort_by_key(|(time, node, _)| (*time, *node));
         sentences.extend(gone.iter().map(|(time, node, fate)| format!("At {} {node} {fate}", at(*time))));
     }
-    if life.carrier == EntryLookup::Nothing {
+    if knows_entries && life.carrier == EntryLookup::Nothing {
         let queue = &life.queue;
         sentences.push(format!("As far as the order of events shows, no entry of the log of {queue} enqueued it"));
     }

@@ -2,6 +2,8 @@
 //!
 //! The seeds of `scenarios/gate/loss.toml` are in `scenarios/gate/regressions/loss.seeds`, a TOML file with one line
 //! per seed. The file is sorted by seed and has no dates, so additions on different branches merge automatically.
+//!
+//! A seed gives another run on RabbitMQ, so those seeds are in `regressions/rabbitmq/loss.seeds`.
 
 use std::{
     fmt::Write,
@@ -11,6 +13,9 @@ use std::{
 use ferret_reports::{RunRecord, Verdict, is_reason};
 use ferret_text::problem::{Problem, Problems};
 use serde::Deserialize;
+
+const FOLDER: &str = "regressions";
+const RABBITMQ_FOLDER: &str = "regressions/rabbitmq";
 
 /// Maximum length of a stored failure reason, in characters.
 const REASON_CHARACTERS_MAX: usize = 160;
@@ -58,14 +63,22 @@ struct File {
 
 /// Returns the path of the seeds file for the scenario in `file`.
 pub fn path_of(file: &Path) -> PathBuf {
+    path_for_broker(file, false)
+}
+
+/// Like [`path_of`], for runs on Warren or on RabbitMQ.
+#[doc(hidden)]
+pub fn path_for_broker(file: &Path, uses_rabbitmq: bool) -> PathBuf {
+    let folder = if uses_rabbitmq { RABBITMQ_FOLDER } else { FOLDER };
     let name = Path::new(file.file_stem().unwrap_or_default()).with_added_extension("seeds");
-    file.parent().unwrap_or(Path::new("")).join("regressions").join(name)
+    file.parent().unwrap_or(Path::new("")).join(folder).join(name)
 }
 
 /// Returns the path of the scenario that the seeds file `file` belongs to.
 pub fn scenario_of(file: &Path) -> PathBuf {
     let name = Path::new(file.file_stem().unwrap_or_default()).with_added_extension("toml");
-    file.parent().and_then(Path::parent).unwrap_or(Path::new("")).join(name)
+    let levels = if file.parent().is_some_and(|folder| folder.ends_with(RABBITMQ_FOLDER)) { 3 } else { 2 };
+    file.ancestors().nth(levels).unwrap_or(Path::new("")).join(name)
 }
 
 /// Parses a seeds file.

@@ -32,6 +32,7 @@ Examples:
   ferret run scenarios/smoke                 all scenarios of a folder
   ferret run my.toml --seed 7                one scenario, one seed: the same run every time
   ferret run my.toml --seeds 1..100          a hundred seeds, 1 to 100
+  ferret run my.toml --broker rabbitmq       real RabbitMQ nodes, in virtual time
   ferret explore shop.toml                   try every failure point of your application
   ferret shrink my.toml --seed 7             reduce a failure to a minimal scenario
   ferret replay my-7.repro.toml              reproduce a failure, or verify a fix
@@ -198,7 +199,7 @@ pub fn execute<S: Simulate>(
         CliCommand::Load(args) => load::load(&args, interrupt, streams),
         CliCommand::Node(args) => live::node(args),
         CliCommand::Merge(args) => merge::merge(&args, streams),
-        CliCommand::Check(args) => check::check(&args, streams),
+        CliCommand::Check(args) => check::check(&args, simulate, streams),
         CliCommand::Faults(_) => faults::faults(streams),
         CliCommand::Judge(args) => judge::judge(&args, interrupt, streams),
         CliCommand::Schema(args) => schema::schema(&args, streams),

@@ -1,5 +1,6 @@
 //! Command-line tests, with a fake in place of the simulator.
 
+mod broker;
 mod shipped_files;
 
 use std::{
@@ -16,8 +17,12 @@ use ferret::{
     cli::{Interrupt, Streams, Style, exit},
     internal::{RunRequest, Simulate, Simulated},
 };
+use ferret_bridge::internal::SupportError;
 use ferret_engine::progress::Progress;
-use ferret_events::{Event, EventKind, History, Nanos};
+use ferret_events::{
+    Event, EventKind, History, Nanos,
+    simulation::{LogLine, MachineId},
+};
 use ferret_model::Scenario;
 use ferret_reports::{
     FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, RunRecord,
@@ -134,7 +139,22 @@ impl Simulate for FakeSimulator {
         }
         let events = vec![Event { at: Nanos(5), kind: EventKind::LoadStopped }];
         let history = History { clients: vec!["pub-1".to_owned()], events, ..History::default() };
-        Simulated { trace, ..Simulated::of(record, history) }
+        if !scenario.uses_rabbitmq() {
+            return Simulated { trace, ..Simulated::of(record, history) };
+        }
+        record.replay = ferret_engine::replay_command(scenario, seed, options.sabotage, options.client);
+        record.timeline.nodes = vec!["n1".to_owned()];
+        let text = "process <0.1.0> crashed\n  reason: </script>".to_owned();
+        let log = vec![LogLine { at: Nanos(14_205_000_000), machine: MachineId(0), level: "ERROR", text }];
+        Simulated { trace, log, machines: vec!["n1".to_owned()], ..Simulated::of(record, history) }
+    }
+
+    fn installed_rabbitmq(&self) -> Result<String, SupportError> {
+        Ok("4.2.5".to_owned())
+    }
+
+    fn check_rabbitmq(&self, _: &Scenario) -> Result<(), SupportError> {
+        Ok(())
     }
 
     fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {

@@ -226,7 +226,7 @@ impl<'a> Finding<'a> {
         html! {
             (self.evidence(run, self.events, true))
             dt { "Next step" }
-            @if run.broker.is_some() { dd { "Read the logs of the nodes at these times." } }
+            @if run.broker_label().is_some() { dd { "Read the logs of the nodes at these times." } }
             @else { dd { "Run " code { "ferret explain" } " on this run's folder, to see what each replica did." } }
         }
     }

@@ -116,9 +116,10 @@ fn baseline_warnings(run: &RunRecord) -> Markup {
 }
 
 fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
+    let broker = record.broker.clone().or_else(|| baseline?.record.broker_label());
     html! {
         p.why {
-            "Explored " @if let Some(broker) = &record.broker { "on " (broker) } @else { "in the simulation" } ". The "
+            "Explored " @if let Some(broker) = broker { "on " (broker) } @else { "in the simulation" } ". The "
             @if let Some(run) = baseline { a href=(run.page) { "run without faults" } } @else { "run without faults" }
             " had " (plural(record.events as usize, "protocol event")) "."
         }

@@ -14,6 +14,7 @@ mod ledger;
 mod load;
 mod losses;
 mod names;
+mod node_logs;
 mod outcomes;
 mod overview;
 mod recovery;
@@ -37,7 +38,7 @@ pub use store::{render_calls_html, render_difference_html, render_scenario_html,
 
 use crate::{
     ApplicationRecord, EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, SkippedRuns,
-    Verdict, finding, quantity::instant, quoted,
+    Verdict, finding, node_log::NodeLine, quantity::instant, quoted,
 };
 
 /// A run in an overview, with the URL of its page relative to the overview.
@@ -49,7 +50,7 @@ pub struct LinkedRun<'a> {
 
 /// Renders the page of one run, with its events embedded.
 pub fn render_run_html(run: &RunRecord, events: &EventLog) -> String {
-    run_page(run, &run::Events::of(run, events), None)
+    RunPage { run, events, application: None, node_logs: &[] }.render()
 }
 
 /// Renders the page of an application's run. The ledger replaces the loss map, which ignores TTLs and length limits.
@@ -59,9 +60,28 @@ pub fn render_application_html(
     ledger: &MessageLedger,
     application: &ApplicationRecord,
 ) -> String {
-    let mut events = run::Events::of(run, events);
-    events.losses = ledger::table(ledger);
-    run_page(run, &events, Some(&Application { record: application.clone(), remedy: None }))
+    RunPage { run, events, application: Some((ledger, application)), node_logs: &[] }.render()
+}
+
+/// The contents of a run's page.
+pub struct RunPage<'a> {
+    pub run: &'a RunRecord,
+    pub events: &'a EventLog,
+    pub application: Option<(&'a MessageLedger, &'a ApplicationRecord)>,
+    /// In time order.
+    pub node_logs: &'a [NodeLine],
+}
+
+impl RunPage<'_> {
+    pub fn render(&self) -> String {
+        let mut events = run::Events::of(self.run, self.events);
+        events.node_logs = node_logs::section(self.run, self.node_logs);
+        let application = self.application.map(|(ledger, application)| {
+            events.losses = ledger::table(ledger);
+            Application { record: application.clone(), remedy: None }
+        });
+        run_page(self.run, &events, application.as_ref())
+    }
 }
 
 /// Renders a run's page again after its verdict changed, reusing the events, processes and checks in `page`.

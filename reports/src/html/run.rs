@@ -26,6 +26,7 @@ pub(super) const NUMBER: usize = 1;
 #[derive(Default)]
 pub(super) struct Events {
     pub(super) losses: Markup,
+    pub(super) node_logs: Markup,
     outcomes: Markup,
     recovery: Markup,
     data: Markup,
@@ -45,6 +46,7 @@ impl Events {
         }
         Self {
             losses: losses::map(run, log),
+            node_logs: Markup::default(),
             outcomes: outcomes::table(run, log),
             recovery: recovery::table(run, log, NUMBER),
             data: html! {
@@ -96,7 +98,8 @@ pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Applic
             }
             (tables::faults(run, NUMBER))
             (tables::chaos(run))
-            (region(&events.losses))
+            // These share a region, so that the pages of earlier versions have the same regions.
+            (region(html! { (events.node_logs) (events.losses) }))
             (region(&events.outcomes))
             (region(&events.recovery))
             (stalls::table(run))
@@ -166,6 +169,7 @@ pub(super) fn parameters(run: &RunRecord, replayable: Option<bool>) -> Markup {
                 div { dt { "Broker" } dd { (broker) } }
                 div { dt { "Duration" } dd { (seconds(run.wall_seconds)) } }
             } @else {
+                @if let Some(broker) = run.broker_label() { div { dt { "Broker" } dd { (broker) } } }
                 div {
                     dt { "Simulated" }
                     dd {
@@ -283,7 +287,8 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
             "nodes": fault.nodes,
             "bit": fault.bit,
         })).collect::<Vec<_>>(),
-        "live": run.broker.is_some(),
+        // Like a live run, a run on RabbitMQ has no events from inside the nodes.
+        "live": run.broker_label().is_some(),
     })
 }
 

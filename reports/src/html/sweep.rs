@@ -72,7 +72,7 @@ fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -
                 }
                 " " span.times {
                     (tally(scenario.failed(), runs.len(), "run"))
-                    @if let Some(broker) = &worst.broker { " on " (broker) }
+                    @if let Some(broker) = worst.broker_label() { " on " (broker) }
                 }
             }
             @for alike in runs.chunk_by(|one, next| one.record.verdict == next.record.verdict) {

@@ -146,8 +146,8 @@ pub(super) fn growth(run: &RunRecord) -> Markup {
     let row = |name: &str, peak: String, note: String| {
         html! { tr { th scope="row" { (name) } td.r { (peak) } td.faint { (note) } } }
     };
-    // `broker` is set only for live runs, which measure whole nodes.
-    let (disk, memory) = match run.broker {
+    // Runs on real processes measure whole nodes.
+    let (disk, memory) = match run.broker_label() {
         Some(_) => ("all stored data", "all processes"),
         None => ("log and snapshots", "messages only"),
     };

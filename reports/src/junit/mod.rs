@@ -114,6 +114,8 @@ fn group_case(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> TestC
     let runs: Vec<&RunRecord> = group.iter().filter_map(|seed| seed.run).collect();
     let mut case = test_case(&suite.title, &name, suite.path, group_status(&runs, group.len(), skip_reason));
     case.set_time(total(runs.iter().map(|run| duration(run.wall_seconds))));
+    let broker = runs.first().and_then(|run| run.simulated_rabbitmq());
+    case.add_properties(broker.map(|it| Property::new("broker", attribute(&format!("{it}, in virtual time")))));
     case
 }
 
@@ -152,6 +154,7 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
             property("virtual_seconds", &format!("{:.3}", duration(run.virtual_seconds).as_secs_f64())),
         ]);
         case.add_properties(run.sabotage.as_ref().map(|bug| property("sabotage", bug)));
+        case.add_properties(run.simulated_rabbitmq().map(|it| property("broker", &format!("{it}, in virtual time"))));
     }
     case
 }

@@ -180,6 +180,9 @@ fn render(
     let (failed, passed): (Vec<&RunRecord>, Vec<&RunRecord>) =
         runs.iter().partition(|run| run.verdict != Verdict::Pass);
 
+    if let Some(brokers) = finding::simulated_brokers(runs) {
+        let _ = write!(out, "Runs: {}.\n\n", cell(&brokers));
+    }
     if !runs.is_empty() {
         out.push_str("| | Scenario | Seed | Finding | Messages | Simulated | Wall | Trace |\n");
         out.push_str("|---|---|--:|---|--:|--:|--:|---|\n");

@@ -112,8 +112,9 @@ fn latencies(text: &mut Exposition<'_>, record: &RunRecord, log: &EventLog) -> i
 fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     let timeline = &record.timeline;
     let mut terms: BTreeMap<&str, u64> = BTreeMap::new();
-    // The leaders of a live run are sampled, so they do not give the number of elections.
-    for span in timeline.leaders.iter().filter(|_| record.broker.is_none()) {
+    // The leaders of a live run and of RabbitMQ are sampled, so they do not give the number of elections.
+    let has_all_elections = record.broker_label().is_none();
+    for span in timeline.leaders.iter().filter(|_| has_all_elections) {
         *terms.entry(&span.group).or_default() += 1;
     }
     text.family("ferret_elections", "counter", "", "How often a node became leader of a queue, or of the metadata.")?;

@@ -90,10 +90,21 @@ pub struct BaselineRun {
     pub metrics: Metrics,
 }
 
+/// Returns a scenario's name in a baseline. It depends on the broker, so that runs on different brokers are never
+/// compared, not even as an edited scenario.
+#[doc(hidden)]
+pub fn name_in_baseline(scenario: &str, uses_rabbitmq: bool) -> String {
+    if uses_rabbitmq { format!("{scenario} on RabbitMQ") } else { scenario.to_owned() }
+}
+
+pub(super) fn name_of(record: &RunRecord) -> String {
+    name_in_baseline(&record.scenario.name, record.simulated_rabbitmq().is_some())
+}
+
 impl BaselineRun {
     pub(super) fn of(record: &RunRecord) -> Self {
         Self {
-            scenario: record.scenario.name.clone(),
+            scenario: name_of(record),
             text_hash: text_hash(&record.scenario.text),
             seed: record.seed,
             metrics: measure(record),

@@ -6,7 +6,7 @@ use ferret_reports::RunRecord;
 
 use super::{
     Baseline,
-    baseline::BaselineRun,
+    baseline::{BaselineRun, name_of},
     comparison::{Comparison, KnownTexts, summarize_names},
 };
 
@@ -21,9 +21,7 @@ impl Edits {
     /// with several unmatched texts is left alone, because it is not known which of them belong together.
     pub fn resolve(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
         let known = KnownTexts::of(baseline);
-        let key = |RunRecord { scenario, .. }: &RunRecord| {
-            (scenario.name.clone(), known.hash(&scenario.name, &scenario.text))
-        };
+        let key = |record: &RunRecord| (name_of(record), known.hash(&record.scenario.name, &record.scenario.text));
         let now: BTreeSet<_> = records.iter().map(key).collect();
         let was: BTreeSet<_> = baseline.runs.iter().map(|run| (run.scenario.clone(), run.text_hash.clone())).collect();
         let mut names = Vec::new();

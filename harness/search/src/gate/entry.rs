@@ -17,6 +17,9 @@ pub struct Entry {
     pub line: u32,
     pub scenarios: Vec<PathBuf>,
     pub broker: EntryBroker,
+    /// Whether the entry has the key `broker`. Otherwise each scenario selects its own.
+    #[doc(hidden)]
+    pub names_broker: bool,
     /// The number of parallel runs.
     pub jobs: Option<NonZeroUsize>,
     pub mode: Mode,
@@ -35,7 +38,7 @@ pub enum EntryBroker {
 pub enum Mode {
     /// `command` is empty unless an application replaces the built-in clients.
     Live { repeat: u32, command: Vec<String> },
-    /// `budget` is for each scenario. An entry that names a broker is live.
+    /// `budget` is for each scenario. An entry that names a broker is live by default.
     Explore { depth: u8, budget: Option<Duration>, live: bool },
 }
 
@@ -59,10 +62,6 @@ impl Validator<'_> {
 
     fn explore(&mut self, table: &ExploreTable) -> Option<Entry> {
         let has_broker = table.broker.0.is_some();
-        if let Some(live) = table.live.0.as_ref().filter(|live| has_broker && !live.value) {
-            let help = Some("remove `live` or `broker`".to_owned());
-            self.problems.add(&live.span, "only a live exploration has a `broker`", "not live", help);
-        }
         let mode = Mode::Explore {
             depth: value(&table.depth).unwrap_or(1),
             budget: self.budget(&table.budget),
@@ -82,6 +81,7 @@ impl Validator<'_> {
             line: self.line(&scenarios.0.as_ref()?.span),
             scenarios: self.paths(scenarios)?,
             broker: value(broker).unwrap_or_default(),
+            names_broker: broker.0.is_some(),
             jobs: value(jobs).and_then(NonZeroUsize::new),
             mode,
         })

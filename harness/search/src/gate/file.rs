@@ -49,7 +49,7 @@ pub(super) struct LiveTable {
     /// Scenario files or folders, relative to the policy's folder.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
-    /// The broker to start. Default: warren.
+    /// The broker to start. Default: the scenario's `broker`, or warren.
     pub(super) broker: Field<EntryBroker>,
     /// The number of runs of each scenario. All must pass. Default: 1.
     #[schemars(range(min = 1, max = 1000))]
@@ -75,9 +75,10 @@ pub(super) struct ExploreTable {
     pub(super) depth: Field<u8>,
     /// The wall time for each scenario. If failure points remain after it, the gate is incomplete.
     pub(super) budget: Field<String>,
-    /// Whether to use real nodes and real time. `broker` implies it.
+    /// Whether to use real nodes and real time. Default: true with `broker`. With `false`, that broker runs in
+    /// virtual time.
     pub(super) live: Field<bool>,
-    /// The broker of a live exploration. Default: warren.
+    /// The broker. Default: the scenario's `broker`, or warren.
     pub(super) broker: Field<EntryBroker>,
     /// The number of parallel runs. Use 1 if the runs share a port, a file or a database.
     #[schemars(range(min = 1))]

@@ -8,10 +8,11 @@
 //! Scenarios are compared by number of faults, then messages, then clients, queues and nodes, then duration. A changed
 //! scenario makes different random choices, so the passes try it with several seeds.
 //!
-//! An application has its own search, in [`timeline`].
+//! An application has its own search, in [`timeline`]. So have built-in clients on RabbitMQ, in [`few_runs`].
 //!
 //! This module uses no threads, clocks or files. [`Trials`] runs the proposals in parallel and enforces the time limit.
 
+pub(crate) mod few_runs;
 mod goal;
 mod passes;
 pub(crate) mod shrinker;

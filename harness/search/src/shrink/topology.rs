@@ -161,7 +161,7 @@ fn connections(scenario: &mut Scenario) -> impl Iterator<Item = (&mut usize, &mu
     publishers.chain(consumers).chain(getters).chain(lockers).chain(admins)
 }
 
-fn without_client(scenario: &Scenario, name: &str) -> Scenario {
+pub(super) fn without_client(scenario: &Scenario, name: &str) -> Scenario {
     with(scenario, |scenario| {
         scenario.publishers.retain(|group| group.name != name);
         scenario.consumers.retain(|group| group.name != name);

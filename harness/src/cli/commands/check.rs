@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ferret_app::internal::check_programs;
+use ferret_bridge::internal::SupportError;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_search::gate;
 use ferret_text::visible;
@@ -17,6 +18,10 @@ use crate::cli::{
     error::{CommandError, CommandResult},
     exit_status::Exit,
     files::paths::Selection,
+    runner::{
+        broker::{self, BrokerOption, Refusal},
+        simulate::Simulate,
+    },
     terminal::{
         escape::Shown,
         invalid::{pluralize, report_invalid},
@@ -32,7 +37,8 @@ Examples:
 
 Each error is shown with its line and how to fix it, up to 20 per file.
 Settings that can lose messages, such as classic queues and automatic acks, get a warning.
-So does a missing program, but a policy's [[live]] and [[explore]] entries must be able to run here.
+So does a missing program or RabbitMQ, but a policy's [[live]] and [[explore]] entries must be
+able to run here.
 Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
 100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
@@ -43,24 +49,33 @@ pub(crate) struct CheckArgs {
     /// Scenario files, policies (`gate.toml`, `NAME.gate.toml`), or folders to search for scenarios
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
+
+    #[command(flatten)]
+    broker: BrokerOption,
 }
 
-pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> CommandResult {
+pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut Streams<'_>) -> CommandResult {
     let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) =
         args.paths.iter().cloned().partition(|path| path.is_file() && gate::is_policy(path));
     let mut valid = true;
     for path in &policies {
-        valid &= check_policy(path, streams)?;
+        valid &= check_policy(path, simulate, streams)?;
     }
     if paths.is_empty() {
         return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
     }
-    let selection = Selection::read_for_any_clients(&paths);
+    let mut selection = Selection::read_for_any_clients(&paths);
+    args.broker.select(&mut selection);
     if selection.is_empty() {
         return Err(CommandError::NothingFound);
     }
     let mut exit = Exit::Pass;
     for scenario in &selection.scenarios {
+        if let Err(refusal) = broker::check_steps_and_thresholds(scenario) {
+            writeln!(streams.err, "{}  {}: {refusal}", streams.err_style.bad("invalid"), scenario.path)?;
+            valid = false;
+            continue;
+        }
         let Risks { text: risks, fails } = describe_risks(scenario, streams.out_style.width);
         if fails {
             exit = Exit::Violated;
@@ -83,7 +98,11 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> CommandResul
             )?;
         }
         // The scenario may be meant for another machine, so it is still valid.
-        if let Err(why) = check_programs(scenario) {
+        let can_run = match scenario.uses_rabbitmq() {
+            true => args.broker.prepare(&mut scenario.clone(), simulate),
+            false => check_programs(scenario).map_err(|error| Refusal::from(SupportError::from(error))),
+        };
+        if let Err(why) = can_run {
             writeln!(streams.out, "    warning: {}", visible::escape_line(&why.to_string()))?;
         }
         write!(streams.out, "{risks}")?;
@@ -96,8 +115,8 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> CommandResul
 }
 
 /// Returns whether the policy is valid, and its live runs and explorations can start on this machine.
-fn check_policy(path: &Path, streams: &mut Streams<'_>) -> Result<bool, CommandError> {
-    match validate_policy(path, streams) {
+fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<bool, CommandError> {
+    match validate_policy(path, simulate, streams) {
         Ok(()) => {}
         Err(error @ CommandError::Io(_)) => return Err(error),
         Err(error) => {
@@ -109,10 +128,10 @@ fn check_policy(path: &Path, streams: &mut Streams<'_>) -> Result<bool, CommandE
     Ok(true)
 }
 
-fn validate_policy(path: &Path, streams: &mut Streams<'_>) -> Result<(), CommandError> {
+fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
     let (policy, entries) = read_policy(path, ErrorOutput::PLAIN, streams)?;
-    let tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
-    entries::brokers(&policy, &tasks, ErrorOutput::PLAIN, streams).map(drop)
+    let mut tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
+    entries::brokers(&policy, &mut tasks, simulate, ErrorOutput::PLAIN, streams).map(drop)
 }
 
 /// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.

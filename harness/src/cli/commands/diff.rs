@@ -83,11 +83,12 @@ pub(crate) fn difference(first: &LoadedRun, second: &LoadedRun) -> Difference {
 
 fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> String {
     let line = |which: &str, record: &RunRecord| {
+        let rabbitmq = record.simulated_rabbitmq().map(|broker| format!(" on {broker}")).unwrap_or_default();
         format!(
             "{which}  {} seed {}  {}  {}{}\n",
             record.scenario.name,
             record.seed,
-            record.broker.clone().unwrap_or_else(|| format!("trace {}", record.trace_hash)),
+            record.broker.clone().unwrap_or_else(|| format!("trace {}{rabbitmq}", record.trace_hash)),
             verdict_name(record.verdict),
             record.sabotage.as_ref().map(|bug| format!("  (planted: {bug})")).unwrap_or_default(),
         )

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use clap::Args;
 use ferret_events::Nanos;
 use ferret_explain::{Lifecycle, Replica, Story, internal::Narrator};
+use ferret_reports::internal::NodeLine;
 
 use crate::cli::{
     error::{CommandResult, usage::UsageError},
     exit_status::Exit,
     files::run_folder::RunFolder,
-    runner::{hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
+    runner::{broker::BrokerOption, hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
     terminal::{
         streams::Streams,
         style::{Style, wrapped},
@@ -28,10 +29,15 @@ Examples:
 RUN is a folder written by `ferret run`, with run.json and history.jsonl.gz, or a parent folder.
 For a parent folder, its only run or its worst failing run is explained. If it has several runs
 and all pass, they are listed so that you can choose one. RUN may also be a reproducer, which is
-then run. A run that kept no history is simulated again.
+then run. A run that kept no history is simulated again. For RabbitMQ in virtual time, the
+warnings, errors and elections in the nodes' logs around the failure are printed too.
 
 Exit codes: 0 explained · 2 no such run or message, or several runs that all pass ·
   3 invalid reproducer · 103 this build does not reproduce a run without history";
+
+/// Log lines are shown until this long after the last event of a story, because nodes detect a fault late.
+const LOG_MARGIN_NS: u64 = 5_000_000_000;
+const LOG_LINES_MAX: usize = 40;
 
 /// Explain a failure, message by message
 #[derive(Debug, Args)]
@@ -46,6 +52,9 @@ pub(crate) struct ExplainArgs {
     message: Option<String>,
 
     #[command(flatten)]
+    broker: BrokerOption,
+
+    #[command(flatten)]
     hold: HoldArg,
 }
 
@@ -56,7 +65,7 @@ pub(crate) fn explain(
     streams: &mut Streams<'_>,
 ) -> CommandResult {
     let excerpt = |run: &RunFolder| run.excerpt(args.hold.events(), args.message.as_deref());
-    let run = Loader { simulate, interrupt, packets: false }.load(&args.run, None, excerpt, streams)?;
+    let run = Loader { simulate, interrupt, packets: false }.load(&args.run, None, args.broker, excerpt, streams)?;
     let narrator = Narrator::new(&run.history);
     let message = args.message.as_deref().map(|text| narrator.message(text));
     let message = message.transpose().map_err(UsageError::UnknownMessage)?;
@@ -66,6 +75,7 @@ pub(crate) fn explain(
         story.lives.iter().filter_map(|life| fates.iter().find(|fate| fate.message == life.name.to_string()));
     story.prose.extend(of_story.map(|fate| format!("In the end, {} {}.", fate.message, fate.detail)));
     write!(streams.out, "{}", format_story(&story, streams.out_style))?;
+    write!(streams.out, "{}", format_node_logs(&story, &run.node_logs))?;
     writeln!(streams.out, "replay: {}", run.record.replay)?;
     Ok(Exit::Pass)
 }
@@ -89,6 +99,32 @@ fn format_story(story: &Story, style: Style) -> String {
     }
     for other in &story.also_explained {
         text += &format!("\n{}\n", wrapped("also violated: ", other, style.width));
+    }
+    text + "\n"
+}
+
+/// Formats the notable log lines from the time of the story's faults, messages and witness.
+fn format_node_logs(story: &Story, logs: &[NodeLine]) -> String {
+    if story.broken.is_none() && story.lives.is_empty() {
+        return String::new();
+    }
+    let of_faults = story.faults.iter().flat_map(|fault| [fault.began_ns, fault.ended_ns]).flatten();
+    let of_messages = story.lives.iter().flat_map(|life| &life.events).map(|event| event.at_ns);
+    let of_witness = story.broken.iter().flat_map(|result| result.deeds()).map(|event| event.at_ns);
+    let times: Vec<u64> = of_faults.chain(of_messages).chain(of_witness).collect();
+    // The lines of the boot have time 0.
+    let from = times.iter().min().map_or(1, |first| (*first).max(1));
+    let until = times.iter().max().map_or(u64::MAX, |last| last.saturating_add(LOG_MARGIN_NS));
+    let near: Vec<&NodeLine> = logs.iter().filter(|it| (from..=until).contains(&it.at_ns) && it.is_notable()).collect();
+    if near.is_empty() {
+        return String::new();
+    }
+    let mut text = "warnings, errors and elections in the logs of the nodes\n".to_owned();
+    for entry in near.iter().take(LOG_LINES_MAX) {
+        text += &line(entry.at_ns, &entry.node, &format!("{} {}", entry.level, entry.summary()));
+    }
+    if near.len() > LOG_LINES_MAX {
+        text += &format!("  and {} more; the run's folder has all lines in nodes/\n", near.len() - LOG_LINES_MAX);
     }
     text + "\n"
 }

@@ -37,11 +37,12 @@ use crate::cli::{
         paths::Selection,
     },
     runner::{
+        broker::{self, BrokerName, BrokerOption},
         cpu_meter::CpuMeter,
         explorer::{Exploration, Explorer},
         interrupt::Interrupt,
         simulate::Simulate,
-        simulation, sweep,
+        sweep,
         ticker::{Ticker, now},
         trials,
         trials::{Backend, Trials},
@@ -67,7 +68,9 @@ Examples:
   ferret explore shop.toml --depth 2 --budget 10m
       Also tries a second fault while the application recovers from the first.
   ferret explore shop.toml --broker rabbitmq
-      Uses the RabbitMQ that is installed here.
+      Uses the RabbitMQ that is installed here, in real time.
+  ferret explore shop.toml --broker rabbitmq --virtual
+      Uses it in virtual time, so that every run can be replayed.
 
 Each run is saved with a scenario that repeats it. The matrix is also in exploration.json.
 
@@ -95,7 +98,10 @@ pub(crate) struct ExploreArgs {
     /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
-    /// The broker of a live exploration: warren, rabbitmq, or the URLs of a running cluster
+    /// Use virtual time, even with --broker, and fail if this machine does not support it
+    #[arg(long = "virtual", conflicts_with_all = ["live", "api", "kill"])]
+    is_virtual: bool,
+    /// The broker: warren, rabbitmq, or the URLs of a running cluster. It implies --live, unless --virtual is given
     #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
     broker: Option<BrokerArg>,
     /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
@@ -129,29 +135,27 @@ pub(crate) fn explore(
 ) -> CommandResult {
     let format = args.message_format;
     let began = now();
-    let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
+    let mut selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
+    let virtual_broker = args.virtual_broker()?;
+    virtual_broker.inspect(|broker| broker.select(&mut selection));
     require_valid(&selection, format, streams)?;
-    let [scenario] = &selection.scenarios[..] else {
+    let [scenario] = &mut selection.scenarios[..] else {
         return Err(UsageError::SeveralScenarios.into());
     };
-    let broker = args.broker(scenario)?;
+    let live_broker = args.prepare(scenario, virtual_broker, simulate, streams)?;
+    let scenario = &*scenario;
     let artifacts = &Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)?;
     let meter = CpuMeter::new(simulate);
     let simulator = trials::simulator(&meter, interrupt);
-    let mut backend = Backend::Live(&broker);
-    if !args.live && args.broker.is_none() {
-        match simulation::check_support(scenario) {
-            Err(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
-            Ok(()) => backend = Backend::Simulation(&*simulator),
-        }
-    }
+    let backend = live_broker.as_ref().map_or(Backend::Simulation(&*simulator), Backend::Live);
+    let jobs = if live_broker.is_some() { args.jobs } else { broker::jobs(args.jobs, [scenario]) };
     let failed = &AtomicUsize::new(0);
     let is_spent = &|| {
         let is_past_deadline = args.budget.is_some_and(|budget| began.elapsed() >= budget);
         is_past_deadline || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get())
     };
     let trials =
-        &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
+        &Trials { app: None, workers: backend.workers(jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
     let name = &scenario.name;
     let seed = args.seed;
     let depth = args.depth;
@@ -187,12 +191,46 @@ pub(crate) fn explore(
 }
 
 impl ExploreArgs {
-    fn broker(&self, scenario: &Scenario) -> Result<Broker, CommandError> {
+    /// Returns the broker for virtual time, or `None` if the options ask for real time.
+    fn virtual_broker(&self) -> Result<Option<BrokerOption>, UsageError> {
+        let broker = match &self.broker {
+            _ if self.live => return Ok(None),
+            None => None,
+            Some(_) if !self.is_virtual => return Ok(None),
+            Some(BrokerArg::Warren) => Some(BrokerName::Warren),
+            Some(BrokerArg::RabbitMq) => Some(BrokerName::Rabbitmq),
+            Some(BrokerArg::Existing(_)) => return Err(UsageError::VirtualTimeOfCluster),
+        };
+        Ok(Some(BrokerOption { broker }))
+    }
+
+    /// Checks that the scenario can be explored here. Returns the broker if the exploration uses real time.
+    fn prepare(
+        &self,
+        scenario: &mut Scenario,
+        virtual_broker: Option<BrokerOption>,
+        simulate: &impl Simulate,
+        streams: &mut Streams<'_>,
+    ) -> Result<Option<Broker>, CommandError> {
         if !scenario.has_processes() {
             return Err(UsageError::NoProcesses(scenario.path.clone()).into());
         }
         check_programs(scenario).map_err(UsageError::MissingProgram)?;
-        let chosen = self.broker.as_ref().unwrap_or(&BrokerArg::Warren);
+        if let Some(broker) = virtual_broker {
+            match broker.prepare_for_exploration(scenario, simulate) {
+                Ok(()) => {
+                    broker::announce_boot([&*scenario], streams)?;
+                    return Ok(None);
+                }
+                Err(why) if self.is_virtual || scenario.uses_rabbitmq() => return Err(why.into()),
+                Err(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
+            }
+        }
+        self.live_broker(scenario).map(Some)
+    }
+
+    fn live_broker(&self, scenario: &Scenario) -> Result<Broker, CommandError> {
+        let chosen = self.broker.clone().unwrap_or_else(|| BrokerArg::default_for(scenario));
         let commands = Commands { kill: self.kill.clone(), start: self.start.clone(), ..Commands::default() };
         let mut broker = chosen.broker(commands, None).map_err(UsageError::Broker)?;
         if let Broker::Existing(endpoints, _) = &mut broker {
@@ -229,7 +267,7 @@ impl Progress<'_> {
         if self.format == MessageFormat::Json {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
         } else if self.finished == 0 {
-            let place = run.broker.as_ref().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
+            let place = run.broker_label().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
             let verdict = outcome::verdict_name(run.verdict);
             let messages = pluralize(run.messages.published, "message");
             writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;

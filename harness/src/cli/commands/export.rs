@@ -24,6 +24,7 @@ use crate::cli::{
         writing::{create_file, ensure_writable, io_context},
     },
     runner::{
+        broker::BrokerOption,
         interrupt::Interrupt,
         loader::{LoadedRun, Loader},
         simulate::Simulate,
@@ -74,6 +75,9 @@ pub(crate) struct ExportArgs {
     /// The seed to run a scenario with; the default is the first one that the file names
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
+
+    #[command(flatten)]
+    broker: BrokerOption,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -104,7 +108,7 @@ pub(crate) fn export<S: Simulate>(
         ensure_writable(out)?;
     }
     let loader = Loader { simulate, interrupt, packets: args.format == Format::Pcap };
-    let source = loader.load(&args.run, args.seed, RunFolder::history, streams)?;
+    let source = loader.load(&args.run, args.seed, args.broker, RunFolder::history, streams)?;
     let what = match &args.out {
         Some(path) => {
             let mut out = BufWriter::new(create_file(path)?);
@@ -142,7 +146,7 @@ fn check_not_hard_linked(out: &Path) -> Result<(), UsageError> {
 
 /// Writes the run in the requested format, and returns a summary such as `120 events`.
 fn write(args: &ExportArgs, source: &LoadedRun, out: &mut dyn Write) -> io::Result<String> {
-    let LoadedRun { record, observations, history: recorded, packets, machines } = source;
+    let LoadedRun { record, observations, history: recorded, packets, machines, node_logs } = source;
     match args.format {
         Format::Pcap => {
             let title = format!("{} seed {}, trace {}", record.scenario.name, record.seed, record.trace_hash);
@@ -155,7 +159,7 @@ fn write(args: &ExportArgs, source: &LoadedRun, out: &mut dyn Write) -> io::Resu
             ))
         }
         Format::Report => out
-            .write_all(render_report(record, observations.as_ref(), recorded).as_bytes())
+            .write_all(render_report(record, observations.as_ref(), recorded, node_logs).as_bytes())
             .map(|()| "the report".to_owned()),
         Format::History => Ok(format!("{} operations", grouped(history::write(out, recorded)?))),
         Format::Events => Ok(format!("{} events", grouped(history::write_events(out, recorded)?))),

@@ -37,7 +37,7 @@ use crate::cli::{
     commands::{
         gate::{
             existing::{import_runs, import_units, load_existing_runs},
-            inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
+            inputs::{ErrorOutput, read_baseline, read_policy, select, select_all, validate},
             more_seeds::{FinalComparison, MoreSeeds},
             planted::HuntTarget,
             unit_runner::UnitRunner,
@@ -48,8 +48,10 @@ use crate::cli::{
     files::{
         artifacts::{Artifacts, Keep, Summary},
         build_id,
+        paths::Selection,
     },
     runner::{
+        broker::{self, BrokerOption},
         cpu_meter::CpuMeter,
         detection,
         detection::ExpectedDetection,
@@ -58,7 +60,7 @@ use crate::cli::{
         limits::Limits,
         pool,
         simulate::Simulate,
-        simulation, sweep,
+        sweep,
         sweep::{Sweep, SweepResult},
     },
     terminal::streams::{MessageFormat, Streams},
@@ -103,6 +105,9 @@ Examples:
       Runs count as missing if their scenario or their application's code has since been edited.
   ferret gate --seeds 11..12
       Overrides the policy's seeds. They need not match the baseline's seeds.
+  ferret gate --broker rabbitmq
+      Runs the top-level scenarios and the planted bugs on RabbitMQ in virtual time. A baseline
+      keeps the runs of each broker apart.
   ferret gate --sabotage forget-vote
       Can this gate fail? With a bug in every node it must (exit code 100; 104 if no run detects
       the bug).
@@ -177,6 +182,9 @@ pub(crate) struct GateArgs {
     jobs: Option<NonZeroUsize>,
 
     #[command(flatten)]
+    broker: BrokerOption,
+
+    #[command(flatten)]
     hold: HoldArg,
 }
 
@@ -213,7 +221,7 @@ pub(crate) fn gate<S: Simulate>(
     }
     let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
     let (policy, mut entries) = read_policy(&path, error_output, streams)?;
-    let has_overrides = args.sabotage.is_some() || args.seeds.is_some();
+    let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
     if has_overrides && policy.scenarios.is_empty() {
         return Err(UsageError::NoScenariosToOverride.into());
     }
@@ -222,22 +230,27 @@ pub(crate) fn gate<S: Simulate>(
         entries.clear();
     }
     let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
-    let selection = select(&policy, error_output, streams)?;
+    let mut selection = select(&policy, error_output, streams)?;
+    selection = prepare(selection, args, simulate, error_output, streams)?;
+    selection.scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, args.sabotage))?;
     // Validate all inputs before starting any run.
     let mut bug_selections = Vec::new();
     for planted in &policy.planted {
         let own =
             planted.what.scenarios.as_deref().map(|paths| select_all(paths, error_output, streams)).transpose()?;
+        let own = own.map(|own| prepare(own, args, simulate, error_output, streams)).transpose()?;
+        let scenarios = &own.as_ref().unwrap_or(&selection).scenarios;
+        scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, Some(planted.what.bug)))?;
         bug_selections.push(own);
     }
-    let tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
+    let mut tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
     // Judging existing runs needs neither the brokers nor the application.
-    let tasks_to_run = if args.from.is_some() { &[] } else { &tasks[..] };
-    let brokers = entries::brokers(&policy, tasks_to_run, error_output, streams)?;
+    let tasks_to_run = if args.from.is_some() { &mut [] } else { &mut tasks[..] };
+    let brokers = entries::brokers(&policy, tasks_to_run, simulate, error_output, streams)?;
     let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
     let mut baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
     let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
-    all.clone().try_for_each(simulation::check_support)?;
+    let workers = pool::workers(broker::jobs(args.jobs, all.clone()));
     let earlier = args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose()?;
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
@@ -264,7 +277,7 @@ pub(crate) fn gate<S: Simulate>(
         request: RunOptions::default(),
         verify_determinism: false,
         limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(thresholds),
-        workers: pool::workers(args.jobs),
+        workers,
         keep: args.keep,
         verbose: false,
     };
@@ -278,6 +291,7 @@ pub(crate) fn gate<S: Simulate>(
             import_runs(&sweep, earlier, from, &artifacts)
         }
         None => {
+            broker::announce_boot(&selection.scenarios, streams)?;
             tasks.iter().for_each(|task| artifacts.code().insert(&task.name, task.code.clone()));
             let result = sweep.run(simulate, interrupt, &artifacts, format, streams)?;
             // If Ferret is killed during the units, the folder must show that they are missing.
@@ -344,6 +358,23 @@ pub(crate) fn gate<S: Simulate>(
     artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&record, &explorations));
     output::print_verdict(args, &record, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
+}
+
+/// Applies `--broker`, and checks that the scenarios can be simulated here.
+fn prepare(
+    mut selection: Selection,
+    args: &GateArgs,
+    simulate: &impl Simulate,
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> Result<Selection, CommandError> {
+    if selection.is_empty() {
+        return Ok(selection);
+    }
+    args.broker.select(&mut selection);
+    let mut selection = validate(selection, error_output, streams)?;
+    selection.scenarios.iter_mut().try_for_each(|scenario| args.broker.prepare(scenario, simulate))?;
+    Ok(selection)
 }
 
 /// The simulated runs and the units of a gate, together.

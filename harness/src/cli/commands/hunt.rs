@@ -31,6 +31,7 @@ use crate::cli::{
     exit_status::Exit,
     files::paths::Selection,
     runner::{
+        broker::{self, BrokerOption},
         determinism,
         hold::HoldArg,
         interrupt::Interrupt,
@@ -58,6 +59,8 @@ Examples:
   ferret hunt --seeds 200 --table docs/evidence/planted-bugs.md
       Hunts all bugs and updates the table in that file. The table replaces the text
       between the lines <!-- ferret hunt: begin --> and <!-- ferret hunt: end -->.
+  ferret hunt power-loss.toml --broker rabbitmq --seeds 10
+      Hunts skip-sync, the only bug that can be planted in RabbitMQ.
   ferret hunt --list
       Lists the planted bugs and the invariants that each violates.
   ferret hunt --message-format json | jq -r 'select(.catch == null) | .bug'
@@ -107,7 +110,7 @@ pub(crate) struct HuntArgs {
     no_control: bool,
 
     /// Also update the Markdown result table in this file; requires all bugs and the control runs
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["list", "only", "no_control"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["list", "only", "no_control", "broker"])]
     table: Option<PathBuf>,
 
     /// The format of standard output
@@ -117,6 +120,9 @@ pub(crate) struct HuntArgs {
     /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+
+    #[command(flatten)]
+    broker: BrokerOption,
 
     #[command(flatten)]
     hold: HoldArg,
@@ -154,14 +160,25 @@ pub(crate) fn hunt<S: Simulate>(
     }
     let default_paths =
         [PathBuf::from(if Path::new(DEFAULT_FOLDER).is_dir() { DEFAULT_FOLDER } else { "builtin:hunt" })];
-    let selection = Selection::read(if args.paths.is_empty() { &default_paths } else { &args.paths });
+    let mut selection = Selection::read(if args.paths.is_empty() { &default_paths } else { &args.paths });
     if selection.is_empty() {
         return Err(CommandError::NothingFound);
     }
+    args.broker.select(&mut selection);
     require_valid(&selection, args.message_format, streams)?;
+    for scenario in selection.scenarios.iter_mut().filter(|scenario| scenario.uses_rabbitmq()) {
+        args.only.iter().try_for_each(|bug| broker::check_sabotage(scenario, Some(*bug)))?;
+        args.broker.prepare(scenario, simulate)?;
+    }
+    broker::announce_boot(&selection.scenarios, streams)?;
+    let can_plant = |bug: &Sabotage| selection.scenarios.iter().all(|scenario| scenario.broker.can_plant(*bug));
     let upgrades = selection.scenarios.iter().any(|scenario| scenario.from.is_some());
     let bugs = match &args.only[..] {
-        [] => Sabotage::ALL.into_iter().filter(|bug| upgrades || !hunt::needs_an_upgrade(*bug)).collect(),
+        [] => Sabotage::ALL
+            .into_iter()
+            .filter(can_plant)
+            .filter(|bug| upgrades || !hunt::needs_an_upgrade(*bug))
+            .collect(),
         only => only.to_vec(),
     };
     let mut tasks: Vec<Task> = bugs.iter().map(|bug| Task::Bug(*bug)).collect();
@@ -174,7 +191,7 @@ pub(crate) fn hunt<S: Simulate>(
         scenarios: &selection.scenarios,
         limits: Limits { seeds: args.seeds, cpu: args.budget },
     };
-    let workers = pool::workers(args.jobs);
+    let workers = pool::workers(broker::jobs(args.jobs, &selection.scenarios));
     let mut reporter = HuntReporter { format: args.message_format, control: Vec::new(), caught: Vec::new() };
     let _silence = PanicSilencer::install();
     state.run(&tasks, workers, |hunted, done| reporter.add_result(hunted, done, tasks.len(), streams))?;

@@ -4,6 +4,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
 use ferret_app::internal::programs_hash;
+use ferret_bridge::internal::Reuse;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::Nanos;
 use ferret_explain::internal::Narrator;
@@ -15,10 +16,10 @@ use crate::cli::{
     exit_status::Exit,
     files::{build_id::build_id, paths::Selection},
     runner::{
+        broker::{self, BrokerOption},
         interrupt::Interrupt,
         run_thread::{simulate_and_time, simulate_on_new_thread},
         simulate::{RunRequest, Simulate, Simulated},
-        simulation,
         stacks::add_stacks,
     },
     terminal::{
@@ -41,8 +42,10 @@ Examples:
       Also prints the brokers' logs, up to that virtual time.
   ferret replay orders-17.repro.toml --node n2 --log --until 14.2s
       Prints the events and the log of one node.
+  ferret replay orders-17.repro.toml --broker rabbitmq
+      Uses the installed RabbitMQ, even if the file is for another version or for Warren.
 
-Exit codes: 100 violated again · 0 fixed: the run passes on a different build · 104 the run passes,
+Exit codes: 100 violated again · 0 fixed: the run passes on another build or broker · 104 the run passes,
 but the file was edited or names no build · 103 the same build produced a different run ·
 the run's own code if the build or the file changed and the run fails for another reason ·
 5 interrupted · 2, 3, 4 as in `ferret run`";
@@ -66,6 +69,9 @@ pub(crate) struct ReplayArgs {
     /// Print the brokers' logs; with `--node`, only that node's log
     #[arg(long)]
     log: bool,
+
+    #[command(flatten)]
+    broker: BrokerOption,
 }
 
 fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
@@ -81,11 +87,16 @@ pub(crate) fn replay<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
-    let selection = Selection::read(std::slice::from_ref(&args.path));
+    let mut selection = Selection::read(std::slice::from_ref(&args.path));
     require_valid(&selection, MessageFormat::Human, streams)?;
-    let [scenario] = &selection.scenarios[..] else { return Err(CommandError::NotOneScenario(args.path.clone())) };
-    let repro = scenario.repro.as_ref().ok_or_else(|| UsageError::NotReproducer(args.path.clone()))?;
-    simulation::check_support(scenario)?;
+    let [written] = &selection.scenarios.clone()[..] else {
+        return Err(CommandError::NotOneScenario(args.path.clone()));
+    };
+    let repro = written.repro.as_ref().ok_or_else(|| UsageError::NotReproducer(args.path.clone()))?;
+    args.broker.select(&mut selection);
+    require_valid(&selection, MessageFormat::Human, streams)?;
+    args.broker.prepare(&mut selection.scenarios[0], simulate)?;
+    let scenario = &selection.scenarios[0];
     let cluster = scenario.cluster;
     if let Some(node) = &args.node
         && !cluster.node_ids().chain(cluster.spare_ids()).any(|known| known.to_string() == *node)
@@ -93,6 +104,7 @@ pub(crate) fn replay<S: Simulate>(
         let last = cluster.nodes + cluster.spares;
         return Err(UsageError::UnknownNode { node: node.clone(), last }.into());
     }
+    broker::announce_boot([scenario], streams)?;
     let options = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
     let request = RunRequest::new(scenario, scenario.run.seeds.from).with_options(options);
     let progress = Progress::default();
@@ -110,18 +122,28 @@ pub(crate) fn replay<S: Simulate>(
         return Ok(Exit::Pass);
     }
     add_stacks(simulate, request, &mut simulated, interrupt);
-    let run_again = || simulate_on_new_thread(simulate, request, interrupt).record.trace_hash;
-    let is_unchanged = || repro.build == build_id() && !repro.was_edited(&scenario.text);
+    let reuse = if scenario.uses_rabbitmq() { Reuse::Nothing } else { request.reuse };
+    let run_again = || simulate_on_new_thread(simulate, RunRequest { reuse, ..request }, interrupt).record.trace_hash;
+    let is_unchanged = || repro.build == build_id() && !repro.was_edited(&written.text);
     let trace = &simulated.record.trace_hash;
-    let application_change = match &scenario.application.programs_hash {
-        Some(hash) if *hash != programs_hash(scenario) => Some("the application's code has changed since"),
+    let change = match &scenario.application.programs_hash {
+        _ if scenario.broker != written.broker => Some(format!(
+            "the file is for {}, but this run is on {}",
+            broker::describe(&written.broker),
+            broker::describe(&scenario.broker)
+        )),
+        Some(hash) if *hash != programs_hash(scenario) => Some("the application's code has changed since".to_owned()),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
         Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => {
-            Some("the application's libraries, files or environment have changed since")
+            Some("the application's libraries, files or environment have changed since".to_owned())
+        }
+        // Only a new boot shows that the new trace does not depend on chance.
+        None if scenario.uses_rabbitmq() && *trace != repro.trace && is_unchanged() && run_again() == *trace => {
+            Some("the machine or the installation of RabbitMQ has changed since".to_owned())
         }
         _ => None,
     };
-    report_outcome(repro, &scenario.text, application_change, &simulated, streams)
+    report_outcome(repro, &written.text, change, &simulated, streams)
 }
 
 /// Prints the requested events and log lines in time order.
@@ -140,7 +162,7 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
                 .map(|event| (Nanos(event.at_ns), format!("{:<8}  {}", event.who, event.what))),
         );
     }
-    for line in &simulated.log {
+    for line in simulated.log.iter().filter(|_| args.log) {
         let machine = simulated.machines.get(line.machine.0 as usize).map_or("?", String::as_str);
         if args.node.as_ref().is_none_or(|node| machine == node) {
             lines.push((line.at, format!("{machine:<8}  {:<5} {}", line.level, line.text)));
@@ -156,7 +178,7 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
 fn report_outcome<S>(
     repro: &Repro,
     text: &str,
-    application_change: Option<&str>,
+    outside_change: Option<String>,
     simulated: &Simulated<S>,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -168,13 +190,16 @@ fn report_outcome<S>(
     let same_build = repro.build == build_id();
     let edited = repro.was_edited(text);
     let still_violated = record.violated().any(|result| result.name == repro.violates);
+    if let Some(broker) = record.broker_label() {
+        writeln!(streams.out, "on {broker}")?;
+    }
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
     let stacks = simulated.observations.as_ref().map_or(&[][..], |it| &it.application.stacks);
     write!(streams.out, "{}", stack_lines(&summarize_stacks(record, stacks), "  "))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
-    let mut changes = Vec::from_iter(application_change.map(str::to_owned));
+    let mut changes = Vec::from_iter(outside_change);
     if edited {
         changes.push("the file was edited since it was written".to_owned());
     }

@@ -36,6 +36,7 @@ use crate::cli::{
         paths::{NoMatch, Selection},
     },
     runner::{
+        broker::{self, BrokerOption},
         cpu_meter::CpuMeter,
         detection::{ExpectedDetection, MATCHING},
         hold::HoldArg,
@@ -44,7 +45,7 @@ use crate::cli::{
         pool,
         run_thread::with_drawn_steps,
         simulate::Simulate,
-        simulation, sweep,
+        sweep,
         sweep::{Sweep, SweepResult},
     },
     terminal::{
@@ -71,6 +72,9 @@ Examples:
       Replaces each timeline with faults generated from the seed: their kinds, number, targets,
       durations and network conditions. The steps are written to drawn.toml, next to the run's
       record; that file is a scenario that gives the same run.
+  ferret run orders.toml --broker rabbitmq --swarm --seeds 1..20
+      Runs the installed RabbitMQ in virtual time, instead of Warren. The cluster boots once, and
+      each seed then takes seconds. Each node's log is saved in the run's folder.
   ferret run shop.toml --swarm --seeds 1..500
       Runs the scenario's [[processes]] in virtual time, and also draws faults for them.
   ferret run builtin:live/first-node.toml -- python3 app.py
@@ -100,8 +104,8 @@ Filter: tag(T), name(N) and path(P), joined by & (and), | (or), ! (not) and pare
 with * or ? is a glob over the whole value; any other text must be equal to a tag, or be part of
 a name or a path. Put a text with parentheses in quotes: name('a (b)').
 
-Seeds that once failed are kept beside the scenario (those of FILE.toml in regressions/FILE.seeds)
-and run before any others, except with --seed.
+Seeds that once failed are kept beside the scenario (those of FILE.toml in regressions/FILE.seeds,
+or in regressions/rabbitmq/FILE.seeds) and run before any others, except with --seed.
 
 When the budget is spent, the active runs finish and the sweep ends. If requested seeds remain, the
 sweep is incomplete (exit code 5). An open range (--seeds A..) needs only one finished run, but
@@ -183,7 +187,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     swarm: bool,
 
-    /// Run every seed twice and compare the events; by default only a sample runs twice
+    #[command(flatten)]
+    broker: BrokerOption,
+
+    /// Run every seed twice and compare the events; by default only a sample runs twice. With RabbitMQ, each second
+    /// run boots a new cluster
     #[arg(long)]
     verify_determinism: bool,
 
@@ -199,7 +207,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// The number of parallel runs; the default is the number of CPU cores
+    /// The number of parallel runs; the default is the number of CPU cores, and with RabbitMQ at most one for each GiB
+    /// of free memory
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 
@@ -214,9 +223,9 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     shrink: bool,
 
-    /// The time limit for shrinking each failure: 90s, 10m, 2h; the default unit is seconds
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = budget_parser, requires = "shrink")]
-    shrink_budget: Duration,
+    /// The time limit for shrinking each failure: 90s, 10m, 2h; the default is 60s, or 5m with RabbitMQ
+    #[arg(long, value_name = "TIME", value_parser = budget_parser, requires = "shrink")]
+    shrink_budget: Option<Duration>,
     /// Your application, which runs in virtual time in place of the scenario's built-in clients
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -309,15 +318,19 @@ pub(crate) fn run<S: Simulate>(
             return Err(NoMatch::new(text, &args.paths).into());
         }
     }
+    args.broker.select(&mut selection);
+    require_valid(&selection, format, streams)?;
     check_scenarios(args, &selection.scenarios)?;
+    if args.swarm {
+        selection.scenarios.iter_mut().for_each(Scenario::enable_swarm);
+    }
+    prepare_simulation(args, &mut selection.scenarios, simulate)?;
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| args.seeds_of(scenario, stored)).collect();
     let plan = sweep::build_plan(&seeds, may_stop_early).map_err(UsageError::TooManyRuns)?;
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
-    if args.swarm {
-        selection.scenarios.iter_mut().for_each(Scenario::enable_swarm);
-    }
+    broker::announce_boot(&selection.scenarios, streams)?;
     let sweep = Sweep {
         scenarios: &selection.scenarios,
         plan,
@@ -331,7 +344,7 @@ pub(crate) fn run<S: Simulate>(
         request: RunOptions { client: args.client, ..RunOptions::default() },
         verify_determinism: args.verify_determinism,
         limits: Limits::new(args.budget, args.max_fail.map(NonZeroUsize::get)),
-        workers: pool::workers(args.jobs),
+        workers: pool::workers(broker::jobs(args.jobs, &selection.scenarios)),
         keep: args.keep,
         verbose: args.verbose,
     };
@@ -370,7 +383,7 @@ pub(crate) fn run<S: Simulate>(
     artifacts.finish(sweep_result.verdict(), format, streams)
 }
 
-/// Fails if an option does not fit a scenario, or if a scenario cannot be simulated here.
+/// Fails if an option does not fit a scenario.
 fn check_scenarios(args: &RunArgs, scenarios: &[Scenario]) -> Result<(), UsageError> {
     if args.save_failures
         && let Some(embedded) = scenarios.iter().find(|scenario| builtin::is_builtin(Path::new(&scenario.path)))
@@ -382,16 +395,16 @@ fn check_scenarios(args: &RunArgs, scenarios: &[Scenario]) -> Result<(), UsageEr
     if args.sabotage == Some(Planted::Matching) && !unmatched.is_empty() {
         return Err(UsageError::NoMatchingSabotage(unmatched));
     }
-    scenarios.iter().try_for_each(|scenario| check_client(args.client, scenario, args.swarm))?;
-    check_simulation_support(scenarios)
+    scenarios.iter().try_for_each(|scenario| check_client(args.client, scenario, args.swarm))
 }
 
 /// If only some scenarios cannot be simulated, the error suggests a filter for the others.
-fn check_simulation_support(scenarios: &[Scenario]) -> Result<(), UsageError> {
+fn prepare_simulation(args: &RunArgs, scenarios: &mut [Scenario], simulate: &impl Simulate) -> Result<(), UsageError> {
     let mut exclusions = Vec::new();
     let mut first_error = None;
-    for scenario in scenarios {
-        if let Err(error) = simulation::check_support(scenario) {
+    for scenario in &mut *scenarios {
+        let plantable = broker::check_sabotage(scenario, args.sabotage_of(scenario));
+        if let Err(error) = plantable.and_then(|()| args.broker.prepare(scenario, simulate)) {
             exclusions.push(format!("!name({})", scenario.name));
             first_error.get_or_insert(error);
         }
@@ -435,12 +448,13 @@ fn shrink_failures<S: Simulate>(
         scenario.sabotage = args.sabotage_of(&scenario).or(scenario.sabotage);
         scenario.run.client = args.client.unwrap_or(scenario.run.client);
         let scenario = with_drawn_steps(simulate, scenario, run.seed, interrupt);
+        let default_budget = if scenario.uses_rabbitmq() { shrink::LONG_BUDGET } else { shrink::BUDGET };
         let search = shrink::Search {
             scenario: &scenario,
             seed: run.seed,
             goal: None,
-            budget: args.shrink_budget,
-            workers: pool::workers(args.jobs),
+            budget: args.shrink_budget.unwrap_or(default_budget),
+            workers: sweep.workers,
             found_by: &record.replay,
         };
         let out = artifacts.folder_of(run).join(format!("{}-{}.repro.toml", scenario.name, run.seed));

@@ -1,6 +1,6 @@
 //! `ferret shrink` and `ferret run --shrink`: reduce a failing run to a small scenario that fails the same way.
 
-mod application;
+mod timeline;
 
 use std::{
     io,
@@ -12,7 +12,8 @@ use std::{
 use clap::Args;
 use ferret_app::internal::ASSERTION_PREFIX;
 use ferret_model::{
-    ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding,
+    ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds,
+    findings::{BROKER_CRASHES, Severity, is_finding},
 };
 use ferret_reports::{RunRecord, Verdict};
 use ferret_search::{
@@ -33,12 +34,12 @@ use crate::cli::{
         writing::{ensure_writable, write_file},
     },
     runner::{
+        broker::{self, BrokerOption},
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
         pool,
         run_thread::{simulate_on_new_thread, with_drawn_steps},
         simulate::{RunRequest, Simulate},
-        simulation,
         trial_runner::{PanicSilencer, TrialRunner},
     },
     terminal::{
@@ -50,9 +51,10 @@ use crate::cli::{
     },
 };
 
-const BUDGET: Duration = Duration::from_secs(60);
-/// A run of an application takes about a second, and a search can need more than a hundred.
-const APPLICATION_BUDGET: Duration = Duration::from_secs(300);
+pub(crate) const BUDGET: Duration = Duration::from_secs(60);
+/// A run of an application takes about a second, and a search can need more than a hundred. A run on RabbitMQ
+/// takes ten times as long, and a search needs about twenty.
+pub(crate) const LONG_BUDGET: Duration = Duration::from_secs(300);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -64,6 +66,9 @@ Examples:
       Selects the invariant that must stay violated, and searches for five minutes instead of one.
   ferret run scenarios/smoke --seeds 1..50 --sabotage forget-vote --shrink
       Shrinks the first failing seed of each scenario of a sweep.
+  ferret shrink my.toml --seed 17 --swarm --broker rabbitmq
+      Shrinks a run on RabbitMQ in virtual time. It makes few runs, and keeps the cluster, the
+      network and the disks. The reproducer names the version.
   ferret replay my-17.repro.toml
       Replays the result, to reproduce the failure or to verify a fix.
 
@@ -101,7 +106,10 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "KIND", value_parser = client_parser())]
     client: Option<ClientKind>,
 
-    /// The time limit for the search: 90s, 10m, 2h; the default is 60s, or 5m with [[processes]]
+    #[command(flatten)]
+    broker: BrokerOption,
+
+    /// The time limit for the search: 90s, 10m, 2h; the default is 60s, or 5m with [[processes]] or RabbitMQ
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
 
@@ -118,6 +126,7 @@ pub(crate) struct ShrinkArgs {
 fn check_goal(name: &str, scenario: &Scenario) -> Result<(), UsageError> {
     let checks = &scenario.application.checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
+    known.extend(scenario.uses_rabbitmq().then_some(BROKER_CRASHES));
     known.extend(checks.iter().map(|check| check.name.as_str()));
     let is_application_finding = scenario.has_processes() && (is_finding(name) || name.starts_with(ASSERTION_PREFIX));
     let is_known = known.contains(&name) || Goal::from_name(name).is_some() || is_application_finding;
@@ -146,7 +155,8 @@ pub(crate) fn shrink<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
-    let selection = Selection::read(std::slice::from_ref(&args.path));
+    let mut selection = Selection::read(std::slice::from_ref(&args.path));
+    args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;
     let [scenario] = &selection.scenarios[..] else {
         return Err(CommandError::NotOneScenario(args.path.clone()));
@@ -157,29 +167,35 @@ pub(crate) fn shrink<S: Simulate>(
         check_overwrite(out, "reproducer", reproduces)?;
     }
     check_client(args.client, scenario, false)?;
-    simulation::check_support(scenario)?;
+    broker::check_sabotage(scenario, args.sabotage)?;
     if let Some(name) = &args.invariant {
         check_goal(name, scenario)?;
     }
     let simulate = &CpuMeter::new(simulate);
     let mut changed = scenario.clone();
+    if args.swarm {
+        changed.enable_swarm();
+    }
+    args.broker.prepare(&mut changed, simulate)?;
+    broker::announce_boot([&changed], streams)?;
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
     let passes =
         || simulate_on_new_thread(simulate, RunRequest::new(&changed, seed), interrupt).record.verdict == Verdict::Pass;
-    let implies_swarm = || changed.swarm.is_none() && changed.has_processes() && passes();
-    if args.swarm || implies_swarm() {
+    let implies_swarm = changed.swarm.is_none() && changed.has_processes() && passes();
+    if implies_swarm {
         changed.enable_swarm();
     }
     let found_by = ferret_engine::replay_command(&changed, seed, args.sabotage, args.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = with_drawn_steps(simulate, changed, seed, interrupt);
+    let has_slow_runs = changed.has_processes() || changed.uses_rabbitmq();
     let search = Search {
         scenario: &changed,
         seed,
         goal: args.invariant.as_deref(),
-        budget: args.budget.unwrap_or(if changed.has_processes() { APPLICATION_BUDGET } else { BUDGET }),
-        workers: pool::workers(args.jobs),
+        budget: args.budget.unwrap_or(if has_slow_runs { LONG_BUDGET } else { BUDGET }),
+        workers: pool::workers(broker::jobs(args.jobs, [&changed])),
         found_by: &found_by,
     };
     let default = PathBuf::from(format!("{}-{seed}.repro.toml", scenario.name));
@@ -210,15 +226,20 @@ impl Search<'_> {
     ) -> io::Result<Shrunk> {
         ensure_writable(out)?;
         let _silence = PanicSilencer::install();
-        let first = simulate_on_new_thread(simulate, RunRequest::new(self.scenario, self.seed), interrupt);
+        let mut scenario = self.scenario.clone();
+        // The search for an application keeps the file's text, so its file must set the severity.
+        if self.goal == Some(BROKER_CRASHES) && !scenario.has_processes() {
+            scenario.expect.severities.insert(BROKER_CRASHES.to_owned(), Severity::Fail);
+        }
+        let first = simulate_on_new_thread(simulate, RunRequest::new(&scenario, self.seed), interrupt);
         if interrupt.asked() {
             let name = &self.scenario.name;
             let seed = self.seed;
             writeln!(streams.out, "{name} with seed {seed}: interrupted before it was known to fail")?;
             return Ok(Shrunk::NoFailure(Verdict::Incomplete));
         }
-        if self.scenario.has_processes() {
-            return self.shrink_application(first, simulate, interrupt, streams, out);
+        if scenario.has_processes() || scenario.uses_rabbitmq() {
+            return Search { scenario: &scenario, ..*self }.shrink_timeline(first, simulate, interrupt, streams, out);
         }
         let shown = Goal::all_of(&first.record);
         let Some(goal) =
@@ -228,14 +249,14 @@ impl Search<'_> {
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
             return Ok(Shrunk::NoFailure(first.record.verdict));
         };
-        let concrete = prepare_reproducer(self.scenario.concrete(self.seed, &first.history), goal);
+        let concrete = prepare_reproducer(self.scenario.concrete(self.seed, &first.history), goal.name());
         let concrete = Scenario::parse(&concrete.path, &concrete.to_toml())
             .map_err(|problems| io::Error::other(format!("a concrete scenario is not valid: {problems:?}")))?;
         let mut runner = TrialRunner::new(simulate, interrupt, streams, goal, self.workers, self.budget);
         // In the concrete timeline, a step that waited for a leader may start one tick off and miss the failure. In
         // that case, start from the original scenario.
         let start = runner.try_one(&concrete).unwrap_or_else(|| {
-            let mut drawn = prepare_reproducer(self.scenario.clone(), goal);
+            let mut drawn = prepare_reproducer(self.scenario.clone(), goal.name());
             drawn.run.seeds = Seeds { from: self.seed, count: 1 };
             let sights = ShrinkHints::from_history(goal, &first.record, &first.history);
             Reproduction { scenario: drawn, record: first.record.clone(), sights }
@@ -323,7 +344,7 @@ pub(crate) fn unshrinkable_reason(verdict: Verdict) -> String {
 const REPRO_SUFFIX: &str = "-repro";
 
 /// Renames `scenario` as a reproducer, and removes its tags and all expectations except `goal`.
-fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
+fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
     if !scenario.name.ends_with(REPRO_SUFFIX) {
         // Scenario names are ASCII, so truncation cannot split a character.
         scenario.name.truncate(NAME_BYTES_MAX - REPRO_SUFFIX.len());
@@ -335,17 +356,15 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
     let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
     let Expect { invariants, severities, fates, .. } = scenario.expect;
     scenario.expect = Expect { invariants: &invariants & &named, severities, fates, ..Expect::default() };
-    if let Goal::Violates(invariant) = goal {
-        scenario.expect.invariants.insert(invariant);
-    }
+    scenario.expect.invariants.extend(Invariant::from_name(goal));
     scenario
 }
 
-/// Findings are shrunk only for an application, whose runs are those with `app-command`.
+/// Findings are shrunk only on RabbitMQ and for an application, whose runs are those with `app-command`.
 pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
     let has_application = record.invariants.iter().any(|result| result.name == "app-command" && result.checked > 0);
-    let is_application_failure = has_application && record.violated().next().is_some();
-    is_application_failure || !Goal::all_of(record).is_empty()
+    let shrinks_findings = || has_application || record.simulated_rabbitmq().is_some();
+    (record.violated().next().is_some() && shrinks_findings()) || !Goal::all_of(record).is_empty()
 }
 
 /// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is

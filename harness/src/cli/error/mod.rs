@@ -17,7 +17,7 @@ use crate::cli::{
     commands::{demo::StageError, gate::inputs::ReadBaselineError, live::brokers::BrokerError, merge::MergeFailure},
     exit_status::Exit,
     files::{paths::NoMatch, run_folder::LoadRunError, stored_runs::StoredRunsError, writing},
-    runner::{loader::RepeatError, simulation::CannotSimulate, sweep::TooManyRuns},
+    runner::{broker::Refusal, loader::RepeatError, simulation::CannotSimulate, sweep::TooManyRuns},
     terminal::{
         escape::Shown,
         outcome::verdict_name,
@@ -119,6 +119,12 @@ impl From<BrokerError> for CommandError {
 
 impl From<CannotSimulate> for CommandError {
     fn from(error: CannotSimulate) -> Self {
+        Refusal::from(error).into()
+    }
+}
+
+impl From<Refusal> for CommandError {
+    fn from(error: Refusal) -> Self {
         UsageError::CannotSimulate(error).into()
     }
 }

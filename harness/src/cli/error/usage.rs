@@ -7,7 +7,7 @@ use ferret_explain::internal::MessageError;
 
 use crate::cli::{
     commands::live::brokers::BrokerError,
-    runner::{simulation::CannotSimulate, sweep::TooManyRuns},
+    runner::{broker::Refusal, sweep::TooManyRuns},
     terminal::escape::Shown,
 };
 
@@ -35,10 +35,14 @@ pub(crate) enum UsageError {
     NoPolicy,
     #[error("--annotate cannot be combined with --message-format json: omit one of them")]
     AnnotateWithJson,
-    #[error("--sabotage and --seeds apply to the policy's top-level `scenarios`, and it has none: omit them")]
+    #[error("--sabotage, --seeds and --broker apply to the policy's top-level `scenarios`, and it has none: omit them")]
     NoScenariosToOverride,
     #[error("--seed is for a scenario; a recorded run already has a seed")]
     SeedOfStoredRun,
+    #[error("--broker is for a scenario; a recorded run already has a broker")]
+    BrokerOfStoredRun,
+    #[error("a running cluster cannot use virtual time: write --broker warren or --broker rabbitmq, or omit --virtual")]
+    VirtualTimeOfCluster,
     #[error("a {model} has no initial value: leave --initial out")]
     NoInitialValue { model: &'static str },
     #[error("there is no node {node}; the nodes are n1 to n{last}")]
@@ -73,9 +77,9 @@ pub(crate) enum UsageError {
 
     // Things that this machine or this broker cannot do.
     #[error(transparent)]
-    CannotSimulate(CannotSimulate),
+    CannotSimulate(Refusal),
     #[error("{error}; `-E '{filter}'` runs the others")]
-    CannotSimulateSome { error: CannotSimulate, filter: String },
+    CannotSimulateSome { error: Refusal, filter: String },
     #[error(transparent)]
     Broker(BrokerError),
     #[error(transparent)]

@@ -10,6 +10,7 @@
 //! DIR/SCENARIO/seed-N/history.jsonl.gz        a header line, then one event per line
 //! DIR/SCENARIO/seed-N/report.html             the run's report, with the events still in memory
 //! DIR/SCENARIO/seed-N/drawn.toml              the generated scenario (swarm runs only)
+//! DIR/SCENARIO/seed-N/nodes/n1.log            the log of a node (RabbitMQ in virtual time only)
 //! ```
 
 use std::{
@@ -26,9 +27,10 @@ use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
-    SweepRecord, SweptRun, Verdict, add_remedy_html, internal::render_gate_summary, rejudge_run_html,
-    render_application_html, render_exploration_html, render_exploration_junit, render_exploration_summary,
-    render_gate_html, render_gate_junit, render_junit, render_markdown, render_overview_html, render_run_html,
+    SweepRecord, SweptRun, Verdict, add_remedy_html,
+    internal::{NodeLine, RunPage, render_gate_summary},
+    rejudge_run_html, render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html,
+    render_gate_junit, render_junit, render_markdown, render_overview_html,
 };
 
 use crate::cli::{
@@ -37,6 +39,7 @@ use crate::cli::{
     files::{
         code_versions::CodeVersions,
         layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
+        node_logs,
         out_lock::OutLock,
         previous_output::PreviousOutput,
         reading::{read_text, read_verbatim},
@@ -57,6 +60,7 @@ pub(crate) struct RunFiles<'a> {
     pub(crate) history: &'a History,
     /// All events, if some were evicted from `history`.
     pub(crate) spool: Option<&'a Spool>,
+    pub(crate) node_logs: &'a [NodeLine],
 }
 
 /// The locked output folder of one `ferret` invocation.
@@ -310,6 +314,8 @@ fn remove_run(folder: &Path) {
         // Ignore errors: most of the files do not exist, and a later invocation removes leftovers.
         let _ = fs::remove_file(folder.join(file));
     }
+    node_logs::files(folder).iter().for_each(|file| drop(fs::remove_file(file)));
+    let _ = fs::remove_dir(folder.join(node_logs::FOLDER));
     let _ = fs::remove_dir(folder);
 }
 
@@ -319,10 +325,11 @@ fn try_write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()>
     if keep == Keep::Minimal && record.verdict == Verdict::Pass {
         return Ok(());
     }
-    write_file(&report_path(folder), render_report(record, observations, history))?;
+    write_file(&report_path(folder), render_report(record, observations, history, run.node_logs))?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
+    node_logs::write(folder, run.node_logs)?;
     write_history(&folder.join(HISTORY_FILE), run)
 }
 
@@ -347,12 +354,14 @@ pub(crate) fn page_name(folder: &Path) -> &'static str {
 }
 
 /// Renders the report of one run.
-pub(crate) fn render_report(record: &RunRecord, observations: Option<&Observations>, history: &History) -> String {
-    let log = event_log(history);
-    observations.map_or_else(
-        || render_run_html(record, &log),
-        |it| render_application_html(record, &log, &it.ledger, &it.application),
-    )
+pub(crate) fn render_report(
+    record: &RunRecord,
+    observations: Option<&Observations>,
+    history: &History,
+    node_logs: &[NodeLine],
+) -> String {
+    let application = observations.map(|it| (&it.ledger, &it.application));
+    RunPage { run: record, events: &event_log(history), application, node_logs }.render()
 }
 
 fn report_path(folder: &Path) -> PathBuf {

@@ -27,7 +27,9 @@ pub(crate) fn save(records: &[RunRecord], scenarios: &[Scenario], err: &mut dyn 
         if let Some(seed) = regressions::of_run(record) {
             let aimed = scenarios.iter().any(|it| it.path == record.scenario.path && it.needs_survey(record.seed));
             let entry = Entry { aimed, ..seed.into() };
-            files.entry(regressions::path_of(Path::new(&record.scenario.path))).or_default().push(entry);
+            let uses_rabbitmq = record.simulated_rabbitmq().is_some();
+            let file = regressions::path_for_broker(Path::new(&record.scenario.path), uses_rabbitmq);
+            files.entry(file).or_default().push(entry);
         }
     }
     for (path, fresh) in files {

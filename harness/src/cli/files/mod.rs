@@ -6,6 +6,7 @@ pub(crate) mod builtin;
 pub(crate) mod code_versions;
 pub(crate) mod failing_seeds;
 pub(crate) mod layout;
+pub(crate) mod node_logs;
 pub(crate) mod out_lock;
 pub(crate) mod paths;
 pub(crate) mod previous_output;

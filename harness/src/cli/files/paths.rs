@@ -7,7 +7,7 @@ use std::{
 };
 
 use ferret_app::internal::unmask_copy;
-use ferret_model::{Problem, Scenario};
+use ferret_model::{Problem, Scenario, SimulatedBroker};
 use ferret_search::{filter::Filter, gate, regressions};
 
 use crate::cli::files::{builtin, reading::read_text};
@@ -97,7 +97,7 @@ impl Selection {
     }
 
     fn add(&mut self, mut scenario: Scenario, file: &Path) {
-        let stored = regressions::path_of(file);
+        let stored = regressions::path_for_broker(file, scenario.uses_rabbitmq());
         let entries = match read_text(&stored) {
             Ok(text) => match regressions::parse_entries(&stored.to_string_lossy(), &text) {
                 Ok(entries) => entries,
@@ -109,6 +109,19 @@ impl Selection {
         scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect();
         self.scenarios.push(scenario);
         self.regression_seeds.push(entries.iter().map(|entry| entry.seed).collect());
+    }
+
+    /// Moves the scenarios of the other broker to `broker`, and reads their saved seeds for it.
+    pub(crate) fn change_broker(&mut self, broker: &SimulatedBroker) {
+        self.regression_seeds.clear();
+        for scenario in std::mem::take(&mut self.scenarios) {
+            let file = PathBuf::from(&scenario.path);
+            let is_unchanged = scenario.broker.name() == broker.name();
+            match if is_unchanged { Ok(scenario) } else { scenario.with_broker(broker.clone()) } {
+                Ok(scenario) => self.add(scenario, &file),
+                Err(problems) => self.invalid.push((file, problems)),
+            }
+        }
     }
 
     /// Returns each scenario with its saved regression seeds.

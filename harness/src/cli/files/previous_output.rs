@@ -12,6 +12,7 @@ use std::{
 
 use crate::cli::files::{
     layout::{HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
+    node_logs,
     reading::read,
 };
 
@@ -44,6 +45,9 @@ impl PreviousOutput {
             for run in runs {
                 previous.add(&run, PER_RUN_FILES);
                 previous.record_conflict(&run, PER_RUN_FILES);
+                let logs = node_logs::files(&run);
+                previous.folders.extend((!logs.is_empty()).then(|| run.join(node_logs::FOLDER)));
+                previous.files.extend(logs);
                 previous.folders.push(run);
                 previous.runs += 1;
             }

@@ -13,7 +13,7 @@ use crate::cli::{
     commands::gate::unit_files::SweepFile,
     files::{
         code_versions::CodeVersions,
-        layout, reading,
+        layout, node_logs, reading,
         run_folder::check_history,
         writing::{io_context, make_folder},
     },
@@ -169,6 +169,12 @@ pub(crate) fn copy_run(from: &Path, to: &Path) -> io::Result<()> {
         if !linked {
             fs::copy(entry.path(), &target).map_err(io_context("write", &target))?;
         }
+    }
+    for log in node_logs::files(from) {
+        let folder = to.join(node_logs::FOLDER);
+        make_folder(&folder)?;
+        let target = folder.join(log.file_name().unwrap_or_default());
+        fs::copy(&log, &target).map_err(io_context("write", &target))?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_bridge::internal::SupportError;
 use ferret_engine::progress::Progress;
 use ferret_model::Scenario;
 use ferret_run::Bare;
@@ -55,8 +56,17 @@ impl<S: Simulate> Simulate for CpuMeter<'_, S> {
         let cpu = thread_cpu().unwrap_or_default() + simulated.cpu.unwrap_or_default();
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
         total.cpu += cpu;
-        total.includes_processes |= request.scenario.has_processes() && simulated.cpu.is_some();
+        let has_processes = request.scenario.has_processes() || request.scenario.uses_rabbitmq();
+        total.includes_processes |= has_processes && simulated.cpu.is_some();
         simulated
+    }
+
+    fn installed_rabbitmq(&self) -> Result<String, SupportError> {
+        self.simulate.installed_rabbitmq()
+    }
+
+    fn check_rabbitmq(&self, scenario: &Scenario) -> Result<(), SupportError> {
+        self.simulate.check_rabbitmq(scenario)
     }
 
     fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {

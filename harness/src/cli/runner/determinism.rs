@@ -84,6 +84,10 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
             let difference = difference
                 .unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
             let source = match &observations.caveats[..] {
+                [] if request.scenario.uses_rabbitmq() => {
+                    "state outside FERRET_DATA, or the RabbitMQ nodes, if a run with built-in clients differs too"
+                        .to_owned()
+                }
                 [] => "state outside FERRET_DATA that differs between runs".to_owned(),
                 caveats => caveats.join("; "),
             };
@@ -118,6 +122,11 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
             None => return,
         },
     };
+    let logs = difference(&first.log, &second.log, |line| {
+        let node = machines.get(line.machine.0 as usize).map_or("?", String::as_str);
+        format!("{:.6} s  {node}  {}", line.at.seconds(), line.text.lines().next().unwrap_or_default())
+    });
+    let reason = reason + &logs.map(|logs| format!("\nin the logs of the nodes, {logs}")).unwrap_or_default();
     first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
     // The replay command needs this flag, because a single run cannot show nondeterminism.
     let replay = &mut first.record.replay;

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
+use ferret_bridge::internal::SupportError;
 use ferret_engine::progress::Progress;
 use ferret_model::Scenario;
 use ferret_run::Bare;
@@ -54,6 +55,14 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
     fn simulate(&self, mut request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<S::Event> {
         request.options.hold = self.hold;
         self.simulate.simulate(request, stop, progress)
+    }
+
+    fn installed_rabbitmq(&self) -> Result<String, SupportError> {
+        self.simulate.installed_rabbitmq()
+    }
+
+    fn check_rabbitmq(&self, scenario: &Scenario) -> Result<(), SupportError> {
+        self.simulate.check_rabbitmq(scenario)
     }
 
     fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {

@@ -6,7 +6,7 @@ use ferret_app::internal::Observations;
 use ferret_engine::RunOptions;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::RunRecord;
+use ferret_reports::{RunRecord, internal::NodeLine};
 use ferret_sim::Packet;
 use warren::platform::Sabotage;
 
@@ -14,10 +14,12 @@ use crate::cli::{
     error::{CommandError, usage::UsageError},
     files::{
         artifacts::read_observations,
+        node_logs,
         paths::Selection,
         run_folder::{LoadRunError, RunFolder},
     },
     runner::{
+        broker::{self, BrokerOption},
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate, Simulated},
@@ -42,12 +44,14 @@ pub(crate) struct LoadedRun {
     pub(crate) history: History,
     pub(crate) packets: Vec<Packet>,
     pub(crate) machines: Vec<String>,
+    /// Empty unless the run had RabbitMQ nodes in virtual time.
+    pub(crate) node_logs: Vec<NodeLine>,
 }
 
 impl LoadedRun {
     /// Creates a run without observations or packets.
     pub(crate) fn new(record: RunRecord, history: History) -> Self {
-        Self { record, observations: None, history, packets: Vec::new(), machines: Vec::new() }
+        Self { record, observations: None, history, packets: Vec::new(), machines: Vec::new(), node_logs: Vec::new() }
     }
 }
 
@@ -70,6 +74,7 @@ impl<S: Simulate> Loader<'_, S> {
         &self,
         path: &Path,
         seed: Option<u64>,
+        broker: BrokerOption,
         read: impl FnOnce(&RunFolder) -> Result<History, LoadRunError>,
         streams: &mut Streams<'_>,
     ) -> Result<LoadedRun, CommandError> {
@@ -77,13 +82,19 @@ impl<S: Simulate> Loader<'_, S> {
             if seed.is_some() {
                 return Err(UsageError::SeedOfStoredRun.into());
             }
+            if broker.broker.is_some() {
+                return Err(UsageError::BrokerOfStoredRun.into());
+            }
             return self.stored(RunFolder::only_or_worst(path)?, read);
         }
-        let selection = Selection::read(&[path.to_owned()]);
+        let mut selection = Selection::read(&[path.to_owned()]);
+        broker.select(&mut selection);
         require_valid(&selection, MessageFormat::Human, streams)?;
-        let [scenario] = &selection.scenarios[..] else {
+        let [scenario] = &mut selection.scenarios[..] else {
             return Err(UsageError::NotOneScenario(path.to_owned()).into());
         };
+        broker.prepare(scenario, self.simulate)?;
+        broker::announce_boot([&*scenario], streams)?;
         self.run(scenario, seed.unwrap_or(scenario.run.seeds.from), RunOptions::default())
     }
 
@@ -102,15 +113,16 @@ impl<S: Simulate> Loader<'_, S> {
         match read(&run) {
             Err(LoadRunError::NoHistory { .. }) if is_self_contained(&run.record) => self.repeat(run.record),
             history => {
-                Ok(LoadedRun { observations: read_observations(&run.path), ..LoadedRun::new(run.record, history?) })
+                let observations = read_observations(&run.path);
+                let node_logs = node_logs::read(&run.path, &run.record);
+                Ok(LoadedRun { observations, node_logs, ..LoadedRun::new(run.record, history?) })
             }
         }
     }
 
     fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, CommandError> {
-        simulation::check_support(scenario)?;
         let options = RunOptions { packets: self.packets, ..options };
-        let Simulated { record, history, packets, machines, observations, .. } = simulate_on_new_thread(
+        let Simulated { record, history, packets, machines, observations, log, .. } = simulate_on_new_thread(
             self.simulate,
             RunRequest::new(scenario, seed).with_options(options),
             self.interrupt,
@@ -118,16 +130,18 @@ impl<S: Simulate> Loader<'_, S> {
         if self.interrupt.asked() {
             return Err(CommandError::Interrupted);
         }
-        Ok(LoadedRun { record, observations, history, packets, machines })
+        let node_logs = node_logs::of_run(&record, &log, &machines);
+        Ok(LoadedRun { record, observations, history, packets, machines, node_logs })
     }
 
     fn repeat(&self, record: RunRecord) -> Result<LoadedRun, CommandError> {
         let mismatch = |error| CommandError::NotRepeated { error, replay: record.replay.clone() };
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
             .map_err(|_| mismatch(RepeatError::InvalidScenario))?;
-        if scenario.has_processes() {
+        if starts_programs(&scenario) {
             return Err(UsageError::PacketsOfApplication { seed: record.seed }.into());
         }
+        simulation::check_support(&scenario)?;
         let sabotage = record
             .sabotage
             .as_deref()
@@ -153,5 +167,10 @@ impl<S: Simulate> Loader<'_, S> {
 /// reading it must not run its programs.
 fn is_self_contained(record: &RunRecord) -> bool {
     let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text);
-    record.broker.is_none() && scenario.is_ok_and(|scenario| !scenario.has_processes())
+    record.broker.is_none() && scenario.is_ok_and(|scenario| !starts_programs(&scenario))
+}
+
+/// RabbitMQ counts too, because the scenario supplies its configuration.
+fn starts_programs(scenario: &Scenario) -> bool {
+    scenario.has_processes() || scenario.uses_rabbitmq()
 }

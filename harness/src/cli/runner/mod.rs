@@ -1,5 +1,6 @@
 //! Plans the runs of a sweep, simulates them in parallel, checks them, and reports the results as they finish.
 
+pub(crate) mod broker;
 pub(crate) mod cpu_meter;
 pub(crate) mod detection;
 pub(crate) mod determinism;

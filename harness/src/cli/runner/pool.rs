@@ -23,6 +23,7 @@ use crate::cli::{
     files::{
         artifacts,
         artifacts::{Artifacts, Keep, RunFiles},
+        node_logs,
         writing::{copy_for_folder, write_file},
     },
     runner::{
@@ -184,6 +185,7 @@ impl<S: Simulate> Pool<'_, S> {
             observations: first.observations.as_ref(),
             history: &first.history,
             spool: first.spool.as_ref(),
+            node_logs: &node_logs::of_run(&first.record, &first.log, &first.machines),
         };
         self.artifacts.record_write(artifacts::write_run(&job.folder, run, self.keep));
         if job.uses_swarm() {

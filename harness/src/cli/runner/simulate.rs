@@ -3,7 +3,7 @@
 use std::{sync::atomic::AtomicBool, time::Duration};
 
 use ferret_app::internal::{Observations, StackPoint};
-use ferret_bridge::internal::Reuse;
+use ferret_bridge::internal::{Reuse, SupportError};
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};
 use ferret_model::Scenario;
@@ -17,7 +17,7 @@ pub struct RunRequest<'a> {
     pub scenario: &'a Scenario,
     pub seed: u64,
     pub options: RunOptions,
-    /// What a run with processes may take over from earlier runs.
+    /// The snapshots of earlier runs that a run with processes or RabbitMQ nodes may use.
     pub reuse: Reuse,
     /// The instant of an earlier run at which this one ends, with the stacks of its processes.
     pub stacks_at: Option<&'a StackPoint>,
@@ -47,7 +47,7 @@ pub struct Simulated<E> {
     pub history: History,
     /// The complete event log on disk. Present if it was requested and events were evicted from `history`.
     pub spool: Option<Spool>,
-    /// The brokers' log lines. Empty unless requested in the run options.
+    /// The brokers' log lines. For Warren, empty unless requested in the run options.
     pub log: Vec<LogLine>,
     /// The CPU time used by threads other than the caller, if the OS reports it.
     pub cpu: Option<Duration>,
@@ -80,6 +80,22 @@ pub trait Simulate: Sync {
     /// Simulates the run on the calling thread, which must be new. If `stop` becomes true, returns promptly with
     /// partial results and the verdict `incomplete`.
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<Self::Event>;
+
+    /// Returns the version of the RabbitMQ that runs would use.
+    ///
+    /// # Errors
+    /// If none is installed.
+    fn installed_rabbitmq(&self) -> Result<String, SupportError> {
+        ferret_bridge::internal::installed_rabbitmq()
+    }
+
+    /// Checks that this machine can run the scenario on RabbitMQ in virtual time.
+    ///
+    /// # Errors
+    /// If the machine or the installed version lacks a feature.
+    fn check_rabbitmq(&self, scenario: &Scenario) -> Result<(), SupportError> {
+        ferret_bridge::internal::check_support(scenario)
+    }
 
     /// Forgets the runs of a command. Returns what the user should know about them, apart from their results.
     fn end_command(&self) -> Vec<String> {

@@ -18,12 +18,16 @@ use ferret_live::{
     internal::{LiveOutcome, LiveRun, supported_scenario},
 };
 use ferret_model::Scenario;
-use ferret_reports::{CauseStacks, ExplorationRecord, RunRecord, internal::summarize_stacks};
+use ferret_reports::{
+    CauseStacks, ExplorationRecord, RunRecord,
+    internal::{NodeLine, summarize_stacks},
+};
 
 use crate::cli::{
     files::{
         artifacts,
         artifacts::{Artifacts, Keep, RunFiles},
+        node_logs,
     },
     runner::{
         determinism::{Verify, simulate_and_verify},
@@ -55,13 +59,14 @@ pub(crate) struct FinishedRun {
     record: RunRecord,
     history: History,
     observations: Option<Observations>,
+    node_logs: Vec<NodeLine>,
 }
 
 /// Returns the function for [`Backend::Simulation`].
 pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
     Box::new(move |scenario, seed, purpose| {
         let request = RunRequest::new(scenario, seed);
-        let Simulated { record, history, observations, .. } = match purpose {
+        let Simulated { record, history, observations, log, machines, .. } = match purpose {
             Purpose::Verdict => {
                 simulate_and_verify(simulate, request, Verify::Failures, interrupt, &Progress::default())
             }
@@ -71,7 +76,8 @@ pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interru
                 simulated
             }
         };
-        FinishedRun { record, history, observations }
+        let node_logs = node_logs::of_run(&record, &log, &machines);
+        FinishedRun { record, history, observations, node_logs }
     })
 }
 
@@ -198,12 +204,18 @@ impl Trials<'_> {
         if stored.application.replayable == Some(false) {
             return Some(vec!["no stack, because this run is not replayable".to_owned()]);
         }
-        let FinishedRun { record, history, observations } = simulate(scenario, run.seed, Purpose::Stacks);
+        let FinishedRun { record, history, observations, node_logs } = simulate(scenario, run.seed, Purpose::Stacks);
         if record.trace_hash != run.trace_hash {
             return (!self.interrupt.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
         }
         stored.application.stacks = observations?.application.stacks;
-        let files = RunFiles { record: run, observations: Some(&stored), history: &history, spool: None };
+        let files = RunFiles {
+            record: run,
+            observations: Some(&stored),
+            history: &history,
+            spool: None,
+            node_logs: &node_logs,
+        };
         self.artifacts.record_write(artifacts::write_run(&folder, files, self.keep));
         Some(summarize_stacks(run, &stored.application.stacks))
     }
@@ -213,7 +225,7 @@ impl Trials<'_> {
         trial: &Trial<'a>,
         kept: &mut Option<(&'a Broker, Runner<'a>)>,
     ) -> Result<Outcome, LiveError> {
-        let FinishedRun { mut record, history, observations } = match trial.backend {
+        let FinishedRun { mut record, history, observations, node_logs } = match trial.backend {
             Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed, Purpose::Verdict),
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
@@ -234,11 +246,17 @@ impl Trials<'_> {
                 if let Some(observations) = &mut observations {
                     compare_runs(&mut record, observations, &scenario, trial.reference);
                 }
-                FinishedRun { record, history, observations }
+                FinishedRun { record, history, observations, node_logs: Vec::new() }
             }
         };
         record.replay.clone_from(&trial.command);
-        let run = RunFiles { record: &record, observations: observations.as_ref(), history: &history, spool: None };
+        let run = RunFiles {
+            record: &record,
+            observations: observations.as_ref(),
+            history: &history,
+            spool: None,
+            node_logs: &node_logs,
+        };
         self.artifacts.record_write(artifacts::write_run(&trial.folder, run, self.keep));
         Ok(Outcome { record, observations })
     }

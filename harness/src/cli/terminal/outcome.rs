@@ -7,7 +7,10 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, remarks};
+use ferret_reports::{
+    InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, internal::simulated_brokers,
+    remarks,
+};
 use ferret_text::visible;
 
 use crate::cli::terminal::{
@@ -229,9 +232,10 @@ pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style
         (_, 0) => parts.push(format!("{twice} of them run twice without a difference")),
         _ => parts.push(format!("{twice} of them run twice, {differ} with a difference")),
     }
+    let brokers = simulated_brokers(records).map(|brokers| format!("; {brokers}")).unwrap_or_default();
     let runs = format!("{planned} {}", if planned == 1 { "run" } else { "runs" });
     format!(
-        "{}: {}; {simulated:.0} s simulated in {wall:.1} s of runs ({}), {}",
+        "{}: {}; {simulated:.0} s simulated in {wall:.1} s of runs ({}), {}{brokers}",
         if passed { style.good(&runs) } else { style.bad(&runs) },
         parts.join(", "),
         ratio(simulated, wall),

@@ -39,6 +39,9 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
         "replay": record.replay,
         "report": report,
     });
+    if let Some(broker) = record.simulated_rabbitmq() {
+        object["simulated_broker"] = json!(broker);
+    }
     for warning in record.warnings() {
         object["warnings"][&warning.name] = json!(warning.warning_text());
     }

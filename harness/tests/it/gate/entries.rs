@@ -33,7 +33,6 @@ fn check_and_gate_refuse_an_entry_that_cannot_run_in_full() {
         ("explore = [{ scenarios = ['shop'] }]", "no program `no-such-program`"),
         ("explore = [{ scenarios = ['plain'] }]", "has no `[[processes]]`"),
         ("explore = [{ scenarios = ['shop'], depth = 3 }]", "`depth`"),
-        ("explore = [{ scenarios = ['shop'], live = false, broker = 'warren' }]", "only a live exploration"),
     ] {
         workspace.write("gate.toml", &format!("{HEAD}{entry}"));
         let checked = workspace.ferret(&["check", "@gate.toml"], &good());

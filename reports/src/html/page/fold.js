@@ -3,8 +3,8 @@
 
 const NARROW_SCREEN = matchMedia("(max-width: 720px)");
 /** The panels of the timeline that stay open. */
-const MAIN_PANELS = "#panel-cluster, #panel-processes, #panel-nodes";
-const APPLICATION_PANELS = "#panel-cluster, #panel-processes";
+const MAIN_PANELS = "#panel-cluster, #panel-processes, #panel-node-logs, #panel-nodes";
+const APPLICATION_PANELS = "#panel-cluster, #panel-processes, #panel-node-logs";
 
 /**
  * @param {Node | string} title
@@ -23,7 +23,7 @@ function folded(title, content) {
 // oxlint-disable-next-line no-unused-vars -- run.js calls it
 function foldSections() {
   if (!NARROW_SCREEN.matches) return;
-  document.getElementById("log")?.removeAttribute("open");
+  for (const log of document.querySelectorAll("#log, #node-log")) log.removeAttribute("open");
   for (const section of document.querySelectorAll("#timeline ~ section, .columns section")) {
     const [heading, ...content] = section.children;
     if (heading?.matches("h3") && content.length > 0) section.append(folded(heading, content));

@@ -1,8 +1,10 @@
-// The lanes of an application's processes. This file uses no name from the other scripts, so it is checked alone.
+// The lanes of an application's processes, and of the logs of RabbitMQ nodes.
+// This file uses no name from the other scripts, so it is checked alone.
 
 /**
  * @typedef {{ from_ns: number, to_ns: number | null, end: string | null }} Life
- * @typedef {{ name: string, lives: Life[], output: { at_ns: number, text: string }[] }} ProcessRecord
+ * @typedef {{ at_ns: number, text: string, level?: string, colour?: string, row?: number }} OutputLine
+ * @typedef {{ name: string, lives: Life[], output: OutputLine[] }} ProcessRecord
  * @typedef {object} Scale Converts milliseconds to pixels.
  * @property {number} left
  * @property {number} width
@@ -25,7 +27,7 @@ const READOUT_LINES_MAX = 4;
 /**
  * One lane for a process: its lives, a mark for each line of output, and then the operations on its connections.
  * @param {ProcessRecord} record
- * @param {number} position The index of the process, which is part of the ids in the log.
+ * @param {number | string} position The index of the process or the name of the node, which is part of the ids in the log.
  * @param {Lane[]} traffic Lanes of equal height. Empty if the process never connected.
  * @param {Record<string, string>} colours
  * @returns {Lane}
@@ -33,7 +35,7 @@ const READOUT_LINES_MAX = 4;
 // oxlint-disable-next-line no-unused-vars -- run.js calls it
 function processLane(record, position, traffic, colours) {
   const lives = record.lives.map((life) => ({ from: life.from_ns / 1e6, to: (life.to_ns ?? Infinity) / 1e6, end: life.end }));
-  const lines = record.output.map((line, index) => ({ at: line.at_ns / 1e6, text: line.text, index }));
+  const lines = record.output.map((line, index) => ({ ...line, at: line.at_ns / 1e6, index: line.row ?? index }));
   const rowHeight = traffic[0]?.height ?? 1;
   const height = PROCESS_STRIP + traffic.length * rowHeight;
   /** @type {(x: number, plot: Scale) => typeof lines} */
@@ -66,8 +68,10 @@ function processLane(record, position, traffic, colours) {
     height,
     draw(context, plot, top) {
       drawLives(context, plot, top + 3);
-      context.fillStyle = colours.n2;
-      for (const { at } of lines) if (plot.clip(at, at)) context.fillRect(plot.x(at) - 1, top + 20, 2, 6);
+      for (const { at, colour } of lines) {
+        context.fillStyle = colours[colour ?? "n2"];
+        if (plot.clip(at, at)) context.fillRect(plot.x(at) - 1, top + 20, 2, 6);
+      }
       for (const [row, lane] of traffic.entries()) lane.draw(context, plot, top + PROCESS_STRIP + row * rowHeight);
       context.fillStyle = colours.line;
       context.fillRect(0, top + height - 1, plot.left + plot.width, 1);
@@ -78,7 +82,7 @@ function processLane(record, position, traffic, colours) {
       const life = lives.filter(({ from }) => from <= at).pop();
       const state = !life ? "not started" : at < life.to ? "running" : life.end ?? "ended";
       const near = linesNear(x, plot);
-      const rows = near.slice(0, READOUT_LINES_MAX).map((line) => ["output", line.text]);
+      const rows = near.slice(0, READOUT_LINES_MAX).map((line) => [line.level ?? "output", line.text]);
       if (near.length > rows.length) rows.push(["", `and ${near.length - rows.length} more`]);
       return lives.length > 0 ? [[record.name, state], ...rows] : rows;
     },

@@ -97,6 +97,11 @@ async function openRun() {
     panels.add("processes", "Processes", [["running", "running"], ["tick", "killed or exited"], ["tick n2", "a line of output"], ...clientKeys],
       processes.map((process, position) => processLane(process, position, traffic(process.name), ink.colours)), { axis: true, gaps });
   }
+  const nodeLanes = parsed("node-lanes") ?? [];
+  if (nodeLanes.length > 0) {
+    panels.add("node-logs", "Logs of the nodes", [["running", "running"], ["tick bad", "an error"], ["tick warn", "a warning"], ["tick n0", "an election, or a node up or down"]],
+      nodeLanes.map((node) => processLane(node, node.name, [], ink.colours)), { axis: true });
+  }
   const byNode = run.nodes.map((name, node) => [`fill n${node % NODE_COLOURS}`, `unacked via ${name}`]);
   live?.queues.forEach((queue, position) => {
     const keys = [["fill busy", "ready"], ...byNode, ...queue.undelivered.at(-1) ? [["dashed warn", "confirmed, never delivered"]] : []];

@@ -22,6 +22,8 @@ use ferret_model::{
     application::{ProcessAction, ProcessFault, Role},
 };
 
+#[cfg(test)]
+pub(super) use self::runs::Fired;
 pub use self::runs::{Failure, TimelineRun, TimelineRunner};
 use self::runs::{Runs, Tried};
 use super::size::is_recovery;

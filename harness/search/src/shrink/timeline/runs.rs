@@ -22,7 +22,7 @@ pub struct TimelineRun {
     /// Set if the run violates the invariant that must stay violated.
     pub failure: Option<Failure>,
     /// In the order of [`Scenario::draw`].
-    pub(super) faults: Vec<Fired>,
+    pub(in crate::shrink) faults: Vec<Fired>,
     pub(super) events: Vec<ProtocolEvent>,
     pub(super) load_began_ns: u64,
 }
@@ -33,7 +33,7 @@ pub struct Failure {
     pub trace_hash: String,
 }
 
-pub(super) struct Fired {
+pub(in crate::shrink) struct Fired {
     /// An index into the timeline.
     pub step: usize,
     /// `None` if the fault had no effect.

@@ -44,6 +44,7 @@ enum Feature {
     Live,
     Preload,
     Rabbitmq,
+    RabbitmqSim,
     Python,
 }
 
@@ -62,6 +63,7 @@ impl Feature {
             Self::Live => "`ferret live`, and the helpers for pytest and Node.js",
             Self::Preload => "power loss, disk faults and clock faults in `ferret live`",
             Self::Rabbitmq => "`--broker rabbitmq`",
+            Self::RabbitmqSim => "`ferret run --broker rabbitmq`, which runs RabbitMQ in virtual time",
             Self::Python => "the example services of `ferret new --template services`",
         }
     }

@@ -7,8 +7,9 @@ use std::{
     process::Command,
 };
 
-use ferret_bridge::internal::{ProbeError, probe_snapshots};
+use ferret_bridge::internal::{ProbeError, check_support, installed_rabbitmq, probe_snapshots};
 use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
+use ferret_model::Scenario;
 
 use super::{Diagnosis, Feature};
 
@@ -39,6 +40,7 @@ pub(super) fn diagnose(feature: Feature) -> Diagnosis {
         Feature::Live => loopback(),
         Feature::Preload => preload(),
         Feature::Rabbitmq => rabbitmq(),
+        Feature::RabbitmqSim => simulated_rabbitmq(),
         Feature::Python => python(),
     };
     result.unwrap_or_else(|Failure { detail, remedy }| Diagnosis::Unavailable { detail, remedy })
@@ -143,6 +145,21 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
             remedy: INSTALL_RABBITMQ,
         },
         None => Diagnosis::Ok { detail },
+    })
+}
+
+fn simulated_rabbitmq() -> Result<Diagnosis, Failure> {
+    let version = installed_rabbitmq().map_err(|why| Failure::new(why, "make `rabbitmq` work first"))?;
+    let text = "version = 1\nname = 'doctor'\nrun.duration = '1s'\ncluster = { nodes = 3, broker = 'rabbitmq' }";
+    let scenario = Scenario::parse_for_application("RabbitMQ", text).expect("the scenario is valid");
+    check_support(&scenario).map_err(|why| Failure::new(why, "make `rabbitmq` and `virtual-time` work first"))?;
+    let detail = format!("RabbitMQ {version} can run in virtual time (no node was started)");
+    Ok(match snapshots() {
+        Ok(Diagnosis::Ok { .. }) => Diagnosis::Ok { detail },
+        _ => Diagnosis::Limited {
+            detail: format!("{detail}, but without snapshots every run boots the cluster"),
+            remedy: "make `snapshots` work",
+        },
     })
 }
 

@@ -27,7 +27,11 @@ use crate::cli::{
     },
     error::{CommandError, print_error},
     files::{layout::folder_names, paths::Selection},
-    runner::simulation,
+    runner::{
+        broker::{BrokerName, BrokerOption},
+        simulate::Simulate,
+        simulation,
+    },
     terminal::{escape::Shown, streams::Streams},
 };
 
@@ -39,6 +43,9 @@ pub(crate) struct Task<'a> {
     pub(super) name: String,
     /// The application's code before any run. `None` if the task has no commands.
     pub(super) code: Option<CodeVersion>,
+    /// The hash of the scenario and the settings. It omits the installed version of RabbitMQ, which a gate that judges
+    /// existing runs does not know.
+    input_hash: String,
 }
 
 /// Loads the entries' scenarios, and names them apart from the `simulated` ones. Fails if any is invalid.
@@ -50,19 +57,26 @@ pub(crate) fn load<'a>(
 ) -> Result<Vec<Task<'a>>, CommandError> {
     let mut tasks = Vec::new();
     for entry in entries {
-        let selection = match &entry.mode {
+        let mut selection = match &entry.mode {
             Mode::Live { command, .. } if !command.is_empty() => Selection::read_for_application(&entry.scenarios),
             _ => Selection::read_for_any_clients(&entry.scenarios),
         };
-        let suffix = match (&entry.mode, broker_arg(entry).label()) {
+        virtual_broker(entry).select(&mut selection);
+        let suffix = |scenario: &Scenario| match (&entry.mode, broker_arg(entry, scenario).label()) {
             (Mode::Live { .. }, broker) => broker.to_owned(),
             (Mode::Explore { live: true, .. }, broker) => format!("explore-{broker}"),
+            (Mode::Explore { .. }, _) if scenario.uses_rabbitmq() => "explore-virtual-rabbitmq".to_owned(),
             (Mode::Explore { .. }, _) => "explore".to_owned(),
+        };
+        let settings = match &entry.mode {
+            Mode::Live { command, .. } => json!({ "command": command }),
+            Mode::Explore { depth, .. } => json!({ "depth": depth }),
         };
         let command = if let Mode::Live { command, .. } = &entry.mode { &command[..] } else { &[] };
         let task = |scenario: Scenario| Task {
             entry,
-            name: format!("{}.{suffix}", scenario.name),
+            name: format!("{}.{}", scenario.name, suffix(&scenario)),
+            input_hash: text_hash(&format!("{settings}{}", scenario.text)),
             code: CodeVersion::of(&scenario, command),
             scenario,
         };
@@ -77,18 +91,23 @@ pub(crate) fn load<'a>(
 /// Returns the broker of each task. If any task cannot run in full, reports why and fails.
 pub(crate) fn brokers(
     policy: &Policy,
-    tasks: &[Task<'_>],
+    tasks: &mut [Task<'_>],
+    simulate: &impl Simulate,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> Result<Vec<Broker>, CommandError> {
     let mut brokers = Vec::new();
     let mut errors = Vec::new();
     for task in tasks {
-        let broker = match broker_arg(task.entry).broker(Commands::default(), None) {
+        let broker = match broker_arg(task.entry, &task.scenario).broker(Commands::default(), None) {
             Err(BrokerError::Io(error)) => return Err(error.into()),
             broker => broker,
         };
-        let obstacles = broker.as_ref().map_or_else(|why| vec![why.to_string()], |broker| task.obstacles(broker));
+        let mut obstacles = broker.as_ref().map_or_else(|why| vec![why.to_string()], |broker| task.obstacles(broker));
+        if obstacles.is_empty() && task.needs_virtual_time() {
+            let prepared = virtual_broker(task.entry).prepare_for_exploration(&mut task.scenario, simulate);
+            obstacles.extend(prepared.err().map(|why| why.to_string()));
+        }
         errors.extend(obstacles.into_iter().map(|message| FileError {
             file: policy.path.clone(),
             line: task.entry.line,
@@ -106,8 +125,19 @@ pub(crate) fn brokers(
     if errors.is_empty() { Ok(brokers) } else { Err(CommandError::InvalidInput) }
 }
 
-fn broker_arg(entry: &Entry) -> BrokerArg {
+/// Returns the broker that the entry names for virtual time, if any.
+fn virtual_broker(entry: &Entry) -> BrokerOption {
+    let name = match entry.broker {
+        EntryBroker::Warren => BrokerName::Warren,
+        EntryBroker::RabbitMq => BrokerName::Rabbitmq,
+    };
+    let is_virtual = matches!(entry.mode, Mode::Explore { live: false, .. });
+    BrokerOption { broker: (is_virtual && entry.names_broker).then_some(name) }
+}
+
+fn broker_arg(entry: &Entry, scenario: &Scenario) -> BrokerArg {
     match entry.broker {
+        _ if !entry.names_broker => BrokerArg::default_for(scenario),
         EntryBroker::Warren => BrokerArg::Warren,
         EntryBroker::RabbitMq => BrokerArg::RabbitMq,
     }
@@ -116,26 +146,26 @@ fn broker_arg(entry: &Entry) -> BrokerArg {
 impl Task<'_> {
     /// Returns the task's units, without results.
     pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
-        let (count, settings) = match &self.entry.mode {
-            Mode::Live { repeat, command } => (*repeat, json!({ "command": command })),
-            Mode::Explore { depth, .. } => (1, json!({ "depth": depth })),
-        };
-        let input_hash = text_hash(&format!("{settings}{}", self.scenario.text));
+        let count = if let Mode::Live { repeat, .. } = self.entry.mode { repeat } else { 1 };
         (1..=u64::from(count)).map(move |seed| Unit {
             name: self.name.clone(),
             seed,
             path: self.scenario.path.clone(),
             line: self.entry.line,
             is_exploration: matches!(self.entry.mode, Mode::Explore { .. }),
-            input_hash: input_hash.clone(),
+            input_hash: self.input_hash.clone(),
             state: UnitState::Missing,
             runs: Vec::new(),
         })
     }
 
-    /// Returns the options of `ferret live` that select the broker, after a space.
+    /// Returns the options of `ferret live` or `ferret run` that select the broker, after a space.
     pub(super) fn broker_options(&self) -> &'static str {
-        if self.entry.broker == EntryBroker::RabbitMq { " --broker rabbitmq" } else { "" }
+        match broker_arg(self.entry, &self.scenario) {
+            BrokerArg::RabbitMq => " --broker rabbitmq",
+            _ if self.scenario.uses_rabbitmq() => " --broker warren",
+            _ => "",
+        }
     }
 
     /// Lists the reasons why the task cannot run. A gate skips nothing, because it would pass with less than it names.
@@ -168,8 +198,14 @@ impl Task<'_> {
 
     /// An exploration uses virtual time where it can.
     pub(super) fn is_simulated(&self) -> bool {
-        matches!(self.entry.mode, Mode::Explore { live: false, .. })
-            && simulation::check_support(&self.scenario).is_ok()
+        let prefers_virtual_time = matches!(self.entry.mode, Mode::Explore { live: false, .. });
+        self.needs_virtual_time() || (prefers_virtual_time && simulation::check_support(&self.scenario).is_ok())
+    }
+
+    /// An exploration whose entry or scenario selects a broker for virtual time never uses real time instead.
+    fn needs_virtual_time(&self) -> bool {
+        let has_broker = self.entry.names_broker || self.scenario.uses_rabbitmq();
+        has_broker && matches!(self.entry.mode, Mode::Explore { live: false, .. })
     }
 }
 

@@ -17,6 +17,7 @@ use ferret_reports::RunRecord;
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
+        baseline::name_in_baseline,
         comparison::{Comparison, KnownTexts, compare_runs},
     },
     results::slim,
@@ -70,7 +71,10 @@ impl<S: Simulate> MoreSeeds<'_, S> {
             for open in comparison.open.iter().filter(|_| !decided) {
                 let is_same_scenario = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
                 let mut scenarios = self.scenarios.iter();
-                let scenario = scenarios.find(|one| is_same_scenario(&one.name, &known.hash(&one.name, &one.text)));
+                let scenario = scenarios.find(|one| {
+                    let name = name_in_baseline(&one.name, one.uses_rabbitmq());
+                    is_same_scenario(&name, &known.hash(&one.name, &one.text))
+                });
                 let Some(scenario) = scenario else { continue };
                 let Some(enough) = open.seeds else { continue };
                 let seeds =

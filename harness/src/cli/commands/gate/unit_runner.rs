@@ -26,6 +26,7 @@ use crate::cli::{
         writing::io_context,
     },
     runner::{
+        broker,
         explorer::{Exploration, Explorer},
         interrupt::Interrupt,
         limits::Limits,
@@ -131,7 +132,9 @@ impl<S: Simulate> UnitRunner<'_, S> {
     ) -> io::Result<()> {
         let own_limits = Limits::new(budget, None);
         let is_spent = || self.is_spent() || own_limits.is_past_deadline();
-        let trials = &self.trials(backend.workers(task.entry.jobs), &is_spent);
+        let simulated = matches!(backend, Backend::Simulation(_)).then_some(&task.scenario);
+        broker::announce_boot(simulated, streams)?;
+        let trials = &self.trials(backend.workers(broker::jobs(task.entry.jobs, simulated)), &is_spent);
         let Task { scenario, name, .. } = task;
         let broker_options = task.broker_options();
         let explorer = Explorer { scenario, name, seed: unit.seed, depth, backend, broker_options, trials };

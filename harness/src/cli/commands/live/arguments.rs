@@ -72,7 +72,8 @@ pub(crate) struct LiveArgs {
 
     /// The broker to test: warren, rabbitmq (installed locally), or the URLs of a running cluster
     ///
-    /// If given more than once, each scenario runs on each broker in turn. [default: warren]
+    /// If given more than once, each scenario runs on each broker in turn. [default: the scenario's `broker`, or
+    /// warren]
     #[arg(long = "broker", value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
     pub(super) brokers: Vec<BrokerArg>,
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ferret_live::NodeEndpoint;
+use ferret_model::Scenario;
 
 use crate::cli::error::argument::ArgumentError;
 
@@ -43,6 +44,15 @@ impl fmt::Display for BrokerArg {
 }
 
 impl BrokerArg {
+    /// Returns the broker of a live run without `--broker`.
+    pub(in crate::cli::commands) fn default_for(scenario: &Scenario) -> Self {
+        if scenario.uses_rabbitmq() { Self::RabbitMq } else { Self::Warren }
+    }
+
+    pub(in crate::cli::commands) fn is_default_for(&self, scenario: &Scenario) -> bool {
+        self.label() == Self::default_for(scenario).label()
+    }
+
     /// Returns the label that is appended to run names when several brokers are compared.
     pub(in crate::cli::commands) fn label(&self) -> &'static str {
         match self {

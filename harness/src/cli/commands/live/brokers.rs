@@ -99,10 +99,11 @@ pub(super) struct Trial {
 pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Trial>, BrokerError> {
     let mut trials = Vec::new();
     let mut impossible = Vec::new();
-    let brokers = match &args.brokers[..] {
-        [] => &[BrokerArg::Warren][..],
-        some => some,
-    };
+    let mut brokers = args.brokers.clone();
+    if brokers.is_empty() {
+        let is_used = |broker: &BrokerArg| scenarios.iter().any(|scenario| broker.is_default_for(scenario));
+        brokers.extend([BrokerArg::Warren, BrokerArg::RabbitMq].into_iter().filter(is_used));
+    }
     if args.from.is_some() {
         if brokers.len() > 1 || matches!(brokers[0], BrokerArg::Existing(_)) {
             return Err(BrokerError::CannotUpgrade);
@@ -127,13 +128,13 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
         check_api(api)?;
     }
     let has_app = args.serve || !args.command.is_empty();
-    for broker_arg in brokers {
+    for broker_arg in &brokers {
         broker_arg.check_node_count(scenarios)?;
         let mut broker = broker_arg.broker(commands(args), args.from.clone())?;
         if let Broker::Existing(endpoints, _) = &mut broker {
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(args.api.clone()));
         }
-        for scenario in scenarios {
+        for scenario in scenarios.iter().filter(|it| !args.brokers.is_empty() || broker_arg.is_default_for(it)) {
             impossible.extend(scenario.steps.iter().filter_map(|step| {
                 let why = ferret_live::internal::refusal(scenario, step, &broker, has_app)?;
                 Some(format!("  {}:{}: {why}", scenario.path.shown(), step.line))
@@ -148,9 +149,10 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
             }
             let again = rerun_command(scenario, broker_arg, args);
             let has_builtin_clients = !has_app && !scenario.has_processes();
-            let simulated = (matches!(broker_arg, BrokerArg::Warren) && has_builtin_clients).then(|| scenario.clone());
+            let is_warren = matches!(broker_arg, BrokerArg::Warren) && !scenario.uses_rabbitmq();
+            let simulated = (is_warren && has_builtin_clients).then(|| scenario.clone());
             let mut scenario = supported_scenario(scenario, &broker, has_app);
-            if brokers.len() > 1 {
+            if args.brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
             let unsupported = unsupported(&scenario, &broker, has_app || scenario.has_processes());
@@ -168,7 +170,8 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
         return ferret_app::mask_command(command);
     }
     let mut words = vec!["ferret live".to_owned(), quoted(&scenario.path)];
-    let broker = (!matches!(broker_arg, BrokerArg::Warren)).then(|| broker_arg.to_string());
+    let needs_broker = scenario.uses_rabbitmq() || !matches!(broker_arg, BrokerArg::Warren);
+    let broker = needs_broker.then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
     let older = args.from.as_ref().map(|older| older.display().to_string());
     let api = args.api.as_ref().filter(|_| matches!(broker_arg, BrokerArg::Existing(_))).map(ToString::to_string);

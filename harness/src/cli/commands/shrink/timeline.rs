@@ -1,4 +1,4 @@
-//! Shrinks the failing run of an application to the steps that the failure needs. The search itself is in
+//! Shrinks a failing run of an application, or on RabbitMQ, to the steps that the failure needs. The searches are in
 //! `ferret-search`.
 
 use std::{
@@ -11,10 +11,12 @@ use std::{
 use ferret_app::internal::{mask_copy, programs_hash, unmask_copy};
 use ferret_model::{Repro, Scenario};
 use ferret_reports::Verdict;
-use ferret_search::internal::{ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline};
+use ferret_search::internal::{
+    ShrunkScenario, ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline, shrink_with_few_runs,
+};
 use warren_types::text::quoted;
 
-use super::{Search, Shrunk, unshrinkable_reason};
+use super::{Search, Shrunk, prepare_reproducer, unshrinkable_reason};
 use crate::cli::{
     files::{build_id::build_id, writing::write_file},
     runner::{
@@ -29,7 +31,7 @@ use crate::cli::{
 
 impl Search<'_> {
     /// Like [`Self::run`]. `first` is the scenario's run.
-    pub(super) fn shrink_application<S: Simulate>(
+    pub(super) fn shrink_timeline<S: Simulate>(
         &self,
         first: Simulated<S::Event>,
         simulate: &CpuMeter<'_, S>,
@@ -61,18 +63,21 @@ impl Search<'_> {
             runs: 0,
             has_stopped: false,
         };
-        let ShrunkTimeline { steps, failure } =
-            shrink_timeline(self.scenario, seed, timeline_run(&goal, first), &mut runner).expect("the run has failed");
-        let scenario =
-            self.scenario.with_steps(&steps, seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
+        if self.scenario.uses_rabbitmq() {
+            let budget = self.budget.as_secs();
+            writeln!(streams.err, "shrinking {goal} for up to {budget} s (Ctrl-C keeps the best)")?;
+        }
+        let ShrunkScenario { scenario, failure } = self.search(timeline_run(&goal, first), &mut runner)?;
+        let steps: Vec<String> = scenario.steps.iter().map(|step| scenario.step(step)).collect();
         let is_exact = runner.run_one(&scenario).failure.is_some_and(|again| again.trace_hash == failure.trace_hash);
         self.write_reproducer(&scenario, &goal, &failure.trace_hash, out)?;
 
         writeln!(
             streams.out,
-            "shrunk            {name}  seed {seed}: {} → {} ({} runs in {:.0} s{}{})",
+            "shrunk            {name}  seed {seed}: {} → {}{} ({} runs in {:.0} s{}{})",
             pluralize(self.scenario.steps.len() as u64, "fault"),
             steps.len(),
+            describe_load(self.scenario, &scenario),
             runner.runs + 1,
             runner.began.elapsed().as_secs_f64(),
             if runner.has_stopped { ", stopped early" } else { "" },
@@ -95,13 +100,33 @@ impl Search<'_> {
         Ok(Shrunk::Written)
     }
 
+    /// `first` has failed.
+    fn search<S: Simulate>(&self, first: TimelineRun, runner: &mut Runner<'_, S>) -> io::Result<ShrunkScenario> {
+        let invalid = |problems| io::Error::other(format!("a shrunk scenario is not valid: {problems:?}"));
+        if self.scenario.has_processes() {
+            let ShrunkTimeline { steps, failure } =
+                shrink_timeline(self.scenario, self.seed, first, runner).expect("the run has failed");
+            return Ok(ShrunkScenario {
+                scenario: self.scenario.with_steps(&steps, self.seed).map_err(invalid)?,
+                failure,
+            });
+        }
+        // The search edits the text, which must therefore have the options of the command line.
+        let text = prepare_reproducer(self.scenario.clone(), runner.goal).to_toml();
+        let start = Scenario::parse(&self.scenario.path, &text).map_err(invalid)?;
+        shrink_with_few_runs(&start, self.seed, first, runner)
+            .ok_or_else(|| io::Error::other("a shrunk timeline is not valid"))
+    }
+
     fn write_reproducer(&self, scenario: &Scenario, goal: &str, trace_hash: &str, out: &Path) -> io::Result<()> {
         let folder = out.parent().unwrap_or(Path::new(""));
         let mut text = scenario.text_for_folder(folder) + "\n[repro]\n";
         let programs = programs_hash(scenario);
         let values = [goal, trace_hash, build_id(), &programs, self.found_by];
         for (key, value) in ["violates", "trace", "build", "programs", "found-by"].into_iter().zip(values) {
-            text += &format!("{key} = {}\n", toml::Value::from(value));
+            if key != "programs" || scenario.has_processes() {
+                text += &format!("{key} = {}\n", toml::Value::from(value));
+            }
         }
         let faults = pluralize(scenario.steps.len() as u64, "fault");
         let text = mask_copy(&text, scenario, folder);
@@ -110,6 +135,15 @@ impl Search<'_> {
         let hash = Repro::hash_of(loaded.as_deref().unwrap_or(&text));
         write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
     }
+}
+
+/// Describes how the load of built-in clients has shrunk, after a comma.
+fn describe_load(before: &Scenario, after: &Scenario) -> String {
+    let load = |scenario: &Scenario| {
+        let rate = scenario.publishers.iter().fold(0.0, |sum, group| sum + group.rate * f64::from(group.count));
+        format!("{rate} messages/s for {:?}", scenario.run.duration)
+    };
+    if load(before) == load(after) { String::new() } else { format!(", {} → {}", load(before), load(after)) }
 }
 
 /// Runs the candidates of the search in parallel, until the budget is spent.

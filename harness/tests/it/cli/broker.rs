@@ -1,0 +1,115 @@
+//! `--broker` for simulated runs. The fake simulator has RabbitMQ 4.2.5 installed.
+
+use ferret_reports::Verdict;
+
+use super::{FakeSimulator, named};
+use crate::workspace::{CommandOutput, Workspace};
+
+const ON_RABBITMQ: &str = "RabbitMQ 4.2.5, in virtual time";
+
+fn with_scenario(more: &str) -> Workspace {
+    Workspace::new(&[("s.toml", &(named("s") + more))])
+}
+
+/// Runs a command line whose arguments have no spaces.
+fn ferret(workspace: &Workspace, line: &str, fake: &FakeSimulator) -> CommandOutput {
+    workspace.ferret(&line.split(' ').collect::<Vec<_>>(), fake)
+}
+
+fn failing(seed: u64) -> FakeSimulator {
+    FakeSimulator { bad: Some((seed, Verdict::Violated)), ..FakeSimulator::default() }
+}
+
+#[test]
+fn every_report_names_the_broker_and_the_logs_of_the_nodes_are_kept() {
+    let workspace = with_scenario("");
+    let run = ferret(&workspace, "run @s.toml --broker rabbitmq --seed 1 --out @out", &failing(1));
+    assert_eq!(run.code, 100, "{}", run.err);
+    assert!(run.err.contains("booting RabbitMQ 4.2.5"), "{}", run.err);
+    assert!(run.out.contains(ON_RABBITMQ) && run.out.contains("--seed 1 --broker rabbitmq"), "{}", run.out);
+    for file in ["out/report.html", "out/junit.xml", "out/summary.md"] {
+        assert!(workspace.read(file).contains(ON_RABBITMQ), "{file}");
+    }
+    assert!(workspace.read("out/s/seed-1/run.json").contains(r#""broker_version": "4.2.5""#));
+    let log = "14.205000000 [ERROR] process <0.1.0> crashed\n\t  reason: </script>\n";
+    assert_eq!(workspace.read("out/s/seed-1/nodes/n1.log"), log);
+    let page = workspace.read("out/report.html");
+    assert!(page.contains("process &lt;0.1.0&gt; crashed") && !page.contains("reason: </script>"));
+
+    let explained = ferret(&workspace, "explain @out", &FakeSimulator::default()).out;
+    assert!(explained.contains("ERROR process <0.1.0> crashed reason: </script>"), "{explained}");
+
+    assert_eq!(ferret(&workspace, "run @s.toml --seed 2 --out @out", &FakeSimulator::default()).code, 0);
+    assert!(!workspace.path("out/s/seed-1").exists());
+}
+
+#[test]
+fn a_merge_keeps_the_logs_of_the_nodes() {
+    let workspace = with_scenario("");
+    let fake = FakeSimulator::default();
+    for part in 1..=2 {
+        ferret(&workspace, &format!("run @s.toml --broker rabbitmq --partition slice:{part}/2 --out @{part}"), &fake);
+    }
+    assert_eq!(ferret(&workspace, "merge @1 @2 --out @whole", &fake).code, 0);
+    assert!(workspace.read("whole/s/seed-2/nodes/n1.log").contains("crashed"));
+}
+
+#[test]
+fn unsupported_settings_steps_limits_and_bugs_are_refused_before_any_run() {
+    let wipe = "timeline.steps = [{ at = '1s', wipe.node = 'n1', for = '1s' }]";
+    for (more, command, code, reason) in [
+        (wipe, "run @s.toml --out @out", 2, "s.toml:7: wipe (RabbitMQ does not"),
+        (wipe, "shrink @s.toml --out @r.toml", 2, "wipe"),
+        (wipe, "check @s.toml", 3, "wipe"),
+        ("expect.thresholds.'disk.max' = '< 1MiB'", "run @s.toml --out @out", 2, "disk.max"),
+        ("sabotage = 'forget-vote'", "run @s.toml --out @out", 3, "`sabotage` does not work"),
+        ("", "run @s.toml --sabotage forget-vote --out @out", 2, "only `skip-sync`"),
+        ("", "hunt @s.toml --only forget-vote", 2, "only `skip-sync`"),
+    ] {
+        let fake = FakeSimulator::default();
+        let refused = ferret(&with_scenario(more), &format!("{command} --broker rabbitmq"), &fake);
+        assert!(refused.code == code && refused.err.contains(reason), "{command}: {}", refused.err);
+        assert!(fake.ran.lock().expect("the mutex is not poisoned").is_empty());
+    }
+    let line = "run @s.toml --broker rabbitmq --swarm --out @out";
+    assert_eq!(ferret(&with_scenario(wipe), line, &FakeSimulator::default()).code, 0, "a swarm replaces the steps");
+}
+
+#[test]
+fn a_reproducer_has_its_version_and_runs_on_another_only_with_the_flag() {
+    let workspace = with_scenario("");
+    let shrunk = ferret(&workspace, "shrink @s.toml --broker rabbitmq --out @r.toml", &failing(1));
+    assert_eq!(shrunk.code, 100, "{}", shrunk.err);
+    assert!(ferret(&workspace, "replay @r.toml", &failing(1)).out.contains("reproduced to the byte"));
+
+    let text = workspace.read("r.toml").replace("broker-version = \"4.2.5\"", "broker-version = \"4.1.3\"");
+    let without_hash: String = text.split_inclusive('\n').filter(|line| !line.starts_with("text-hash")).collect();
+    workspace.write("r.toml", &without_hash);
+    let refused = ferret(&workspace, "replay @r.toml", &FakeSimulator::default());
+    assert!(refused.code == 2 && refused.err.contains("is for RabbitMQ 4.1.3, but 4.2.5"), "{}", refused.err);
+    let fixed = ferret(&workspace, "replay @r.toml --broker rabbitmq", &FakeSimulator::default());
+    assert!(fixed.code == 0 && fixed.out.contains("but this run is on RabbitMQ 4.2.5"), "{}", fixed.out);
+}
+
+#[test]
+fn failing_seeds_are_stored_for_each_broker() {
+    let workspace = with_scenario("");
+    ferret(&workspace, "run @s.toml --broker rabbitmq --seed 9 --save-failures --out @out", &failing(9));
+    for (broker, seeds) in [("rabbitmq", &[9, 1, 2][..]), ("warren", &[1, 2])] {
+        let fake = FakeSimulator::default();
+        ferret(&workspace, &format!("run @s.toml --broker {broker} --jobs 1 --out @out"), &fake);
+        assert_eq!(*fake.ran.lock().expect("the mutex is not poisoned"), seeds, "{broker}");
+    }
+    assert_eq!(ferret(&workspace, "check @.", &FakeSimulator::default()).code, 0, "the seeds have their scenario");
+}
+
+#[test]
+fn a_baseline_applies_only_to_its_broker() {
+    let workspace = with_scenario("");
+    workspace.write("gate.toml", "version = 1\nname = 'g'\nscenarios = ['s.toml']\nbaseline.file = 'base.json'");
+    let fake = FakeSimulator::default();
+    ferret(&workspace, "run @s.toml --broker rabbitmq --out @out", &fake);
+    assert_eq!(ferret(&workspace, "baseline save @out @base.json", &fake).code, 0);
+    assert_eq!(ferret(&workspace, "gate @gate.toml --broker rabbitmq --out @out", &fake).code, 0);
+    assert_eq!(ferret(&workspace, "gate @gate.toml --compare-edited --out @out", &fake).code, 104);
+}
