@@ -88,6 +88,7 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
         "slow queue" => "a later publish to another queue is confirmed first, with and without a cut",
         "slow job" => "the work on a message outlasts a reconnect, the consumer timeout or three heartbeats",
         "deploy" => "a new process starts, and the old one gets SIGTERM at once or after 2 s",
+        "power loss" => "the process, or a server, loses power and its unsynced writes just after an ack or a publish",
         "lose request" => "the connection breaks before the request arrives",
         "lose reply" => "the connection breaks after the request took effect, before its reply",
         "late reply" => "the reply comes after the client's timeout, or after 35 s",
@@ -103,7 +104,7 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
 const REQUEST_FAULTS: [&str; 7] = ["lose request", "lose reply", "late reply", "error", "hold", "restart", "down"];
 
 /// The faults that each process gets once in each role, in the order of their columns.
-const SITUATIONS: [&str; 12] = [
+const SITUATIONS: [&str; 13] = [
     "outage",
     "long outage",
     "silence",
@@ -112,6 +113,7 @@ const SITUATIONS: [&str; 12] = [
     "idle cut",
     "slow job",
     "deploy",
+    "power loss",
     "long nack",
     "long block",
     "blocked cut",

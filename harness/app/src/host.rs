@@ -143,6 +143,13 @@ pub trait Child {
         0
     }
 
+    /// Undoes the unsynced writes of the killed processes with these names, which include this command's. They count as
+    /// one machine.
+    #[doc(hidden)]
+    fn lose_unsynced(&self, _processes: &[String]) -> LostWrites {
+        LostWrites::default()
+    }
+
     /// Notes that an event of the command has just fired the trigger of a fault. A replay can stop here for its stacks.
     #[doc(hidden)]
     fn note_trigger(&self, _fault: u32) {}
@@ -151,6 +158,14 @@ pub trait Child {
     fn is_busy(&self) -> bool {
         false
     }
+}
+
+/// The changes that a power loss has undone.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LostWrites {
+    pub bytes: u64,
+    /// The number of creations, renames, removals and truncations.
+    pub changes: u64,
 }
 
 /// A thread's blocking call with a timeout.

@@ -5,7 +5,7 @@ pub use crate::{
     client::{Client, ClientError, Received},
     cluster_definitions::{TestDefinitions, mask_secrets, remove_secrets, skipped_entries},
     comparison::{compare_runs, needs_reference},
-    host::{Host, Sleep},
+    host::{Host, LostWrites, Sleep},
     links::{Abort, Link, LinkStream, Links},
     passwords::{Secrets, UnmaskError, mask_copy, mask_scenario, unmask_copy},
     run::{Judged, Observations},

@@ -280,6 +280,9 @@ impl Backend for SimHost<'_> {
         self.backend.reseed(seed);
         self.programs.call(|supervisor| supervisor.reseed(seed));
         self.rabbitmq.iter().for_each(|cluster| cluster.begin_timeline());
+        if self.scenario.cuts_power_of_process() {
+            self.programs.call(|supervisor| supervisor.track_unsynced(seed));
+        }
         self.backend.begin_timeline();
     }
 

@@ -224,6 +224,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     progress.enter(Phase::Judging);
     let fsyncs = host.programs.fsyncs();
     let points = host.programs.stack_points.take();
+    host.notes.extend(host.programs.kept_files.take());
     let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
@@ -254,6 +255,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         output.record.timeline.leaders = leaders.since(Nanos(zero));
     }
     observations.application.notes.extend(notes);
+    observations.file_writers = programs.file_writers;
     observations.caveats = programs.caveats;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };

@@ -51,8 +51,8 @@ pub(super) struct StepTable {
     pub(super) one_way: Field<network::OneWayTable>,
     /// Kill a node's process, or a process of the application, immediately. Its machine keeps running.
     pub(super) kill: Field<NodeOrProcessTable>,
-    /// Cut the power to a node's machine. Unsynced data is lost.
-    pub(super) power_loss: Field<NodeTable>,
+    /// Cut the power to the machine of a node, or of a process of the application. Unsynced data is lost.
+    pub(super) power_loss: Field<NodeOrProcessTable>,
     /// Make disk operations hang.
     pub(super) disk_stall: Field<disk::DiskStallTable>,
     /// Slow down fsyncs.

@@ -56,7 +56,9 @@ const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [pr
 on every backend. `process` names a group, or one process of it such as `billing-2`. A fault that does not also apply to
 nodes or built-in clients can omit `process`. It then targets the whole application, including a command after `--`.
 
-- After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
+- After `kill`, `power-loss` or `stop` with `for`, the process is started when the step ends. Without `for`, its
+  `restart` policy applies.
+- [Power loss of a process](process-power-loss.md) describes which writes are lost.
 - After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`. Checks get that port, but
   running clients do not.
 - In a live run, TCP keep-alive does not detect `forget`.

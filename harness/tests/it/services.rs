@@ -3,6 +3,7 @@
 
 mod assertions;
 mod links;
+mod power_loss;
 mod recovery;
 mod secrets;
 mod snapshots;

@@ -7,6 +7,7 @@ from http import HTTPStatus
 import web
 
 ledger = sqlite3.connect(f"{os.environ['FERRET_DATA']}/payments.db", isolation_level=None)
+ledger.execute("pragma synchronous = extra")  # By default, a power loss can undo the last commit.
 
 
 class Charges(web.Handler):

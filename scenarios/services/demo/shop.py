@@ -21,7 +21,7 @@ def read(name: str) -> list[str]:
 
 
 def append(name: str, order: str) -> None:
-    with open(os.path.join(os.environ["FERRET_DATA"], name), "a") as file:
+    with open(os.path.join(os.environ["FERRET_DATA"], name), "a", opener=open_synced) as file:
         file.write(order + "\n")
 
 
@@ -54,6 +54,11 @@ def check() -> None:
     for order in ORDERS:
         if bills.count(order) != 1:
             sys.exit(f"{order} was {'billed twice' if order in bills else 'never billed'}")
+
+
+def open_synced(path: str, flags: int) -> int:
+    """Each write then returns only when it would survive a power loss."""
+    return os.open(path, flags | os.O_SYNC, 0o666)
 
 
 def main(command: str) -> None:

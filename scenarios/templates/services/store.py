@@ -17,6 +17,9 @@ def read(table: str) -> list[str]:
 def append(table: str, order: str) -> None:
     with (DATA / table).open("a") as file:
         file.write(f"{order}\n")
+        # Without this, a power loss can undo the line after the message was acked.
+        file.flush()
+        os.fsync(file.fileno())
 
 
 @contextmanager

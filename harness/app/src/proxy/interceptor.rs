@@ -323,7 +323,7 @@ impl Interceptor {
         let Some(WaitingStep { step, .. }) = state.armed.remove(&fault) else { return };
         owner.child.borrow().iter().for_each(|child| child.note_trigger(fault));
         if let Some(action) = step.action
-            && matches!(action.fault, ProcessFault::Kill | ProcessFault::Pause)
+            && matches!(action.fault, ProcessFault::Kill | ProcessFault::PowerLoss | ProcessFault::Pause)
             && owner.is_named(action.process.as_deref())
         {
             owner.signal(Signal::Pause);

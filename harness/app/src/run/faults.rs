@@ -4,10 +4,12 @@ use std::{mem, rc::Rc, time::Duration};
 
 use ferret_engine::{ProcessStep, Scheduler};
 use ferret_events::nanos;
-use ferret_model::application::{LinkFault, ProcessFault, Role};
+use ferret_model::application::{LinkFault, POWER_LOSS_UNDID, ProcessAction, ProcessFault, Role};
 
 use crate::{
     Signal,
+    findings::counted,
+    host::LostWrites,
     links::{Effect, Links},
     proxy::{
         interceptor::{FiredTrigger, Interceptor, Owner, WaitingStep},
@@ -46,6 +48,8 @@ struct ActiveFault {
     next_cut: Time,
     /// Whether it acts on one request, or began before one.
     is_of_call: bool,
+    /// The effect of `power-loss` on files.
+    lost: LostWrites,
 }
 
 impl ProcessFaults {
@@ -97,16 +101,16 @@ impl ProcessFaults {
             scheduler.set_effect(heal, true, "ended the faults of processes".to_owned());
             mem::take(&mut self.active).into_iter().for_each(|fault| self.end(fault, scheduler, instances));
         }
-        for step in scheduler.start_process_steps() {
-            let fault = self.begin(now, step, instances);
-            self.active.push(fault);
-        }
+        let steps = scheduler.start_process_steps().into_iter();
+        let mut begun: Vec<_> = steps.map(|step| self.begin(now, step, instances)).collect();
+        lose_unsynced(&mut begun);
+        self.active.append(&mut begun);
         for mut fault in mem::take(&mut self.active) {
             if let Some(every) = fault.step.action.every.filter(|_| fault.next_cut <= now) {
                 fault.hits += cut(&fault.targets);
                 fault.next_cut = now + nanos(every);
             }
-            match self.is_over(now, &fault) {
+            match self.is_over(now, &fault) || is_powered_on(&fault, instances) {
                 true => self.end(fault, scheduler, instances),
                 false => self.active.push(fault),
             }
@@ -143,9 +147,10 @@ impl ProcessFaults {
         let kind = step.action.fault;
         let call = self.held.iter().find(|held| held.fault == step.fault).and_then(|held| held.call);
         let is_of_call = call.is_some() || matches!(kind, Link(kind) if kind.targets_request());
+        let lost = LostWrites::default();
         if let Link(kind) = kind {
             self.links.begin_fault(step.fault, kind, &step.action, call);
-            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now, is_of_call };
+            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now, is_of_call, lost };
         }
         let name = step.action.process.as_deref();
         let lasts = step.lasts.is_some();
@@ -156,6 +161,7 @@ impl ProcessFaults {
         for instance in instances.iter_mut().filter(is_target) {
             let is_affected = match kind {
                 Kill => instance.end(now, Signal::Kill, lasts.then_some(true), "was killed by a fault"),
+                PowerLoss => instance.end_silently(now, Signal::Kill, lasts.then_some(true), "lost power"),
                 Stop => instance.end(now, Signal::Terminate, lasts.then_some(true), "was stopped by a fault"),
                 Pause => instance.owner.signal(Signal::Pause),
                 DiskStall => instance.stall_disk(),
@@ -165,7 +171,7 @@ impl ProcessFaults {
             };
             match kind {
                 _ if !is_affected => continue,
-                Kill | Stop => instance.held_down += 1,
+                Kill | PowerLoss | Stop => instance.held_down += 1,
                 Pause => instance.paused += 1,
                 Restart => {
                     instance.state = State::Due(now);
@@ -173,7 +179,7 @@ impl ProcessFaults {
                 }
                 _ => {}
             }
-            if kind == Kill {
+            if matches!(kind, Kill | PowerLoss) {
                 self.links.note_kill(&instance.owner);
             }
             targets.push(Rc::clone(&instance.owner));
@@ -183,6 +189,13 @@ impl ProcessFaults {
         let cancel = |owner: &Rc<Owner>| owner.for_each_relay(|it| it.cancel_consumers(step.action.queue.as_deref()));
         let hits = match kind {
             Kill | Stop | Pause | Restart | Deploy => processes,
+            // A machine without power sends no FIN and no reset.
+            PowerLoss => {
+                self.interceptor.begin_fault(step.fault, BlackHole, &targets, lasts);
+                let partition = ProcessAction { fault: Link(LinkFault::Partition), ..step.action.clone() };
+                self.links.begin_fault(step.fault, LinkFault::Partition, &partition, None);
+                processes
+            }
             Reset => cut(&targets),
             Cancel => targets.iter().map(cancel).sum(),
             ConsumerTimeout => targets.iter().map(|owner| owner.for_each_relay(Relay::time_out_consumers)).sum(),
@@ -204,7 +217,7 @@ impl ProcessFaults {
                 0
             }
         };
-        ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call }
+        ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call, lost }
     }
 
     fn is_over(&self, now: Time, ActiveFault { step, began, targets, .. }: &ActiveFault) -> bool {
@@ -214,6 +227,7 @@ impl ProcessFaults {
             (_, Forget) if !targets.iter().any(|owner| owner.has_relay(Relay::is_forgetting)) => true,
             (Some(lasts), _) => began + nanos(lasts) <= now,
             (None, Kill | Stop | Restart | Reset | Cancel | ConsumerTimeout | Deploy | Link(LinkFault::Reset)) => true,
+            (None, PowerLoss) => true,
             (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
             (None, Pause | DiskStall | Churn | BlackHole | Refuse | CloseOnAccept | Forget) => false,
             (None, Block | DelayPublish | Link(_)) => false,
@@ -222,19 +236,26 @@ impl ProcessFaults {
 
     fn end(&self, fault: ActiveFault, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         use ProcessFault::*;
-        let ActiveFault { step, targets, hits, .. } = fault;
+        let ActiveFault { step, targets, hits, lost, .. } = fault;
         let kind = step.action.fault;
-        let on_link = if let Link(_) = kind { self.links.end_fault(step.fault) } else { Effect::default() };
+        let on_link = if let Link(_) | PowerLoss = kind { self.links.end_fault(step.fault) } else { Effect::default() };
         let mut hits = hits + self.interceptor.hits(step.fault) + on_link.hits;
         if kind == DelayPublish {
             // The first hit is the delay itself, and the others are the publishes that have overtaken it.
             hits = hits.saturating_sub(1);
+        }
+        if kind == PowerLoss {
+            hits = targets.len() as u64;
         }
         let request = on_link.request;
         self.interceptor.end_fault(step.fault);
         for instance in instances.iter_mut().filter(|it| targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner))) {
             match kind {
                 Kill | Stop => instance.held_down = instance.held_down.saturating_sub(1),
+                PowerLoss => {
+                    instance.held_down = instance.held_down.saturating_sub(1);
+                    instance.close_connections();
+                }
                 Pause => instance.paused -= 1,
                 DiskStall => hits += instance.end_disk_stall(),
                 Deploy => instance.make_way(self.interceptor.recorder.now()),
@@ -249,6 +270,7 @@ impl ProcessFaults {
         let effect = match kind {
             _ if hits == 0 => format!("nothing: {}", kind.no_effect()),
             Kill => format!("killed {names}"),
+            PowerLoss => format!("cut the power of {names}{}", describe_loss(lost)),
             Stop => format!("sent SIGTERM to {names}"),
             Pause => format!("paused {names}"),
             Restart => format!("started {names}"),
@@ -277,6 +299,30 @@ impl ProcessFaults {
         };
         scheduler.end_step(step.fault);
         scheduler.set_effect(step.fault, hits > 0, effect);
+    }
+}
+
+/// Undoes the unsynced writes for the power losses among `begun`. Processes that lose power together are one machine.
+fn lose_unsynced(begun: &mut [ActiveFault]) {
+    let losses: Vec<_> = begun.iter_mut().filter(|fault| fault.step.action.fault == ProcessFault::PowerLoss).collect();
+    let owners: Vec<_> = losses.iter().flat_map(|fault| &fault.targets).collect();
+    let Some(child) = owners.first().and_then(|owner| owner.child.borrow().clone()) else { return };
+    let lost = child.lose_unsynced(&Vec::from_iter(owners.iter().map(|owner| owner.name.clone())));
+    losses.into_iter().for_each(|fault| fault.lost = lost);
+}
+
+/// Returns whether a `restart` has ended a power loss early.
+fn is_powered_on(fault: &ActiveFault, instances: &[Instance]) -> bool {
+    let is_target = |it: &&Instance| fault.targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner));
+    fault.step.action.fault == ProcessFault::PowerLoss && instances.iter().filter(is_target).any(|it| it.held_down == 0)
+}
+
+fn describe_loss(LostWrites { bytes, changes }: LostWrites) -> String {
+    let bytes = (bytes > 0).then(|| counted(bytes as usize, "unsynced byte", "unsynced bytes"));
+    let changes = (changes > 0).then(|| counted(changes as usize, "file operation", "file operations"));
+    match Vec::from_iter(bytes.into_iter().chain(changes)).join(" and ") {
+        parts if parts.is_empty() => ", and no write was lost".to_owned(),
+        parts => format!("{POWER_LOSS_UNDID}{parts}"),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
+use std::collections::BTreeSet;
+
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
 use ferret_events::{History, Nanos, nanos};
 use ferret_flow::Flow;
@@ -47,6 +49,9 @@ pub struct Observations {
     pub drawn: Option<Scenario>,
     /// The time and the process of each fsync. A live run does not see them.
     pub fsyncs: Vec<(u64, String)>,
+    /// For each file in `FERRET_DATA` that was written after the timeline began, the commands that have had it open for
+    /// writing. A live run does not see them.
+    pub file_writers: BTreeSet<BTreeSet<String>>,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.

@@ -284,16 +284,27 @@ impl Instance {
 
     /// Sends SIGKILL or SIGTERM. `restarts` overrides the restart policy. Returns false if the process is not running.
     pub fn end(&mut self, now: Time, signal: Signal, restarts: Option<bool>, description: &str) -> bool {
+        let was_running = self.end_silently(now, signal, restarts, description);
+        if was_running && signal == Signal::Kill {
+            self.close_connections();
+        }
+        was_running
+    }
+
+    /// Like [`Self::end`], but leaves the connections to the broker open.
+    pub fn end_silently(&mut self, now: Time, signal: Signal, restarts: Option<bool>, description: &str) -> bool {
         if !self.owner.signal(signal) {
             return false;
-        }
-        if signal == Signal::Kill {
-            self.owner.for_each_relay(|relay| relay.end(Ending::Crashed).into());
         }
         self.state = State::Stopping(now + STOP_TIMEOUT);
         self.restarts = self.restarts.or(restarts);
         self.lives.last_mut().into_iter().for_each(|life| life.end = Some(description.to_owned()));
         true
+    }
+
+    /// Ends the connections of a killed process to the broker.
+    pub fn close_connections(&self) {
+        self.owner.for_each_relay(|relay| relay.end(Ending::Crashed).into());
     }
 
     /// Returns false if the process is not running, or if its host cannot stall a disk.

@@ -16,7 +16,7 @@ use std::{
 
 use ferret_app::{
     Child, Launch, Network, Signal,
-    internal::{Link, Links, Sleep},
+    internal::{Link, Links, LostWrites, Sleep},
     proxy::Proxy,
 };
 use ferret_events::Nanos;
@@ -49,6 +49,8 @@ pub struct Programs {
     /// Set if the connections between processes pass through the simulation.
     pub links: RefCell<Weak<Links>>,
     pub stack_points: RefCell<StackPoints>,
+    /// Sentences about the files that a power loss has left alone.
+    pub kept_files: RefCell<BTreeSet<String>>,
     state: RefCell<State>,
     /// The machine that runs the supervisor's task, and those of the links.
     machine: Rc<Machine>,
@@ -90,6 +92,7 @@ impl Programs {
             failure: RefCell::default(),
             links: RefCell::default(),
             stack_points: RefCell::default(),
+            kept_files: RefCell::default(),
             state: RefCell::default(),
             machine,
         })
@@ -277,6 +280,26 @@ impl Child for Process {
 
     fn stalled_calls(&self) -> u64 {
         self.programs.call(|supervisor| supervisor.stalled_calls(self.id))
+    }
+
+    fn lose_unsynced(&self, processes: &[String]) -> LostWrites {
+        let loss = self.programs.change(|supervisor| supervisor.lose_power(processes));
+        let notes = &mut *self.programs.kept_files.borrow_mut();
+        for (process, path) in &loss.outside {
+            notes.insert(format!(
+                "`power-loss` undoes writes only in FERRET_DATA, and {process} has also changed {}",
+                path.display()
+            ));
+        }
+        if !loss.shared_with.is_empty() {
+            notes.insert(format!(
+                "`power-loss` kept unsynced files of {} that are shared with {}. To lose those, cut the power of all \
+                 of them at the same time",
+                processes.join(", "),
+                Vec::from_iter(loss.shared_with).join(", ")
+            ));
+        }
+        LostWrites { bytes: loss.bytes, changes: loss.changes }
     }
 
     fn sleeps(&self) -> Vec<Sleep> {

@@ -45,6 +45,7 @@ pub enum ProcessFault {
     ConsumerTimeout,
     DiskStall,
     Deploy,
+    PowerLoss,
     /// A fault between two processes.
     Link(LinkFault),
 }
@@ -79,16 +80,20 @@ pub(super) const LASTING: Fault = Fault {
     ..DEFAULTS
 };
 
+/// In the effect of a `power-loss`, this precedes the changes that were lost, if there are any.
+pub const POWER_LOSS_UNDID: &str = ", and undid ";
+
 const NOT_RUNNING: &str = "the process was not running";
 const NOT_CONNECTED: &str = "the process had no connection";
 const NOT_CONNECTING: &str = "the process had no connection, and tried to open none";
 
 impl ProcessFault {
     /// The faults of one process and of its connections to the broker.
-    pub const ALL: [Self; 19] = {
+    pub const ALL: [Self; 20] = {
         use ProcessFault::*;
         [
             Kill,
+            PowerLoss,
             Stop,
             Deploy,
             Pause,
@@ -122,6 +127,17 @@ impl ProcessFault {
                 fault: Fault { key: "kill", no_effect: NOT_RUNNING, ..LASTING },
                 verb: "kill",
                 summary: "the process and its children get SIGKILL",
+            },
+            Self::PowerLoss => &Descriptor {
+                fault: Fault {
+                    key: "power-loss",
+                    needs: Some(Capability::SimulatedDisk),
+                    no_effect: NOT_RUNNING,
+                    ..LASTING
+                },
+                verb: "cut the power of",
+                summary: "the process is killed, and loses its unsynced writes in FERRET_DATA; only in virtual \
+                          time",
             },
             Self::Stop => &Descriptor {
                 fault: Fault { key: "stop", no_effect: NOT_RUNNING, ..LASTING },
@@ -343,9 +359,13 @@ impl StepTable {
         use ProcessFault::*;
         let mut keys = Vec::new();
         let mut add = |fault, span, process, other| keys.push(ProcessKey { fault, span, process, other });
-        for (fault, field) in
-            [(Kill, &self.kill), (Pause, &self.pause), (Restart, &self.restart), (BlackHole, &self.black_hole)]
-        {
+        for (fault, field) in [
+            (Kill, &self.kill),
+            (PowerLoss, &self.power_loss),
+            (Pause, &self.pause),
+            (Restart, &self.restart),
+            (BlackHole, &self.black_hole),
+        ] {
             if let Some(At { value, span }) = &field.0 {
                 add(fault, span, &value.process, Some(("`node`", value.node.0.is_some())));
             }

@@ -21,7 +21,7 @@ use std::{
 
 pub use self::{
     edit::{relative as relative_path, with_command},
-    faults::{ProcessAction, ProcessFault},
+    faults::{POWER_LOSS_UNDID, ProcessAction, ProcessFault},
     frame::{FrameEvent, FrameTrigger},
     link::{LOSS_SCALE, LinkFault, LinkOptions, RequestError},
     request::{RequestFilter, RequestLabels, RequestPart, RequestTrigger},
@@ -232,6 +232,11 @@ impl Scenario {
             matches!(step.trigger, Some(Trigger::Request(_))) || step.action.of_process().is_some_and(is_link_fault)
         };
         self.application.links == Some(true) || self.steps.iter().any(needs_links)
+    }
+
+    /// Returns whether a step cuts the power of a process.
+    pub fn cuts_power_of_process(&self) -> bool {
+        self.steps.iter().filter_map(|step| step.action.of_process()).any(|it| it.fault == ProcessFault::PowerLoss)
     }
 
     /// Returns the absolute working directory of the application's commands.

@@ -15,14 +15,15 @@ pub enum Situation {
     SlowQueue,
     SlowJob,
     Deploy,
+    PowerLoss,
 }
 
 impl Situation {
-    pub const ALL: [Self; 12] = {
+    pub const ALL: [Self; 13] = {
         use Situation::*;
         [
             Outage, LongOutage, Silence, Balancer, SecondCut, Forgotten, LongNack, LongBlock, BlockedCut, SlowQueue,
-            SlowJob, Deploy,
+            SlowJob, Deploy, PowerLoss,
         ]
     };
 
@@ -41,6 +42,7 @@ impl Situation {
             Self::SlowQueue => "slow queue",
             Self::SlowJob => "slow job",
             Self::Deploy => "deploy",
+            Self::PowerLoss => "power loss",
         }
     }
 

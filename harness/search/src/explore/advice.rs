@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use ferret_flow::story::OVERTAKES;
 use ferret_model::{
-    application::{Application, ProcessFault, ProtocolEvent},
+    application::{Application, POWER_LOSS_UNDID, ProcessFault, ProtocolEvent},
     findings::EFFECTS,
 };
 use ferret_record::traffic::{DeliveryTraffic, MessageTraffic, Traffic};
@@ -29,6 +29,8 @@ const WRITE_ATOMICALLY: &str = "Compute the new value in the write itself, make 
                                 lock the row from the read to the commit";
 const FINISH_FIRST: &str = "On SIGTERM, stop consuming, and ack the work in progress before closing the connection";
 const DROP_STALE_TAGS: &str = "Keep each delivery's channel with it, and drop its ack if that channel has closed";
+const SYNC_FIRST: &str = "Make each write durable before the ack or the publish that depends on it: call `fsync` on \
+                          the file, or switch on the synchronous commits of the database";
 const SUBSCRIBE_AGAIN: &str = "Handle `basic.cancel` by subscribing again";
 
 /// Separates a fix from its evidence.
@@ -80,7 +82,7 @@ struct Fault<'a> {
 
 impl Fault<'_> {
     fn ends_process(&self) -> bool {
-        matches!(self.kind, Some(ProcessFault::Kill | ProcessFault::Stop))
+        matches!(self.kind, Some(ProcessFault::Kill | ProcessFault::PowerLoss | ProcessFault::Stop))
     }
 
     fn follows(&self, at_ns: u64) -> bool {
@@ -107,7 +109,14 @@ impl<'a> FailedRun<'a> {
 
     /// Returns the fix, followed by its evidence.
     pub fn usual_fix(&self) -> Option<String> {
-        self.for_traffic().or_else(|| self.for_effects()).or_else(|| self.for_overtaken_write())
+        let for_traffic = self.for_lost_writes().or_else(|| self.for_traffic());
+        for_traffic.or_else(|| self.for_effects()).or_else(|| self.for_overtaken_write())
+    }
+
+    /// A power loss is tried only if no crash has failed, so the lost writes make the difference.
+    fn for_lost_writes(&self) -> Option<String> {
+        let (_, lost) = self.run.faults.iter().find_map(|fault| fault.effect.split_once(POWER_LOSS_UNDID))?;
+        Some(format!("{SYNC_FIRST}{EVIDENCE}the runs with a mere crash passed, and the power loss undid {lost}"))
     }
 
     /// A repeated or omitted write is evidence in itself.

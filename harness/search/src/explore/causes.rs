@@ -67,6 +67,7 @@ fn demands(point: &Point) -> Vec<Demand> {
         (Some(Situation::LongBlock), _) | (None, Some(ProcessFault::Block)) => vec![Block],
         (None, Some(ProcessFault::Cancel)) => vec![Cancel],
         (None, _) => vec![Interruption],
+        (Some(own @ Situation::PowerLoss), _) => vec![Demand::Situation(own), Interruption],
         (Some(Situation::Outage | Situation::LongOutage), _) => vec![outage, Interruption],
         (Some(own @ (Situation::Balancer | Situation::Silence)), _) => {
             vec![Demand::Situation(own), outage, Interruption]

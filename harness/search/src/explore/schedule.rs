@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ferret_model::application::Situation;
+
 use super::{Point, Round};
 
 /// The points that are planned and have not been handed out.
@@ -10,6 +12,8 @@ pub struct Schedule {
     waiting: Vec<Point>,
     /// The groups that fail if they crash just after an event.
     fragile: BTreeSet<String>,
+    /// Whether a run has failed in which a process crashed, and lost no write.
+    has_failed_crash: bool,
 }
 
 impl Schedule {
@@ -22,6 +26,7 @@ impl Schedule {
     }
 
     pub fn record_failure(&mut self, point: &Point) {
+        self.has_failed_crash |= point.label.starts_with("crash") || point.label == "restart";
         if point.label == "crash after" && point.round == Round::Typical && point.site.is_some() {
             self.fragile.insert(point.group.clone());
         }
@@ -31,6 +36,8 @@ impl Schedule {
     pub fn next_round(&mut self) -> Vec<Point> {
         // Such a run would fail for the simpler reason, and blame a delivery tag.
         self.waiting.retain(|point| !(point.tests_stale_tag() && self.fragile.contains(&point.group)));
+        // A power loss includes a crash, so its run would blame a missing fsync for the same failure.
+        self.waiting.retain(|point| !(point.situation == Some(Situation::PowerLoss) && self.has_failed_crash));
         let Some(first) = self.waiting.iter().map(|point| point.round).min() else { return Vec::new() };
         // Follow-ups and edges do not wait for each other's results.
         let last = if first == Round::FollowUp { Round::Edge } else { first };

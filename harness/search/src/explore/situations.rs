@@ -3,6 +3,8 @@
 //! They test how a client recovers, which is the same code for all its messages. So each process gets them once as a
 //! consumer and once as a publisher, in its largest class of events. Some are planned from the run of a simpler point.
 
+mod power_loss;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_model::{
@@ -66,6 +68,8 @@ pub struct SituationPlanner<'a> {
     /// The duration of the load. A step's delay must be shorter.
     pub load: Duration,
     pub has_virtual_time: bool,
+    /// For each file that was written in that run, the commands that had it open for writing.
+    pub file_writers: &'a BTreeSet<BTreeSet<String>>,
 }
 
 /// A process in one role, and the event at which its situations begin.
@@ -122,12 +126,14 @@ impl SituationPlanner<'_> {
                 let anchor = Anchor { process, class, index, row: rows.next().unwrap_or_default() };
                 planned.extend(self.of_connection(anchor));
                 planned.extend(if kind == Delivered { self.of_consumer(anchor) } else { self.of_publisher(anchor) });
+                planned.extend(self.power_losses(anchor, &classes));
                 self.add_second_cuts(anchor, points);
                 notes.extend(
                     self.gaps(process, kind).into_iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>(),
                 );
             }
         }
+        notes.extend(self.spared_machines());
         if !planned.is_empty() && !self.has_virtual_time {
             notes.push(format!(
                 "faults of {} or longer, and slow jobs that make no request. They need virtual time",
@@ -304,7 +310,7 @@ impl SituationPlanner<'_> {
         let is_publisher = trigger.kind == Published;
         let step = |Fault { action, delay, lasts }: &Fault| {
             let delay = (*delay).min(self.load / 2).as_millis();
-            let is_before = is_publisher && delay == 0 && action.fault != Forget;
+            let is_before = is_publisher && delay == 0 && !matches!(action.fault, Forget | PowerLoss);
             let moment = if is_before { Moment::Before } else { Moment::After };
             let start = ProtocolTrigger { moment, ..trigger.clone() }.to_toml();
             let delay = if delay == 0 { String::new() } else { format!(", delay = \"{delay}ms\"") };
@@ -341,6 +347,7 @@ fn rank(situation: Situation) -> usize {
         Situation::LongNack | Situation::SlowQueue => 95,
         Situation::Forgotten | Situation::Silence => 96,
         Situation::LongBlock | Situation::Deploy => 155,
+        Situation::PowerLoss => 25,
     }
 }
 

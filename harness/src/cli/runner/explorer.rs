@@ -203,7 +203,9 @@ impl<'a> Search<'a> {
         self.record.untested = planner.untested(&observations.events);
         let mut points = planner.first_faults(&observations.events);
         let baseline = observed(&observations);
-        let situations = SituationPlanner { planner: &planner, baseline, load: self.load, has_virtual_time };
+        let file_writers = &observations.file_writers;
+        let situations =
+            SituationPlanner { planner: &planner, baseline, load: self.load, has_virtual_time, file_writers };
         self.record.untested.extend(situations.extend(&mut points));
         self.baseline = observations.application.traffic;
         self.reference = Some(observations.flow);

@@ -1,10 +1,11 @@
 //! The changes of a data folder that are not yet durable, with the bytes that are needed to undo them.
 //!
 //! The rules are those of ext4 with its default options. The *writes* to each file become durable independently of
-//! other files. All other *changes* become durable in the order in which they were made.
+//! other files. All other *changes* become durable in the order in which they were made, on each machine.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -26,14 +27,27 @@ pub(crate) struct Journal {
     pub(super) writes: BTreeMap<Inode, VecDeque<Record<Write>>>,
     /// The time at which old records were last dropped.
     expired_at: Nanos,
+    /// The position before which each machine has last committed its changes.
+    committed_ends: BTreeMap<Machine, u64>,
+}
+
+/// A sync commits only the caller's machine. A [`Disk`](super::Disk) has just the default machine.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Machine(pub usize);
+
+/// Where and when a call is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub machine: Machine,
+    /// The virtual wall clock.
+    pub time: Nanos,
 }
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Record<T> {
     /// Orders all writes and changes.
     pub position: u64,
-    /// The virtual wall clock.
-    time: Nanos,
+    origin: Origin,
     pub action: T,
 }
 
@@ -51,6 +65,7 @@ pub(crate) struct Write {
 pub(crate) enum Change {
     /// Adds a file, a folder or a link.
     Create(PathBuf),
+    /// Removes an entry, or replaces it with a file from outside the data folder.
     Remove(PathBuf, Removed),
     Rename {
         file: Inode,
@@ -75,7 +90,7 @@ pub(crate) struct Removed {
     pub node: Node,
 }
 
-/// The files whose writes a sync covers. Every sync also covers all changes.
+/// The files whose writes a sync covers. Every sync also covers all changes of its machine.
 #[derive(Clone)]
 pub(crate) enum Scope {
     Files(Vec<Inode>),
@@ -88,46 +103,75 @@ impl Journal {
         self.end
     }
 
-    pub fn push_write(&mut self, file: Inode, write: Write, now: Nanos) {
-        let record = self.record(write, now);
+    /// Returns the files that have unsynced writes.
+    pub fn written_files(&self) -> impl Iterator<Item = Inode> {
+        self.writes.keys().copied()
+    }
+
+    pub fn push_write(&mut self, file: Inode, write: Write, origin: Origin) {
+        let record = self.record(write, origin);
         self.writes.entry(file).or_default().push_back(record);
     }
 
-    pub fn push_change(&mut self, change: Change, now: Nanos) {
-        let record = self.record(change, now);
+    pub fn push_change(&mut self, change: Change, origin: Origin) {
+        change.entries().for_each(|path| self.keep_entry(path, Some(origin.machine)));
+        let record = self.record(change, origin);
         self.changes.push_back(record);
     }
 
-    /// Makes the records before `end` durable, except for writes outside `scope`.
-    pub fn sync(&mut self, scope: &Scope, end: u64) {
-        self.commit(self.changes.partition_point(|change| change.position < end));
+    /// Makes the records before `end` durable that a sync on `machine` covers.
+    pub fn sync(&mut self, machine: Machine, scope: &Scope, end: u64) {
+        self.commit_machine(machine, end);
         match scope {
             Scope::Files(files) => files.iter().for_each(|file| self.write_back(*file, end)),
-            Scope::All => self.drop_writes(|write| write.position < end),
+            Scope::All => self.drop_writes(|write| write.origin.machine == machine && write.position < end),
         }
     }
 
-    /// Commits the changes up to the last one that affects the entry `path`.
-    pub fn keep_entry(&mut self, path: &Path) {
+    /// Makes everything durable.
+    pub fn clear(&mut self) {
+        self.changes.clear();
+        self.writes.clear();
+    }
+
+    /// Commits each machine's changes up to its last one that affects the entry `path`. `user` is left out.
+    pub fn keep_entry(&mut self, path: &Path, user: Option<Machine>) {
         let is_related = |other: &PathBuf| path.starts_with(other) || other.starts_with(path);
-        let last = self.changes.iter().rposition(|change| match &change.action {
-            Change::Create(entry) | Change::Remove(entry, _) => is_related(entry),
-            Change::Rename { from, to, .. } => is_related(from) || is_related(to),
-            Change::Resize { .. } | Change::Flush(_) => false,
-        });
-        self.commit(last.map_or(0, |index| index + 1));
+        let of_others = self.changes.iter().filter(|change| Some(change.origin.machine) != user);
+        let related = of_others.filter(|change| change.action.entries().any(is_related));
+        let ends: BTreeMap<_, _> = related.map(|change| (change.origin.machine, change.position + 1)).collect();
+        ends.into_iter().for_each(|(machine, end)| self.commit_machine(machine, end));
+    }
+
+    /// Takes out the records that `machines` can lose if they are one machine. `is_private` returns whether no other
+    /// machine uses a file.
+    pub fn split_off(&mut self, machines: &BTreeSet<Machine>, is_private: impl Fn(Inode) -> bool) -> Self {
+        let is_own = |change: &Record<Change>| machines.contains(&change.origin.machine);
+        let is_shared = |change: &&Record<Change>| is_own(change) && change.action.files().any(|it| !is_private(it));
+        let shared_end = self.changes.iter().rfind(is_shared).map(|change| change.position + 1);
+        let ends = machines.iter().filter_map(|machine| self.committed_ends.get(machine).copied());
+        let end = ends.chain(shared_end).max().unwrap_or(0);
+        self.commit(|change| is_own(change) && change.position < end);
+        let (own, others) = mem::take(&mut self.changes).into_iter().partition(is_own);
+        self.changes = others;
+        let writes = self.writes.extract_if(.., |file, _| is_private(*file)).collect();
+        Self { end: self.end, changes: own, writes, ..Self::default() }
     }
 
     /// Drops the records that have become durable by their age.
-    pub(super) fn expire(&mut self, now: Nanos) {
+    pub fn expire(&mut self, now: Nanos) {
         self.expired_at = now;
-        self.commit(self.changes.iter().take_while(|change| change.time + COMMIT_INTERVAL <= now).count());
-        self.drop_writes(|write| write.time + WRITEBACK_DELAY <= now);
+        let first_young = self.changes.iter().find(|change| now < change.origin.time + COMMIT_INTERVAL);
+        let end = first_young.map_or(self.end, |change| change.position);
+        self.commit(|change| change.position < end);
+        self.drop_writes(|write| write.origin.time + WRITEBACK_DELAY <= now);
     }
 
-    /// Makes the oldest `count` changes durable.
-    pub(super) fn commit(&mut self, count: usize) {
-        for change in self.changes.drain(..count).collect::<Vec<_>>() {
+    /// Makes the changes durable that `select` accepts. They must be a prefix of each machine's changes.
+    pub(super) fn commit(&mut self, select: impl Fn(&Record<Change>) -> bool) {
+        let (durable, rest): (VecDeque<_>, _) = mem::take(&mut self.changes).into_iter().partition(select);
+        self.changes = rest;
+        for change in durable {
             match change.action {
                 // ext4 writes a file back before it commits a rename that replaces another (`auto_da_alloc`).
                 Change::Rename { file, replaced: Some(_), .. } | Change::Resize { file, .. } | Change::Flush(file) => {
@@ -136,6 +180,12 @@ impl Journal {
                 Change::Create(_) | Change::Remove(..) | Change::Rename { .. } => {}
             }
         }
+    }
+
+    fn commit_machine(&mut self, machine: Machine, end: u64) {
+        self.commit(|change| change.origin.machine == machine && change.position < end);
+        let committed_end = self.committed_ends.entry(machine).or_default();
+        *committed_end = end.max(*committed_end);
     }
 
     fn write_back(&mut self, file: Inode, end: u64) {
@@ -154,11 +204,33 @@ impl Journal {
         });
     }
 
-    fn record<T>(&mut self, action: T, now: Nanos) -> Record<T> {
-        if now >= self.expired_at + SECOND {
-            self.expire(now);
+    fn record<T>(&mut self, action: T, origin: Origin) -> Record<T> {
+        if origin.time >= self.expired_at + SECOND {
+            self.expire(origin.time);
         }
         self.end += 1;
-        Record { position: self.end - 1, time: now, action }
+        Record { position: self.end - 1, origin, action }
+    }
+}
+
+impl Change {
+    /// Returns the existing files that it affects.
+    pub fn files(&self) -> impl Iterator<Item = Inode> + use<> {
+        let files = match self {
+            Self::Create(_) => [None, None],
+            Self::Remove(_, removed) => [Some(removed.inode), None],
+            Self::Rename { file, replaced, .. } => [Some(*file), replaced.as_ref().map(|replaced| replaced.inode)],
+            Self::Resize { file, .. } | Self::Flush(file) => [Some(*file), None],
+        };
+        files.into_iter().flatten()
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &PathBuf> {
+        let entries = match self {
+            Self::Create(entry) | Self::Remove(entry, _) => [Some(entry), None],
+            Self::Rename { from, to, .. } => [Some(from), Some(to)],
+            Self::Resize { .. } | Self::Flush(_) => [None, None],
+        };
+        entries.into_iter().flatten()
     }
 }

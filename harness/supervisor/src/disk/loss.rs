@@ -1,6 +1,6 @@
 //! Draws the records of a [`Journal`] that a power loss undoes.
 //!
-//! Half of the seeds lose everything. The others keep a prefix of the changes, and draw a [`Fate`] for each file.
+//! A partial loss keeps a prefix of the changes, and draws a [`Fate`] for each file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Change, Inode, Journal, Removed, Write, journal::Record};
@@ -26,6 +26,15 @@ pub(crate) struct Loss {
     pub steps: Vec<Undo>,
     /// The number of written bytes that are lost.
     pub bytes: u64,
+    /// The number of changes that are undone.
+    pub changes: u64,
+}
+
+/// How much of the journal a power loss undoes.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Extent {
+    Everything,
+    Part,
 }
 
 /// A step that undoes a record. It has no effect if its file no longer exists.
@@ -68,17 +77,18 @@ struct LostResize {
 
 impl Journal {
     /// Draws the effect of a power loss at `now`, and empties the journal.
-    pub fn lose_power(&mut self, seed: u64, now: Nanos) -> Loss {
+    pub fn lose_power(&mut self, extent: Extent, random: &mut Pcg64Mcg, now: Nanos) -> Loss {
         self.expire(now);
-        let mut random = Pcg64Mcg::seed_from_u64(seed);
-        let loses_all = random.random_bool(0.5);
+        let loses_all = extent == Extent::Everything;
         if !loses_all {
-            self.commit(random.random_range(0..=self.changes.len()));
+            let first_lost = self.changes.get(random.random_range(0..=self.changes.len())).map(|it| it.position);
+            self.commit(|change| first_lost.is_none_or(|position| change.position < position));
         }
         let committed_end = self.changes.front().map_or(self.end(), |change| change.position);
         let mut loss = Loss::default();
         let mut resizes: BTreeMap<Inode, Vec<LostResize>> = BTreeMap::new();
         for Record { position, action, .. } in mem::take(&mut self.changes).into_iter().rev() {
+            loss.changes += u64::from(!matches!(action, Change::Flush(_)));
             match action {
                 Change::Create(path) => loss.steps.push(Undo::Remove(path)),
                 Change::Remove(path, removed) => loss.steps.push(Undo::Restore(path, removed)),
@@ -99,7 +109,7 @@ impl Journal {
             let writes = Vec::from(writes);
             let fate =
                 if loses_all { Fate::Lost } else { [Fate::Lost, Fate::Torn, Fate::Kept][random.random_range(0..3)] };
-            let size = surviving_size(&writes, committed_end, fate, &mut random);
+            let size = surviving_size(&writes, committed_end, fate, random);
             let survives = || fate == Fate::Kept || (fate == Fate::Torn && random.random_bool(0.5));
             loss.undo_writes(file, &writes, size, survives);
         }

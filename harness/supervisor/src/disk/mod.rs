@@ -9,16 +9,19 @@ mod journal;
 mod loss;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
 pub(crate) use self::{
-    journal::{COMMIT_INTERVAL, Change, Journal, Removed, Scope, Write},
-    loss::Undo,
+    journal::{COMMIT_INTERVAL, Change, Journal, Machine, Origin, Removed, Scope, Write},
+    loss::{Extent, Undo},
 };
 use crate::clock::{Nanos, capped};
 
@@ -44,6 +47,20 @@ pub enum SyncOutcome {
     Skipped,
     /// It fails with `EIO`, and makes nothing durable.
     Failed,
+}
+
+/// The effect of a power loss on the data folder of running programs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PowerLoss {
+    /// The number of written bytes that were lost.
+    pub bytes: u64,
+    /// The number of creations, renames, removals and truncations that were undone.
+    pub changes: u64,
+    /// Files with unsynced writes were kept, because these other commands use them too.
+    pub shared_with: BTreeSet<String>,
+    /// For each of the commands that has changed files outside the data folder, the first of those. They were kept.
+    pub outside: BTreeMap<String, PathBuf>,
 }
 
 /// Identifies a file whatever its names are. Unlike a real inode number, it is the same in every run.
@@ -87,7 +104,7 @@ impl Disk {
     pub fn add_file(&mut self, relative_path: &str, mode: u32, contents: &[u8]) {
         let path = Path::new(relative_path);
         assert!(path.is_relative(), "{relative_path} is not a relative path");
-        self.journal.keep_entry(path);
+        self.journal.keep_entry(path, None);
         for folder in path.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
             if !self.entries.contains_key(folder) {
                 self.insert(folder, Contents::Folder, FOLDER_MODE);
@@ -113,7 +130,9 @@ impl Disk {
     /// Undoes a part of the changes that are not durable at `wall`, the time since the Unix epoch. The seed chooses the
     /// part, and the rest becomes durable. Returns the number of written bytes that were lost.
     pub fn lose_power(&mut self, seed: u64, wall: Duration) -> u64 {
-        let loss = self.journal.lose_power(seed, capped(wall));
+        let mut random = Pcg64Mcg::seed_from_u64(seed);
+        let extent = if random.random_bool(0.5) { Extent::Everything } else { Extent::Part };
+        let loss = self.journal.lose_power(extent, &mut random, capped(wall));
         loss.steps.into_iter().for_each(|step| self.undo(step));
         self.drop_unnamed_nodes();
         loss.bytes

@@ -1,21 +1,27 @@
 //! The part of [`Files`] that follows writes and syncs, and converts the data folder to and from a [`Disk`].
 
-use std::{fs::Metadata, io, path::PathBuf};
+use std::{
+    fs::Metadata,
+    io,
+    path::{Path, PathBuf},
+};
 
 use super::{
     Files,
     unsynced::{BegunSync, Unsynced, View, read_range},
+    writers::FileWriters,
 };
 use crate::{
     ProcessId,
     clock::{Clock, Nanos},
-    disk::{Disk, Write},
+    disk::{Disk, Origin, PowerLoss, Write},
     guest::{
-        Caller, FileId, Sysno,
-        call::{FileCall, Placement, Position},
+        Caller, FileId, Sysno, Tracee,
+        call::{FileCall, PathAt, Placement, Position},
         file_id,
         tracee::proc_field,
     },
+    programs::Context,
 };
 
 /// A sync that has not ended.
@@ -61,13 +67,57 @@ impl Files {
         self.unsynced.is_some()
     }
 
+    /// Begins to record unsynced changes, with a machine for each command name. `processes` are those that exist.
+    pub fn track_machines<'a>(&mut self, seed: u64, processes: impl Iterator<Item = (&'a str, &'a Tracee)>) {
+        let unsynced = self.unsynced.insert(Unsynced::with_machines(seed));
+        self.pending_syncs.clear();
+        for (command, process) in processes {
+            let machine = unsynced.machine(command);
+            for fd in process.descriptors().unwrap_or_default() {
+                unsynced.note_descriptor(&self.volume, process.fd_path(fd).as_ref(), machine);
+            }
+        }
+    }
+
+    pub fn lose_power(&mut self, names: &[String], clock: &Clock) -> io::Result<PowerLoss> {
+        let Some(unsynced) = &mut self.unsynced else { return Ok(PowerLoss::default()) };
+        let loss = unsynced.lose_power(names, &self.volume, &mut self.times, clock.wall())?;
+        let outside = self.writers.outside.clone().into_iter().filter(|(command, _)| names.contains(command));
+        Ok(PowerLoss { outside: outside.collect(), ..loss })
+    }
+
+    pub fn writers(&self) -> FileWriters {
+        self.writers.sets.clone()
+    }
+
+    pub fn end_start_up(&mut self) {
+        self.writers.end_start_up();
+    }
+
+    /// Notes that a command writes the regular file `fd`, or has opened it for that.
+    pub fn note_writer(&mut self, context: &Context, fd: u64, file: FileId) {
+        let command = context.command.name();
+        let is_in_data_folder = || self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))).is_some();
+        if !self.writers.knows(file, command) && is_in_data_folder() {
+            self.writers.note(file, command);
+        }
+    }
+
+    pub(super) fn note_open(&mut self, context: &Context, at: PathAt) {
+        let Some(unsynced) = &mut self.unsynced else { return };
+        let machine = unsynced.machine(context.command.name());
+        unsynced.note_open(&self.volume, context.caller, at, machine);
+    }
+
     /// Runs a call that may change the data folder, records the change, and returns the call's result.
-    pub(super) fn execute(&mut self, caller: &Caller, call: FileCall, now: Nanos) -> io::Result<i64> {
+    pub(super) fn execute(&mut self, context: &Context, call: FileCall) -> io::Result<i64> {
+        let caller = context.caller;
         let Some(unsynced) = &mut self.unsynced else { return caller.execute() };
         let planned = unsynced.plan(View { volume: &self.volume, times: &self.times }, caller, call);
         let result = caller.execute()?;
         if let Some(planned) = planned.filter(|_| result >= 0) {
-            unsynced.record(&self.volume, planned, now);
+            let origin = Origin { machine: unsynced.machine(context.command.name()), time: context.clock.wall() };
+            unsynced.record(&self.volume, planned, origin);
         }
         Ok(result)
     }
@@ -75,11 +125,11 @@ impl Files {
     /// Runs and records a write to the data folder. A write to any other file is left to the kernel.
     pub fn track_write(
         &mut self,
-        caller: &Caller,
+        context: &Context,
         placement: Placement,
         metadata: &Metadata,
-        clock: &Clock,
     ) -> io::Result<WriteMode> {
+        let caller = context.caller;
         let Some(unsynced) = &mut self.unsynced else { return Ok(WriteMode::Buffered) };
         let link = PathBuf::from(caller.fd_path(placement.fd));
         let Some(file) = unsynced.inode_of_descriptor(&self.volume, &link, metadata) else {
@@ -99,29 +149,33 @@ impl Files {
             Ok(old) => {
                 let old_bytes =
                     old.get(..length as usize).filter(|it| it.len() < old.len()).map(Into::into).unwrap_or(old);
-                unsynced.record_write(file, Write { offset, length, old_size, old_bytes }, clock.wall());
+                let origin = Origin { machine: unsynced.machine(context.command.name()), time: context.clock.wall() };
+                unsynced.record_write(file, Write { offset, length, old_size, old_bytes }, origin);
             }
             // The file's mode forbids reading, so the write cannot be undone.
-            Err(_) => self.sync_at_once(metadata),
+            Err(_) => self.sync_at_once(context, metadata),
         }
         // `O_SYNC` includes this bit.
         Ok(if flags & libc::O_DSYNC == 0 { WriteMode::Buffered } else { WriteMode::Synchronous })
     }
 
-    pub fn sync_at_once(&mut self, metadata: &Metadata) {
+    pub fn sync_at_once(&mut self, context: &Context, metadata: &Metadata) {
         let Some(unsynced) = &mut self.unsynced else { return };
-        let sync = unsynced.begin_sync(Some(&[file_id(metadata)]));
+        let machine = unsynced.machine(context.command.name());
+        let sync = unsynced.begin_sync(machine, Some(&[file_id(metadata)]));
         unsynced.finish_sync(&sync);
     }
 
     /// Notes the changes that the caller's sync covers. `fd` is its descriptor, unless it is a `sync` or an `msync`.
-    pub fn begin_sync(&mut self, caller: &Caller, fd: Option<u64>, end: SyncEnd) {
+    pub fn begin_sync(&mut self, context: &Context, fd: Option<u64>, end: SyncEnd) {
         let Some(unsynced) = &mut self.unsynced else { return };
+        let caller = context.caller;
+        let machine = unsynced.machine(context.command.name());
         let files = match fd {
             Some(fd) => Some(Vec::from_iter(caller.fd_id(fd))),
             None => (caller.registers.number() == Sysno::msync as u64).then(|| mapped_files(caller)),
         };
-        self.pending_syncs.push(PendingSync { end, sync: unsynced.begin_sync(files.as_deref()) });
+        self.pending_syncs.push(PendingSync { end, sync: unsynced.begin_sync(machine, files.as_deref()) });
     }
 
     /// Ends the syncs that `select` accepts. With `is_durable`, their changes are on the disk.

@@ -3,6 +3,7 @@
 //! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows.
 //! - [`disk`] recognises the calls that wait for a stalled disk.
 //! - [`durability`], [`unsynced`] and [`volume`] record the changes that a power loss can undo.
+//! - [`machines`] and [`rollback`] undo those of some commands, and [`writers`] notes which commands write files.
 //! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
@@ -14,11 +15,14 @@ mod fixed;
 mod importer;
 mod inodes;
 mod listing;
+mod machines;
 mod named_pipe;
+mod rollback;
 mod symlinks;
 mod times;
 mod unsynced;
 mod volume;
+mod writers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,6 +35,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use self::writers::FileWriters;
 pub(crate) use self::{
     disk::changes_disk,
     durability::{SyncEnd, WriteMode},
@@ -44,6 +49,7 @@ use self::{
     times::{FileTimes, NewTimes, Shown, Status, is_cached_source},
     unsynced::Unsynced,
     volume::Volume,
+    writers::Writers,
 };
 use crate::{
     clock::{Clock, Nanos},
@@ -87,6 +93,7 @@ pub(crate) struct Files {
     /// `None` unless the caller has asked for tracking.
     unsynced: Option<Unsynced>,
     pending_syncs: Vec<PendingSync>,
+    writers: Writers,
 }
 
 #[derive(Clone)]
@@ -98,6 +105,7 @@ pub(crate) struct SavedFiles {
     importers: BTreeMap<Pid, Importer>,
     unsynced: Option<Unsynced>,
     pending_syncs: Vec<PendingSync>,
+    writers: Writers,
 }
 
 impl Files {
@@ -119,6 +127,7 @@ impl Files {
             volume: Volume { shown: data.to_owned(), reached: init.reach(data) },
             unsynced: None,
             pending_syncs: Vec::new(),
+            writers: Writers::default(),
         })
     }
 
@@ -140,6 +149,7 @@ impl Files {
             importers: self.importers.clone(),
             unsynced: self.unsynced.clone(),
             pending_syncs: self.pending_syncs.clone(),
+            writers: self.writers.clone(),
         }
     }
 
@@ -149,6 +159,7 @@ impl Files {
         self.inodes.adopt(&saved.inodes, restored);
         self.named_pipes.extend(saved.named_pipes.iter().filter_map(|file| restored.file(*file)));
         self.has_named_pipes |= saved.has_named_pipes;
+        self.writers.adopt(&saved.writers, restored);
         // An image tracks nothing.
         if let Some(unsynced) = &saved.unsynced {
             self.unsynced = Some(unsynced.restore(restored));
@@ -186,7 +197,7 @@ impl Files {
             FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
             FileCall::Create(at) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::EACCES))?,
             FileCall::Stat(at, _) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::ENOENT))?,
-            _ if self.execute(caller, call, now)? != 0 => {}
+            _ if self.execute(context, call)? != 0 => {}
             FileCall::Create(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.symlink_metadata() {
                     self.times.note_creation(file_id(&metadata), now);
@@ -309,6 +320,7 @@ impl Files {
         if let Some(wait) = named_pipe::begin_open(&self.named_pipes, caller, at, &path, flags) {
             return Ok(Outcome::Waits(wait));
         }
+        self.note_open(context, at);
         if flags & (libc::O_ACCMODE | libc::O_CREAT) != 0 {
             self.open_for_writing(context, at, &path, flags)?;
         }
@@ -318,15 +330,17 @@ impl Files {
     fn open_for_writing(&mut self, context: &mut Context, at: PathAt, path: &Path, flags: i32) -> io::Result<()> {
         let caller = context.caller;
         let is_new = !reach(caller, at.base, path).exists();
-        let result = self.execute(caller, FileCall::Open(at, flags), context.clock.wall())?;
+        let result = self.execute(context, FileCall::Open(at, flags))?;
         let Ok(fd) = u64::try_from(result) else { return Ok(()) };
         let metadata = fs::metadata(caller.fd_path(fd))?;
         if metadata.is_file() {
             if is_new || flags & libc::O_TMPFILE == libc::O_TMPFILE {
                 self.times.note_creation(file_id(&metadata), context.clock.wall());
+                self.writers.note_creation(file_id(&metadata));
             } else if flags & libc::O_TRUNC != 0 {
                 self.times.note_write(file_id(&metadata), context.clock.wall());
             }
+            self.note_writer(context, fd, file_id(&metadata));
             self.note_change(context, at.base, path, is_new);
         }
         self.note_pipe(&metadata);
@@ -358,6 +372,7 @@ impl Files {
         if is_outside && !path.starts_with("/proc") {
             let folder = path.parent().unwrap_or(&path).display();
             context.add_caveat(&format!("changed files outside the data folder, in {folder}"));
+            self.writers.note_outside(&path, context.command.name());
             self.outside_change.get_or_insert(path);
         }
     }

@@ -14,14 +14,21 @@ use std::{
     sync::Arc,
 };
 
+use rand::SeedableRng;
+use rand_pcg::Pcg64Mcg;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::{
-    absolute, read_path,
+    absolute,
+    machines::Machines,
+    read_path,
+    rollback::Rollback,
     times::FileTimes,
     volume::{Resolved, Volume},
 };
 use crate::{
     clock::Nanos,
-    disk::{COMMIT_INTERVAL, Change, Disk, Inode, Journal, Removed, Scope, Write},
+    disk::{COMMIT_INTERVAL, Change, Disk, Extent, Inode, Journal, Machine, Origin, PowerLoss, Removed, Scope, Write},
     guest::{
         Caller, FileId,
         call::{FileCall, NewSize, PathAt},
@@ -39,6 +46,8 @@ pub(super) struct Unsynced {
     last_inode: Inode,
     /// The times at which files were truncated to zero. ext4 and XFS write such a file back when it is closed.
     emptied: BTreeMap<Inode, Nanos>,
+    /// `None` if all commands are on one machine.
+    machines: Option<Machines>,
 }
 
 /// The record of a call, if it succeeds.
@@ -71,6 +80,7 @@ pub(super) struct Unlinked {
 /// A sync that has begun.
 #[derive(Clone)]
 pub(crate) struct BegunSync {
+    machine: Machine,
     scope: Scope,
     /// The end of the journal at its beginning.
     end: u64,
@@ -84,6 +94,11 @@ pub(super) struct View<'a> {
 }
 
 impl Unsynced {
+    /// Returns an empty state in which each command name has its own machine.
+    pub fn with_machines(seed: u64) -> Self {
+        Self { machines: Some(Machines::new(seed)), ..Self::default() }
+    }
+
     /// Adds the entries of `disk` to the data folder, and continues its journal.
     pub fn import(disk: &Disk, volume: &Volume, times: &mut FileTimes, now: Nanos) -> io::Result<Self> {
         let mut unsynced = Self { journal: disk.journal.clone(), last_inode: disk.last_inode, ..Self::default() };
@@ -120,6 +135,50 @@ impl Unsynced {
         Self { inodes: restored.files(&self.inodes), ..self.clone() }
     }
 
+    pub fn machine(&mut self, command: &str) -> Machine {
+        self.machines.as_mut().map(|machines| machines.of(command)).unwrap_or_default()
+    }
+
+    /// Undoes unsynced changes of the commands with these names, in the real data folder.
+    pub fn lose_power(
+        &mut self,
+        names: &[String],
+        volume: &Volume,
+        times: &mut FileTimes,
+        now: Nanos,
+    ) -> io::Result<PowerLoss> {
+        let Some(machines) = &mut self.machines else { return Ok(PowerLoss::default()) };
+        let victims = names.iter().map(|name| machines.of(name)).collect();
+        self.journal.expire(now);
+        let mut journal = self.journal.split_off(&victims, |file| machines.is_private(file, &victims));
+        let shared_with = machines.sharers(self.journal.written_files(), &victims);
+        // A single run must not miss a mistake by chance, and the default seed is 1.
+        let extent = if machines.seed % 2 == 1 { Extent::Everything } else { Extent::Part };
+        let mut random = Pcg64Mcg::seed_from_u64(xxh3_64_with_seed(&now.to_le_bytes(), machines.seed));
+        let loss = journal.lose_power(extent, &mut random, now);
+        Rollback { volume, times, inodes: &mut self.inodes, now }.apply(loss.steps)?;
+        Ok(PowerLoss { bytes: loss.bytes, changes: loss.changes, shared_with, outside: BTreeMap::new() })
+    }
+
+    /// Notes that a machine is about to open a file, for reading or for writing.
+    pub fn note_open(&mut self, volume: &Volume, caller: &Caller, at: PathAt, machine: Machine) {
+        if self.machines.is_some()
+            && let Some(file) = follow(caller, at)
+        {
+            self.note_descriptor(volume, &file.path(), machine);
+        }
+    }
+
+    /// Notes that a machine has the descriptor at `link`.
+    pub fn note_descriptor(&mut self, volume: &Volume, link: &Path, machine: Machine) {
+        let Some(entry) = volume.entry_of_descriptor(link) else { return };
+        let Some(file) = fs::metadata(link).ok().and_then(|it| self.inode_of_descriptor(volume, link, &it)) else {
+            return;
+        };
+        self.note_use(file, machine);
+        self.journal.keep_entry(&entry, Some(machine));
+    }
+
     /// Inspects a call that has not run yet. Returns `None` if it does not change the data folder.
     pub fn plan(&mut self, view: View, caller: &Caller, call: FileCall) -> Option<Planned> {
         let volume = view.volume;
@@ -134,6 +193,11 @@ impl Unsynced {
                 Some(rename) => match (volume.entry(caller, rename.from), volume.entry(caller, at)) {
                     (None, None) => return None,
                     (Some(from), Some(to)) if !rename.exchanges => self.plan_rename(view, from, to).transpose()?,
+                    // The contents of a file from outside count as written back.
+                    (None, Some(to)) if !rename.exchanges => self.unlinked(view, &to).map(|replaced| match replaced {
+                        Some(replaced) => Planned::Remove(to, replaced),
+                        None => Planned::Link(to),
+                    }),
                     _ => Ok(Planned::SyncAll),
                 },
                 None => Ok(Planned::Link(volume.entry(caller, at)?)),
@@ -150,11 +214,13 @@ impl Unsynced {
     }
 
     /// Records a call that has succeeded.
-    pub fn record(&mut self, volume: &Volume, planned: Planned, now: Nanos) {
+    pub fn record(&mut self, volume: &Volume, planned: Planned, origin: Origin) {
         let change = match planned {
             Planned::Create(entry) => {
                 let Some(metadata) = volume.metadata(&entry) else { return };
-                self.inodes.insert(file_id(&metadata), self.last_inode.advance());
+                let file = self.last_inode.advance();
+                self.inodes.insert(file_id(&metadata), file);
+                self.note_use(file, origin.machine);
                 Change::Create(entry)
             }
             Planned::Link(entry) => Change::Create(entry),
@@ -164,13 +230,14 @@ impl Unsynced {
             }
             Planned::Resize { file, old_size, old_tail } => {
                 if old_size > 0 && old_tail.len() as u64 == old_size {
-                    self.emptied.insert(file, now);
+                    self.emptied.insert(file, origin.time);
                 }
                 Change::Resize { file, old_size, old_tail }
             }
-            Planned::SyncAll => return self.write_back(),
+            Planned::SyncAll => return self.journal.sync(origin.machine, &Scope::All, self.journal.end()),
         };
-        self.journal.push_change(change, now);
+        change.files().for_each(|file| self.note_use(file, origin.machine));
+        self.journal.push_change(change, origin);
     }
 
     /// Returns the number of the regular file that is open at `link`, if it is in the data folder.
@@ -180,31 +247,36 @@ impl Unsynced {
         (metadata.is_file() && is_covered).then(|| self.inode(metadata))
     }
 
-    pub fn record_write(&mut self, file: Inode, write: Write, now: Nanos) {
-        self.journal.push_write(file, write, now);
+    pub fn record_write(&mut self, file: Inode, write: Write, origin: Origin) {
+        self.note_use(file, origin.machine);
+        self.journal.push_write(file, write, origin);
         // `close` does not stop, so each write soon after the truncation counts as the last one before it.
-        self.emptied.retain(|_, emptied_at| now < *emptied_at + COMMIT_INTERVAL);
+        self.emptied.retain(|_, emptied_at| origin.time < *emptied_at + COMMIT_INTERVAL);
         if self.emptied.contains_key(&file) {
-            self.journal.push_change(Change::Flush(file), now);
+            self.journal.push_change(Change::Flush(file), origin);
         }
     }
 
     /// Begins a sync of `files`, or of all files.
-    pub fn begin_sync(&mut self, files: Option<&[FileId]>) -> BegunSync {
+    pub fn begin_sync(&mut self, machine: Machine, files: Option<&[FileId]>) -> BegunSync {
         let scope = files.map_or(Scope::All, |files| {
             let files: Vec<_> = files.iter().filter_map(|file| self.inodes.get(file).copied()).collect();
             self.emptied.retain(|file, _| !files.contains(file));
             Scope::Files(files)
         });
-        BegunSync { scope, end: self.journal.end() }
+        BegunSync { machine, scope, end: self.journal.end() }
     }
 
     pub fn finish_sync(&mut self, sync: &BegunSync) {
-        self.journal.sync(&sync.scope, sync.end);
+        self.journal.sync(sync.machine, &sync.scope, sync.end);
     }
 
     pub fn write_back(&mut self) {
-        self.journal.sync(&Scope::All, self.journal.end());
+        self.journal.clear();
+    }
+
+    fn note_use(&mut self, file: Inode, machine: Machine) {
+        self.machines.iter_mut().for_each(|machines| machines.note_use(file, machine));
     }
 
     fn plan_open(&mut self, volume: &Volume, caller: &Caller, at: PathAt, flags: i32) -> Option<Planned> {

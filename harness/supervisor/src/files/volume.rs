@@ -15,6 +15,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
 use super::{absolute, reach, read_path, times::FileTimes};
 use crate::{
+    assertions::ASSERTION_FILE,
     clock::Nanos,
     disk::{Attributes, Contents, Node},
     guest::{Caller, FileId, call::PathAt, file_id},
@@ -35,12 +36,12 @@ impl Volume {
     pub fn entry(&self, caller: &Caller, at: PathAt) -> Option<PathBuf> {
         let path = absolute(caller, at.base, &read_path(caller, at).ok()?);
         let folder = Resolved::find(caller, path.parent()?)?;
-        Some(self.entry_of_descriptor(&folder.path())?.join(path.file_name()?))
+        Some(self.entry_of_descriptor(&folder.path())?.join(path.file_name()?)).filter(|entry| is_covered(entry))
     }
 
     /// Returns the entry through which a descriptor was opened. `link` is its path in `/proc`.
     pub fn entry_of_descriptor(&self, link: &Path) -> Option<PathBuf> {
-        Some(fs::read_link(link).ok()?.strip_prefix(&self.shown).ok()?.to_owned())
+        Some(fs::read_link(link).ok()?.strip_prefix(&self.shown).ok()?.to_owned()).filter(|entry| is_covered(entry))
     }
 
     pub fn metadata(&self, entry: &Path) -> Option<Metadata> {
@@ -141,4 +142,9 @@ impl Resolved {
     pub fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
+}
+
+/// The file of assertions belongs to Ferret, so a power loss does not affect it.
+fn is_covered(entry: &Path) -> bool {
+    entry != Path::new(ASSERTION_FILE)
 }

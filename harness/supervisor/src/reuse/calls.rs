@@ -15,7 +15,8 @@ use super::{
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
-    disk::{Disk, SyncOutcome},
+    disk::{Disk, PowerLoss, SyncOutcome},
+    files::FileWriters,
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
@@ -32,6 +33,7 @@ pub struct Summary {
     pub caveats: Vec<String>,
     pub late_wakeups: Vec<String>,
     pub assertions: AssertionWrites,
+    pub file_writers: FileWriters,
     /// Whether the run is void, because the programs did not continue as recorded. Repeat it with
     /// [`Reuse::Nothing`](super::Reuse::Nothing).
     pub must_repeat: bool,
@@ -121,6 +123,15 @@ impl Session {
 
     pub fn write_back(&mut self) {
         self.call(Request::WriteBack);
+    }
+
+    pub fn track_unsynced(&mut self, seed: u64) {
+        self.call(Request::TrackUnsynced(seed));
+    }
+
+    pub fn lose_power(&mut self, names: &[String]) -> PowerLoss {
+        let Reply::PowerLoss(loss) = self.call(Request::LosePower(names.to_vec())) else { return PowerLoss::default() };
+        *loss
     }
 
     pub fn hold_syncs(&mut self, command: ProcessId) {
@@ -218,8 +229,8 @@ impl Session {
     /// Ends the run, and kills its programs. Later calls have no effect.
     pub fn finish(&mut self) -> Summary {
         let mut summary = Summary::default();
-        if let Reply::Notes { caveats, late_wakeups, assertions } = self.call(Request::Notes) {
-            summary = Summary { caveats, late_wakeups, assertions, ..summary };
+        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers } = self.call(Request::Notes) {
+            summary = Summary { caveats, late_wakeups, assertions, file_writers, ..summary };
         }
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {

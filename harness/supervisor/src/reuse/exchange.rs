@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
-    disk::{Disk, SyncOutcome},
+    disk::{Disk, PowerLoss, SyncOutcome},
+    files::FileWriters,
     programs::Program,
     sockets::{LinkEnds, TcpTimeouts},
     supervisor::TimedWait,
@@ -36,6 +37,9 @@ pub(super) enum Request {
     ImportDisk(Box<Disk>),
     ExportDisk,
     WriteBack,
+    /// With the seed.
+    TrackUnsynced(u64),
+    LosePower(Vec<String>),
     HoldSyncs(ProcessId),
     /// With the ticket.
     FinishSync(ProcessId, u64, SyncOutcome),
@@ -68,11 +72,13 @@ pub(super) enum Reply {
     Count(usize),
     StalledCalls(u64),
     Disk(Option<Box<Disk>>),
+    PowerLoss(Box<PowerLoss>),
     Timeouts(TcpTimeouts),
     Notes {
         caveats: Vec<String>,
         late_wakeups: Vec<String>,
         assertions: AssertionWrites,
+        file_writers: FileWriters,
     },
     Refused(Refusal),
     /// The supervisor cannot continue.
@@ -126,6 +132,8 @@ impl Request {
             Self::ImportDisk(ref disk) => done(|| supervisor.import_disk(disk)),
             Self::ExportDisk => Ok(Reply::Disk(supervisor.export_disk().map(Box::new))),
             Self::WriteBack => done(|| supervisor.write_back()),
+            Self::TrackUnsynced(seed) => done(|| supervisor.track_unsynced(seed)),
+            Self::LosePower(ref names) => Ok(Reply::PowerLoss(Box::new(supervisor.lose_power(names)))),
             Self::HoldSyncs(command) => done(|| supervisor.hold_syncs(command)),
             Self::FinishSync(command, ticket, outcome) => done(|| supervisor.finish_sync(command, ticket, outcome)),
             Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
@@ -146,6 +154,7 @@ impl Request {
                 caveats: supervisor.caveats(),
                 late_wakeups: supervisor.late_wakeups(),
                 assertions: supervisor.assertion_writes(),
+                file_writers: supervisor.file_writers(),
             }),
         };
         result.unwrap_or_else(|error| Reply::Refused(Refusal::from(error)))

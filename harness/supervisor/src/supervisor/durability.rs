@@ -6,12 +6,12 @@ use super::{Supervisor, transfer::buffers};
 use crate::{
     Error, Event, ProcessId,
     clock::MILLISECOND,
-    disk::{Disk, SyncOutcome},
-    files::{SyncEnd, WriteMode},
+    disk::{Disk, PowerLoss, SyncOutcome},
+    files::{FileWriters, SyncEnd, WriteMode},
     guest::{
         Caller,
         call::Transfer,
-        failure,
+        failure, file_id,
         x86_64::{Registers, decode_placement},
     },
 };
@@ -48,6 +48,34 @@ impl Supervisor {
         self.files.write_back();
     }
 
+    /// From now on, records the unsynced changes for [`Self::lose_power`]. Earlier ones count as synced.
+    ///
+    /// With an odd `seed`, each loss undoes all that it can. With an even one, it undoes a random part.
+    #[doc(hidden)]
+    pub fn track_unsynced(&mut self, seed: u64) {
+        let processes = self.scheduler.threads().filter(|thread| thread.tracee().is_main_thread());
+        let named = processes.map(|thread| (self.programs.command(thread.command()).name(), thread.tracee()));
+        self.files.track_machines(seed, named);
+    }
+
+    /// Undoes unsynced changes that the commands with these names have made in the data folder, as if they were one
+    /// machine that loses power. Kill them first. A file that another command has opened loses nothing.
+    ///
+    /// If a file cannot be changed, the next step fails.
+    #[doc(hidden)]
+    pub fn lose_power(&mut self, names: &[String]) -> PowerLoss {
+        self.files.lose_power(names, &self.clock).unwrap_or_else(|error| {
+            self.failure.get_or_insert(Error::Unavailable(format!("cannot undo the unsynced writes: {error}")));
+            PowerLoss::default()
+        })
+    }
+
+    /// Returns the commands that have written each file of the data folder. [`Self::reseed`] ends the start-up.
+    #[doc(hidden)]
+    pub fn file_writers(&self) -> FileWriters {
+        self.files.writers()
+    }
+
     /// From now on, each sync of a command reports [`Event::Synced`], and waits for [`Self::finish_sync`]. The events
     /// have the tickets 0, 1, 2 and so on. After [`Self::import_disk`], a synchronous write also counts as a sync.
     #[doc(hidden)]
@@ -77,22 +105,24 @@ impl Supervisor {
             self.scheduler.delay(end, &mut self.log);
             SyncEnd::At(end)
         };
-        self.files.begin_sync(caller, fd, end);
+        self.files.begin_sync(&self.programs.context(caller, &self.clock, &mut self.report), fd, end);
         self.report.push(Event::Synced(command));
     }
 
-    /// Records a write to a regular file, if unsynced changes are tracked.
+    /// Notes the writer of a regular file. If unsynced changes are tracked, also runs and records the write.
     pub(super) fn track_write(&mut self, caller: &Caller, transfer: Transfer, metadata: &Metadata) -> io::Result<()> {
+        let context = self.programs.context(caller, &self.clock, &mut self.report);
+        self.files.note_writer(&context, transfer.fd, file_id(metadata));
         if !self.files.tracks_unsynced() {
             return Ok(());
         }
         let lengths = buffers(caller, transfer.buffers)?.into_iter().map(|buffer| buffer.length);
         let placement = decode_placement(caller, transfer.fd, lengths.fold(0, u64::saturating_add))?;
-        match self.files.track_write(caller, placement, metadata, &self.clock)? {
+        match self.files.track_write(&context, placement, metadata)? {
             WriteMode::Buffered => {}
             WriteMode::Synchronous if self.scheduler.holds_syncs() => self.sync(caller, Some(transfer.fd)),
             // The write takes no time, so that tracking does not change a run.
-            WriteMode::Synchronous => self.files.sync_at_once(metadata),
+            WriteMode::Synchronous => self.files.sync_at_once(&context, metadata),
         }
         Ok(())
     }

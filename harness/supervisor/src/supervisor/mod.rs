@@ -200,6 +200,7 @@ impl Supervisor {
         let seed = xxh3_64_with_seed(b"after the start", seed);
         self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
         self.programs.reseed(seed);
+        self.files.end_start_up();
     }
 
     /// Starts a command in `folder`, with `env` added to this process's environment. It runs from the next step on.

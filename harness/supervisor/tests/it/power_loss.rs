@@ -1,13 +1,13 @@
 //! Unsynced changes, held syncs and power losses.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ffi::OsString, time::Duration};
 
 use ferret_supervisor::{
     ProcessId, Signal,
-    internal::{Disk, PageStore, SyncOutcome},
+    internal::{Disk, PageStore, PowerLoss, SyncOutcome},
 };
 
-use crate::driver::{Driver, setup};
+use crate::driver::{Driver, IMPORTS, PYTHON, setup};
 
 const FILES: &str = "
 def file(name, flags=0): return os.open(name, os.O_RDWR | os.O_CREAT | flags)
@@ -200,4 +200,98 @@ for name in 'abc': threading.Thread(target=work, args=[name]).start()";
         driver.trace
     });
     assert_eq!(untracked, tracked);
+}
+
+/// Runs the named scripts one after the other, each until it sleeps. Only the first runs before tracking begins.
+fn machines(seed: u64, scripts: &[(&str, &str)]) -> Driver {
+    let mut driver = Driver::with_own_data(1);
+    for (index, (name, script)) in scripts.iter().enumerate() {
+        let words = [&*PYTHON, "-SBuc", &format!("{IMPORTS}{FILES}{script}\ntime.sleep(99)")].map(OsString::from);
+        let folder = driver.supervisor.data_folder().to_owned();
+        driver.supervisor.spawn(name, &words, &driver.env, &folder).unwrap();
+        driver.run_until(index as u64 + 1).unwrap();
+        if index == 0 {
+            driver.supervisor.reseed(seed);
+            driver.supervisor.track_unsynced(seed);
+        }
+    }
+    assert_eq!(driver.output, "");
+    driver
+}
+
+fn cut_power(driver: &mut Driver, names: &[&str], files: &[&str]) -> (PowerLoss, String) {
+    let loss = driver.supervisor.lose_power(&Vec::from_iter(names.iter().map(|name| name.to_string())));
+    let mut disk = driver.supervisor.export_disk().unwrap();
+    disk.lose_power(1, Duration::MAX);
+    (loss, outcomes(&disk, 0, files).concat())
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_power_loss_undoes_only_the_changes_of_its_commands_also_in_a_copy() {
+    let changes = "
+os.fsync(put('synced', b'yes')); put('synced', b'no', os.O_APPEND); put('old', b'new', os.O_TRUNC)
+os.unlink('gone'); os.unlink('link'); os.rename('folder', 'moved'); put('new', b'x'); put('sdk.jsonl', b'{}')
+os.close(put('/dev/shm/outside', b'x')); os.rename('/dev/shm/outside', 'target'); os.chmod('synced', 0o400)";
+    let set_up = "
+os.mkdir('folder'); os.close(put('old', b'old')); os.link('old', 'link')
+for name in ('gone', 'folder/file', 'target'): os.close(put(name, b'kept'))";
+    let other = "os.fsync(file('own')); put('own', b'unsynced')";
+    let original = machines(1, &[("setup", set_up), ("app", changes), ("other", other)]);
+    let copy = original.copier(original.supervisor.snapshot(&PageStore::new(1 << 30)).unwrap());
+    let check = |mut driver: Driver| {
+        let files = ["synced", "old", "link", "gone", "folder/file", "target", "new", "sdk.jsonl", "own"];
+        let (loss, contents) = cut_power(&mut driver, &["app"], &files);
+        assert_eq!(contents, "yes old old kept kept kept - {} unsynced");
+        assert_eq!([loss.bytes, loss.changes], [6, 6]);
+        assert_eq!(format!("{:?}", driver.supervisor.file_writers()), r#"{{"app"}, {"app", "setup"}, {"other"}}"#);
+        assert_eq!(cut_power(&mut driver, &["other"], &["own"]).1, "");
+    };
+    check(original);
+    check(copy());
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_shared_file_loses_its_writes_only_if_all_of_its_users_lose_power() {
+    let scripts = [
+        ("early", "put('shared', b'old')"),
+        ("app", "os.mkdir('folder'); put('shared', b'er', os.O_APPEND); put('own', b'x')"),
+        ("late", "os.fsync(put('folder/file', b'kept'))"),
+    ];
+    let files = ["shared", "own", "folder/file"];
+    let (loss, contents) = cut_power(&mut machines(1, &scripts), &["app"], &files);
+    assert_eq!(contents, "older - kept");
+    assert_eq!(Vec::from_iter(loss.shared_with), ["early"]);
+    assert_eq!(cut_power(&mut machines(1, &scripts), &["app", "early"], &files).1, "old - kept");
+    // On one machine, the fsync has also committed the creation of `own`.
+    assert_eq!(cut_power(&mut machines(1, &scripts), &["app", "late"], &files).1, "older  kept");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn sqlite_keeps_its_commits_only_if_it_syncs() {
+    let rows_after_loss = |seed, pragmas: &str| {
+        let open = "import sqlite3; db = sqlite3.connect('db', isolation_level=None)\n";
+        let set_up = format!("{open}db.execute('create table rows (text)'); db.close()");
+        let insert = format!(
+            "{open}db.executescript('{pragmas}')
+for _ in range(9): db.execute('insert into rows values (?)', ['x' * 3000])
+os._exit(0)"
+        );
+        let mut driver = machines(seed, &[("setup", &set_up), ("app", &insert)]);
+        driver.supervisor.lose_power(&["app".to_owned()]);
+        let query =
+            "print(*db.execute('select count(*), integrity_check from rows, pragma_integrity_check').fetchone())";
+        let check = driver.python(&format!("{open}{query}"));
+        driver.finish(check);
+        driver.output
+    };
+    assert!(rows_after_loss(1, "pragma synchronous = off").starts_with("0 "));
+    for seed in 1..=4 {
+        for mode in ["delete", "wal"] {
+            let pragmas = format!("pragma journal_mode = {mode}; pragma synchronous = extra");
+            assert_eq!(rows_after_loss(seed, &pragmas), "9 ok\n", "{mode}");
+        }
+    }
 }

@@ -21,6 +21,11 @@ fn relay_events() -> Vec<ProtocolEvent> {
 }
 
 fn plan(scenario: &Scenario, has_virtual_time: bool) -> (Vec<Point>, Vec<String>) {
+    plan_with_files(scenario, has_virtual_time, if has_virtual_time { &[&["relay"]] } else { &[] })
+}
+
+fn plan_with_files(scenario: &Scenario, has_virtual_time: bool, files: &[&[&str]]) -> (Vec<Point>, Vec<String>) {
+    let file_writers = &files.iter().map(|names| names.iter().map(|name| name.to_string()).collect()).collect();
     let events = &relay_events();
     let planner = &Planner {
         application: &scenario.application,
@@ -31,7 +36,7 @@ fn plan(scenario: &Scenario, has_virtual_time: bool) -> (Vec<Point>, Vec<String>
     let baseline = Observed { events, frames: &[], traffic: &Traffic::default() };
     let mut points = planner.first_faults(events);
     let load = Duration::from_secs(5);
-    let notes = SituationPlanner { planner, baseline, load, has_virtual_time }.extend(&mut points);
+    let notes = SituationPlanner { planner, baseline, load, has_virtual_time, file_writers }.extend(&mut points);
     (points, notes)
 }
 
@@ -156,4 +161,31 @@ fn failures_have_one_cause_only_if_one_mistake_explains_them() {
         let slugs = [first.0, second.0];
         assert_eq!(count_causes(&[first, second]), count, "{slugs:?}");
     }
+}
+
+#[test]
+fn the_processes_that_share_files_lose_power_together_unless_a_crash_has_failed() {
+    let text = "version = 1\nname = 's'\nrun = { duration = '5s' }\ncluster = { nodes = 1 }\nprocesses = [
+        { name = 'relay', command = ['true'], restart = 'always' },
+        { name = 'api', command = ['true'], restart = 'always' },
+        { name = 'db', command = ['true'], restart = 'always', role = 'helper' },
+        { name = 'load', command = ['true'] },
+    ]";
+    let scenario = Scenario::parse("s.toml", text).unwrap();
+    let power_losses = |points: &[Point]| {
+        let own = points.iter().filter(|point| point.situation == Some(Situation::PowerLoss));
+        Vec::from_iter(own.map(|point| point.condition.split_once(" and then ").unwrap().1.to_owned()))
+    };
+    assert_eq!(power_losses(&plan_with_files(&scenario, true, &[]).0), [""; 0]);
+
+    let files: &[&[&str]] = &[&["relay", "api", "setup"], &["db", "setup"], &["load"]];
+    let (points, notes) = plan_with_files(&scenario, true, files);
+    assert_eq!(power_losses(&points), ["api and relay lose power", "db loses power"].repeat(2));
+    assert_eq!(notes, ["a power loss of load, because load has no `restart` policy"]);
+
+    let mut schedule = Schedule::default();
+    schedule.add(points);
+    let typical = schedule.next_round();
+    schedule.record_failure(typical.iter().find(|point| point.label == "crash later").unwrap());
+    assert_eq!(power_losses(&[typical, schedule.next_round()].concat()), [""; 0]);
 }

@@ -1,0 +1,66 @@
+//! Notes which commands write files. Unlike the tracking of unsynced changes, this is always on.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use crate::{guest::FileId, kernel::Restored};
+
+/// For each file of the data folder that was written after the start-up, the names of the commands that have ever had
+/// it open for writing.
+pub type FileWriters = BTreeSet<BTreeSet<String>>;
+
+#[derive(Clone, Default)]
+pub(super) struct Writers {
+    files: BTreeMap<FileId, FileUse>,
+    /// This is kept apart from `files`, because a snapshot drops the ids of deleted files.
+    pub sets: FileWriters,
+    /// By the name of a command, the first file outside the fresh folders that it has changed.
+    pub outside: BTreeMap<String, PathBuf>,
+}
+
+#[derive(Clone, Default)]
+struct FileUse {
+    commands: BTreeSet<String>,
+    /// Whether `sets` has `commands`.
+    is_listed: bool,
+}
+
+impl Writers {
+    /// Returns whether [`Self::note`] would change nothing.
+    pub fn knows(&self, file: FileId, command: &str) -> bool {
+        self.files.get(&file).is_some_and(|known| known.is_listed && known.commands.contains(command))
+    }
+
+    /// Notes that a command writes a file of the data folder, or opens it for that.
+    pub fn note(&mut self, file: FileId, command: &str) {
+        let known = self.files.entry(file).or_default();
+        known.commands.insert(command.to_owned());
+        known.is_listed = true;
+        self.sets.insert(known.commands.clone());
+    }
+
+    /// Forgets an earlier file that had the same id.
+    pub fn note_creation(&mut self, file: FileId) {
+        self.files.remove(&file);
+    }
+
+    pub fn note_outside(&mut self, path: &Path, command: &str) {
+        // Python writes the cache of a library only in the first run that imports it.
+        if !path.iter().any(|name| name == "__pycache__") {
+            self.outside.entry(command.to_owned()).or_insert_with(|| path.to_owned());
+        }
+    }
+
+    pub fn end_start_up(&mut self) {
+        self.sets.clear();
+        self.files.values_mut().for_each(|known| known.is_listed = false);
+    }
+
+    pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
+        self.files.extend(restored.files(&saved.files));
+        self.sets.extend(saved.sets.iter().cloned());
+        self.outside.extend(saved.outside.clone());
+    }
+}
