@@ -83,11 +83,16 @@ impl PublisherPlan {
 
 /// Publishes until the load phase ends, then waits for the last outcomes.
 pub async fn run<P: Platform>(platform: P, plan: PublisherPlan, workload: Rc<WorkloadState>) {
-    let _busy = BusyGuard::new(&workload);
+    let busy = BusyGuard::new(&workload);
     let rng = Pcg64::new(u128::from(platform.random()), 0);
     let mut publisher =
         Publisher { platform, plan, workload, rng, retries: VecDeque::new(), blocked: false, leaving: Rc::default() };
     publisher.run().await;
+    drop(busy);
+    // The end of a simulated process would also end the tasks that watch its stalled channels.
+    if publisher.plan.conduct.stall_timeout().is_some() {
+        std::future::pending::<()>().await;
+    }
 }
 
 struct Publisher<P: Platform> {
