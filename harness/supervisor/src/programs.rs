@@ -42,8 +42,8 @@ pub(crate) type SavedPrograms = Programs<Handle>;
 #[derive(Clone)]
 pub(crate) struct Programs<O = File> {
     seed: u64,
-    /// Whether commands get the variables of this process.
-    pub inherits_environment: bool,
+    /// See [`Supervisor::dedicate`](crate::Supervisor::dedicate).
+    pub is_dedicated: bool,
     /// Indexed by [`ProcessId`].
     commands: Vec<Command<O>>,
     processes: BTreeMap<Pid, Process>,
@@ -92,7 +92,7 @@ pub(crate) struct Context<'a> {
 impl Programs {
     pub fn new(seed: u64) -> Self {
         let processes = BTreeMap::new();
-        Self { seed, inherits_environment: true, commands: Vec::new(), processes, exited_cpu_time: Duration::ZERO }
+        Self { seed, is_dedicated: false, commands: Vec::new(), processes, exited_cpu_time: Duration::ZERO }
     }
 
     /// Returns the number of commands so far with this name.
@@ -137,7 +137,7 @@ impl Programs {
         let commands = commands.collect::<Result<_, _>>()?;
         Ok(Programs {
             seed: self.seed,
-            inherits_environment: self.inherits_environment,
+            is_dedicated: self.is_dedicated,
             commands,
             processes: self.processes.clone(),
             exited_cpu_time: Duration::ZERO,
@@ -145,7 +145,7 @@ impl Programs {
     }
 
     pub fn restore(saved: &SavedPrograms, restored: &Restored) -> io::Result<Self> {
-        let mut programs = Self { inherits_environment: saved.inherits_environment, ..Self::new(saved.seed) };
+        let mut programs = Self { is_dedicated: saved.is_dedicated, ..Self::new(saved.seed) };
         programs.adopt(saved, restored).map(|_| programs)
     }
 

@@ -1,6 +1,9 @@
 //! Finds the descriptors that a call or an epoll instance watches, and whether they are ready.
 
-use std::{io, os::fd::AsFd};
+use std::{
+    io,
+    os::fd::{AsFd, OwnedFd},
+};
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -28,6 +31,12 @@ pub(crate) struct Registration {
 /// A descriptor that a call waits for.
 pub(crate) struct Interest {
     pub fd: u64,
+    events: PollFlags,
+}
+
+/// A copy of a descriptor that a call waits for.
+pub(crate) struct Probe {
+    fd: OwnedFd,
     events: PollFlags,
 }
 
@@ -72,6 +81,21 @@ impl Wait {
     ///
     /// This polls copies of the descriptors, which is much cheaper than the three ptrace stops of an attempt.
     pub fn would_still_sleep(&self) -> bool {
+        let is_idle = |probe: &Probe| ready_events(&probe.fd, probe.events).is_ok_and(|events| events.is_empty());
+        match self.probes.get() {
+            Some(kept) => kept.as_ref().is_some_and(|probes| probes.iter().all(is_idle)),
+            None => self.open_probes().is_some_and(|probes| probes.iter().all(is_idle)),
+        }
+    }
+
+    /// Returns copies of the call's descriptors, and keeps them until the call ends. The kernel also keeps a file open
+    /// while a call waits for it.
+    pub fn kept_probes(&self) -> Option<&[Probe]> {
+        self.probes.get_or_init(|| self.open_probes()).as_deref()
+    }
+
+    /// Returns `None` if only an attempt shows whether the call can finish.
+    fn open_probes(&self) -> Option<Vec<Probe>> {
         let is_decided_by_poll = match self.progress {
             // A write can succeed although the socket does not count as writable.
             Some(progress) => {
@@ -80,16 +104,20 @@ impl Wait {
             }
             None => matches!(self.kind, WaitKind::Poll | WaitKind::Select | WaitKind::Epoll | WaitKind::Accept),
         };
-        if !is_decided_by_poll {
-            return false;
-        }
-        let interests = self.interests();
-        let is_idle = |interest: &Interest| {
-            let events = self.caller.duplicate(interest.fd).and_then(|fd| ready_events(fd, interest.events));
-            events.is_ok_and(|events| events.is_empty())
-        };
-        interests.len() <= PROBES_MAX && interests.iter().all(is_idle)
+        let interests = is_decided_by_poll.then(|| self.interests()).filter(|all| all.len() <= PROBES_MAX)?;
+        let open = |Interest { fd, events }| Some(Probe { fd: self.caller.duplicate(fd).ok()?, events });
+        interests.into_iter().map(open).collect()
     }
+}
+
+/// Returns for each of `calls` whether none of its descriptors is ready. This takes one system call.
+pub(crate) fn are_idle(calls: &[&[Probe]]) -> Vec<bool> {
+    let mut fds: Vec<_> = calls.iter().copied().flatten().map(|probe| PollFd::new(&probe.fd, probe.events)).collect();
+    let has_polled = retry_on_intr(|| poll(&mut fds, Some(&Timespec::default()))).is_ok();
+    let mut results = fds.iter();
+    let mut count_ready =
+        |probes: &[Probe]| results.by_ref().take(probes.len()).filter(|fd| !fd.revents().is_empty()).count();
+    calls.iter().map(|probes| count_ready(probes) == 0 && has_polled).collect()
 }
 
 /// Polls a descriptor without waiting. Errors and hang-ups are always reported.

@@ -51,7 +51,7 @@ spawn(fun() ->
             os:putenv("ERL_INETRC", os:getenv("FERRET_INETRC")),
             LinkPlugins(os:getenv("FERRET_PLUGINS"), os:getenv("RABBITMQ_PLUGINS_DIR")),
             try rabbit:boot() catch _:_ -> erlang:halt(1) end,
-            %% The monitor would start a shell every few seconds, to ask for the free space of a disk in memory.
+            %% The monitor would start a shell every few seconds, to read a figure that never changes.
             rabbit_disk_monitor:set_enabled(false),
             spawn(fun() -> Watch([]) end),
             <<>>;

@@ -32,6 +32,12 @@ const PLUGINS_FILE: &str = "enabled_plugins";
 /// Peer discovery starts a second VM, which must not ask a name server either.
 const RESOLVER_FILE: &str = "inetrc";
 
+/// RabbitMQ runs `df`, whose real figures would make two runs differ. This one reports 64 GiB of free space.
+const DF_SCRIPT: &str = "#!/bin/sh
+echo 'Filesystem 1024-blocks Used Available Capacity Mounted on'
+echo 'disk 134217728 67108864 67108864 50% /'
+";
+
 /// The programs and the bridged ports of a session.
 pub(super) struct Vm {
     pub command: ProcessId,
@@ -55,6 +61,7 @@ pub(super) enum VmError {
 pub(super) fn first_disk(configuration: &str) -> Disk {
     let mut disk = Disk::default();
     disk.add_file(CONFIGURATION_FILE, 0o644, configuration.as_bytes());
+    disk.add_file("bin/df", 0o755, DF_SCRIPT.as_bytes());
     disk.add_file(PLUGINS_FILE, 0o644, b"[].\n");
     disk.add_file(
         RESOLVER_FILE,
@@ -71,7 +78,7 @@ pub(super) fn start(session: &mut Session, installation: &Installation, modules:
     let mapper_port = session.listen_delayed()?;
     let open_port = |node| session.listen_delayed().map(|port| (NodeId(node), port));
     let peer_ports = (1..=NODES_MAX).map(open_port).collect::<io::Result<_>>()?;
-    session.clear_environment();
+    session.dedicate();
     let command = session.spawn(program(installation, &data, agent_port, mapper_port))?;
 
     let mut stepper = Stepper { session, now: Duration::ZERO, output: Vec::new() };
@@ -127,7 +134,7 @@ impl Stepper<'_> {
 fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_port: u16) -> Program {
     let file = |name: &str| data.join(name).display().to_string();
     let variables = [
-        ("PATH", format!("{}:/usr/bin:/bin", installation.erlang.display())),
+        ("PATH", format!("{}:{}:/usr/bin:/bin", file("bin"), installation.erlang.display())),
         ("HOME", data.display().to_string()),
         ("LANG", "C.UTF-8".to_owned()),
         ("TZ", "UTC0".to_owned()),

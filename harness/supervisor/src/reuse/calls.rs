@@ -48,8 +48,8 @@ impl Session {
         }
     }
 
-    pub fn clear_environment(&mut self) {
-        self.call(Request::ClearEnvironment);
+    pub fn dedicate(&mut self) {
+        self.call(Request::Dedicate);
     }
 
     /// Like [`Self::reseed`], for a point within the start-up at which runs differ.

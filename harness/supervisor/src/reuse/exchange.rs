@@ -21,7 +21,7 @@ pub(super) struct Exchange {
 #[derive(Clone, PartialEq)]
 pub(super) enum Request {
     DataFolder,
-    ClearEnvironment,
+    Dedicate,
     Branch(u64),
     Connect(u16),
     FreePort,
@@ -108,7 +108,7 @@ impl Request {
     pub fn apply(&self, supervisor: &mut Supervisor) -> Reply {
         let result = match *self {
             Self::DataFolder => Ok(Reply::Path(supervisor.data_folder().to_owned())),
-            Self::ClearEnvironment => done(|| supervisor.clear_environment()),
+            Self::Dedicate => done(|| supervisor.dedicate()),
             Self::Branch(seed) => done(|| supervisor.reseed(seed)),
             Self::Connect(port) => supervisor.connect(port).map(Reply::Connection),
             Self::FreePort => supervisor.free_port().map(Reply::Port),

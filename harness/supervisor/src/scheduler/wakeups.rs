@@ -12,6 +12,7 @@ use crate::{
     guest::{GuestPtr, PAGE, call::WaitKind},
     log::{Log, Seconds},
     programs::Programs,
+    readiness::are_idle,
     wait::Wait,
 };
 
@@ -86,6 +87,23 @@ impl Scheduler {
             let may_have_ended = parked.wait.is_polled() && (is_related || parked.wait.kind == WaitKind::Lock);
             parked.retry |= may_have_ended && Some(index) != self.current;
             thread.signalled |= is_related && owner.gets_kernel_signals();
+        }
+    }
+
+    /// Cancels the retries of the calls whose descriptors are not ready, so that those threads are not drawn.
+    pub fn cancel_idle_retries(&mut self) {
+        let mut retries = Vec::new();
+        let mut calls = Vec::new();
+        for thread in &mut self.threads {
+            if let State::Parked(Parked { wait, retry: retry @ true, .. }) = &mut thread.state
+                && let Some(probes) = wait.kept_probes()
+            {
+                retries.push(retry);
+                calls.push(probes);
+            }
+        }
+        if !calls.is_empty() {
+            retries.into_iter().zip(are_idle(&calls)).for_each(|(retry, is_idle)| *retry = !is_idle);
         }
     }
 

@@ -65,6 +65,10 @@ impl Supervisor {
         }
         let expired = wait.deadline.is_some_and(|deadline| self.clock.reach(deadline));
         let needs_attempt = match wakeup {
+            None if self.programs.is_dedicated && wait.caller.registers.number() == Sysno::epoll_wait as u64 => {
+                wait.kept_probes();
+                !wait.would_still_sleep()
+            }
             None => !wait.is_emulated(),
             Some(Wakeup { signalled: true, .. }) => true,
             Some(Wakeup { retry, .. }) if wait.is_emulated() => retry,

@@ -218,16 +218,19 @@ impl Supervisor {
         self.launch(&program, self.programs.starts(name), None)
     }
 
-    /// Starts later commands with only the variables that the caller gives them.
+    /// Prepares the supervisor for a server that Ferret configures itself. Call it before the first command.
+    ///
+    /// Commands then get only the variables that the caller gives them. The scheduler does not draw a thread whose
+    /// descriptors are not ready. That is faster, but stored seeds of applications depend on those draws.
     #[doc(hidden)]
-    pub fn clear_environment(&mut self) {
-        self.programs.inherits_environment = false;
+    pub fn dedicate(&mut self) {
+        self.programs.is_dedicated = true;
     }
 
     /// `ordinal` is the number of earlier starts. With `seed`, that decides the command's random bytes.
     fn launch(&mut self, program: &Program, ordinal: usize, seed: Option<u64>) -> io::Result<ProcessId> {
         let inherited = env::vars_os().filter(|(name, _)| !OWN_VARIABLES.iter().any(|own| name == own));
-        let inherited = inherited.filter(|_| self.programs.inherits_environment);
+        let inherited = inherited.filter(|_| !self.programs.is_dedicated);
         let Launched { tracee, output } = self.init.spawn(&program.words, inherited, &program.env, &program.folder)?;
         let command = self.programs.add_command(program, ordinal, tracee.pid, output);
         seed.into_iter().for_each(|seed| self.programs.command_mut(command).reseed(seed));

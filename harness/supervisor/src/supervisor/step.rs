@@ -62,6 +62,9 @@ impl Supervisor {
             if self.report.ends_step() {
                 return Ok(());
             }
+            if self.programs.is_dedicated {
+                self.scheduler.cancel_idle_retries();
+            }
             if !self.scheduler.choose(now, &mut self.log) {
                 let has_outside = self.sockets.outside().has_contacts();
                 if self.scheduler.start_audit(now, &self.programs, has_outside, &mut self.log) {
