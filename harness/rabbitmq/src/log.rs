@@ -12,7 +12,7 @@ const LEVELS: [(&str, &str); 8] = [
     ("emergency", "ERROR"),
 ];
 /// A crash's reason is cut after this many characters.
-const REASON_CHARACTERS_MAX: usize = 240;
+const REASON_CHARACTERS_MAX: usize = 160;
 
 /// A line such as `2026-01-01 00:00:00.000000+00:00 [info] <0.209.0> Starting`.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,7 +55,10 @@ pub fn crashes(texts: &[&str]) -> Vec<Crash> {
         let report: Vec<&str> = report.take_while(|message| !message.starts_with("ancestors:")).collect();
         let initial_call = report.iter().find_map(|message| message.strip_prefix("initial call: "))?;
         let exception = report.iter().position(|message| message.starts_with("exception "))?;
-        let reason = report[exception..].join(" ").chars().take(REASON_CHARACTERS_MAX).collect();
+        let mut reason = report[exception..].join(" ");
+        if let Some((end, _)) = reason.char_indices().nth(REASON_CHARACTERS_MAX) {
+            reason.replace_range(end.., "…");
+        }
         Some(Crash { line, initial_call: initial_call.to_owned(), reason })
     };
     (0..texts.len()).filter_map(crash_at).collect()

@@ -11,7 +11,7 @@ use ferret_sim::LogLine;
 use warren_platform::NodeId;
 
 /// The number of kinds of crash that an explanation describes.
-const SHOWN: usize = 3;
+const SHOWN: usize = 2;
 
 /// Adds the nodes' logs, and the finding about the crashes in them.
 pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>) {
@@ -54,7 +54,7 @@ fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Invarian
         checked: logs.len() as u64,
         unit: "logs".to_owned(),
         lost: (count > 0).then(|| format!("{count} Erlang {processes} crashed")),
-        explanation: (count > 0).then(|| kinds.iter().map(describe).collect::<Vec<_>>().join(". ")),
+        explanation: (count > 0).then(|| kinds.iter().map(describe).collect::<Vec<_>>().join(" ")),
         witness: Vec::new(),
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct ExternalNodes {
     booting: BTreeMap<NodeId, Nanos>,
     /// The nodes whose last process exited before it accepted clients.
     failed: BTreeSet<NodeId>,
-    /// For how long rolling restarts have waited for boots.
+    /// For how long rolling restarts have waited for nodes to stop and to boot.
     rolling_delay: Duration,
 }
 
@@ -112,7 +112,7 @@ impl Nemesis {
     /// the `remaining` nodes.
     pub(super) fn delays_rolling_restart(&mut self, fault: u32, remaining: &mut VecDeque<NodeId>) -> bool {
         let stuck = self.booting().find(|(_, lasted)| *lasted > BOOT_TIMEOUT).map(|(node, _)| node);
-        let Some(external) = self.external.as_mut().filter(|_| !remaining.is_empty()) else { return false };
+        let Some(external) = &self.external else { return false };
         if let Some(node) = stuck.or(external.failed.first().copied()) {
             remaining.clear();
             let note = format!("restarted no more nodes, because {node} did not come back");
@@ -121,8 +121,13 @@ impl Nemesis {
         }
         let waits = !external.booting.is_empty();
         if waits {
-            external.rolling_delay += self.scenario.run.tick;
+            self.delay_timeline();
         }
         waits
+    }
+
+    /// Extends the load by a tick in which a rolling restart has waited for a node.
+    pub(super) fn delay_timeline(&mut self) {
+        self.external.iter_mut().for_each(|external| external.rolling_delay += self.scenario.run.tick);
     }
 }

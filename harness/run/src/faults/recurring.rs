@@ -43,6 +43,8 @@ enum RecurringAction {
         stop: bool,
         /// The node that is shutting down, and the deadline at which it is killed.
         stopping: Option<(NodeId, Nanos)>,
+        /// Whether the pause begins only when the restarted node has booted.
+        awaits_boot: bool,
     },
     AimedPowerLoss(FileWatch),
     Drain(Vec<Demand>),
@@ -81,7 +83,14 @@ impl Nemesis {
                     let note = format!("restarted nodes were upgraded from {from} to the current Warren");
                     self.impairments.effect(fault).notes.push(note);
                 }
-                RecurringAction::Rolling { remaining, down: *down, pause: *pause, stop: *stop, stopping: None }
+                RecurringAction::Rolling {
+                    remaining,
+                    down: *down,
+                    pause: *pause,
+                    stop: *stop,
+                    stopping: None,
+                    awaits_boot: false,
+                }
             }
             Action::Operate { node, admin_action } if self.send_admin_request(fault, node, *admin_action) => {
                 RecurringAction::AdminAction { node: node.nodes[0], admin_action: *admin_action }
@@ -108,16 +117,14 @@ impl Nemesis {
             };
             self.acted = true;
             if let RecurringAction::Rolling { down, stopping: stopping @ Some(_), .. } = &mut kind {
-                let after = self.poll_stop(position, stopping).unwrap_or(*down);
+                let after = self.poll_stop(position, stopping).inspect(|_| self.delay_timeline()).unwrap_or(*down);
                 self.active[position].recurring =
                     Some(Recurring { next: Nanos(next.0.max(now.0) + nanos(after)), kind });
                 continue;
             }
-            if let RecurringAction::Rolling { remaining, .. } = &mut kind
-                && self.active[position].resources.is_empty()
-                && self.delays_rolling_restart(fault, remaining)
-            {
-                let next = Nanos(now.0 + nanos(self.scenario.run.tick));
+            if let RecurringAction::Rolling { remaining, pause, awaits_boot: awaits_boot @ true, .. } = &mut kind {
+                *awaits_boot = self.delays_rolling_restart(fault, remaining);
+                let next = Nanos(now.0 + nanos(if *awaits_boot { self.scenario.run.tick } else { *pause }));
                 self.active[position].recurring = Some(Recurring { next, kind });
                 continue;
             }
@@ -147,8 +154,10 @@ impl Nemesis {
                     let has_reply = self.record_admin_reply(fault, *node, *admin_action);
                     (Vec::new(), (!has_reply).then_some(self.scenario.run.tick))
                 }
-                RecurringAction::Rolling { remaining, pause, .. } if !was_idle => {
-                    (Vec::new(), (!remaining.is_empty()).then_some(*pause))
+                RecurringAction::Rolling { remaining, pause, awaits_boot, .. } if !was_idle => {
+                    *awaits_boot = self.external.is_some();
+                    let wait = if *awaits_boot { self.scenario.run.tick } else { *pause };
+                    (Vec::new(), (!remaining.is_empty()).then_some(wait))
                 }
                 RecurringAction::Rolling { remaining, stop: true, stopping, .. } if !remaining.is_empty() => {
                     *stopping = remaining.pop_front().map(|node| (node, self.request_stop(fault, node)));

@@ -21,6 +21,7 @@ mod network;
 mod power_loss;
 mod processes;
 mod reuse;
+mod servers;
 mod snapshots;
 mod stacks;
 mod tcp;
