@@ -71,7 +71,11 @@ def classic_queue() -> None:
     connect(1).queue_declare("jobs", durable=True)
     channel = connect(2)
     start_fault(channel)
+    began = time.monotonic()
     receive(channel, "jobs", 2)
+    waited = time.monotonic() - began
+    if waited > 2:
+        sys.exit(f"the queue was unavailable for {waited:.1f} s")
 
 
 def silent_node() -> None:
