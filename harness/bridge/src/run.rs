@@ -31,7 +31,7 @@ use crate::{
     reference::{Reference, References},
     stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
-    support::{SupportError, check_support},
+    support::{check_support, rabbitmq_for},
 };
 
 /// What a run may take over from other runs.
@@ -119,8 +119,7 @@ fn run_once(
     let simulate = || {
         release_of(scenario)?;
         check_support(scenario)?;
-        let find_rabbitmq = || Installation::for_scenario(scenario).map_err(SupportError::from);
-        let rabbitmq = scenario.uses_rabbitmq().then(find_rabbitmq).transpose()?;
+        let rabbitmq = scenario.uses_rabbitmq().then(|| rabbitmq_for(scenario)).transpose()?;
         // The name must be drawn on this thread, whose randomness is real.
         let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
@@ -270,10 +269,14 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         mark_unreplayable(&mut output.record, &mut observations, why);
     }
     // The evaluation has already reported a failure of the simulation.
-    if let Err(error) = result
-        && !matches!(error, Error::Simulation(_))
-    {
-        abandon(&mut output.record, error);
+    match result {
+        Ok(_) | Err(Error::Simulation(_)) => {}
+        // The faults may have caused this, so the results so far stay valid.
+        Err(error @ Error::NodeFailed { .. }) => {
+            output.record.verdict = output.record.verdict.max(Verdict::Undecided);
+            output.record.reasons.push(error.to_string());
+        }
+        Err(error) => abandon(&mut output.record, error),
     }
     observations.application.notes.extend(report_late_wakeups(&mut output.record, programs.late_wakeups));
     Ok(Judged { output, observations })

@@ -1,6 +1,7 @@
 //! Checks, before a run, that this machine can run a scenario's processes and RabbitMQ nodes in virtual time.
 
 use ferret_app::internal::{ProgramError, check_programs};
+use ferret_engine::Support;
 use ferret_model::Scenario;
 use ferret_supervisor::internal::Unsupported;
 
@@ -15,6 +16,9 @@ pub enum SupportError {
     /// RabbitMQ is missing, or does not suit the scenario.
     #[error(transparent)]
     RabbitMq(#[from] InstallationError),
+    /// A step needs something that RabbitMQ in virtual time lacks.
+    #[error("{path}:{line}: `{kind}` is not possible on RabbitMQ in virtual time: {reason}")]
+    Step { path: String, line: u32, kind: &'static str, reason: &'static str },
     /// The supervisor does not work on this machine. `path` is the scenario's file.
     #[error("{path}: {reason}. `ferret doctor` gives the remedy")]
     Machine { path: String, reason: Unsupported },
@@ -39,4 +43,20 @@ pub fn check_support(scenario: &Scenario) -> Result<(), SupportError> {
 /// If there is none.
 pub fn installed_rabbitmq() -> Result<String, SupportError> {
     Ok(Installation::find()?.version)
+}
+
+/// Returns the installation for a run on RabbitMQ, if that supports every step. The swarm must have been drawn.
+pub(crate) fn rabbitmq_for(scenario: &Scenario) -> Result<Installation, SupportError> {
+    let support = Support::simulated_rabbitmq();
+    for step in &scenario.steps {
+        if let Some(reason) = support.refusal(&step.needs()) {
+            return Err(SupportError::Step {
+                path: scenario.path.clone(),
+                line: step.line,
+                kind: step.action.kind(),
+                reason,
+            });
+        }
+    }
+    Ok(Installation::for_scenario(scenario)?)
 }

@@ -326,7 +326,9 @@ impl<'a> SimBackend<'a> {
         let is_external = !self.sees_replicas();
         let mut faults = self.nemesis.records();
         let mut history = self.recorder.close();
-        history.stored_at_end = self.sampler.stored(&self.world);
+        if !is_external {
+            history.stored_at_end = self.sampler.stored(&self.world);
+        }
         history.samples = self.sampler.finish();
         let zero = self.workload_state.load_began.get().unwrap_or_default();
         history.rebase_time(zero);

@@ -12,7 +12,7 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_model::Scenario;
-use ferret_record::Verdict;
+use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
 
@@ -20,7 +20,7 @@ use super::{BOOT_SEED, Cluster, Installation, Remains, add_logs};
 use crate::{
     error::{Error, simulation_error},
     run::{Sharing, abandon, combined, report_late_wakeups},
-    support::{SupportError, check_support},
+    support::{check_support, rabbitmq_for},
 };
 
 /// Runs a scenario without processes on RabbitMQ, on a dedicated thread, until it finishes or `stop` is set.
@@ -39,7 +39,7 @@ pub fn run_builtin(
     let scenario = &options.scenario_for_seed(scenario, seed);
     let attempt = |reuse| {
         check_support(scenario)?;
-        let installation = Installation::for_scenario(scenario).map_err(SupportError::from)?;
+        let installation = rabbitmq_for(scenario)?;
         let sharing = Sharing { reuse, ..sharing.clone() };
         let trial = Trial { scenario: scenario.clone(), installation, seed, options: *options, sharing };
         let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
@@ -94,10 +94,11 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     progress.enter(Phase::Judging);
     let booting = backend.booting_nodes();
     let mut raw = backend.into_raw_run();
+    let mut start_error = None;
     match completed(result) {
         Ok(is_complete) => raw.stopped = !is_complete,
         Err(Error::Simulation(error)) => raw.failure = Some(error),
-        Err(error) => return Err(error),
+        Err(error) => start_error = Some(error),
     }
     let is_complete = !raw.stopped && raw.failure.is_none();
     let zero = raw.load_began;
@@ -117,6 +118,22 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
             Error::Supervisor { reason: format!("the run is not replayable: {}", programs.outside.join(", ")) },
         );
     }
-    report_late_wakeups(record, programs.late_wakeups);
+    start_error.into_iter().for_each(|error| abandon(record, error));
+    let late_wakeups = report_late_wakeups(record, programs.late_wakeups);
+    record.invariants.extend(late_wakeups.into_iter().next().map(late_wakeup_warning));
     Ok(output)
+}
+
+fn late_wakeup_warning(explanation: String) -> InvariantResult {
+    InvariantResult {
+        name: "supervisor".to_owned(),
+        promise: "each thread runs when Linux would run it".to_owned(),
+        verdict: InvariantVerdict::Holds,
+        required: false,
+        checked: 1,
+        unit: "run".to_owned(),
+        lost: Some("a thread of a node was woken late".to_owned()),
+        explanation: Some(explanation),
+        witness: Vec::new(),
+    }
 }

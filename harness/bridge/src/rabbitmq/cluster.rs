@@ -25,6 +25,7 @@ use warren_types::ROOT;
 use super::{
     Clusters,
     agent::{AgentError, Request},
+    findings::LOG_LINES_MAX,
     installation::Installation,
     node::{self, Node},
     vm::{self, AMQP_PORT, LEAD_TIME, Vm, VmError},
@@ -32,9 +33,6 @@ use super::{
 
 /// How often a node that waits for its first start looks at its predecessor.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
-/// A node's further lines are dropped, so that one that logs in a loop cannot use up the memory.
-const LOG_LINES_MAX: usize = 200_000;
-
 pub(crate) struct Cluster {
     pub installation: Installation,
     /// The `rabbitmq.conf` of every node.
@@ -70,6 +68,8 @@ struct NodeState {
     starts: u32,
     /// Drawn by its last process, for a power loss.
     loss_seed: u64,
+    /// The clock of its last process, which a fault may have skewed.
+    clock: Option<SimPlatform>,
     log: Vec<LogLine>,
 }
 
@@ -99,7 +99,8 @@ impl Cluster {
         ];
         let configuration = configuration(scenario, &lines);
         let disk = vm::first_disk(&configuration);
-        let state = || NodeState { process: None, disk: disk.clone(), starts: 0, loss_seed: 0, log: Vec::new() };
+        let state =
+            || NodeState { process: None, disk: disk.clone(), starts: 0, loss_seed: 0, clock: None, log: Vec::new() };
         let view = Rc::default();
         Rc::new(Self {
             installation,
@@ -206,11 +207,12 @@ impl Cluster {
     }
 
     /// Returns the files with which the process starts.
-    pub(super) fn begin_life(&self, id: NodeId, process: &Rc<Node>, loss_seed: u64) -> Disk {
+    pub(super) fn begin_life(&self, id: NodeId, process: &Rc<Node>, platform: &SimPlatform) -> Disk {
         let mut nodes = self.nodes.borrow_mut();
         let state = nodes.get_mut(&id).expect("the node is a member");
         state.process = Some(Rc::clone(process));
-        state.loss_seed = loss_seed;
+        state.loss_seed = platform.random();
+        state.clock = Some(platform.clone());
         state.disk.clone()
     }
 
@@ -270,9 +272,9 @@ impl ExternalBroker for Cluster {
     }
 
     fn lose_power(&self, node: NodeId) -> u64 {
-        let now = Duration::from_nanos((self.world().clock)().0);
         let mut nodes = self.nodes.borrow_mut();
         let state = nodes.get_mut(&node).expect("the node is a member");
+        let now = state.clock.as_ref().map_or(Duration::ZERO, Platform::now);
         state.disk.lose_power(self.seed ^ state.loss_seed, EPOCH + now)
     }
 

@@ -10,6 +10,8 @@ use ferret_record::{InvariantResult, InvariantVerdict};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
 
+/// A node's further lines are dropped, so that one that logs in a loop cannot use up the memory.
+pub(super) const LOG_LINES_MAX: usize = 200_000;
 /// The number of kinds of crash that an explanation describes.
 const SHOWN: usize = 2;
 
@@ -45,16 +47,60 @@ fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Invarian
         let seconds = Duration::from_nanos(at.since(zero).0).as_secs_f64();
         format!("At {seconds:.3} s on {node}, `{}` ended with: {}", crash.initial_call, crash.reason)
     };
-    let processes = if count == 1 { "process" } else { "processes" };
-    InvariantResult {
+    let result = InvariantResult {
         name: BROKER_CRASHES.to_owned(),
         promise: "no Erlang process of a node crashes".to_owned(),
-        verdict: if count == 0 { InvariantVerdict::Holds } else { InvariantVerdict::Violated },
+        verdict: InvariantVerdict::Holds,
         required: false,
         checked: logs.len() as u64,
         unit: "logs".to_owned(),
-        lost: (count > 0).then(|| format!("{count} Erlang {processes} crashed")),
-        explanation: (count > 0).then(|| kinds.iter().map(describe).collect::<Vec<_>>().join(" ")),
+        lost: None,
+        explanation: None,
         witness: Vec::new(),
+    };
+    if count > 0 {
+        return InvariantResult {
+            verdict: InvariantVerdict::Violated,
+            lost: Some(format!("{count} Erlang {} crashed", if count == 1 { "process" } else { "processes" })),
+            explanation: Some(kinds.iter().map(describe).collect::<Vec<_>>().join(" ")),
+            ..result
+        };
+    }
+    match logs.iter().find_map(|(node, log)| why_incomplete(*node, log)) {
+        Some(why) => {
+            InvariantResult { verdict: InvariantVerdict::Vacuous, checked: 0, explanation: Some(why), ..result }
+        }
+        None => result,
+    }
+}
+
+/// Returns why a crash could be missing from the log.
+fn why_incomplete(node: NodeId, log: &[LogLine]) -> Option<String> {
+    if log.len() >= LOG_LINES_MAX {
+        return Some(format!("the log of {node} was cut after {LOG_LINES_MAX} lines"));
+    }
+    // Every first boot logs a warning, in a line that begins with its Erlang process.
+    let has_known_line = log.iter().any(|line| line.text.starts_with('<'));
+    (!has_known_line).then(|| format!("`rabbitmq-conf` hides the warnings of {node}, or changes their format"))
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_sim::MachineId;
+
+    use super::*;
+
+    fn verdict(texts: &[&str]) -> InvariantVerdict {
+        let line = |text: &&str| LogLine { at: Nanos(0), machine: MachineId(0), level: "INFO", text: (*text).into() };
+        crash_finding(&BTreeMap::from([(NodeId(1), texts.iter().map(line).collect())]), Nanos(0)).verdict
+    }
+
+    #[test]
+    fn only_a_complete_log_without_a_crash_holds() {
+        let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: eio"];
+        assert_eq!(verdict(&crash), InvariantVerdict::Violated);
+        assert_eq!(verdict(&crash[1..]), InvariantVerdict::Holds);
+        assert_eq!(verdict(&["{\"msg\": \"crasher:\"}"]), InvariantVerdict::Vacuous);
+        assert_eq!(verdict(&vec!["<0.9.0> again"; LOG_LINES_MAX]), InvariantVerdict::Vacuous);
     }
 }

@@ -121,7 +121,7 @@ impl Node {
 
     /// Gives the VM the node's files, and boots RabbitMQ.
     fn begin(self: &Rc<Self>) {
-        let disk = self.cluster.begin_life(self.id, self, self.platform.random());
+        let disk = self.cluster.begin_life(self.id, self, &self.platform);
         let seed = self.platform.random();
         self.driver.call(|session| {
             if self.cluster.has_timeline_begun() {

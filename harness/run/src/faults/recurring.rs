@@ -43,8 +43,8 @@ enum RecurringAction {
         stop: bool,
         /// The node that is shutting down, and the deadline at which it is killed.
         stopping: Option<(NodeId, Nanos)>,
-        /// Whether the pause begins only when the restarted node has booted.
-        awaits_boot: bool,
+        /// Set while it waits for nodes to boot: the pause after that.
+        after_boots: Option<Duration>,
     },
     AimedPowerLoss(FileWatch),
     Drain(Vec<Demand>),
@@ -56,6 +56,10 @@ enum RecurringAction {
 }
 
 impl Recurring {
+    fn is_rolling(&self) -> bool {
+        matches!(self.kind, RecurringAction::Rolling { .. })
+    }
+
     /// Returns the target node and action of the pending admin request, if any.
     pub(super) fn admin_action(&self) -> Option<(NodeId, AdminAction)> {
         match self.kind {
@@ -89,7 +93,7 @@ impl Nemesis {
                     pause: *pause,
                     stop: *stop,
                     stopping: None,
-                    awaits_boot: false,
+                    after_boots: self.external.as_ref().map(|_| Duration::ZERO),
                 }
             }
             Action::Operate { node, admin_action } if self.send_admin_request(fault, node, *admin_action) => {
@@ -122,9 +126,13 @@ impl Nemesis {
                     Some(Recurring { next: Nanos(next.0.max(now.0) + nanos(after)), kind });
                 continue;
             }
-            if let RecurringAction::Rolling { remaining, pause, awaits_boot: awaits_boot @ true, .. } = &mut kind {
-                *awaits_boot = self.delays_rolling_restart(fault, remaining);
-                let next = Nanos(now.0 + nanos(if *awaits_boot { self.scenario.run.tick } else { *pause }));
+            if let RecurringAction::Rolling { remaining, after_boots: after_boots @ Some(_), .. } = &mut kind {
+                // A delayed rolling restart may still be under way when the next one is due.
+                let follows_another =
+                    self.active[..position].iter().flat_map(|it| &it.recurring).any(Recurring::is_rolling);
+                let waits = follows_another || self.delays_rolling_restart(fault, remaining);
+                let wait = after_boots.take_if(|_| !waits).unwrap_or(self.scenario.run.tick);
+                let next = Nanos(now.0 + nanos(wait));
                 self.active[position].recurring = Some(Recurring { next, kind });
                 continue;
             }
@@ -154,9 +162,9 @@ impl Nemesis {
                     let has_reply = self.record_admin_reply(fault, *node, *admin_action);
                     (Vec::new(), (!has_reply).then_some(self.scenario.run.tick))
                 }
-                RecurringAction::Rolling { remaining, pause, awaits_boot, .. } if !was_idle => {
-                    *awaits_boot = self.external.is_some();
-                    let wait = if *awaits_boot { self.scenario.run.tick } else { *pause };
+                RecurringAction::Rolling { remaining, pause, after_boots, .. } if !was_idle => {
+                    *after_boots = self.external.as_ref().map(|_| *pause);
+                    let wait = if after_boots.is_some() { self.scenario.run.tick } else { *pause };
                     (Vec::new(), (!remaining.is_empty()).then_some(wait))
                 }
                 RecurringAction::Rolling { remaining, stop: true, stopping, .. } if !remaining.is_empty() => {

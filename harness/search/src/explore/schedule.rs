@@ -14,6 +14,7 @@ pub struct Schedule {
     fragile: BTreeSet<String>,
     /// Whether a run has failed in which a process crashed, and lost no write.
     has_failed_crash: bool,
+    has_dropped_power_losses: bool,
 }
 
 impl Schedule {
@@ -23,6 +24,11 @@ impl Schedule {
 
     pub fn waiting(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Describes the planned points that were left out, and that a later exploration would try.
+    pub fn untested(&self) -> Option<String> {
+        self.has_dropped_power_losses.then(|| "power losses, because a crash already fails".to_owned())
     }
 
     pub fn record_failure(&mut self, point: &Point) {
@@ -37,7 +43,9 @@ impl Schedule {
         // Such a run would fail for the simpler reason, and blame a delivery tag.
         self.waiting.retain(|point| !(point.tests_stale_tag() && self.fragile.contains(&point.group)));
         // A power loss includes a crash, so its run would blame a missing fsync for the same failure.
+        let count = self.waiting.len();
         self.waiting.retain(|point| !(point.situation == Some(Situation::PowerLoss) && self.has_failed_crash));
+        self.has_dropped_power_losses |= self.waiting.len() < count;
         let Some(first) = self.waiting.iter().map(|point| point.round).min() else { return Vec::new() };
         // Follow-ups and edges do not wait for each other's results.
         let last = if first == Round::FollowUp { Round::Edge } else { first };

@@ -243,6 +243,7 @@ impl<'a> Search<'a> {
         while schedule.waiting() > 0 {
             planned.extend(schedule.next_round().into_iter().map(PlannedPoint::new));
         }
+        record.untested.extend(schedule.untested());
         let rows: BTreeSet<_> = planned.iter().map(|it| (it.point.row_order(), &it.point.event)).collect();
         record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
         let mut with_faults = runs.split_off(runs.len().min(1)).into_iter();

@@ -323,6 +323,11 @@ impl Files {
         self.note_open(context, at);
         if flags & (libc::O_ACCMODE | libc::O_CREAT) != 0 {
             self.open_for_writing(context, at, &path, flags)?;
+        } else if self.is_fresh(&absolute(caller, at.base, &path))
+            && let Ok(metadata) = reach(caller, at.base, &path).metadata()
+            && metadata.is_file()
+        {
+            self.writers.note_reader(file_id(&metadata), context.command.name());
         }
         Ok(Outcome::Done)
     }

@@ -7,8 +7,8 @@ use std::{
 
 use crate::{guest::FileId, kernel::Restored};
 
-/// For each file of the data folder that was written after the start-up, the names of the commands that have ever had
-/// it open for writing.
+/// For each file of the data folder that was written after the start-up, the names of the commands that have ever
+/// opened it.
 pub type FileWriters = BTreeSet<BTreeSet<String>>;
 
 #[derive(Clone, Default)]
@@ -39,6 +39,14 @@ impl Writers {
         known.commands.insert(command.to_owned());
         known.is_listed = true;
         self.sets.insert(known.commands.clone());
+    }
+
+    /// Notes that a command opens a file of the data folder for reading.
+    pub fn note_reader(&mut self, file: FileId, command: &str) {
+        let known = self.files.entry(file).or_default();
+        if known.commands.insert(command.to_owned()) && known.is_listed {
+            self.sets.insert(known.commands.clone());
+        }
     }
 
     /// Forgets an earlier file that had the same id.

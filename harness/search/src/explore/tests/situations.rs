@@ -188,4 +188,5 @@ fn the_processes_that_share_files_lose_power_together_unless_a_crash_has_failed(
     let typical = schedule.next_round();
     schedule.record_failure(typical.iter().find(|point| point.label == "crash later").unwrap());
     assert_eq!(power_losses(&[typical, schedule.next_round()].concat()), [""; 0]);
+    assert_eq!(schedule.untested().unwrap(), "power losses, because a crash already fails");
 }
