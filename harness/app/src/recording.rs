@@ -204,6 +204,8 @@ pub struct Connection {
     pub node: Option<NodeId>,
     /// The heartbeat interval that the client chose. Zero turns heartbeats off.
     pub heartbeat: Time,
+    /// The largest frame that the client chose to accept, in bytes. Zero means no limit.
+    pub frame_max: u32,
     /// The time of the client's last frame. It is set when the connection ends.
     pub last_frame: Time,
     /// The connection is Ferret's own.

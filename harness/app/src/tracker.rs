@@ -54,6 +54,7 @@ pub struct Tracker {
     capabilities: serde_json::Value,
     login: Login,
     heartbeat: Time,
+    frame_max: u32,
     last_client_frame: Time,
     /// Set once the broker has accepted the connection.
     client: Option<ClientId>,
@@ -147,6 +148,7 @@ impl Tracker {
             capabilities: serde_json::Value::Null,
             login: Login::default(),
             heartbeat: 0,
+            frame_max: 0,
             last_client_frame: 0,
             client: None,
             has_had_channel: false,
@@ -235,7 +237,8 @@ impl Tracker {
                 self.login.response = start.response.as_bytes().to_vec();
             }
             AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune)) => {
-                self.heartbeat = Time::from(tune.heartbeat) * SECOND
+                self.heartbeat = Time::from(tune.heartbeat) * SECOND;
+                self.frame_max = tune.frame_max;
             }
             AMQPClass::Connection(connection::AMQPMethod::Open(open)) => {
                 self.login.vhost = open.virtual_host.to_string()
@@ -274,6 +277,7 @@ impl Tracker {
                     login: std::mem::take(&mut self.login),
                     node: Some(self.node),
                     heartbeat: self.heartbeat,
+                    frame_max: self.frame_max,
                     is_drain: self.is_drain(),
                     process: self.process(),
                     opened: now,

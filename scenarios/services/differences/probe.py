@@ -13,9 +13,9 @@ QUORUM = {"x-queue-type": "quorum"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
-def connect(node: int) -> BlockingChannel:
+def connect(node: int, frame_max: int = 131072) -> BlockingChannel:
     url = os.environ["AMQP_URLS"].split(",")[node - 1]
-    channel = pika.BlockingConnection(pika.URLParameters(f"{url}?heartbeat=0")).channel()
+    channel = pika.BlockingConnection(pika.URLParameters(f"{url}?heartbeat=0&frame_max={frame_max}")).channel()
     channel.confirm_delivery()
     return channel
 
@@ -33,6 +33,13 @@ def start_fault(channel: BlockingChannel) -> None:
     """Sends the run's first message through `jobs`. Its confirm starts the scenario's fault."""
     channel.basic_publish("", "jobs", b"first", PERSISTENT)
     time.sleep(1)
+
+
+def frame_size() -> None:
+    channel = connect(1, frame_max=4096)
+    channel.queue_declare("jobs", durable=True, arguments=QUORUM)
+    channel.basic_publish("", "jobs", b"job", PERSISTENT)
+    receive(channel, "jobs", 5)
 
 
 def queue_type() -> None:
@@ -103,6 +110,7 @@ def dead_letters() -> None:
 
 
 PROBES: dict[str, Callable[[], None]] = {
+    "frame-size": frame_size,
     "queue-type": queue_type,
     "priorities": priorities,
     "routing": routing,

@@ -94,6 +94,18 @@ fn one_finding_gives_advice_for_each_deprecated_feature() {
 }
 
 #[test]
+fn a_frame_limit_below_8192_bytes_differs() {
+    let run = |frame_max| {
+        let tune = connection::TuneOk { frame_max, ..Default::default() };
+        let mut script = on_warren();
+        script.client(AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune)));
+        script.broker(AMQPClass::Connection(connection::AMQPMethod::OpenOk(Default::default())));
+        depends_on("frame size", script.open_channel(), &[])
+    };
+    assert_eq!([run(4096), run(8192), run(0)], [true, false, false]);
+}
+
+#[test]
 fn a_queue_changes_its_type_only_after_its_deletion() {
     let run = |product, kind: &str, deletes| {
         let delete = queue::Delete { queue: "q".into(), ..Default::default() };

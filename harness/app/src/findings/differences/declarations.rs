@@ -6,9 +6,12 @@ use ferret_events::{ChannelId, QueueId};
 
 use super::{Case, Run};
 use crate::{
-    recording::{Recording, Time},
+    recording::{Connection, Recording, Time},
     topology::{Change, QueueSpec, RemovalCause},
 };
+
+/// The smallest `frame_max` that RabbitMQ accepts since version 4.1. The AMQP specification permits 4096.
+const RABBITMQ_FRAME_BYTES_MIN: u32 = 8192;
 
 /// A `queue.declare` that is not passive, and that the broker did not refuse.
 pub(super) struct Declaration<'a> {
@@ -58,6 +61,16 @@ pub(super) fn global_prefetch(run: &Run<'_>) -> Vec<Case> {
         let &(at, prefetch) = channel.shared_prefetch.first()?;
         let text = format!("sent `basic.qos` with a prefetch of {prefetch} and `global = true`");
         Some(Case { at, channel: ChannelId(index as u32), text })
+    });
+    cases.collect()
+}
+
+pub(super) fn small_frames(run: &Run<'_>) -> Vec<Case> {
+    let recording = run.ledger.evidence.recording;
+    let cases = (0..recording.channels.len() as u32).map(ChannelId).filter_map(|channel| {
+        let Connection { frame_max, opened, is_drain, .. } = *recording.connection(channel);
+        let is_refused = (1..RABBITMQ_FRAME_BYTES_MIN).contains(&frame_max) && !is_drain;
+        is_refused.then(|| Case { at: opened, channel, text: format!("connected with a `frame_max` of {frame_max}") })
     });
     cases.collect()
 }

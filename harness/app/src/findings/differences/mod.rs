@@ -15,7 +15,7 @@ use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
 use crate::{ledger::Ledger, recording::Time};
 
-const DIFFERENCES: [Difference; 8] = [
+const DIFFERENCES: [Difference; 9] = [
     Difference {
         finding: DEPRECATED,
         topic: "transient non-exclusive queues",
@@ -29,6 +29,13 @@ const DIFFERENCES: [Difference; 8] = [
         find: declarations::global_prefetch,
         advice: "RabbitMQ 4.3 ignores the flag, and limits each consumer that starts later. Set the prefetch with \
                  `global = false`, before `basic.consume`",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "the smallest frame size",
+        find: declarations::small_frames,
+        advice: "Warren accepts that. Since version 4.1, RabbitMQ refuses the connection. Set `frame_max` to at least \
+                 8192, or upgrade the client library",
     },
     Difference {
         finding: OF_WARREN,
