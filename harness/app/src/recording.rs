@@ -80,6 +80,8 @@ pub struct Recording {
 }
 
 pub struct FailedDial {
+    /// The name of the process, if it is known.
+    pub process: Option<String>,
     pub began: Time,
     pub ended: Time,
 }

@@ -311,7 +311,11 @@ impl Tracker {
     /// The TCP connection has ended.
     pub fn closed(&mut self, now: Time, client_left: bool) {
         if self.client.is_none() && !self.is_drain() {
-            self.recorder.write().failed_dials.push(FailedDial { began: self.dialled.unwrap_or(now), ended: now });
+            self.recorder.write().failed_dials.push(FailedDial {
+                process: None,
+                began: self.dialled.unwrap_or(now),
+                ended: now,
+            });
         }
         let in_order = matches!(self.closing, Some((_, EndCause::ByClient)));
         let (at, end) = self

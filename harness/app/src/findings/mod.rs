@@ -7,6 +7,7 @@ mod causes;
 mod consuming;
 pub mod differences;
 mod fates;
+pub(crate) mod lockouts;
 mod publishing;
 mod recovery;
 mod stalls;
@@ -22,7 +23,7 @@ use ferret_record::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind
 use self::fates::{Copies, Verdicts};
 pub use self::{
     causes::{causes, causes_in_connections},
-    stalls::Stall,
+    lockouts::Unserved,
     tags::{OrphanedTags, note as stale_tag_note},
 };
 use super::{
@@ -113,7 +114,7 @@ pub struct Findings {
     pub results: Vec<InvariantResult>,
     /// Facts that pass, and that can still show a mistake.
     pub notes: Vec<String>,
-    pub longest_stall: Option<Stall>,
+    pub longest_stall: Option<Unserved>,
 }
 
 pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
@@ -130,7 +131,9 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     results.push(throughput::check(ledger.evidence, ending.at));
     results.push(stalls::check(ledger.evidence, &stalls));
     results.push(tags::check(ledger.evidence.recording));
-    Findings { results, notes: verdicts.notes(), longest_stall: stalls.into_iter().next() }
+    let stalled = stalls.first().map(|stall| Unserved { queue: stall.queue, length: stall.length });
+    let longest_stall = stalled.into_iter().chain(lockouts::longest(ledger)).max_by_key(|unserved| unserved.length);
+    Findings { results, notes: verdicts.notes(), longest_stall }
 }
 
 /// A result that holds, or is vacuous if nothing was checked.

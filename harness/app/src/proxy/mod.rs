@@ -59,7 +59,8 @@ impl Proxy {
         let now = recorder.now();
         let mut recording = recorder.write();
         recording.dials += 1;
-        recording.failed_dials.push(FailedDial { began: now, ended: now });
+        let process = self.owner.is_one_process.then(|| self.owner.name.clone());
+        recording.failed_dials.push(FailedDial { process, began: now, ended: now });
     }
 
     /// Returns whether a fault refuses an attempt to connect, and counts that as its effect.

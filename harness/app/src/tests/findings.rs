@@ -195,9 +195,27 @@ fn a_consumer_must_regain_its_rate_and_its_prefetch() {
 fn failed_attempts_need_backoff_and_a_pool_does_not() {
     let run = |pause: u64| {
         let script = start();
-        let dial = |attempt| crate::recording::FailedDial { began: attempt * pause * MILLISECOND, ended: 0 };
+        let dial =
+            |attempt| crate::recording::FailedDial { process: None, began: attempt * pause * MILLISECOND, ended: 0 };
         script.recorder.write().failed_dials.extend((0..50).map(dial));
         script.found()
     };
     assert_eq!([run(5), run(200), start().repeat(50, |script, _| script.connect()).found()], ["app-patience", "", ""]);
+}
+
+#[test]
+fn a_queue_is_unavailable_while_its_publisher_cannot_connect() {
+    let run = |dialler: &str, has_other_publisher: bool| {
+        let mut script = start();
+        script.process("pub").send("", "q", false, "a").confirm().disconnect(false);
+        for _ in 0..3 {
+            let now = script.wait(1000).now();
+            let dial = crate::recording::FailedDial { process: Some(dialler.to_owned()), began: now, ended: now };
+            script.recorder.write().failed_dials.push(dial);
+            script.when(has_other_publisher, |it| it.process("other").send("", "q", false, "b").confirm());
+        }
+        script.wait(1000).process("pub");
+        script.judge(crate::findings::lockouts::longest).map(|unserved| (unserved.length / MILLISECOND + 500) / 1000)
+    };
+    assert_eq!([run("pub", false), run("pub", true), run("consumer", false)], [Some(3), Some(1), None]);
 }
