@@ -33,9 +33,9 @@ pub(crate) enum Error {
     Definitions { reason: String },
     #[error("{node} did not accept clients within {timeout:?}, so the application cannot be judged")]
     NodeNotReady { node: NodeId, timeout: Duration },
-    #[error("RabbitMQ did not start on {node}. The end of its log:\n{}", log.join("\n"))]
+    #[error("RabbitMQ did not start on {node}. From its log:\n{}", log.join("\n"))]
     NodeFailed { node: NodeId, log: Vec<String> },
-    #[error("the RabbitMQ nodes did not form one cluster. The end of the last node's log:\n{}", log.join("\n"))]
+    #[error("the RabbitMQ nodes did not form one cluster. From the last node's log:\n{}", log.join("\n"))]
     NoCluster { log: Vec<String> },
     #[error("RabbitMQ refused the policies for the scenario's queues: {reason}")]
     Policies { reason: String },

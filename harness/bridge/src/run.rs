@@ -27,7 +27,7 @@ use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots, Summary};
 use crate::{
     error::Error,
     host::SimHost,
-    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs},
+    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs, forgotten_replica_note},
     reference::{Reference, References},
     stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
@@ -224,6 +224,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let fsyncs = host.programs.fsyncs();
     let points = host.programs.stack_points.take();
     host.notes.extend(host.programs.kept_files.take());
+    host.notes.extend(forgotten_replica_note(&logs));
     let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {

@@ -1,22 +1,12 @@
 //! Reads the lines of a node's log, and finds the crashes of Erlang processes in them.
 
-/// The levels of RabbitMQ's log, each with the level of Ferret's logs.
-const LEVELS: [(&str, &str); 8] = [
-    ("debug", "DEBUG"),
-    ("info", "INFO"),
-    ("notice", "INFO"),
-    ("warning", "WARN"),
-    ("error", "ERROR"),
-    ("critical", "ERROR"),
-    ("alert", "ERROR"),
-    ("emergency", "ERROR"),
-];
 /// A crash's reason is cut after this many characters.
 const REASON_CHARACTERS_MAX: usize = 160;
 
 /// A line such as `2026-01-01 00:00:00.000000+00:00 [info] <0.209.0> Starting`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Line<'a> {
+    /// The nearest level of Ferret's logs.
     pub level: &'static str,
     /// The Erlang process and the message.
     pub text: &'a str,
@@ -28,8 +18,14 @@ impl<'a> Line<'a> {
         let logged = || {
             let (timestamp, rest) = line.split_once(" [")?;
             let (level, text) = rest.split_once("] ")?;
-            let (_, level) = LEVELS.into_iter().find(|(name, _)| *name == level)?;
-            timestamp.ends_with(|last: char| last.is_ascii_digit()).then_some(Self { level, text })
+            let level = match level {
+                "debug" => "DEBUG",
+                "warning" => "WARN",
+                "error" | "critical" | "alert" | "emergency" => "ERROR",
+                _ => "INFO",
+            };
+            let has_date = timestamp.get(..4).is_some_and(|year| year.bytes().all(|digit| digit.is_ascii_digit()));
+            (has_date && timestamp.get(4..5) == Some("-")).then_some(Self { level, text })
         };
         logged().unwrap_or(Self { level: "INFO", text: line })
     }

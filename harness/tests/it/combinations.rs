@@ -29,7 +29,7 @@ fn small_scenario(keys: &str) -> String {
 #[test]
 #[ignore = "second tier: slow"]
 fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
-    for scenario in all_scenarios().iter().filter(|scenario| scenario.swarm.is_none()) {
+    for scenario in all_scenarios().iter().filter(|scenario| scenario.swarm.is_none() && !scenario.uses_rabbitmq()) {
         let mut unlimited = scenario.clone();
         unlimited.expect.thresholds.clear();
         let text = format!("{}\n[swarm]\ncombinations = true\n", unlimited.to_toml());

@@ -31,10 +31,8 @@ use crate::error::{Error, simulation_error};
 pub(crate) const BOOT_SEED: u64 = u64::MAX;
 const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time after the last boot in which the nodes finish their work of joining.
+/// The time in which the nodes finish their work after the last boot, and after an import.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// The number of lines of a log that an error shows.
-const TAIL_LINES: usize = 12;
 
 impl Cluster {
     /// Boots the nodes, and waits until they form one cluster.
@@ -64,7 +62,7 @@ impl Cluster {
         let running = self.complete(backend, NodeId(1), &Request::CountRunningNodes, stop).await?;
         if running.ok().and_then(|count| count.parse().ok()) != Some(scenario.cluster.nodes) {
             let node = NodeId(scenario.cluster.nodes);
-            return Err(Error::NoCluster { log: self.log_tail(node, TAIL_LINES) }.into());
+            return Err(Error::NoCluster { log: self.log_excerpt(node) }.into());
         }
         self.for_each_session(|NodeId(node), session| {
             // RabbitMQ does not sync some files of its first boot. A power loss is meant to hit an established cluster.
@@ -86,7 +84,7 @@ impl Cluster {
         backend.wait(stop, BOOT_TIMEOUT, Faults::Off, is_over).await.map_err(simulation_error)?;
         match self.has_booted(node) {
             true => Ok(()),
-            false => Err(Error::NodeFailed { node, log: self.log_tail(node, TAIL_LINES) }.into()),
+            false => Err(Error::NodeFailed { node, log: self.log_excerpt(node) }.into()),
         }
     }
 
@@ -121,6 +119,9 @@ impl Cluster {
         let TestDefinitions { definitions, skipped, .. } = TestDefinitions::of(&file);
         let imported = self.import(backend, &definitions, stop).await?;
         imported.map_err(|error| refused(mask_secrets(&error.to_string(), &file)))?;
+        // The queues of a definitions file stand for old ones. A new quorum queue does not survive an early kill.
+        backend.wait(stop, SETTLE_TIME, Faults::Off, |_| false).await.map_err(simulation_error)?;
+        self.for_each_session(|_, session| session.write_back());
         Ok(skipped)
     }
 

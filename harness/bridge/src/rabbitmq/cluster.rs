@@ -71,6 +71,8 @@ struct NodeState {
     /// The clock of its last process, which a fault may have skewed.
     clock: Option<SimPlatform>,
     log: Vec<LogLine>,
+    /// The index in `log` at which its last process began.
+    first_line: usize,
 }
 
 /// What the nodes have left at the end of a run.
@@ -99,8 +101,15 @@ impl Cluster {
         ];
         let configuration = configuration(scenario, &lines);
         let disk = vm::first_disk(&configuration);
-        let state =
-            || NodeState { process: None, disk: disk.clone(), starts: 0, loss_seed: 0, clock: None, log: Vec::new() };
+        let state = || NodeState {
+            process: None,
+            disk: disk.clone(),
+            starts: 0,
+            loss_seed: 0,
+            clock: None,
+            log: Vec::new(),
+            first_line: 0,
+        };
         let view = Rc::default();
         Rc::new(Self {
             installation,
@@ -138,10 +147,14 @@ impl Cluster {
         Remains { logs, leaders: self.leaders.take(), summaries: self.summaries.take() }
     }
 
-    /// Returns the last lines of a node's log.
-    pub fn log_tail(&self, node: NodeId, lines: usize) -> Vec<String> {
-        let log = &self.nodes.borrow()[&node].log;
-        log[log.len().saturating_sub(lines)..].iter().map(|line| line.text.clone()).collect()
+    /// Returns the lines of a node's log that best explain why its last start has failed: those from its first error
+    /// on, or else the last ones.
+    pub(super) fn log_excerpt(&self, node: NodeId) -> Vec<String> {
+        const LINES: usize = 12;
+        let NodeState { log, first_line, .. } = &self.nodes.borrow()[&node];
+        let log = &log[*first_line..];
+        let first = log.iter().position(|line| line.level == "ERROR").unwrap_or(log.len().saturating_sub(LINES));
+        log[first..].iter().take(LINES).map(|line| line.text.clone()).collect()
     }
 
     /// Sends a request to a node's agent.
@@ -211,6 +224,7 @@ impl Cluster {
         let mut nodes = self.nodes.borrow_mut();
         let state = nodes.get_mut(&id).expect("the node is a member");
         state.process = Some(Rc::clone(process));
+        state.first_line = state.log.len();
         state.loss_seed = platform.random();
         state.clock = Some(platform.clone());
         state.disk.clone()

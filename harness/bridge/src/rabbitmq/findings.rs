@@ -23,6 +23,16 @@ pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>) {
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
 }
 
+/// Returns a note if a node has forgotten a replica of a quorum queue, which can look like a bug of the application.
+pub(crate) fn forgotten_replica_note(logs: &BTreeMap<NodeId, Vec<LogLine>>) -> Option<String> {
+    let (node, _) = logs.iter().find(|(_, log)| log.iter().any(|line| line.text.contains("name_not_registered")))?;
+    Some(format!(
+        "{node} lost its replica of a quorum queue in a restart (`name_not_registered` in its log), which may be the \
+         cause of a failure. RabbitMQ does that if a node ends soon after the queue's declaration. Begin the \
+         fault later, or declare the queue in `[cluster] definitions`"
+    ))
+}
+
 struct NodeCrash {
     at: Nanos,
     node: NodeId,

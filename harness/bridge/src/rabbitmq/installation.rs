@@ -25,6 +25,8 @@ pub enum InstallationError {
          with `{INSTALL}=4.2.5`, and set RABBITMQ_HOME to DIR/lib/rabbitmq"
     )]
     Missing,
+    #[error("RABBITMQ_HOME is {}, which has no `sbin/rabbitmq-server`. Set it to the folder that has `sbin` and `plugins`", .0.display())]
+    WrongHome(PathBuf),
     #[error("{} is not in a RabbitMQ installation. Set RABBITMQ_HOME to the folder that has `sbin` and `plugins`", .0.display())]
     Incomplete(PathBuf),
     #[error("RabbitMQ needs Erlang, and there is no `erl` beside {} or in PATH", .0.display())]
@@ -42,7 +44,9 @@ pub enum InstallationError {
 
 impl Installation {
     pub fn find() -> Result<Self, InstallationError> {
-        let server = installation::installed().ok_or(InstallationError::Missing)?;
+        let home = std::env::var_os("RABBITMQ_HOME").filter(|home| !home.is_empty());
+        let missing = home.map_or(InstallationError::Missing, |home| InstallationError::WrongHome(home.into()));
+        let server = installation::installed().ok_or(missing)?;
         let incomplete = || InstallationError::Incomplete(server.clone());
         let plugins = installation::plugins(&server).ok_or_else(incomplete)?;
         let version = installation::version(&server).ok_or_else(incomplete)?;

@@ -24,7 +24,7 @@ use ferret_supervisor::internal::{Counts, Snapshots};
 pub(crate) use self::{
     boot::BOOT_SEED,
     cluster::{Cluster, Remains},
-    findings::add_logs,
+    findings::{add_logs, forgotten_replica_note},
     installation::Installation,
 };
 pub use self::{builtin::run_builtin, installation::InstallationError};
