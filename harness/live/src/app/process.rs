@@ -47,7 +47,9 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();
         let client = stream.local_addr().unwrap().port();
-        assert_eq!(super::connected(client, server.port()).and_then(|process| process.pid), Some(std::process::id()));
+        // The child of another test has a copy of the socket between its fork and its exec.
+        let mut owners = (0..1000).map(|_| super::connected(client, server.port()).and_then(|process| process.pid));
+        assert!(owners.any(|owner| owner == Some(std::process::id())));
         assert_eq!(super::connected(client, 1), None);
     }
 }
