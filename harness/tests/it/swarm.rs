@@ -59,7 +59,9 @@ fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
             assert_eq!(sizes(&drawn), sizes(&scenario), "{} keeps its disks", scenario.name);
             assert_eq!(drawn.text, swarmed(scenario.clone(), seed).text, "one seed, one draw");
             for step in &concrete.steps {
-                assert!(step.may_miss && step.at.min == step.at.max && step.trigger.is_none(), "{step:?}");
+                assert!(step.may_miss && step.at.min == step.at.max, "{step:?}");
+                // On RabbitMQ, a step may wait for an election.
+                assert!(step.trigger.is_none() || scenario.uses_rabbitmq(), "{step:?}");
                 assert!(step.lasts.is_none_or(|lasts| lasts.min == lasts.max), "{step:?}");
                 let _ = step.action.map(|targets| {
                     let drawn = |target: &Target| matches!(target, Target::Any | Target::Majority | Target::Minority);
