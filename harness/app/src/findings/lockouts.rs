@@ -1,4 +1,4 @@
-//! Measures for how long publishers could not connect, while their queue served nobody else.
+//! Measures how long publishers could not connect while their queue confirmed no message.
 //!
 //! The history has only the requests on open channels, so it shows none of that time.
 

@@ -75,7 +75,7 @@ struct NodeState {
     first_line: usize,
 }
 
-/// What the nodes have left at the end of a run.
+/// The nodes' logs, leaders and summaries at the end of a run.
 #[derive(Default)]
 pub(crate) struct Remains {
     /// Each node's lines, with the times of the simulation.

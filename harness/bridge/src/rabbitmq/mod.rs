@@ -1,6 +1,6 @@
 //! Runs unmodified RabbitMQ nodes as the processes of simulated machines. `docs/design/rabbitmq.md` has the design.
 //!
-//! - [`vm`] starts an Erlang VM under a supervisor of its own, and [`agent`] controls it.
+//! - [`vm`] starts an Erlang VM under a separate supervisor, and [`agent`] controls it.
 //! - [`node`] connects a VM to its machine's network, disk and clock.
 //! - [`cluster`] keeps what outlasts a node's process, and [`boot`] forms the cluster.
 //! - [`builtin`] runs the built-in clients against it, and [`findings`] reads the nodes' logs.

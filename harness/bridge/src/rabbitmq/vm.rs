@@ -94,7 +94,7 @@ pub(super) fn start(session: &mut Session, installation: &Installation, modules:
     Ok(Vm { command, agent, mapper_port, peer_ports })
 }
 
-/// Steps a session with a clock of its own.
+/// Steps a session with a private clock.
 struct Stepper<'a> {
     session: &'a mut Session,
     now: Duration,
