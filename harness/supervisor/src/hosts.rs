@@ -35,13 +35,23 @@ pub struct HostTable {
     pub forwarded: BTreeMap<u16, SocketAddr>,
 }
 
+/// The name lookups of the commands with one name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lookups {
+    /// The reads of the hosts file. They do not show which name was wanted.
+    pub all: u64,
+    /// The lookups that went on to a name server while a name was withheld.
+    pub failed: u64,
+    /// The value of `all` at the last failure. One lookup can try several servers.
+    last_failed: u64,
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Hosts {
     table: HostTable,
     /// Every address that has been in the table.
     simulated: BTreeSet<IpAddr>,
-    /// How often the commands with each name have read the hosts file.
-    lookups: BTreeMap<String, u64>,
+    lookups: BTreeMap<String, Lookups>,
 }
 
 impl Hosts {
@@ -74,13 +84,20 @@ impl Hosts {
         self.table.overrides.get(command).is_some_and(|names| names.values().any(Vec::is_empty))
     }
 
-    pub fn lookups(&self, command: &str) -> u64 {
-        self.lookups.get(command).copied().unwrap_or(0)
+    pub fn lookups(&self, command: &str) -> Lookups {
+        self.lookups.get(command).copied().unwrap_or_default()
+    }
+
+    /// Notes that the command was kept from a name server.
+    pub fn fail_lookup(&mut self, command: &str) {
+        let lookups = self.lookups.entry(command.to_owned()).or_default();
+        lookups.failed += u64::from(lookups.last_failed != lookups.all);
+        lookups.last_failed = lookups.all;
     }
 
     /// Returns the command's hosts file, and counts that as a lookup. The machine's own entries follow the table's.
     pub fn read_file(&mut self, command: &str) -> String {
-        *self.lookups.entry(command.to_owned()).or_default() += 1;
+        self.lookups.entry(command.to_owned()).or_default().all += 1;
         let mut names = self.table.names.clone();
         names.extend(self.table.overrides.get(command).cloned().unwrap_or_default());
         names.insert(host_name(command), vec![self.table.addresses.get(command).copied().unwrap_or(DEFAULT_ADDRESS)]);

@@ -48,6 +48,9 @@ pub trait Resolver {
 
     /// Returns how many names the process has looked up, in all its lives.
     fn lookups(&self, process: &str) -> u64;
+
+    /// Returns how many of those lookups have failed because of a fault.
+    fn failed_lookups(&self, process: &str) -> u64;
 }
 
 pub fn node_address(node: NodeId) -> Ipv4Addr {
@@ -68,7 +71,9 @@ pub(crate) struct HostNames {
 struct DnsFault {
     processes: Vec<String>,
     names: Names,
-    lookups_before: u64,
+    /// Whether the other names still resolve, so that only failed lookups are an effect.
+    fails_one_name: bool,
+    hits_before: u64,
 }
 
 impl HostNames {
@@ -137,21 +142,28 @@ impl HostNames {
         };
         let is_affected = |name: &&String| action.dns.host.as_ref().is_none_or(|host| host == *name);
         let names = self.machines.keys().filter(is_affected).map(|name| (name.clone(), addresses.clone())).collect();
-        let lookups_before = self.lookups(&processes);
-        self.faults.borrow_mut().insert(fault, DnsFault { processes, names, lookups_before });
+        let fails_one_name = action.fault == ProcessFault::FailDns && action.dns.host.is_some();
+        let mut begun = DnsFault { processes, names, fails_one_name, hits_before: 0 };
+        begun.hits_before = self.hits(&begun);
+        self.faults.borrow_mut().insert(fault, begun);
         self.publish();
     }
 
-    /// Returns the number of lookups that the fault's processes have made while it lasted.
+    /// Returns the number of lookups that the fault has affected.
     pub fn end_fault(&self, fault: u32) -> u64 {
         let Some(ended) = self.faults.borrow_mut().remove(&fault) else { return 0 };
         self.publish();
-        self.lookups(&ended.processes) - ended.lookups_before
+        self.hits(&ended) - ended.hits_before
     }
 
-    fn lookups(&self, processes: &[String]) -> u64 {
+    /// Returns how many lookups of the kind that the fault affects its processes have made since the run began.
+    fn hits(&self, fault: &DnsFault) -> u64 {
         let Some(resolver) = &self.resolver else { return 0 };
-        processes.iter().map(|process| resolver.lookups(process)).sum()
+        let of_process = |process: &String| match fault.fails_one_name {
+            true => resolver.failed_lookups(process),
+            false => resolver.lookups(process),
+        };
+        fault.processes.iter().map(of_process).sum()
     }
 
     fn addresses(&self, machines: &[Machine]) -> Vec<Ipv4Addr> {

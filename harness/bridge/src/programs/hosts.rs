@@ -54,6 +54,10 @@ impl Resolver for SupervisedResolver {
     }
 
     fn lookups(&self, process: &str) -> u64 {
-        self.0.call(|supervisor| supervisor.lookups(process))
+        self.0.call(|supervisor| supervisor.lookups(process)).all
+    }
+
+    fn failed_lookups(&self, process: &str) -> u64 {
+        self.0.call(|supervisor| supervisor.lookups(process)).failed
     }
 }

@@ -91,7 +91,7 @@ pub const POWER_LOSS_UNDID: &str = ", and undid ";
 
 const NOT_RUNNING: &str = "the process was not running";
 const NOT_CONNECTED: &str = "the process had no connection";
-const NO_LOOKUP: &str = "the process looked up no host name";
+const NO_LOOKUP: &str = "the process looked up no host name that the step affects";
 const NOT_CONNECTING: &str = "the process had no connection, and tried to open none";
 
 impl ProcessFault {

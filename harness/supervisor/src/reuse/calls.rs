@@ -17,7 +17,7 @@ use crate::{
     assertions::AssertionWrites,
     disk::{Disk, PowerLoss, SyncOutcome},
     files::FileWriters,
-    hosts::HostTable,
+    hosts::{HostTable, Lookups},
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
@@ -159,9 +159,11 @@ impl Session {
         self.call(Request::SetHosts(Box::new(table)));
     }
 
-    pub fn lookups(&mut self, command: &str) -> u64 {
-        let Reply::Lookups(count) = self.call(Request::Lookups(command.to_owned())) else { return 0 };
-        count
+    pub fn lookups(&mut self, command: &str) -> Lookups {
+        let Reply::Lookups(lookups) = self.call(Request::Lookups(command.to_owned())) else {
+            return Lookups::default();
+        };
+        lookups
     }
 
     pub fn dial(&mut self, id: ConnectionId) -> Option<Dial> {

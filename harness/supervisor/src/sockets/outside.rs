@@ -288,9 +288,10 @@ impl Sockets {
     }
 
     /// Handles `connect` on a socket that is not emulated.
-    pub(super) fn connect_real(&self, context: &mut Context, file: FileId) -> io::Result<Outcome> {
+    pub(super) fn connect_real(&mut self, context: &mut Context, file: FileId) -> io::Result<Outcome> {
         let caller = context.caller;
         if self.hosts.has_failing_name(context.command.name()) && is_name_server(caller)? {
+            self.hosts.fail_lookup(context.command.name());
             return Outcome::answer(caller, failure(libc::ECONNREFUSED));
         }
         if let Some(peer) = read_unix_address(caller, caller.pointer(1), caller.args[2])? {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io};
 use super::Supervisor;
 use crate::{
     ConnectionId, ProcessId,
-    hosts::HostTable,
+    hosts::{HostTable, Lookups},
     sockets::{Dial, Handshake, LinkEnds, Sockets, TcpTimeouts},
 };
 
@@ -46,7 +46,7 @@ impl Supervisor {
 
     /// Returns how many host names the commands with this name have looked up.
     #[doc(hidden)]
-    pub fn lookups(&self, command: &str) -> u64 {
+    pub fn lookups(&self, command: &str) -> Lookups {
         self.sockets.hosts.lookups(command)
     }
 

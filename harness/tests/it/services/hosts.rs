@@ -83,6 +83,16 @@ assert answer('api') == 'api-1'";
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_lookup_of_another_name_is_no_effect_of_a_failing_name() {
+    let steps =
+        "[timeline]\nsteps = [{ at = '500ms', fail-dns = { process = 'client', host = 'api' }, for = '500ms' }]";
+    let client = |lookup: &str| Shop::with_client(&format!("time.sleep(0.75)\n{lookup}\ntime.sleep(1)"), steps);
+    client("addresses('n1')").expect("ferret run shop.toml", 104, "the process looked up no host name");
+    client("fails(socket.gaierror, addresses, 'api')").run("ferret run shop.toml", 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn an_exploration_finds_a_client_that_gives_up_after_a_failed_lookup() {
     let gives_up = "except socket.gaierror:\n            time.sleep(10**6)\n        except OSError as";
     let shop = Shop::with("").with_broker_at("rabbitmq");
