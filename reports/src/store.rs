@@ -34,6 +34,8 @@ pub struct StoredInvocation {
 pub struct StoreDetails {
     /// The live runs, by [`StoredRun::folder`].
     pub live: BTreeMap<String, StoredLiveRun>,
+    /// For the runs on RabbitMQ in virtual time: its name and version, by [`StoredRun::folder`].
+    pub simulated_brokers: BTreeMap<String, String>,
     /// The checks of each gate, by [`StoredInvocation::id`].
     pub checks: BTreeMap<String, Vec<GateCheck>>,
     /// The folders that were not searched for results, each with the reason.
@@ -54,8 +56,10 @@ impl StoreDetails {
         self.live.get(&run.folder)
     }
 
+    /// Returns `None` for simulated Warren.
     pub(crate) fn broker(&self, run: &StoredRun) -> Option<&str> {
-        self.live_run(run).map(|live| live.broker.as_str())
+        let live = self.live_run(run).map(|live| &live.broker);
+        live.or(self.simulated_brokers.get(&run.folder)).map(String::as_str)
     }
 }
 
@@ -135,7 +139,7 @@ impl StoreFilter {
         self.matches(call, &StoreDetails::default())
     }
 
-    /// Also looks for the words in the brokers and commands of live runs.
+    /// Also looks for the words in the brokers, and in the commands of live runs.
     pub(crate) fn matches(&self, call: &StoredInvocation, details: &StoreDetails) -> bool {
         let tagged = |tag: &String| call.runs.iter().any(|run| run.scenario.tags.contains(tag));
         self.verdict.is_none_or(|verdict| verdict == call.verdict)
@@ -154,7 +158,8 @@ fn mentions(call: &StoredInvocation, details: &StoreDetails, word: &str) -> bool
                 || run.scenario.tags.iter().any(|tag| has(tag))
                 || run.sabotage.as_deref().is_some_and(has)
                 || run.violated().any(has)
-                || details.live_run(run).is_some_and(|live| has(&live.broker) || has(&live.command))
+                || details.broker(run).is_some_and(has)
+                || details.live_run(run).is_some_and(|live| has(&live.command))
         })
 }
 

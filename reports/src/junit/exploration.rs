@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quick_junit::TestCaseStatus;
+use quick_junit::{Property, TestCaseStatus};
 
-use super::{content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
+use super::{attribute, content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
 use crate::{ExplorationRecord, ExplorationWarning, RunRecord, Verdict, matrix::PointOutcome};
 
 /// Renders an exploration as JUnit XML. `runs` has the run without faults, and then the run of each point.
@@ -14,9 +14,11 @@ use crate::{ExplorationRecord, ExplorationWarning, RunRecord, Verdict, matrix::P
 pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
     let title = format!("explore {}", record.scenario);
     let file = runs.first().map_or("", |run| &run.scenario.path);
+    let broker = runs.first().and_then(RunRecord::broker_label);
     let case = |name: &str, run: Option<&RunRecord>, status| {
         let mut case = test_case(&title, name, file, status);
         case.set_time(duration(run.map_or(0.0, |run| run.wall_seconds)));
+        case.add_properties(broker.as_deref().map(|broker| Property::new("broker", attribute(broker))));
         case
     };
     let mut cases = Vec::from_iter(runs.first().map(|run| case("without faults", Some(run), run_status(run))));

@@ -25,6 +25,9 @@ pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord]
     let unmade = SkippedRuns::default();
     let titles = Titles::new(baseline, &unmade);
     let mut out = format!("## {} {}\n", symbol(verdict), verdict.word());
+    if let Some(broker) = baseline.first().and_then(RunRecord::broker_label) {
+        let _ = writeln!(out, "\nBroker: {}.", cell(&broker));
+    }
     out.push_str(&render_exploration_markdown(record));
     let warnings: Vec<_> = baseline.iter().flat_map(RunRecord::warnings).collect();
     if !warnings.is_empty() {

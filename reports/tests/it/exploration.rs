@@ -58,6 +58,15 @@ fn causes_precede_the_matrix_and_the_untested_points() {
 }
 
 #[test]
+fn every_format_names_a_simulated_rabbitmq() {
+    let mut baseline = sample::passing(1);
+    baseline.scenario.text = "[cluster]\nbroker = 'rabbitmq'\nbroker-version = '4.2.5'".into();
+    for text in render(&explored(&[("crash", Pass)], &[]), baseline, Pass) {
+        assert!(text.replace('\\', "").contains("RabbitMQ 4.2.5, in virtual time"), "{text}");
+    }
+}
+
+#[test]
 fn junit_fails_exactly_if_the_verdict_does_not_pass() {
     let record = explored(&[("crash", Pass), ("cut", Vacuous), ("nack", Incomplete)], &[]);
     for verdict in Verdict::ALL {

@@ -41,6 +41,22 @@ fn runs_without_a_sweep_file_are_listed_as_incomplete() {
 }
 
 #[test]
+fn every_page_names_a_simulated_rabbitmq() {
+    let folder = store();
+    let file = folder.path().join("store").join(OLD).join("calm/seed-1/run.json");
+    let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("JSON");
+    record["scenario"]["broker"] = "rabbitmq".into();
+    record["scenario"]["broker_version"] = "4.2.5".into();
+    fs::write(file, record.to_string()).expect("it is written");
+    let server = Server::of(folder);
+    let sweeps = format!("/compare?a={OLD}&b={NEW}");
+    let runs = format!("/compare?a={OLD}/calm/seed-1&b={NEW}/calm/seed-1");
+    for path in ["/", "/?text=4.2.5", "/scenario?name=calm", &sweeps, &runs] {
+        assert_eq!(server.get(path).body.matches("<b>RabbitMQ 4.2.5</b>, in virtual time").count(), 1, "{path}");
+    }
+}
+
+#[test]
 fn every_page_shows_the_broker_and_the_masked_command_of_a_live_run() {
     let folder = store();
     let file = folder.path().join("store").join(OLD).join("calm/seed-1/run.json");

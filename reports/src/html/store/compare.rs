@@ -10,9 +10,9 @@ use super::{
         layout::{self, Kind},
         number_column,
     },
-    bar,
-    list::live_lines,
-    live_line, report_link, scenario_link, verdict_link,
+    bar, broker_line,
+    list::broker_lines,
+    report_link, scenario_link, verdict_link,
 };
 use crate::{
     Difference, Divergence, StoreDetails, StoredInvocation, StoredRun, Verdict, WitnessEvent,
@@ -74,7 +74,7 @@ fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &Sto
                 h1 { (plural(both.len(), "run")) " in both" }
                 dl.sides {
                     @for (label, call) in [("first", first), ("second", second)] {
-                        (side(label, &call.id, call.page, call.verdict, &call.request, live_lines(call, details)))
+                        (side(label, &call.id, call.page, call.verdict, &call.request, broker_lines(call, details)))
                     }
                 }
                 p.why {
@@ -122,14 +122,14 @@ fn change(old: Option<u64>, new: Option<u64>) -> Markup {
 }
 
 /// One side of a comparison, with a link to its report.
-fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &str, live: Markup) -> Markup {
+fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &str, broker: Markup) -> Markup {
     html! {
         div {
             dt { (label) }
             dd {
                 (badge(verdict)) (report_link(folder, has_report, None, folder))
                 @if !note.is_empty() { " " code { (note) } }
-                (live)
+                (broker)
             }
         }
     }
@@ -146,7 +146,7 @@ fn difference_page(
     difference: Result<&Difference, &str>,
     details: &StoreDetails,
 ) -> String {
-    let live = |run: &StoredRun| details.live_run(run).map(live_line).unwrap_or_default();
+    let broker = |run: &StoredRun| broker_line(run, details);
     let title = |run: &StoredRun| format!("{} seed {}", run.scenario.name, run.seed);
     let one = title(first);
     let other = title(second);
@@ -159,7 +159,7 @@ fn difference_page(
                 h1 { (heading) }
                 dl.sides {
                     @for (label, run) in [("first", first), ("second", second)] {
-                        (side(label, &run.folder, run.page, run.verdict, &note(run), live(run)))
+                        (side(label, &run.folder, run.page, run.verdict, &note(run), broker(run)))
                     }
                 }
             }

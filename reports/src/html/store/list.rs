@@ -15,7 +15,7 @@ use super::{
         sweep::tally,
         tone, verdict_icon,
     },
-    ROWS_MAX, bar, compare_bar, compare_checkbox, live_line, report_link, run_chip, scenario_link, timestamp,
+    ROWS_MAX, bar, broker_line, compare_bar, compare_checkbox, report_link, run_chip, scenario_link, timestamp,
 };
 use crate::{
     GateCheck, StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict,
@@ -183,7 +183,7 @@ fn item(call: &StoredInvocation, details: &StoreDetails) -> Markup {
                     (scenario_links(&without_points(call)))
                     " " span.faint { (seeds) " · " (outcome) " · " (seconds(wall)) " of runs" }
                 }
-                (live_lines(call, details))
+                (broker_lines(call, details))
                 @if let Some(checks) = details.checks.get(&call.id) { (failed_checks(checks)) }
                 (failures(&failed))
                 @if let Some(reason) = call.unreadable.first() {
@@ -206,13 +206,16 @@ fn without_points(call: &StoredInvocation) -> Vec<&StoredRun> {
     runs
 }
 
-/// The broker and the command of each live scenario. Repetitions differ only in their seed, and are omitted.
-pub(super) fn live_lines(call: &StoredInvocation, details: &StoreDetails) -> Markup {
-    let runs = without_points(call);
-    let mut live: Vec<_> = runs.iter().filter_map(|run| Some((&run.scenario.name, details.live_run(run)?))).collect();
+/// The command of each live scenario, and each broker other than simulated Warren.
+pub(super) fn broker_lines(call: &StoredInvocation, details: &StoreDetails) -> Markup {
+    let mut runs = without_points(call);
     let mut seen = BTreeSet::new();
-    live.retain(|&(name, live)| seen.insert((name, &live.broker)));
-    fold_after(LINES_SHOWN, "command", live.into_iter().map(|(_, live)| live_line(live)))
+    runs.retain(|run| {
+        // The commands of one scenario differ only in their seed.
+        let command = details.live_run(run).map(|_| &run.scenario.name);
+        details.broker(run).is_some_and(|broker| seen.insert((broker, command)))
+    });
+    fold_after(LINES_SHOWN, "command", runs.into_iter().map(|run| broker_line(run, details)))
 }
 
 fn failed_checks(checks: &[GateCheck]) -> Markup {

@@ -12,7 +12,7 @@ use super::{
         sweep::tally,
         tenths, tone,
     },
-    ROWS_MAX, bar, compare_bar, compare_checkbox, live_line, report_link, timestamp, verdict_link,
+    ROWS_MAX, bar, broker_line, compare_bar, compare_checkbox, report_link, timestamp, verdict_link,
 };
 use crate::{
     StoreDetails, StoredRun, Verdict,
@@ -177,7 +177,7 @@ fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
                     (clip(quoted::without_output(reason), 110))
                 }
                 @if let Some(bug) = &run.sabotage { " " code { (bug) } }
-                @if let Some(live) = details.live_run(run) { (live_line(live)) }
+                (broker_line(run, details))
             }
         }
     }

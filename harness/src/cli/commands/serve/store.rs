@@ -61,12 +61,35 @@ enum ReadError {
 
 /// The part of a `run.json` that the pages show.
 #[derive(Deserialize)]
+#[serde(try_from = "serde_json::Value")]
 struct RunSummary {
-    #[serde(flatten)]
     run: StoredRun,
-    broker: Option<String>,
+    broker: BrokerFields,
+}
+
+/// The fields about the broker. They are read separately, because [`StoredRun`] is released and cannot grow.
+#[derive(Deserialize)]
+struct BrokerFields {
+    #[serde(rename = "broker")]
+    live: Option<String>,
     #[serde(default)]
     replay: String,
+    scenario: ScenarioBroker,
+}
+
+#[derive(Deserialize)]
+struct ScenarioBroker {
+    /// Set only for RabbitMQ.
+    broker: Option<String>,
+    broker_version: Option<String>,
+}
+
+impl TryFrom<serde_json::Value> for RunSummary {
+    type Error = serde_json::Error;
+
+    fn try_from(record: serde_json::Value) -> Result<Self, Self::Error> {
+        Ok(Self { run: StoredRun::deserialize(&record)?, broker: BrokerFields::deserialize(&record)? })
+    }
 }
 
 impl Store {
@@ -175,13 +198,17 @@ impl Store {
         call
     }
 
-    /// Reads the run in `folder`, and adds it to `details` if it is live. `folder` must be a canonical path.
+    /// Reads the run in `folder`, and adds its broker to `details`. `folder` must be a canonical path.
     fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, Rc<ReadError>> {
         let summary = self.read_cached(folder)?;
         let name = relative(&self.root, folder).to_string_lossy().into_owned();
-        if let Some(broker) = &summary.broker {
-            let live = StoredLiveRun { broker: mask_command(broker), command: mask_command(&summary.replay) };
+        let BrokerFields { live, replay, scenario } = &summary.broker;
+        if let Some(broker) = live {
+            let live = StoredLiveRun { broker: mask_command(broker), command: mask_command(replay) };
             details.live.insert(name.clone(), live);
+        } else if scenario.broker.is_some() {
+            let broker = format!("RabbitMQ {}", scenario.broker_version.as_deref().unwrap_or_default());
+            details.simulated_brokers.insert(name.clone(), broker.trim_end().to_owned());
         }
         Ok(StoredRun { folder: name, page: self.has_page(folder), ..summary.run.clone() })
     }
