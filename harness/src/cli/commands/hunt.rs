@@ -166,6 +166,12 @@ pub(crate) fn hunt<S: Simulate>(
     }
     args.broker.select(&mut selection);
     require_valid(&selection, args.message_format, streams)?;
+    let has_warren = selection.scenarios.iter().any(|scenario| !scenario.uses_rabbitmq());
+    if has_warren && args.only.is_empty() {
+        for left_out in selection.scenarios.extract_if(.., |scenario| scenario.uses_rabbitmq()) {
+            writeln!(streams.err, "note: {} is left out: Warren's bugs cannot be planted in RabbitMQ", left_out.name)?;
+        }
+    }
     for scenario in selection.scenarios.iter_mut().filter(|scenario| scenario.uses_rabbitmq()) {
         args.only.iter().try_for_each(|bug| broker::check_sabotage(scenario, Some(*bug)))?;
         args.broker.prepare(scenario, simulate)?;

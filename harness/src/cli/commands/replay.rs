@@ -45,8 +45,9 @@ Examples:
   ferret replay orders-17.repro.toml --broker rabbitmq
       Uses the installed RabbitMQ, even if the file is for another version or for Warren.
 
-Exit codes: 100 violated again · 0 fixed: the run passes on another build or broker · 104 the run passes,
-but the file was edited or names no build · 103 the same build produced a different run ·
+Exit codes: 100 violated again · 0 fixed: the run passes on another build or broker ·
+104 the run passes, but the file was edited or names no build, or only the same version of RabbitMQ
+was under test · 103 the same build produced a different run ·
 the run's own code if the build or the file changed and the run fails for another reason ·
 5 interrupted · 2, 3, 4 as in `ferret run`";
 
@@ -127,23 +128,40 @@ pub(crate) fn replay<S: Simulate>(
     let is_unchanged = || repro.build == build_id() && !repro.was_edited(&written.text);
     let trace = &simulated.record.trace_hash;
     let change = match &scenario.application.programs_hash {
-        _ if scenario.broker != written.broker => Some(format!(
-            "the file is for {}, but this run is on {}",
-            broker::describe(&written.broker),
-            broker::describe(&scenario.broker)
-        )),
-        Some(hash) if *hash != programs_hash(scenario) => Some("the application's code has changed since".to_owned()),
+        _ if scenario.broker != written.broker => Some(OutsideChange::Broker {
+            then: broker::describe(&written.broker),
+            now: broker::describe(&scenario.broker),
+        }),
+        Some(hash) if *hash != programs_hash(scenario) => Some(OutsideChange::Code),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
-        Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => {
-            Some("the application's libraries, files or environment have changed since".to_owned())
-        }
+        Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => Some(OutsideChange::Environment),
         // Only a new boot shows that the new trace does not depend on chance.
         None if scenario.uses_rabbitmq() && *trace != repro.trace && is_unchanged() && run_again() == *trace => {
-            Some("the machine or the installation of RabbitMQ has changed since".to_owned())
+            Some(OutsideChange::Machine)
         }
         _ => None,
     };
-    report_outcome(repro, &written.text, change, &simulated, streams)
+    report_outcome(repro, &written.text, change.as_ref(), &simulated, streams)
+}
+
+/// A change outside the reproducer and outside Ferret, which explains another trace.
+#[derive(PartialEq)]
+enum OutsideChange {
+    Broker { then: String, now: String },
+    Code,
+    Environment,
+    Machine,
+}
+
+impl OutsideChange {
+    fn describe(&self) -> String {
+        match self {
+            Self::Broker { then, now } => format!("the file is for {then}, but this run is on {now}"),
+            Self::Code => "the application's code has changed since".to_owned(),
+            Self::Environment => "the application's libraries, files or environment have changed since".to_owned(),
+            Self::Machine => "the machine or the installation of RabbitMQ has changed since".to_owned(),
+        }
+    }
 }
 
 /// Prints the requested events and log lines in time order.
@@ -178,7 +196,7 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
 fn report_outcome<S>(
     repro: &Repro,
     text: &str,
-    outside_change: Option<String>,
+    outside_change: Option<&OutsideChange>,
     simulated: &Simulated<S>,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -199,7 +217,11 @@ fn report_outcome<S>(
     write!(streams.out, "{}", stack_lines(&summarize_stacks(record, stacks), "  "))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
-    let mut changes = Vec::from_iter(outside_change);
+    let mut changes = Vec::from_iter(outside_change.map(OutsideChange::describe));
+    // Neither another machine nor another build of Ferret can fix a bug of RabbitMQ.
+    let has_same_rabbitmq = record.simulated_rabbitmq().is_some()
+        && simulated.observations.is_none()
+        && outside_change.is_none_or(|change| *change == OutsideChange::Machine);
     if edited {
         changes.push("the file was edited since it was written".to_owned());
     }
@@ -233,6 +255,13 @@ fn report_outcome<S>(
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove \
                  `text-hash` from the file's [repro]"
+            );
+            (style.warning(&text), Exit::Vacuous)
+        }
+        (_, false) if has_same_rabbitmq && !changed.is_empty() && record.verdict == Verdict::Pass => {
+            let text = format!(
+                "{changed}: {name} is not violated, but this does not prove a fix, because RabbitMQ's version is the \
+                 same; try other seeds with `ferret run`"
             );
             (style.warning(&text), Exit::Vacuous)
         }

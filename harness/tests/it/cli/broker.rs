@@ -92,6 +92,27 @@ fn a_reproducer_has_its_version_and_runs_on_another_only_with_the_flag() {
 }
 
 #[test]
+fn a_pass_on_the_same_version_of_rabbitmq_proves_no_fix() {
+    for (broker, code) in [("rabbitmq", 104), ("warren", 0)] {
+        let workspace = with_scenario("");
+        ferret(&workspace, &format!("shrink @s.toml --broker {broker} --out @r.toml"), &failing(1));
+        let of_other_build = workspace.read("r.toml").replace("build = \"", "build = \"other");
+        workspace.write("r.toml", &of_other_build.replace("text-hash = ", "# text-hash = "));
+        let replayed = ferret(&workspace, "replay @r.toml", &FakeSimulator::default());
+        assert_eq!(replayed.code, code, "{}{}", replayed.out, replayed.err);
+    }
+}
+
+#[test]
+fn a_hunt_leaves_out_a_scenario_for_rabbitmq_and_keeps_the_bugs_of_warren() {
+    let on_rabbitmq = named("r").replace("nodes = 3", "nodes = 3, broker = 'rabbitmq'");
+    assert!(on_rabbitmq.contains("rabbitmq"), "{on_rabbitmq}");
+    let workspace = Workspace::new(&[("s.toml", &named("s")), ("r.toml", &on_rabbitmq)]);
+    let hunted = ferret(&workspace, "hunt @s.toml @r.toml --seeds 1", &FakeSimulator::default());
+    assert!(hunted.err.contains("r is left out") && hunted.out.contains("forget-vote"), "{}{}", hunted.out, hunted.err);
+}
+
+#[test]
 fn failing_seeds_are_stored_for_each_broker() {
     let workspace = with_scenario("");
     ferret(&workspace, "run @s.toml --broker rabbitmq --seed 9 --save-failures --out @out", &failing(9));
