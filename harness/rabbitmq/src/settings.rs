@@ -15,14 +15,15 @@ pub fn node_name(node: NodeId) -> String {
 /// The first node creates the cluster, and the others join it.
 pub fn configuration(scenario: &Scenario, of_backend: &[String]) -> String {
     let own = scenario.rabbitmq_conf.trim_end();
+    let sets = |key: &str| own.lines().any(|line| line.split_once('=').is_some_and(|(name, _)| name.trim() == key));
     let mut lines = vec![own.to_owned()];
     let timeout = scenario.cluster.consumer_timeout;
-    if timeout != CONSUMER_TIMEOUT && !own.contains("consumer_timeout") {
+    if timeout != CONSUMER_TIMEOUT && !sets("consumer_timeout") {
         // RabbitMQ does not accept 0.
         let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
         lines.push(format!("consumer_timeout = {millis}"));
     }
-    if !own.contains("cluster_partition_handling") {
+    if !sets("cluster_partition_handling") {
         // RabbitMQ's manual recommends this mode for three nodes.
         lines.push("cluster_partition_handling = pause_minority".to_owned());
     }
@@ -44,6 +45,7 @@ mod tests {
             configuration(&scenario, &["listeners.tcp.1 = 1".to_owned()])
         };
         assert!(written("").contains("cluster_partition_handling = pause_minority"));
+        assert!(written("# cluster_partition_handling = autoheal").contains("pause_minority"));
         let autoheal = written("cluster_partition_handling = autoheal\n");
         assert!(autoheal.starts_with("cluster_partition_handling = autoheal\nlisteners.tcp.1 = 1\n"));
         assert!(!autoheal.contains("pause_minority"));
