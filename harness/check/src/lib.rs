@@ -42,6 +42,7 @@ pub mod internal {
         analysis::{ledger, pairing, participants, queue_rules, verdict},
         checker::{applicable_invariants, check, lock_overlaps},
         incremental::{IncrementalChecker, pruned_history},
+        invariant::needs_only_client_events,
         queues::{
             confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
         },

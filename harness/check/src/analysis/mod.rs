@@ -2,6 +2,7 @@
 
 pub(crate) mod applied_log;
 pub(crate) mod declined;
+mod drop_bounds;
 pub(crate) mod fault_intervals;
 pub mod ledger;
 mod memo;

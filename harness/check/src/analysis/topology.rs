@@ -32,6 +32,7 @@ use ferret_events::{
 use warren_platform::{Observation, Reason};
 
 use crate::analysis::{
+    drop_bounds::may_have_dropped,
     ledger::{Attempt, Ledger, Position},
     queue_rules::DropSite,
     verdict::Witness,
@@ -303,6 +304,7 @@ pub(crate) fn missing_cause(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: P
     }
     match ledger.drop_site(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some()) {
         DropSite::Nowhere => {}
+        _ if !may_have_dropped(ledger, attempt) => {}
         DropSite::SourceQueue => return MissingCause::Removed,
         DropSite::Downstream => return MissingCause::Dropped,
     }

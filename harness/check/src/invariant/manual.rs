@@ -16,9 +16,9 @@ have something to check. The default, `all`, selects those that the scenario exe
 
 ## Guarantees
 
-A live cluster, RabbitMQ or Warren, provides no internal events. An invariant that needs them is *vacuous* there, which
-does not fail the run. The column for RabbitMQ describes runs with the scenario's own clients. For an application, see
-[findings](findings.md).
+RabbitMQ and a live cluster of Warren provide no internal events. An invariant that needs them is *vacuous* there, which
+fails the run only if the scenario names it. The column for RabbitMQ describes runs with the scenario's own clients. For
+an application, see [findings](findings.md).
 
 | invariant | guarantee | checked | counts | on RabbitMQ |
 |---|---|---|---|---|

@@ -37,7 +37,6 @@ pub(crate) struct Descriptor {
     pub(crate) data_loss: DataLoss,
     /// Whether the checker compares a message's events with its earlier events, which a long run may have pruned.
     pub(crate) needs_message_history: bool,
-    #[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))]
     from_outside: FromOutside,
 }
 
@@ -53,11 +52,15 @@ pub(crate) enum DataLoss {
 
 /// Whether client events are enough for the checker. A live cluster, such as RabbitMQ, provides no others.
 #[derive(Clone, Copy)]
-#[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))]
 enum FromOutside {
     Yes,
-    Partly(&'static str),
+    Partly(#[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))] &'static str),
     No,
+}
+
+/// Returns whether the events of the built-in clients are enough to check all of `invariant`.
+pub fn needs_only_client_events(invariant: Invariant) -> bool {
+    matches!(invariant.descriptor().from_outside, FromOutside::Yes)
 }
 
 impl Descriptor {

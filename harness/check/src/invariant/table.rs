@@ -60,7 +60,10 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "confirmed messages were lost",
         impact_of_one: Some("1 confirmed message was lost"),
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
-            its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange.",
+            its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. On RabbitMQ, a TTL \
+            excuses it only if that time has passed, and a length limit only if the run published more than that. A \
+            delivery limit excuses it only if the subscriptions, the unanswered gets, and one disconnect for each \
+            node and fault can add up to the limit.",
         from_outside: FromOutside::Yes,
         ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },

@@ -6,6 +6,7 @@
 //! - messages that may have been sent to a no-ack consumer, because the broker removes them on sending;
 //! - one message for each no-ack `basic.get` that got no reply;
 //! - messages that may have been unroutable, purged, or deleted with their queue (see `topology`);
+//! - messages that a TTL or a limit may have removed (see `drop_bounds`);
 //! - messages that are still in a delayed exchange (see [`super::delayed`]).
 
 use std::collections::{BTreeMap, BTreeSet};

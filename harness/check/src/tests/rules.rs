@@ -177,6 +177,50 @@ fn a_confirmed_message_may_end_as_a_dead_letter_or_expire_but_not_vanish() {
 }
 
 #[test]
+fn without_logs_a_ttl_excuses_a_loss_only_once_it_has_passed() {
+    let missing = |ttl_ms| with_rules(QueueRules { ttl_ms, ..QueueRules::default() }, story()).put(m(1)).wait(5);
+    missing(Some(5_000)).drained().accepted(NoConfirmedLoss);
+    missing(Some(6_000)).drained().rejected(NoConfirmedLoss, "pub-1/1");
+    let mut skewed = missing(Some(6_000)).drained();
+    skewed.history.skewed_clocks = true;
+    skewed.accepted(NoConfirmedLoss);
+}
+
+#[test]
+fn without_logs_a_length_limit_excuses_a_loss_only_if_the_messages_exceed_it() {
+    let first_is_missing = |length_max, bytes_max| {
+        let mut story = with_rules(QueueRules { length_max, bytes_max, ..QueueRules::default() }, story());
+        story.history.bodies = vec![[1, 976]];
+        story.put(m(1)).put(m(2)).deliver(CON, m(2)).drained()
+    };
+    first_is_missing(Some(1), None).accepted(NoConfirmedLoss);
+    first_is_missing(Some(2), None).rejected(NoConfirmedLoss, "pub-1/1");
+    first_is_missing(None, Some(3_999)).accepted(NoConfirmedLoss);
+    first_is_missing(None, Some(4_000)).rejected(NoConfirmedLoss, "pub-1/1");
+}
+
+#[test]
+fn without_logs_a_delivery_limit_excuses_a_loss_only_after_enough_lost_consumers() {
+    let limited = |limit| with_rules(QueueRules { delivery_limit: Some(limit), ..QueueRules::default() }, story());
+    let lost_twice = |limit| limited(limit).put(m(1)).subscribe(CON, 1).lost(CON).subscribe(CON_2, 1).lost(CON_2);
+    lost_twice(2).drained().accepted(NoConfirmedLoss);
+    lost_twice(3).drained().rejected(NoConfirmedLoss, "pub-1/1");
+    lost_twice(3).begin_fault(&[]).end_fault().drained().accepted(NoConfirmedLoss);
+    limited(0).put(m(1)).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
+}
+
+#[test]
+fn the_limit_of_a_dead_letter_queue_does_not_excuse_a_message_that_cannot_have_reached_it() {
+    let missing = |ttl_ms| {
+        let mut story = with_rules(QueueRules { ttl_ms, ..dead_letter_rules() }, story());
+        story.history.rules[1].ttl_ms = Some(1);
+        story.put(m(1)).wait(5).drained()
+    };
+    missing(Some(1_000)).accepted(NoConfirmedLoss);
+    missing(Some(60_000)).rejected(NoConfirmedLoss, "pub-1/1");
+}
+
+#[test]
 fn a_message_may_reach_its_delivery_limit_unobserved() {
     let once = QueueRules { delivery_limit: Some(0), ..QueueRules::default() };
     let history = |fact: Observation| {
@@ -361,7 +405,8 @@ fn a_message_is_not_delivered_after_its_ttl() {
     let put = || with_publishing(how.clone(), story()).put(m(1));
     put().wait(1).deliver(CON, m(1)).accepted(Ttl);
     put().wait(5).deliver(CON, m(1)).rejected(Ttl, "with a TTL of");
-    put().drained().accepted(NoConfirmedLoss);
+    put().wait(2).drained().accepted(NoConfirmedLoss);
+    put().wait(1).drained().rejected(NoConfirmedLoss, "was confirmed");
     story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
 }
 

@@ -1,0 +1,78 @@
+//! Decides from the clients' events whether a queue's TTL or limits can have removed a message.
+//!
+//! Warren's logs show each removal. Without them, a limit that the run never reached must not excuse a loss. Each bound
+//! is generous, so a loss is still excused whenever the limit may have applied.
+
+use std::collections::BTreeMap;
+
+use ferret_events::QueueId;
+
+use super::ledger::{Attempt, Ledger};
+
+/// The bytes of a message's properties that a broker may count towards a limit, at most.
+const PROPERTIES_BYTES_MAX: u64 = 1024;
+
+/// Upper bounds for one queue, over the whole run.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    messages: u64,
+    /// A dead-letter exchange and a delayed exchange can enqueue a message any number of times.
+    may_get_copies: bool,
+    /// The subscriptions, and the gets without a reply. Each can return a message that its client never received.
+    unseen_returns: u64,
+}
+
+/// Returns whether the message's queue may have dropped or dead-lettered it before any client received it.
+pub(crate) fn may_have_dropped(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
+    let has_logs = !ledger.applied_log().queues.is_empty();
+    let is_pruned = ledger.in_pruned_prefix(0);
+    if has_logs || is_pruned || attempt.delay.is_some() {
+        return true;
+    }
+    let usage = ledger.memoize(usage_by_queue).get(&attempt.queue).copied().unwrap_or_default();
+    may_have_expired(ledger, attempt)
+        || may_have_overflowed(ledger, attempt.queue, usage)
+        || may_have_reached_delivery_limit(ledger, attempt.queue, usage)
+}
+
+fn may_have_expired(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
+    let Some(ttl_ms) = ledger.rules(attempt.queue).ttl_ms.into_iter().chain(attempt.ttl).min() else { return false };
+    let end = ledger.time(ledger.history.events.len() - 1);
+    let age_ns = end.since(ledger.time(attempt.published)).0;
+    ledger.history.skewed_clocks || age_ns.div_ceil(1_000_000) >= ttl_ms
+}
+
+fn may_have_overflowed(ledger: &Ledger<'_>, queue: QueueId, usage: Usage) -> bool {
+    let rules = ledger.rules(queue);
+    let messages = if usage.may_get_copies { u64::MAX } else { usage.messages };
+    let body_max = ledger.history.bodies.get(queue.0 as usize).map_or(u64::MAX, |[_, largest]| *largest);
+    let bytes = messages.saturating_mul(body_max.saturating_add(PROPERTIES_BYTES_MAX));
+    let is_too_long = rules.length_max.is_some_and(|limit| messages > limit);
+    let is_too_large = rules.bytes_max.is_some_and(|limit| bytes > limit);
+    !rules.refuses && (is_too_long || is_too_large)
+}
+
+fn may_have_reached_delivery_limit(ledger: &Ledger<'_>, queue: QueueId, usage: Usage) -> bool {
+    let Some(limit) = ledger.rules(queue).delivery_limit else { return false };
+    // A queue also takes its messages back from the consumers of a node that it cannot reach.
+    let disconnects = (ledger.faults.len() + ledger.crashes.len()) * ledger.history.nodes.len().max(1);
+    usage.unseen_returns > 0 && usage.unseen_returns + disconnects as u64 >= u64::from(limit)
+}
+
+fn usage_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Usage> {
+    let mut queues: BTreeMap<QueueId, Usage> = BTreeMap::new();
+    for attempt in &ledger.attempts {
+        let usage = queues.entry(attempt.queue).or_default();
+        usage.messages += 1;
+        usage.may_get_copies |= attempt.delay.is_some();
+    }
+    for queue in ledger.history.rules.iter().flat_map(|rules| rules.letter_queues()) {
+        queues.entry(queue).or_default().may_get_copies = true;
+    }
+    let subscribed = ledger.subscriptions.iter().map(|subscription| subscription.queue);
+    let unanswered = ledger.gets.iter().filter(|get| get.reply.is_none()).map(|get| get.queue);
+    for queue in subscribed.chain(unanswered) {
+        queues.entry(queue).or_default().unseen_returns += 1;
+    }
+    queues
+}
