@@ -18,7 +18,7 @@ use ferret_engine::{
     progress::{Phase, Progress},
     run_phases,
 };
-use ferret_events::{EventKind, Nanos, Victim};
+use ferret_events::{EventKind, Victim};
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
@@ -237,6 +237,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         if cluster.is_some() {
             add_logs(&mut raw, logs);
+            raw.sampled_leaders = leaders.since(raw.load_began);
         } else {
             let white_box: Vec<_> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
             let config = CheckConfig { liveness_bound: scenario.run.liveness };
@@ -252,9 +253,6 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         run.evaluate(raw, seed, options, None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
-    if cluster.is_some() {
-        output.record.timeline.leaders = leaders.since(Nanos(zero));
-    }
     observations.application.notes.extend(notes);
     observations.file_writers = programs.file_writers;
     observations.caveats = programs.caveats;

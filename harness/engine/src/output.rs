@@ -7,7 +7,7 @@ use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
-use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, RunRecord};
+use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
 
 /// The raw results of a run, before the invariants are checked.
 #[derive(Default)]
@@ -37,6 +37,8 @@ pub struct RawRun {
     /// Whether the nodes were supervised programs in the simulation. A bug can be planted in their disks, and their
     /// sizes are not measured.
     pub has_supervised_nodes: bool,
+    /// The queues' leaders, if the history does not have the elections.
+    pub sampled_leaders: Vec<LeaderSpan>,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.

@@ -35,10 +35,11 @@ pub async fn execute(
     let standstills = backend.standstills.clone();
     let zero = backend.zero;
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
-    let leaders = backend.leaders.since(zero);
+    let sampled_leaders = backend.leaders.since(zero);
     let (history, faults) = backend.finish();
     let roles = client_roles(scenario);
-    let raw = RawRun { history, faults, roles, stopped: !complete, from_outside: true, ..RawRun::default() };
+    let raw =
+        RawRun { history, faults, roles, sampled_leaders, stopped: !complete, from_outside: true, ..RawRun::default() };
     let options = &RunOptions::default();
     let RunOutput { mut record, history, .. } =
         evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
@@ -51,7 +52,6 @@ pub async fn execute(
         note(&text);
     }
     record.broker = Some(broker);
-    record.timeline.leaders = leaders;
     standstills.explain(&mut record, zero);
     Ok(LiveOutcome { record, history, observations: None })
 }

@@ -62,15 +62,16 @@ impl Scenario {
         let mut confirming = self.clone();
         confirming.publishers.retain(|group| group.confirms || group.transactions);
         let queues = if is_certain { confirming.reached_queues() } else { (0..self.queues.len()).collect() };
+        let hidden =
+            if self.uses_rabbitmq() { "" } else { " Warren replicates every durable queue, which hides this loss." };
         let risk = |queue: usize| {
             let when = match self.queues[queue].kind {
                 QueueKind::Quorum => return None,
-                QueueKind::Classic => "with the disk of the one node that stores it",
+                QueueKind::Classic => "if the one node that stores it loses power or its disk",
                 QueueKind::Mirrored => "when a network partition heals",
             };
             let explanation = format!(
-                "`{}` is a {} queue: RabbitMQ loses its confirmed messages {when}. Warren replicates every durable \
-                 queue, which hides this loss. Use `type = \"quorum\"`.",
+                "`{}` is a {} queue: RabbitMQ loses its confirmed messages {when}.{hidden} Use `type = \"quorum\"`.",
                 self.queues[queue].name,
                 self.queues[queue].kind.name()
             );

@@ -12,6 +12,7 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_model::Scenario;
+use ferret_rabbitmq::{features::is_at_least_4, policies::default_limit_note};
 use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
@@ -101,13 +102,14 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         Err(error) => start_error = Some(error),
     }
     let is_complete = !raw.stopped && raw.failure.is_none();
-    let zero = raw.load_began;
+    raw.sampled_leaders = leaders.since(raw.load_began);
     add_logs(&mut raw, logs);
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
     output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
     let record = &mut output.record;
-    record.timeline.leaders = leaders.since(zero);
+    let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
+    record.invariants.extend(untested_limit.map(untested_limit_warning));
     for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
         record.verdict = record.verdict.max(Verdict::Undecided);
         record.reasons.push(format!("{node} was still booting {} s after its start: see its log", lasted.as_secs()));
@@ -124,15 +126,24 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     Ok(output)
 }
 
+fn untested_limit_warning(explanation: String) -> InvariantResult {
+    let promise = "the queues have RabbitMQ's defaults";
+    warning("not-checked", promise, "this run did not test the default delivery limit", explanation)
+}
+
 fn late_wakeup_warning(explanation: String) -> InvariantResult {
+    warning("supervisor", "each thread runs when Linux would run it", "a thread of a node was woken late", explanation)
+}
+
+fn warning(name: &str, promise: &str, lost: &str, explanation: String) -> InvariantResult {
     InvariantResult {
-        name: "supervisor".to_owned(),
-        promise: "each thread runs when Linux would run it".to_owned(),
+        name: name.to_owned(),
+        promise: promise.to_owned(),
         verdict: InvariantVerdict::Holds,
         required: false,
         checked: 1,
         unit: "run".to_owned(),
-        lost: Some("a thread of a node was woken late".to_owned()),
+        lost: Some(lost.to_owned()),
         explanation: Some(explanation),
         witness: Vec::new(),
     }

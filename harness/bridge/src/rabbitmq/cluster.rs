@@ -3,6 +3,7 @@
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
+    process::ExitStatus,
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -25,7 +26,7 @@ use warren_types::ROOT;
 use super::{
     Clusters,
     agent::{AgentError, Request},
-    findings::LOG_LINES_MAX,
+    findings::{EXIT_LINE, LOG_LINES_MAX},
     installation::Installation,
     node::{self, Node},
     vm::{self, AMQP_PORT, LEAD_TIME, Vm, VmError},
@@ -257,6 +258,14 @@ impl Cluster {
         // A fault can skew the node's own timestamps.
         self.tracker.borrow_mut().read_log_line(platform.node(), &format!("{:020} {text}", at.0));
         self.note_leaders();
+    }
+
+    /// Notes that a node has exited, although no step has asked it to.
+    pub(super) fn add_exit(&self, platform: &SimPlatform, status: ExitStatus) {
+        // As an error, the line would displace the cause in the excerpt of a failed boot.
+        let text = format!("{EXIT_LINE}{status}");
+        let line = LogLine { at: platform.nanos(), machine: platform.machine(), level: "WARN", text };
+        self.nodes.borrow_mut().entry(platform.node()).and_modify(|state| state.log.push(line));
     }
 
     pub(super) fn read_queues(&self, rows: Vec<Row>) {

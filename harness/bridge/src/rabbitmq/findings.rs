@@ -12,6 +12,8 @@ use warren_platform::NodeId;
 
 /// A node's further lines are dropped, so that one that logs in a loop cannot use up the memory.
 pub(super) const LOG_LINES_MAX: usize = 200_000;
+/// The beginning of the line that Ferret adds to a log if the node ends by itself.
+pub(super) const EXIT_LINE: &str = "Ferret: the Erlang VM has ended with ";
 /// The number of kinds of crash that an explanation describes.
 const SHOWN: usize = 2;
 
@@ -43,7 +45,12 @@ fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Invarian
     let mut found = Vec::new();
     for (&node, log) in logs {
         let texts: Vec<&str> = log.iter().map(|line| line.text.as_str()).collect();
-        found.extend(crashes(&texts).into_iter().map(|crash| NodeCrash { at: log[crash.line].at, node, crash }));
+        let exit = |(line, text): (usize, &&str)| {
+            let reason = text.strip_prefix(EXIT_LINE)?.to_owned();
+            Some(Crash { line, initial_call: "beam.smp".to_owned(), reason })
+        };
+        let of_node = crashes(&texts).into_iter().chain(texts.iter().enumerate().filter_map(exit));
+        found.extend(of_node.map(|crash| NodeCrash { at: log[crash.line].at, node, crash }));
     }
     found.sort_by_key(|crash| crash.at);
     let count = found.len();
@@ -110,6 +117,7 @@ mod tests {
         let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: eio"];
         assert_eq!(verdict(&crash), InvariantVerdict::Violated);
         assert_eq!(verdict(&crash[1..]), InvariantVerdict::Holds);
+        assert_eq!(verdict(&[crash[1], &format!("{EXIT_LINE}signal: 11")]), InvariantVerdict::Violated);
         assert_eq!(verdict(&["{\"msg\": \"crasher:\"}"]), InvariantVerdict::Vacuous);
         assert_eq!(verdict(&vec!["<0.9.0> again"; LOG_LINES_MAX]), InvariantVerdict::Vacuous);
     }

@@ -52,6 +52,7 @@ pub(super) struct Node {
     stalled_calls: Cell<Option<u64>>,
     /// The output after the last complete line.
     partial_line: RefCell<Vec<u8>>,
+    was_told_to_stop: Cell<bool>,
     exited: Notify,
 }
 
@@ -111,6 +112,7 @@ impl Node {
             syncs: Cell::new(0),
             stalled_calls: Cell::new(None),
             partial_line: RefCell::default(),
+            was_told_to_stop: Cell::new(false),
             exited: Notify::new(),
             id,
             cluster,
@@ -143,6 +145,7 @@ impl Node {
         });
         self.spawn("stop", async |node| {
             node.platform.told_to_stop().await;
+            node.was_told_to_stop.set(true);
             node.driver.change(|session| session.signal(node.vm.command, Signal::Terminate));
         });
     }
@@ -245,6 +248,9 @@ impl Observer for Rc<Node> {
             Event::Output(_, bytes) => self.add_output(&bytes),
             Event::Exited(_, status) => {
                 self.add_output(b"\n");
+                if !self.was_told_to_stop.get() {
+                    self.cluster.add_exit(&self.platform, status);
+                }
                 self.platform.trace(0, status.into_raw().cast_unsigned().into());
                 self.exited.notify_one();
             }

@@ -70,6 +70,7 @@ impl From<RawRun> for crate::RawRun {
             found: raw.found,
             from_outside: raw.from_outside,
             has_supervised_nodes: false,
+            sampled_leaders: Vec::new(),
             stopped: raw.stopped,
             failure: raw.failure,
         }

@@ -26,7 +26,8 @@ pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found
         match result.verdict {
             InvariantVerdict::Violated if configured.or(default) == Some(Severity::Warn) => result.make_warning(),
             InvariantVerdict::Undecided => result.required = true,
-            InvariantVerdict::Vacuous => {}
+            // Other findings are vacuous if the application has no such traffic, and this one if a log is unusable.
+            InvariantVerdict::Vacuous if result.name != BROKER_CRASHES => {}
             _ => result.required |= configured == Some(Severity::Fail),
         }
     }
@@ -164,7 +165,7 @@ mod tests {
 
     #[test]
     fn severity_decides_whether_a_finding_fails_and_never_hides_an_undecided_result() {
-        use InvariantVerdict::{Holds, Undecided, Violated};
+        use InvariantVerdict::{Holds, Undecided, Vacuous, Violated};
         for (expect, name, verdict, expected) in [
             ("", POISON, Violated, (Verdict::Violated, 0)),
             ("findings.app-poison = 'warn'", POISON, Violated, (Verdict::Pass, 1)),
@@ -175,6 +176,9 @@ mod tests {
             ("invariants = []", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
             ("violated = ['no-confirmed-loss']", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
             ("", DROPS, Undecided, (Verdict::Undecided, 0)),
+            ("findings.app-drops = 'fail'", DROPS, Vacuous, (Verdict::Pass, 0)),
+            ("findings.broker-crashes = 'fail'", BROKER_CRASHES, Vacuous, (Verdict::Vacuous, 0)),
+            ("", BROKER_CRASHES, Vacuous, (Verdict::Pass, 0)),
         ] {
             let found = vec![InvariantResult { verdict, ..holding(name, "", 1, "messages") }];
             let record = judged(expect, vec![delivery()], found, Vec::new());

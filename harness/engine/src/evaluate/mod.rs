@@ -11,7 +11,7 @@ use std::mem;
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::simulation::SimError;
 use ferret_model::{Scenario, findings::BROKER_CRASHES};
-use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict};
+use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict, violated};
 
 use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
 
@@ -56,7 +56,7 @@ pub fn evaluate(mut evaluation: Evaluation<'_>) -> RunOutput {
 
 /// Like [`evaluate()`], for a long run that has pruned its history. `metrics` covers all of its events.
 pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) -> RunOutput {
-    let Evaluation { scenario, seed, options, raw, clients } = evaluation;
+    let Evaluation { scenario, seed, options, mut raw, clients } = evaluation;
     let has_application = matches!(clients, Clients::Application { .. });
     if let Clients::Application { standstills, longest_stall } = clients {
         metrics.timeline.standstills = standstills;
@@ -66,11 +66,13 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) ->
         }
     }
 
+    metrics.add_sampled_leaders(mem::take(&mut raw.sampled_leaders));
+
     let mut evaluator = Evaluator { scenario, has_application, raw, record: blank_record(scenario, seed, options) };
     evaluator.record_measurements(&mut metrics);
     let found = evaluator.take_found();
     let found_summary = FoundSummary::of(&found);
-    evaluator.check_invariants(found, &metrics.discards);
+    evaluator.check_invariants(found, &mut metrics.discards);
     let internal_error = evaluator.record_broker_panic();
     evaluator.check_metrics(&metrics);
     evaluator.decide_verdict(&found_summary, internal_error);
@@ -130,7 +132,7 @@ impl Evaluator<'_> {
     }
 
     /// Runs the checkers, adds `found` and the findings about the clients, and marks the required results.
-    fn check_invariants(&mut self, found: Vec<InvariantResult>, discards: &Discards) {
+    fn check_invariants(&mut self, found: Vec<InvariantResult>, discards: &mut Discards) {
         let scenario = self.scenario;
         let history = &self.raw.history;
         let invariants = if self.has_application {
@@ -149,6 +151,9 @@ impl Evaluator<'_> {
         results.extend(found);
         if !self.has_application {
             let published = self.record.messages.published;
+            if violated(&results).any(|result| result.name == Invariant::NoConfirmedLoss.name()) {
+                discards.doubt_undelivered();
+            }
             results.extend(findings::of_builtin_clients(scenario, history, discards, published));
         }
         unchecked::add_missing(scenario, &mut results);
@@ -160,7 +165,7 @@ impl Evaluator<'_> {
         findings::apply_severities(scenario, self.has_application, &mut results[first_found..]);
         if self.raw.from_outside || self.has_application {
             let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
-            unchecked::excuse(scenario, unplanted, &mut results);
+            unchecked::excuse(scenario, self.has_application, unplanted, &mut results);
         }
         self.record.invariants = results;
     }

@@ -1,14 +1,14 @@
-//! Reports the expectations that a run cannot check. A live run does not see the nodes' internal state, and the
+//! Reports the expectations that a run cannot check. Only simulated Warren shows its internal state, and the
 //! invariants about the built-in clients do not apply to an application.
 
-use ferret_check::Invariant;
+use ferret_check::{Invariant, internal::needs_only_client_events};
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict};
 
 use super::findings::holding;
 
-const UNCHECKED: &str = "a live run or a run of an application may be unable to check it. Use `ferret run` with the \
-                         built-in clients, or remove it from `invariants`";
+const UNCHECKED: &str = "a live run, a run on RabbitMQ or a run of an application may be unable to check it. Use \
+                         `ferret run` with Warren and the built-in clients, or remove it from `invariants`";
 
 /// Adds a vacuous result for each invariant that the scenario names and that no checker has evaluated.
 pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult>) {
@@ -20,12 +20,19 @@ pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult
     }
 }
 
-/// Makes the vacuous invariants that only `all` selects optional, so that one scenario serves every backend. One that
-/// the scenario names stays required. Adds a warning about a bug that was not planted.
-pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &mut Vec<InvariantResult>) {
+/// Makes the vacuous invariants that only `all` selects optional, so that one scenario serves every backend. One stays
+/// required if the scenario names it, or if the run could have checked it. Adds a warning about a bug that was not
+/// planted.
+pub(super) fn excuse(
+    scenario: &Scenario,
+    has_application: bool,
+    unplanted: Option<String>,
+    results: &mut Vec<InvariantResult>,
+) {
     let named = &scenario.expect.named;
     for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Vacuous) {
         match Invariant::from_name(&result.name) {
+            Some(invariant) if !has_application && needs_only_client_events(invariant) => {}
             Some(invariant) if named.contains(&invariant) => {
                 result.explanation.get_or_insert_with(|| UNCHECKED.to_owned());
             }
@@ -42,7 +49,7 @@ pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &m
 
 #[cfg(test)]
 mod tests {
-    use ferret_record::RunRecord;
+    use ferret_record::{LeaderSpan, RunRecord};
 
     use super::*;
     use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};
@@ -53,6 +60,33 @@ mod tests {
         let raw = RawRun { from_outside: true, ..RawRun::default() };
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
         evaluate(Evaluation { scenario: &scenario, seed: 1, options: &RunOptions::default(), raw, clients }).record
+    }
+
+    #[test]
+    fn from_outside_only_an_invariant_that_needs_internal_events_becomes_optional() {
+        let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\nqueues = [{ name = 'q' }]\n\
+                    publishers = [{ name = 'p', queue = 'q', rate = 1 }]";
+        let scenario = Scenario::parse("s.toml", text).expect("the scenario is valid");
+        let raw = RawRun { from_outside: true, ..RawRun::default() };
+        let options = &RunOptions::default();
+        let record =
+            evaluate(Evaluation { scenario: &scenario, seed: 1, options, raw, clients: Clients::Builtin }).record;
+        let is_required = |name| record.invariants.iter().any(|result| result.name == name && result.required);
+        assert!(is_required("no-confirmed-loss") && !is_required("one-leader-per-term"));
+    }
+
+    #[test]
+    fn a_change_of_the_sampled_leader_counts_and_a_gap_does_not() {
+        let changes = |nodes: [&str; 2]| {
+            let scenario = Scenario::parse("s.toml", &crate::sample_record().scenario.text).expect("it is valid");
+            let span =
+                |node: &str| LeaderSpan { group: "q".into(), term: 0, node: node.into(), from_ns: 0, to_ns: None };
+            let raw = RawRun { from_outside: true, sampled_leaders: nodes.map(span).into(), ..RawRun::default() };
+            let options = &RunOptions::default();
+            let run = evaluate(Evaluation { scenario: &scenario, seed: 1, options, raw, clients: Clients::Builtin });
+            run.record.sometimes.iter().find(|it| it.name == "leader-changed").map_or(0, |it| it.count)
+        };
+        assert_eq!([changes(["n1", "n2"]), changes(["n1", "n1"])], [1, 0]);
     }
 
     #[test]

@@ -34,6 +34,14 @@ pub(crate) struct Discards {
     pub(crate) unconfirmed: BTreeSet<(QueueId, Cause)>,
 }
 
+impl Discards {
+    /// After a loss, a missing message may have been lost too. Only a reject remains certain.
+    pub(crate) fn doubt_undelivered(&mut self) {
+        let doubted = self.counted.extract_if(.., |(_, cause), _| *cause != Cause::Rejected);
+        self.uncertain.extend(doubted.map(|(case, _)| case));
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Published,

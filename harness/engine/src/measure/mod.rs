@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId};
 use ferret_model::Sometimes;
-use ferret_record::{Growth, Latency, MessageCounts, Outcome, Timeline};
+use ferret_record::{Growth, Latency, LeaderSpan, MessageCounts, Outcome, Timeline};
 
 pub(super) use self::discards::{Cause, Discards};
 use self::{
@@ -41,6 +41,17 @@ impl RunMetrics {
         let mut meter = Meter::new(history, roles, history.events.last().map_or(Nanos(0), |last| last.at));
         history.events.iter().for_each(|event| meter.observe(event));
         meter.finish(history)
+    }
+
+    /// Adds the leaders that the backend has seen from outside the nodes, and counts their changes.
+    pub(super) fn add_sampled_leaders(&mut self, spans: Vec<LeaderSpan>) {
+        let mut latest = BTreeMap::new();
+        for span in &spans {
+            if latest.insert(&span.group, &span.node).is_some_and(|earlier| *earlier != span.node) {
+                *self.sometimes.entry(Sometimes::LeaderChanged).or_default() += 1;
+            }
+        }
+        self.timeline.leaders.extend(spans);
     }
 }
 

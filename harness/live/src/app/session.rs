@@ -135,10 +135,10 @@ impl Session<'_> {
     /// Judges the run so far.
     pub fn judge(&self, host: &LiveHost, interim: Option<Ending>) -> Judged {
         let (history, faults) = host.snapshot();
-        let raw = RawRun { history, faults, from_outside: true, ..RawRun::default() };
+        let sampled_leaders = host.backend.leaders.since(host.backend.zero);
+        let raw = RawRun { history, faults, sampled_leaders, from_outside: true, ..RawRun::default() };
         let mut judged = self.run.evaluate(raw, self.seed, &RunOptions::default(), interim);
         judged.output.record.broker = Some(host.backend.broker.clone());
-        judged.output.record.timeline.leaders = host.backend.leaders.since(host.backend.zero);
         host.backend.standstills.explain(&mut judged.output.record, host.backend.zero);
         self.run.mask_secrets(&mut judged);
         judged

@@ -1,5 +1,6 @@
 //! Checks `sometimes` conditions, which must occur in at least one seed of a scenario, after its last seed finishes.
 
+use ferret_model::Sometimes;
 use ferret_reports::{PlannedRun, RunRecord, Verdict};
 
 use crate::cli::files::{artifacts, artifacts::Artifacts};
@@ -37,6 +38,9 @@ pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
         .iter()
         .filter(|result| result.required && !happened(&result.name))
         .map(|result| match count {
+            _ if needs_warren(&result.name) && last.broker_label().is_some() => {
+                format!("`{}` can be seen only in simulated Warren: remove it from `sometimes`", result.name)
+            }
             1 => format!("`{}` should have happened, and did not", result.name),
             _ => format!("`{}` should have happened at least once, and did not in {count} seeds", result.name),
         })
@@ -50,4 +54,9 @@ pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     let fresh: Vec<String> = missed.into_iter().filter(|reason| !last.reasons.contains(reason)).collect();
     last.reasons.extend(fresh);
     true
+}
+
+/// Returns whether only the internal events of a node show the condition.
+fn needs_warren(name: &str) -> bool {
+    [Sometimes::SnapshotInstalled, Sometimes::Compacted].map(Sometimes::name).contains(&name)
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_check::Invariant;
+use ferret_model::findings::BROKER_CRASHES;
 use ferret_reports::{
     InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, internal::simulated_brokers,
     remarks,
@@ -64,7 +65,7 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
     let passed =
         record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
     passed
-        .filter(move |it| counting.contains(&&*it.name) || it.name == "app-patience")
+        .filter(move |it| counting.contains(&&*it.name) || ["app-patience", BROKER_CRASHES].contains(&&*it.name))
         .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
 }
 
