@@ -26,7 +26,7 @@ NODES = 3
 PR_SET_CHILD_SUBREAPER = 36
 BOOT_TIMEOUT_SECONDS = 180
 # The number of seeds beyond the first, over which the cost of one seed is averaged.
-FURTHER_SEEDS = 3
+FURTHER_SEEDS = 6
 # The nodes without the supervisor get the same flags and plugin folders as those in virtual time.
 ERLANG_FLAGS = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true"
 PLUGINS = ("rabbit-*", "credentials_obfuscation-*")
@@ -42,6 +42,14 @@ consumers = [{{ name = "con", queue = "orders" }}]
 timeline = {{ steps = [{step}] }}
 """
 SHORTEST = SCENARIO.format(duration="100ms", liveness="1s", rate=1, step="")
+# The application exits at once. Its runs fail, and cost little more than the restore.
+EMPTY = """
+version = 1
+name = "empty"
+run = { duration = "100ms", liveness = "1s" }
+cluster = { nodes = 3 }
+processes = [{ name = "nothing", command = ["true"] }]
+"""
 FAULTS = {
     "kill and restart": '{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" }',
     "partition": '{ at = "1s", partition = { isolate = "leader:orders" }, for = "2s" }',
@@ -148,9 +156,13 @@ def boot_without_supervisor(folder: Path) -> None:
 
 
 def first_and_further_seed(ferret: str, scenario: Path, folder: Path) -> tuple[float, float]:
-    first = simulate(ferret, scenario, folder / "out", "--seed", "1")
-    several = simulate(ferret, scenario, folder / "out", "--seeds", f"1..{1 + FURTHER_SEEDS}")
-    return first, (several - first) / FURTHER_SEEDS
+    """Divides the CPU time of one sweep among its runs, by their durations. Two boots differ by more than a restore."""
+    out = folder / "out"
+    total = simulate(ferret, scenario, out, "--seeds", f"1..{1 + FURTHER_SEEDS}")
+    runs = json.loads((out / "sweep.json").read_text())["runs"]
+    durations = [json.loads((out / run["folder"] / "run.json").read_text())["wall_seconds"] for run in runs]
+    first = total * durations[0] / sum(durations)
+    return first, (total - first) / FURTHER_SEEDS
 
 
 def cost(ferret: str, folder: Path) -> None:
@@ -161,6 +173,9 @@ def cost(ferret: str, folder: Path) -> None:
     boot, restore = first_and_further_seed(ferret, scenario, folder)
     print(f"boot, with the shortest run: {boot:.1f} s, {boot / native:.2f} times that")
     print(f"restore, with the shortest run: {restore:.2f} s, {restore / native:.3f} times that")
+    scenario.write_text(EMPTY)
+    _, restore = first_and_further_seed(ferret, scenario, folder)
+    print(f"restore, with an empty run: {restore:.2f} s, {restore / native:.3f} times that")
     live_command = [ferret, "live", str(scenario), "--broker", "rabbitmq", "--out", str(folder / "live")]
     for name, step in FAULTS.items():
         scenario.write_text(SCENARIO.format(duration="4s", liveness="10s", rate=100, step=step))
