@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::QueueId;
 
-use super::ledger::{Attempt, Ledger};
+use super::ledger::{Attempt, Ledger, Position};
 
 /// The bytes of a message's properties that a broker may count towards a limit, at most.
 const PROPERTIES_BYTES_MAX: u64 = 1024;
@@ -18,7 +18,7 @@ struct Usage {
     messages: u64,
     /// A dead-letter exchange and a delayed exchange can enqueue a message any number of times.
     may_get_copies: bool,
-    /// The subscriptions, and the gets without a reply. Each can return a message that its client never received.
+    /// How often one message can have returned to the queue from a client that never received it.
     unseen_returns: u64,
 }
 
@@ -54,9 +54,7 @@ fn may_have_overflowed(ledger: &Ledger<'_>, queue: QueueId, usage: Usage) -> boo
 
 fn may_have_reached_delivery_limit(ledger: &Ledger<'_>, queue: QueueId, usage: Usage) -> bool {
     let Some(limit) = ledger.rules(queue).delivery_limit else { return false };
-    // A queue also takes its messages back from the consumers of a node that it cannot reach.
-    let disconnects = (ledger.faults.len() + ledger.crashes.len()) * ledger.history.nodes.len().max(1);
-    usage.unseen_returns > 0 && usage.unseen_returns + disconnects as u64 >= u64::from(limit)
+    usage.unseen_returns > 0 && usage.unseen_returns >= u64::from(limit)
 }
 
 fn usage_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Usage> {
@@ -69,10 +67,18 @@ fn usage_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Usage> {
     for queue in ledger.history.rules.iter().flat_map(|rules| rules.letter_queues()) {
         queues.entry(queue).or_default().may_get_copies = true;
     }
-    let subscribed = ledger.subscriptions.iter().map(|subscription| subscription.queue);
-    let unanswered = ledger.gets.iter().filter(|get| get.reply.is_none()).map(|get| get.queue);
-    for queue in subscribed.chain(unanswered) {
-        queues.entry(queue).or_default().unseen_returns += 1;
+    for get in ledger.gets.iter().filter(|get| get.reply.is_none()) {
+        queues.entry(get.queue).or_default().unseen_returns += 1;
+    }
+    // A queue takes its messages back when a consumer ends, and when it cannot reach the consumer's node.
+    let mut fault_ends: Vec<Position> = ledger.faults.iter().filter_map(|fault| fault.ended).collect();
+    fault_ends.sort_unstable();
+    for subscription in &ledger.subscriptions {
+        let end = ledger.channels.get(&subscription.channel).and_then(|channel| channel.lost).unwrap_or(Position::MAX);
+        let faults_begun = ledger.faults.partition_point(|fault| fault.began < end);
+        let faults_over = fault_ends.partition_point(|ended| *ended < subscription.at);
+        let disconnects = faults_begun.saturating_sub(faults_over) as u64;
+        queues.entry(subscription.queue).or_default().unseen_returns += 1 + disconnects;
     }
     queues
 }

@@ -62,8 +62,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
             its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. On RabbitMQ, a TTL \
             excuses it only if that time has passed, and a length limit only if the run published more than that. A \
-            delivery limit excuses it only if the subscriptions, the unanswered gets, and one disconnect for each \
-            node and fault can add up to the limit.",
+            delivery limit excuses it only if the unanswered gets, the subscriptions, and the faults during each \
+            subscription add up to the limit. A loss within these bounds is not detected there.",
         from_outside: FromOutside::Yes,
         ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },
@@ -123,7 +123,9 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "messages arrived out of order",
         excuses: "Gaps, redeliveries, messages that another channel declined, and queues with `priorities`.",
         needs_message_history: true,
-        from_outside: FromOutside::Yes,
+        from_outside: FromOutside::Partly(
+            "except for messages that a classic queue recovers, which count as redelivered",
+        ),
         ..Descriptor::new(Invariant::PublisherOrder, |ledger, _| queues::order::publisher_order(ledger))
     },
     Descriptor {

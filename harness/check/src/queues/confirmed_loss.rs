@@ -73,8 +73,10 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         let mut remarks = Vec::new();
         if dropped + taken.len() > 0 {
             let taken = taken.len();
+            let removed = if ledger.applied_log().queues.is_empty() { "may have been" } else { "were" };
             remarks.push(format!(
-                "{dropped} had no target queue, {taken} were purged, deleted, expired or dropped by a limit: allowed"
+                "{dropped} had no target queue, {taken} {removed} purged, deleted, expired or dropped by a limit: \
+                 allowed"
             ));
         }
         if !waiting.is_empty() {

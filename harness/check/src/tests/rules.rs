@@ -205,7 +205,11 @@ fn without_logs_a_delivery_limit_excuses_a_loss_only_after_enough_lost_consumers
     let lost_twice = |limit| limited(limit).put(m(1)).subscribe(CON, 1).lost(CON).subscribe(CON_2, 1).lost(CON_2);
     lost_twice(2).drained().accepted(NoConfirmedLoss);
     lost_twice(3).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    lost_twice(3).begin_fault(&[]).end_fault().drained().accepted(NoConfirmedLoss);
+    lost_twice(3).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
+    let fault_during = limited(2).put(m(1)).subscribe(CON, 1).begin_fault(&[]).end_fault().lost(CON);
+    fault_during.drained().accepted(NoConfirmedLoss);
+    let fault_before = limited(2).put(m(1)).begin_fault(&[]).end_fault().subscribe(CON, 1).lost(CON);
+    fault_before.drained().rejected(NoConfirmedLoss, "pub-1/1");
     limited(0).put(m(1)).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
 }
 

@@ -83,6 +83,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         Some((name, why(cause == Cause::Rejected && !may_drop_later).filter(|_| is_relevant)?))
     };
     let mut total = 0;
+    let mut may_hide_loss = false;
     let mut sentences = Vec::new();
     for (case, (count, first)) in &discards.counted {
         let Some((queue, why)) = dead_end(case) else { continue };
@@ -96,6 +97,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         let publisher = history.clients.get(first.publisher.0 as usize).map_or("?", String::as_str);
         sentences.push(format!("{} {how} `{queue}` (first: {publisher}/{}). {why}.", grouped(*count), first.sequence));
         total += count;
+        may_hide_loss |= discards.are_unverified && case.1 != Cause::Rejected;
     }
     let lacks_confirms = scenario.publishers.iter().any(|group| !group.confirms && !group.transactions);
     let mut uncertain = discards.uncertain.iter().chain(discards.unconfirmed.iter().filter(|_| lacks_confirms));
@@ -109,7 +111,11 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         return InvariantResult { verdict: InvariantVerdict::Undecided, explanation, ..result };
     }
     let lost = format!("{} {} dropped", grouped(total), if total == 1 { "message was" } else { "messages were" });
-    violated_by(result, lost, &sentences)
+    let mut result = violated_by(result, lost, &sentences);
+    if let Some(explanation) = result.explanation.as_mut().filter(|_| may_hide_loss) {
+        explanation.push_str(" Ferret sees only that the messages are missing, so it cannot rule out a loss.");
+    }
+    result
 }
 
 /// Makes `result` a violation that `sentences` explain. Returns it unchanged if there are no sentences.
@@ -139,7 +145,7 @@ pub(super) fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> In
 
 #[cfg(test)]
 mod tests {
-    use ferret_events::{ChannelId, Delivery, Event, EventKind, Nanos};
+    use ferret_events::{ChannelId, ClientId, Delivery, Event, EventKind, MessageId, Nanos};
     use ferret_record::{RunRecord, Standstill, Verdict};
 
     use super::*;
@@ -183,6 +189,21 @@ mod tests {
             let found = vec![InvariantResult { verdict, ..holding(name, "", 1, "messages") }];
             let record = judged(expect, vec![delivery()], found, Vec::new());
             assert_eq!((record.verdict, record.warnings().count()), expected, "{expect} {name} {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn a_drop_that_no_log_shows_is_not_stated_as_certain() {
+        let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
+                    queues = [{ name = 'q', ttl = '1s' }]\npublishers = [{ name = 'p', queue = 'q', rate = 1 }]";
+        let scenario = Scenario::parse("s.toml", text).expect("the scenario is valid");
+        let first = MessageId { publisher: ClientId(0), sequence: 1, attempt: 1 };
+        for are_unverified in [true, false] {
+            let counted = [((QueueId(0), Cause::Expired), (1, first))].into();
+            let discards = Discards { counted, are_unverified, ..Discards::default() };
+            let result = discarded(holding(DROPS, "", 1, "publishes"), &scenario, &History::default(), &discards);
+            let explanation = result.explanation.expect("the finding is violated");
+            assert_eq!(explanation.contains("cannot rule out a loss"), are_unverified, "{explanation}");
         }
     }
 

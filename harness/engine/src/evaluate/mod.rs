@@ -154,6 +154,7 @@ impl Evaluator<'_> {
             if violated(&results).any(|result| result.name == Invariant::NoConfirmedLoss.name()) {
                 discards.doubt_undelivered();
             }
+            discards.are_unverified = self.raw.from_outside;
             results.extend(findings::of_builtin_clients(scenario, history, discards, published));
         }
         unchecked::add_missing(scenario, &mut results);

@@ -32,6 +32,8 @@ pub(crate) struct Discards {
     pub(crate) uncertain: BTreeSet<(QueueId, Cause)>,
     /// Cases in which unconfirmed messages are missing. The queue may never have had them.
     pub(crate) unconfirmed: BTreeSet<(QueueId, Cause)>,
+    /// Whether no checker has compared the missing messages with the queues' logs.
+    pub(crate) are_unverified: bool,
 }
 
 impl Discards {
