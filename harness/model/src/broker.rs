@@ -121,7 +121,7 @@ fn text_with_broker(text: &str, broker: &SimulatedBroker) -> String {
 }
 
 /// Removes a blank line after each added line where that is possible, because messages give lines of the user's file.
-fn keep_line_numbers(original: &str, edited: String) -> String {
+pub(crate) fn keep_line_numbers(original: &str, edited: String) -> String {
     let values = edited.parse::<toml::Table>().ok();
     let mut lines: Vec<&str> = edited.split_inclusive('\n').collect();
     let mut index = original.lines().zip(edited.lines()).take_while(|(before, after)| before == after).count();

@@ -137,7 +137,7 @@ impl Checker<'_> {
         let broker = self.broker(&file);
         let application = self.application(path, &file);
         let run = self.run(&file.run, default_tick(!file.processes.is_empty()));
-        self.check_definitions_expanded(&file.cluster);
+        self.check_files_expanded(&file.cluster);
         self.check_base_merged(&file.extends);
         let nodes = file.cluster.nodes.or(3).clamp(1, 7);
         let spares = file.cluster.spares.or(0).clamp(0, SPARES_MAX);
@@ -178,6 +178,8 @@ impl Checker<'_> {
         }
         let swarm = self.swarm(&file.swarm, !file.processes.is_empty());
         let definitions = DefinitionsSource::new(&file.cluster, self.text);
+        let rabbitmq_conf = self.rabbitmq_conf(&file.cluster);
+        let rabbitmq = self.rabbitmq_setup(&file, &queues);
         let mut scenario = Scenario {
             name,
             description: file.description.0.map(|at| at.value).unwrap_or_default(),
@@ -201,7 +203,8 @@ impl Checker<'_> {
             },
             broker,
             from: file.cluster.from.0.map(|at| at.value),
-            rabbitmq_conf: file.cluster.rabbitmq_conf.0.map(|at| at.value).unwrap_or_default(),
+            rabbitmq_conf,
+            rabbitmq,
             definitions,
             queues,
             exchanges,

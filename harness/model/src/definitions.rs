@@ -6,6 +6,8 @@
 
 mod broker;
 mod convert;
+mod left_out;
+mod policy;
 mod routes;
 mod source;
 mod starter;
@@ -28,7 +30,11 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use super::{Problem, Problems, ScenarioFiles, text::duration};
+use super::{
+    Problem, Problems, ScenarioFiles,
+    rabbitmq::{Login, conf, copy_files, write_left_out},
+    text::duration,
+};
 
 const KEY: &str = "definitions";
 /// The key that replaces `definitions` once the definitions are expanded into the scenario text.
@@ -58,8 +64,8 @@ struct RunSettings {
     load: Duration,
 }
 
-/// Returns the scenario text merged with the files of `extends`, and with tables added from its definitions file.
-/// `read` loads a file.
+/// Returns the scenario text merged with the files of `extends`, and with the contents of the files that `[cluster]`
+/// names. `read` loads a file.
 ///
 /// # Errors
 /// Fails if a file is unreadable or uses a feature that scenarios do not support.
@@ -69,7 +75,32 @@ pub fn expand_definitions(
     read: impl Fn(&Path) -> io::Result<String>,
 ) -> Result<String, Vec<Problem>> {
     let files = ScenarioFiles::read(path, text, &read)?;
-    add_tables(path, files.merged_text(), read).map_err(|problems| files.relocate(problems))
+    with_files(path, &files, &read, |text| add_tables(path, text, &read))
+}
+
+/// Calls `next` with the merged text, which has the contents of `rabbitmq.conf` and `enabled_plugins`.
+fn with_files<T>(
+    path: &str,
+    files: &ScenarioFiles,
+    read: impl Fn(&Path) -> io::Result<String>,
+    next: impl Fn(String) -> Result<T, Vec<Problem>>,
+) -> Result<T, Vec<Problem>> {
+    let attempt = |login| next(copy_files(path, files.merged_text(), &read, login)?);
+    // An error quotes lines of the text, which must not have the password from `rabbitmq.conf`.
+    attempt(Login::Copied).map_err(|problems| files.relocate(attempt(Login::Omitted).err().unwrap_or(problems)))
+}
+
+/// Returns whether the scenario has no built-in clients.
+pub(crate) fn is_for_application(document: &DeTable<'_>) -> bool {
+    !CLIENT_TABLES.iter().any(|table| document.contains_key(*table))
+}
+
+/// Returns `default_queue_type` of the scenario's `rabbitmq.conf`.
+fn default_queue_type<'a>(cluster: &'a DeTable<'_>) -> Option<&'a str> {
+    ["rabbitmq-conf", "rabbitmq-conf-copy"].into_iter().find_map(|key| {
+        let settings = cluster.get(key)?.get_ref().as_str()?;
+        Some(conf::find(settings, "default_queue_type")?.value())
+    })
 }
 
 fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<String>) -> Result<String, Vec<Problem>> {
@@ -97,8 +128,9 @@ fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<Strin
             .unwrap_or_default(),
     };
     // An application gets the whole file, so a scenario without clients need not be able to express it.
-    let for_application = !CLIENT_TABLES.iter().any(|table| document.contains_key(*table));
-    let tables = match VhostDefinitions::read(&json, vhost, &mentions) {
+    let for_application = is_for_application(document);
+    let broker = VhostDefinitions::read(&json, vhost, &mentions);
+    let tables = match broker.map(|broker| broker.with_default_type(cluster.and_then(default_queue_type))) {
         Ok(broker) => match broker.tables(&mentions, &setting) {
             tables if for_application && !tables.problems.is_empty() => broker.queue_names(&mentions),
             tables => tables,
@@ -114,7 +146,7 @@ fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<Strin
         }
         return Err(problems.into_sorted());
     }
-    let Tables { queues, exchanges, .. } = tables;
+    let Tables { queues, exchanges, left_out, .. } = tables;
     let mut changes: Vec<(Range<usize>, String)> = Vec::new();
     if let Some(at) = text[..named.span().start].rfind(KEY) {
         changes.push((at..at + KEY.len(), EXPANDED_KEY.to_owned()));
@@ -129,6 +161,9 @@ fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<Strin
             }
             None => tables.iter().for_each(|table| table.write(list, &mut end)),
         }
+    }
+    if !for_application && !document.contains_key("left-out") {
+        write_left_out(&left_out, &mut end);
     }
     changes.push((text.len()..text.len(), end));
     // Apply the edits back to front, so that earlier offsets stay valid.
@@ -152,7 +187,7 @@ pub fn parse_with_definitions<T>(
     parse: impl Fn(&str, &str) -> Result<T, Vec<Problem>>,
 ) -> Result<T, Vec<Problem>> {
     let files = ScenarioFiles::read(path, text, &read)?;
-    parse_merged(path, files.merged_text(), read, parse).map_err(|problems| files.relocate(problems))
+    with_files(path, &files, &read, |text| parse_merged(path, text, &read, &parse))
 }
 
 fn parse_merged<T>(

@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::{
-    Metric,
+    DeadLetterStrategy, Metric,
     application::{
         hosts::HostsTable,
         tables::{ApplicationTable, CheckTable, ProcessTable, load::LoadTable, services::ServiceTable},
@@ -73,6 +73,16 @@ pub(super) struct File {
     /// The failure that this file reproduces. Written by `ferret shrink` and read by `ferret replay`. It does not
     /// affect the run.
     pub(super) repro: Field<ReproTable>,
+    /// Written by Ferret when it imports `[cluster] definitions`.
+    pub(super) left_out: LeftOutTable,
+}
+
+/// What the imported queues and exchanges lack. Ferret writes this table, and prints its entries as notes.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct LeftOutTable {
+    /// The entries of `[cluster] definitions` that the built-in clients run without, each with the reason.
+    pub(super) definitions: Vec<At<String>>,
 }
 
 /// The failure that a reproducer must reproduce.
@@ -215,9 +225,23 @@ pub(super) struct ClusterTable {
     /// the file again and imports all of it into the cluster that it starts, so the file must still exist. Nothing is
     /// imported with `--broker URL`. Runs with built-in clients do not read the file.
     pub(super) defined_by: Field<String>,
-    /// Lines for the rabbitmq.conf of RabbitMQ nodes, simulated or live. They go before Ferret's own. Default: none.
+    /// Lines for the rabbitmq.conf of RabbitMQ nodes, simulated or live. They override `rabbitmq-conf-file`. Ferret
+    /// names each line that it leaves out. Default: none.
     #[schemars(extend("examples" = ["net_ticktime = 10"]))]
     pub(super) rabbitmq_conf: Field<String>,
+    /// The path of your rabbitmq.conf, relative to this file's folder.
+    #[schemars(extend("examples" = ["rabbitmq.conf"]))]
+    pub(super) rabbitmq_conf_file: Field<String>,
+    /// The settings of that file, without passwords. Ferret replaces `rabbitmq-conf-file` with this key.
+    pub(super) rabbitmq_conf_copy: Field<String>,
+    /// Whether RabbitMQ nodes keep RabbitMQ's own defaults. Otherwise they pause in a minority, and the quorum queues
+    /// of built-in clients have no default delivery limit. Default false, or true with `rabbitmq-conf-file`.
+    pub(super) rabbitmq_defaults: Field<bool>,
+    /// The plugins that RabbitMQ nodes enable, such as `rabbitmq_management`. Default: none.
+    pub(super) plugins: Vec<At<String>>,
+    /// The path of your enabled_plugins file, relative to this file's folder. Ferret replaces this key with `plugins`.
+    #[schemars(extend("examples" = ["enabled_plugins"]))]
+    pub(super) enabled_plugins_file: Field<String>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -254,6 +278,10 @@ pub(super) struct QueueTable {
     pub(super) dead_letter_exchange: Field<String>,
     /// The routing key of dead letters (`x-dead-letter-routing-key`). Default: the message's original key.
     pub(super) dead_letter_key: Field<String>,
+    /// Whether a quorum queue of RabbitMQ keeps each dead letter until its destination confirms it
+    /// (`x-dead-letter-strategy`). With a length limit, at-least-once needs `overflow = "reject-publish"`. Default
+    /// at-most-once.
+    pub(super) dead_letter_strategy: Field<Name<DeadLetterStrategy>>,
     /// The highest message priority (`x-max-priority`). Default 0 (no priorities).
     #[schemars(range(min = 0, max = 255))]
     pub(super) priorities: Field<u32>,
@@ -261,6 +289,9 @@ pub(super) struct QueueTable {
     pub(super) single_active: Field<bool>,
     /// Whether the TTL, limits and dead-lettering are set by a broker policy instead of queue arguments. Default false.
     pub(super) by_policy: Field<bool>,
+    /// The queue's arguments and policy keys in `[cluster] definitions`, as JSON. Ferret writes this key. RabbitMQ
+    /// gets them unchanged, as long as they agree with the queue's other keys.
+    pub(super) exported: Field<String>,
 }
 
 /// An exchange that exists from the start, with its bindings.

@@ -9,7 +9,7 @@ use warren_platform::{NodeId, Sabotage};
 
 use super::{
     Action, ConsumerBehavior, DefinitionsSource, Exchange, Expect, Repeat, Repro, Routing, SimulatedBroker, Swarm,
-    Target, Trigger, application::Application,
+    Target, Trigger, application::Application, rabbitmq::RabbitMqSetup,
 };
 
 /// A scenario, ready to be run with any seed.
@@ -34,6 +34,7 @@ pub struct Scenario {
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.
     pub rabbitmq_conf: String,
+    pub rabbitmq: RabbitMqSetup,
     pub definitions: DefinitionsSource,
     /// Empty only if there are no built-in clients.
     pub queues: Vec<Queue>,

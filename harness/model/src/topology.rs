@@ -258,17 +258,17 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports a remaining `definitions` key. The key is expanded only when the scenario is loaded from a file.
-    pub(super) fn check_definitions_expanded(&mut self, table: &ClusterTable) {
-        if let Field(Some(at)) = &table.definitions {
-            let help = "save the scenario as a file next to the definitions, and pass its path".to_owned();
-            let message = format!("`{}` was not read", at.value);
-            self.problems.add(
-                &at.span,
-                message,
-                "`definitions` works only in a scenario that is loaded from a file",
-                Some(help),
-            );
+    /// Reports each remaining key that names a file. They are expanded only when the scenario is loaded from a file.
+    pub(super) fn check_files_expanded(&mut self, table: &ClusterTable) {
+        for (key, what, field) in [
+            ("definitions", "definitions", &table.definitions),
+            (crate::rabbitmq::CONF_FILE_KEY, "settings", &table.rabbitmq_conf_file),
+            (crate::rabbitmq::PLUGINS_FILE_KEY, "list of plugins", &table.enabled_plugins_file),
+        ] {
+            let Field(Some(at)) = field else { continue };
+            let label = format!("`{key}` works only in a scenario that is loaded from a file");
+            let help = format!("save the scenario as a file next to the {what}, and pass its path");
+            self.problems.add(&at.span, format!("`{}` was not read", at.value), label, Some(help));
         }
     }
 

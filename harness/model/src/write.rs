@@ -58,6 +58,7 @@ impl Scenario {
         if !self.rabbitmq_conf.is_empty() {
             line(out, "rabbitmq-conf", toml::Value::String(self.rabbitmq_conf.clone()));
         }
+        self.rabbitmq.write(out);
         for queue in &self.queues {
             out.push_str("\n[[queues]]\n");
             line(out, "name", quoted(&queue.name));
@@ -68,6 +69,7 @@ impl Scenario {
                 line(out, "group-size", queue.group_size);
             }
             self.write_rules(out, &queue.rules);
+            self.write_rabbitmq_keys_of(queue, out);
         }
         self.write_exchanges(out);
         self.write_clients(out);

@@ -3,35 +3,73 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{EventKind, History};
-use ferret_model::{Queue, QueueKind, Scenario};
-pub use ferret_workload::internal::policy_definitions;
-use ferret_workload::{internal::policies, policies::MIRRORED};
+use ferret_model::{Queue, QueueKind, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT};
+use ferret_workload::{
+    internal::{policies, policy_definitions},
+    policies::MIRRORED,
+};
 use serde_json::{Value, json};
 use warren_platform::NodeId;
 
-/// From 4.0 on, a quorum queue drops a message that is requeued more often than this, unless it has its own limit.
-const DEFAULT_DELIVERY_LIMIT: u32 = 20;
+use crate::features::is_at_least_4;
+
+/// Returns the policies and operator policies of the scenario's queues as a definitions file, if there are any.
+///
+/// With `lift_default_limit`, a queue without `delivery-limit` has no limit.
+pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Value> {
+    let mut parameters = Vec::new();
+    for queue in &scenario.queues {
+        let Some(exported) = scenario.exported(queue).filter(|it| !it.operator_policy.is_empty()) else { continue };
+        let mut value = empty_policy(queue);
+        value["definition"] = exported.operator_policy.clone().into();
+        let name = policy_name(queue);
+        parameters.push(json!({ "component": "operator_policy", "vhost": "/", "name": name, "value": value }));
+    }
+
+    let mut definitions = policy_definitions(scenario, for_scenario(scenario, lift_default_limit));
+    if !parameters.is_empty() {
+        definitions.get_or_insert_default()["parameters"] = parameters.into();
+    }
+    definitions
+}
 
 /// The policies by name. Only one policy applies to a queue, so each queue has at most one.
-///
-/// With `lift_default_limit`, a queue without `delivery-limit` has no limit. The alternative, to give the default to
-/// the checkers, would make them excuse every missing message of a quorum queue.
-pub fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
+fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
     let mut policies = BTreeMap::from_iter(policies(scenario, NodeId(1)));
     for queue in &scenario.queues {
-        let mut set = |key: &str, value: Value| {
-            let pattern = format!("^{}$", fancy_regex::escape(&queue.name));
-            let empty = json!({ "pattern": pattern, "definition": {}, "apply-to": "queues" });
-            policies.entry(format!("ferret-{}", queue.name)).or_insert(empty)["definition"][key] = value;
-        };
-        if queue.kind == QueueKind::Mirrored {
-            MIRRORED.into_iter().for_each(|(key, value)| set(key, value.into()));
+        let mut keys = scenario.exported(queue).map(|exported| exported.policy.clone()).unwrap_or_default();
+        if queue.kind == QueueKind::Mirrored && !keys.contains_key("ha-mode") {
+            keys.extend(MIRRORED.map(|(key, value)| (key.to_owned(), value.into())));
         }
-        if lift_default_limit && has_default_limit(queue) {
-            set("delivery-limit", json!(-1));
+        if lift_default_limit && has_default_limit(scenario, queue) {
+            keys.insert("delivery-limit".to_owned(), json!(-1));
+        }
+
+        for (key, value) in keys {
+            policies.entry(policy_name(queue)).or_insert_with(|| empty_policy(queue))["definition"][key] = value;
         }
     }
     policies
+}
+
+fn policy_name(queue: &Queue) -> String {
+    format!("ferret-{}", queue.name)
+}
+
+fn empty_policy(queue: &Queue) -> Value {
+    json!({ "pattern": format!("^{}$", fancy_regex::escape(&queue.name)), "definition": {}, "apply-to": "queues" })
+}
+
+/// With `rabbitmq-defaults`, returns the scenario with the default delivery limit of `version` in its queues' rules.
+/// The checkers then know the limit, and it is not lifted.
+pub fn with_default_limit(scenario: &Scenario, version: &str) -> Scenario {
+    let mut limited = scenario.clone();
+    if scenario.rabbitmq.keeps_defaults && is_at_least_4(version) {
+        for queue in limited.queues.iter_mut().filter(|queue| has_default_limit(scenario, queue)) {
+            queue.rules.delivery_limit = Some(DEFAULT_DELIVERY_LIMIT);
+        }
+    }
+    limited
 }
 
 /// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.
@@ -40,6 +78,7 @@ pub fn without_those_of(definitions: Option<&Value>, scenario: &Scenario) -> Sce
     let defined = definitions.and_then(|file| file["queues"].as_array()).map(Vec::as_slice).unwrap_or_default();
     for queue in scenario.queues.iter_mut().filter(|queue| defined.iter().any(|entry| entry["name"] == queue.name)) {
         queue.rules.by_policy = false;
+        scenario.rabbitmq.remove_policies_of(&queue.name);
         if queue.kind == QueueKind::Mirrored {
             queue.kind = QueueKind::Classic;
         }
@@ -47,8 +86,10 @@ pub fn without_those_of(definitions: Option<&Value>, scenario: &Scenario) -> Sce
     scenario
 }
 
-fn has_default_limit(queue: &Queue) -> bool {
-    queue.kind == QueueKind::Quorum && queue.rules.delivery_limit.is_none()
+fn has_default_limit(scenario: &Scenario, queue: &Queue) -> bool {
+    // The rules do not show a limit of -1.
+    let has_own = scenario.exported(queue).is_some_and(|it| it.effective(true).contains_key("x-delivery-limit"));
+    queue.kind == QueueKind::Quorum && queue.rules.delivery_limit.is_none() && !has_own
 }
 
 /// A note for the user if a message of the scenario's own clients has reached the default delivery limit.
@@ -63,7 +104,7 @@ pub fn default_limit_note(scenario: &Scenario, history: &History) -> Option<Stri
             scenario
                 .queues
                 .get(queue.0 as usize)
-                .filter(|queue| *count >= DEFAULT_DELIVERY_LIMIT && has_default_limit(queue))
+                .filter(|queue| *count >= DEFAULT_DELIVERY_LIMIT && has_default_limit(scenario, queue))
         }
         _ => None,
     })?;
@@ -79,6 +120,28 @@ pub fn default_limit_note(scenario: &Scenario, history: &History) -> Option<Stri
 mod tests {
     use super::*;
     use crate::features::tests::with_queue;
+
+    #[test]
+    fn exported_policies_reach_the_nodes_with_their_own_keys() {
+        let exported = json!({ "policy": { "delivery-limit": -1 }, "operator-policy": { "target-group-size": 3 } });
+        let mut scenario = with_queue(&format!("exported = '{exported}'"));
+        scenario.broker = ferret_model::SimulatedBroker::RabbitMq { version: None };
+
+        let file = definitions(&scenario, false).expect("there are policies");
+        assert_eq!(file["policies"][0]["definition"], exported["policy"]);
+        assert_eq!(file["parameters"][0]["value"]["definition"], exported["operator-policy"]);
+    }
+
+    #[test]
+    fn the_checkers_get_the_default_limit_only_where_the_nodes_keep_it() {
+        for (keeps_defaults, version, limit) in
+            [(true, "4.2.5", Some(20)), (true, "3.13.7", None), (false, "4.2.5", None)]
+        {
+            let mut scenario = with_queue("type = 'quorum'");
+            scenario.rabbitmq.keeps_defaults = keeps_defaults;
+            assert_eq!(with_default_limit(&scenario, version).queues[0].rules.delivery_limit, limit);
+        }
+    }
 
     #[test]
     fn the_default_limit_is_lifted_only_for_quorum_queues_without_a_limit() {

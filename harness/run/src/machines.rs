@@ -113,7 +113,7 @@ pub async fn declare_quorum_queues<P: Platform>(scenario: &Scenario, platform: &
     let quorum_queues = scenario.queues.iter().filter(|queue| queue.kind == QueueKind::Quorum);
     // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
     for (queue, url) in quorum_queues.zip(urls.iter().cycle()) {
-        let setup = queue_declaration(queue, &names);
+        let setup = declaration_in(scenario, queue, &names);
         // The clients declare the queue again, so a failure here needs no handling.
         tokio::select! {
             biased;
@@ -139,6 +139,12 @@ pub fn queue_declaration(queue: &Queue, names: &[String]) -> LinkSetup {
     }
 }
 
+/// Like [`queue_declaration`], with the arguments that only the scenario knows.
+fn declaration_in(scenario: &Scenario, queue: &Queue, names: &[String]) -> LinkSetup {
+    let arguments = ferret_workload::internal::declared_arguments(scenario, queue, names);
+    LinkSetup { arguments, ..queue_declaration(queue, names) }
+}
+
 struct ClientBuilder<'a, V> {
     host: &'a V,
     scenario: &'a Rc<Scenario>,
@@ -155,7 +161,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
     /// The next client's role. `member` is its position within its group.
     fn role(&self, queue: usize, placement: Placement, member: u32, confirms: bool, prefetch: u16) -> ClientConfig {
         let wanted = &self.scenario.queues[queue];
-        let declaration = queue_declaration(wanted, &self.queues);
+        let declaration = declaration_in(self.scenario, wanted, &self.queues);
         // An application omits the default size, and the broker refuses a declaration with other arguments.
         let omits_size = self.has_processes && wanted.group_size == self.scenario.cluster.nodes.min(3);
         ClientConfig {

@@ -58,6 +58,7 @@ impl Scenario {
         scenario.swarm = self.swarm.as_ref().map(|swarm| swarm.to_model_over(parsed.swarm.unwrap_or_default()));
         scenario.expect = self.expect.to_model_over(parsed.expect);
         scenario.broker = parsed.broker;
+        scenario.rabbitmq = parsed.rabbitmq;
         scenario.application = parsed.application;
         scenario.definitions = parsed.definitions;
         scenario
@@ -101,6 +102,7 @@ impl Scenario {
             swarm: self.swarm.as_ref().map(|swarm| swarm.to_model_over(model::Swarm::default())),
             expect: self.expect.to_model(),
             broker: model::SimulatedBroker::default(),
+            rabbitmq: model::rabbitmq::RabbitMqSetup::default(),
             application: model::application::Application::default(),
             definitions: model::DefinitionsSource::default(),
         }

@@ -8,6 +8,7 @@ pub mod body;
 mod compat;
 pub mod consumer;
 pub mod dead_letters;
+mod declaration;
 pub mod drain;
 pub mod getter;
 pub mod lapin;
@@ -43,6 +44,7 @@ pub use crate::compat::{policies, tenant};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        declaration::declared_arguments,
         link_error::LinkError,
         model::client::{ModelClient, run_client as run_model_client},
         policy::{definitions, policies, policy_definitions},

@@ -102,9 +102,8 @@ impl Cluster {
         self.tracker.borrow_mut().prefer_vhost(&declared.vhost);
 
         let lifts_limit = !scenario.has_processes() && is_at_least_4(&self.installation.version);
-        let policies =
-            policies::for_scenario(&policies::without_those_of(declared.file.as_ref(), scenario), lifts_limit);
-        if let Some(definitions) = policies::policy_definitions(scenario, policies) {
+        let own = policies::without_those_of(declared.file.as_ref(), scenario);
+        if let Some(definitions) = policies::definitions(&own, lifts_limit) {
             let imported = self.import(backend, &definitions, stop).await?;
             imported.map_err(|error| Error::Policies { reason: error.to_string() })?;
         }

@@ -12,7 +12,10 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_model::Scenario;
-use ferret_rabbitmq::{features::is_at_least_4, policies::default_limit_note};
+use ferret_rabbitmq::{
+    features::is_at_least_4,
+    policies::{default_limit_note, with_default_limit},
+};
 use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
@@ -42,7 +45,8 @@ pub fn run_builtin(
         check_support(scenario)?;
         let installation = rabbitmq_for(scenario)?;
         let sharing = Sharing { reuse, ..sharing.clone() };
-        let trial = Trial { scenario: scenario.clone(), installation, seed, options: *options, sharing };
+        let scenario = with_default_limit(scenario, &installation.version);
+        let trial = Trial { scenario, installation, seed, options: *options, sharing };
         let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
         ferret_run::on_simulation_thread(BOOT_SEED, stop, progress, work).map_err(Error::Simulation)?
     };

@@ -113,11 +113,8 @@ pub(super) async fn start(
         let path = format!("/api/vhosts/{}", encoded(vhost));
         apis[0].call(Method::PUT, &path, "{}".to_owned(), READY_TIMEOUT).await.map_err(refused)?;
     }
-    for (name, policy) in policies::for_scenario(scenario, !has_app && features::is_at_least_4(version)) {
-        for vhost in scenario.client_vhosts() {
-            let path = format!("/api/policies/{}/{}", encoded(vhost), encoded(&name));
-            apis[0].call(Method::PUT, &path, policy.to_string(), READY_TIMEOUT).await.map_err(refused)?;
-        }
+    if let Some(file) = policies::definitions(scenario, !has_app && features::is_at_least_4(version)) {
+        apis[0].call(Method::POST, "/api/definitions", file.to_string(), READY_TIMEOUT).await.map_err(refused)?;
     }
     cluster.management = Management::Http(apis.clone());
     leaders::watch(view, vhost, apis, nodes.iter().map(|node| (*node, cluster.log(*node))).collect());

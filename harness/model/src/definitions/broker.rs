@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fancy_regex::Regex;
-use serde_json::{Map, Value as Json};
+use serde_json::Value as Json;
 
 use super::{
     RunSettings,
     convert::Converter,
+    left_out,
+    policy::{Policy, Subject, applied_keys, best_match},
     source::cluster_export,
     tables::{Table, Tables},
 };
+use crate::rabbitmq::{Arguments, ExportedQueue};
 
 /// The default virtual host.
 const ROOT: &str = "/";
@@ -18,22 +20,19 @@ const ROOT: &str = "/";
 /// The arrays of a definitions file that describe the topology of a virtual host.
 const LISTS: [&str; 4] = ["queues", "exchanges", "bindings", "policies"];
 
-const DELIVERY_LIMIT: &str = "x-delivery-limit";
-
 /// The queue arguments that a scenario can set by policy instead of in the declaration.
 const POLICY_ARGUMENTS: [&str; 7] = [
     "x-message-ttl",
     "x-max-length",
     "x-max-length-bytes",
     "x-overflow",
-    DELIVERY_LIMIT,
+    "x-delivery-limit",
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
 ];
 
 /// The reason why a definitions file cannot be imported, and an optional help text.
 pub(crate) type ImportError = (String, Option<&'static str>);
-pub(super) type Arguments = Map<String, Json>;
 
 /// The queue and exchange names that a scenario refers to or defines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,30 +78,8 @@ pub(super) struct VhostDefinitions {
     policies: Vec<Policy>,
     /// Operator policies, which apply in addition to the regular policies.
     operator_policies: Vec<Policy>,
-}
-
-struct Policy {
-    pattern: Regex,
-    applies_to: String,
-    priority: i64,
-    definition: Vec<(String, Json)>,
-}
-
-impl Policy {
-    /// Parses a policy. Returns `None` if its pattern is missing or invalid.
-    fn read(item: &Json) -> Option<Self> {
-        Some(Self {
-            pattern: warren_types::internal::compile_pattern(item["pattern"].as_str()?).ok()?,
-            applies_to: item["apply-to"].as_str().filter(|to| !to.is_empty()).unwrap_or("all").to_owned(),
-            priority: item["priority"].as_i64().unwrap_or(0),
-            definition: entries(&item["definition"]),
-        })
-    }
-
-    fn matches(&self, name: &str, kinds: &[&str]) -> bool {
-        let applies = self.applies_to == "all" || kinds.contains(&self.applies_to.as_str());
-        applies && self.pattern.is_match(name).unwrap_or(false)
-    }
+    /// See [`left_out::of_vhost`].
+    pub(super) left_out: Vec<String>,
 }
 
 impl VhostDefinitions {
@@ -149,15 +126,21 @@ impl VhostDefinitions {
             bindings.entry(binding["source"].as_str().unwrap_or_default().to_owned()).or_default().push(binding);
         }
         let operators = in_vhost("parameters").filter(|item| item["component"] == "operator_policy");
-        Ok(Self {
+        let definitions = Self {
             vhost: vhost.to_owned(),
             other_vhosts: vhosts.keys().filter(|other| **other != vhost).map(|other| (*other).to_owned()).collect(),
             queues: by_name("queues"),
             exchanges: by_name("exchanges"),
             bindings,
-            policies: in_vhost("policies").filter_map(|item| Policy::read(&item)).collect(),
-            operator_policies: operators.filter_map(|item| Policy::read(&item["value"])).collect(),
-        })
+            policies: in_vhost("policies").filter_map(|item| Policy::read(&item["name"], &item)).collect(),
+            operator_policies: operators.filter_map(|item| Policy::read(&item["name"], &item["value"])).collect(),
+            left_out: left_out::of_vhost(&json, vhost),
+        };
+
+        let settings = list("vhosts").iter().find(|item| item["name"] == vhost).unwrap_or(&Json::Null);
+        let default_type =
+            settings["metadata"]["default_queue_type"].as_str().or(settings["default_queue_type"].as_str());
+        Ok(definitions.with_default_type(default_type))
     }
 
     /// Returns tables for the queues and exchanges that the scenario refers to, and all those reachable from them. If
@@ -186,46 +169,56 @@ impl VhostDefinitions {
     /// Returns a queue's arguments merged with its policies, and whether all of its [`POLICY_ARGUMENTS`] come from
     /// policies.
     pub(super) fn queue_arguments(&self, item: &Json) -> (Arguments, bool) {
-        let is_quorum = queue_type(item) == Some("quorum");
-        let mut arguments =
-            self.arguments(item, &["queues", if is_quorum { "quorum_queues" } else { "classic_queues" }]);
-        // RabbitMQ applies a policy's delivery limit only to quorum queues.
-        if !is_quorum && item["arguments"].get(DELIVERY_LIMIT).is_none() {
-            arguments.remove(DELIVERY_LIMIT);
-        }
+        let arguments = self.exported_queue(item).effective(subject(item) == Subject::QuorumQueue);
         let has = |arguments: &Arguments| POLICY_ARGUMENTS.iter().any(|rule| arguments.contains_key(*rule));
         let declared = item["arguments"].as_object().is_some_and(has);
         let has_rules = has(&arguments);
         (arguments, has_rules && !declared)
     }
 
-    pub(super) fn exchange_arguments(&self, item: &Json) -> Arguments {
-        self.arguments(item, &["exchanges"])
+    pub(super) fn exported_queue(&self, item: &Json) -> ExportedQueue {
+        let name = item["name"].as_str().unwrap_or_default();
+        ExportedQueue {
+            arguments: item["arguments"].as_object().cloned().unwrap_or_default(),
+            policy: applied_keys(&self.policies, name, subject(item)),
+            operator_policy: applied_keys(&self.operator_policies, name, subject(item)),
+        }
     }
 
-    /// Returns the declared arguments of `item`, merged with the highest-priority policy and operator policy that apply
-    /// to `kinds`.
-    fn arguments(&self, item: &Json, kinds: &[&str]) -> Arguments {
-        let mut arguments = item["arguments"].as_object().cloned().unwrap_or_default();
-        let name = item["name"].as_str().unwrap_or_default();
-        for policies in [&self.policies, &self.operator_policies] {
-            let policy =
-                policies.iter().filter(|policy| policy.matches(name, kinds)).max_by_key(|policy| policy.priority);
-            for (key, value) in policy.into_iter().flat_map(|policy| &policy.definition) {
-                let key = if key == "alternate-exchange" { key.clone() } else { format!("x-{key}") };
-                let known = arguments.get(&key);
-                // If both values are numeric limits, the lower wins. Otherwise the existing value wins.
-                let overrides = match (known.and_then(Json::as_u64), value.as_u64()) {
-                    (Some(declared), Some(from_policy)) => from_policy < declared,
-                    _ => known.is_none(),
-                };
-                if overrides {
-                    arguments.insert(key, value.clone());
-                }
-            }
-        }
+    /// Names the policies that would apply to the queue if its type supported all of their keys.
+    pub(super) fn ignored_policies(&self, item: &Json) -> impl Iterator<Item = String> {
+        [&self.policies, &self.operator_policies].into_iter().filter_map(move |policies| {
+            let queue = item["name"].as_str()?;
+            let policy = best_match(policies, queue, subject(item))?;
+            let key = policy.unsupported_key(subject(item))?;
+            Some(format!(
+                "the policy `{}` for the queue `{queue}`: RabbitMQ ignores it too, because that type of queue has no \
+                 `{key}`",
+                policy.name
+            ))
+        })
+    }
+
+    /// Returns the keys of an exchange's policy, and its arguments, which override them.
+    pub(super) fn exchange_arguments(&self, item: &Json) -> Arguments {
+        let mut arguments = applied_keys(&self.policies, item["name"].as_str().unwrap_or_default(), Subject::Exchange);
+        arguments.extend(item["arguments"].as_object().cloned().unwrap_or_default());
         arguments
     }
+
+    /// Gives `kind` to the queues that have no type.
+    pub(super) fn with_default_type(mut self, kind: Option<&str>) -> Self {
+        // An export has "undefined" for a virtual host without a default.
+        let Some(kind) = kind.filter(|kind| *kind != "undefined") else { return self };
+        for queue in self.queues.values_mut().filter(|queue| queue_type(queue).is_none()) {
+            queue["type"] = kind.into();
+        }
+        self
+    }
+}
+
+fn subject(queue: &Json) -> Subject {
+    if queue_type(queue) == Some("quorum") { Subject::QuorumQueue } else { Subject::ClassicQueue }
 }
 
 fn vhost_of(item: &Json) -> &str {
@@ -235,15 +228,4 @@ fn vhost_of(item: &Json) -> &str {
 /// Returns the queue's type, if its definition specifies one.
 pub(super) fn queue_type(item: &Json) -> Option<&str> {
     item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str())
-}
-
-/// Returns the keys and values of a policy definition. Some RabbitMQ versions export an array of pairs instead of an
-/// object.
-fn entries(definition: &Json) -> Vec<(String, Json)> {
-    let pair = |pair: &Json| Some((pair[0].as_str()?.to_owned(), pair[1].clone()));
-    match definition {
-        Json::Object(fields) => fields.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
-        Json::Array(pairs) => pairs.iter().filter_map(pair).collect(),
-        _ => Vec::new(),
-    }
 }

@@ -7,20 +7,18 @@ use serde_json::{Value as Json, json};
 
 use super::{
     RunSettings,
-    broker::{Arguments, Mentions, VhostDefinitions, queue_type},
+    broker::{Mentions, VhostDefinitions, queue_type},
+    left_out,
     tables::{Table, Tables},
 };
 use crate::{
+    rabbitmq::{Arguments, DeadLetterStrategy, ExportedQueue},
     topology::builtin_exchange_kind,
     write::{quoted, table},
 };
 
-/// The longest TTL that is imported, in milliseconds (one hour). A longer TTL is treated as no TTL.
-const TTL_MAX: u64 = 3_600_000;
-
-/// Queue arguments for placement, storage, replica growth and federation. They do not affect message outcomes in a
-/// scenario.
-const IGNORED_ARGUMENTS: [&str; 13] = [
+/// Queue arguments that the checks need not know. They reach RabbitMQ through `exported`, or are named as left out.
+const UNCHECKED_ARGUMENTS: [&str; 13] = [
     "x-queue-type",
     "x-queue-mode",
     "x-queue-version",
@@ -53,7 +51,7 @@ pub(super) struct Converter<'a> {
 
 impl<'a> Converter<'a> {
     pub(super) fn new(broker: &'a VhostDefinitions, mentions: &'a Mentions, setting: &'a RunSettings) -> Self {
-        let tables = Tables::default();
+        let tables = Tables { left_out: broker.left_out.clone(), ..Tables::default() };
         let made = BTreeMap::new();
         Self { broker, mentions, setting, tables, visited: made, order: Vec::new(), deferred: Vec::new() }
     }
@@ -98,14 +96,18 @@ impl<'a> Converter<'a> {
 
     /// Runs `make` to add the destination of a binding. If the destination is unsupported and is not `named` by the
     /// scenario, rolls the changes back and returns `false`.
-    fn try_add(&mut self, named: bool, make: impl FnOnce(&mut Self)) -> bool {
-        let Tables { queues, exchanges, problems } = &self.tables;
+    fn try_add(&mut self, source: &str, named: bool, make: impl FnOnce(&mut Self)) -> bool {
+        let Tables { queues, exchanges, problems, left_out } = &self.tables;
+        let left_out_before = left_out.len();
         let before = (queues.len(), exchanges.len(), problems.len(), self.order.len(), self.deferred.len());
         make(self);
         let fits = named || self.tables.problems.len() == before.2;
         if !fits {
             self.tables.queues.truncate(before.0);
             self.tables.exchanges.truncate(before.1);
+            let (message, reason) = &self.tables.problems[before.2];
+            self.tables.left_out.truncate(left_out_before);
+            self.tables.left_out.push(format!("a binding of `{source}`: {message} ({reason})"));
             self.tables.problems.truncate(before.2);
             for key in self.order.drain(before.3..) {
                 self.visited.remove(&key);
@@ -134,12 +136,13 @@ impl<'a> Converter<'a> {
         }
         let len_before_rules = table.len();
         let mut unhandled: BTreeSet<&str> = arguments.keys().map(String::as_str).collect();
-        unhandled.retain(|key| !IGNORED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
+        unhandled.retain(|key| !UNCHECKED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
         write_limits(&arguments, self.setting, &mut table, &mut unhandled);
         let exchange = text(&arguments, "x-dead-letter-exchange");
         let key = text(&arguments, "x-dead-letter-routing-key");
         unhandled.remove("x-dead-letter-exchange");
         unhandled.remove("x-dead-letter-routing-key");
+        let len_before_destination = table.len();
         match (exchange, key) {
             (None, _) => {}
             (Some(""), Some(queue)) => {
@@ -159,6 +162,7 @@ impl<'a> Converter<'a> {
                 }
             }
         }
+        let has_destination = table.len() > len_before_destination;
         if by_policy && table.len() > len_before_rules {
             table.put("by-policy", true);
         }
@@ -174,11 +178,32 @@ impl<'a> Converter<'a> {
         for argument in unhandled {
             self.report_unsupported("queue", name, format!("it has `{argument} = {}`", arguments[argument]));
         }
+        self.write_exported(name, item, has_destination, &mut table);
         self.tables.queues.push(table);
         match exchange {
             Some("") => key.iter().for_each(|queue| self.add_queue(queue)),
             Some(exchange) => self.deferred.push(exchange.to_owned()),
             None => {}
+        }
+    }
+
+    /// Writes the queue's own arguments and policy keys, and its dead-letter strategy.
+    fn write_exported(&mut self, name: &str, item: &Json, has_destination: bool, table: &mut Table) {
+        let is_quorum = queue_type(item) == Some("quorum");
+        let mut exported = self.broker.exported_queue(item);
+        self.tables.left_out.extend(self.broker.ignored_policies(item));
+        self.tables.left_out.extend(left_out::of_queue(name, &mut exported, is_quorum, has_destination));
+
+        let strategy = exported.dead_letter_strategy(is_quorum);
+        if strategy != DeadLetterStrategy::default() {
+            table.put_string("dead-letter-strategy", strategy.name());
+        }
+
+        // The keys `type` and `group-size` have these.
+        exported.remove("queue-type");
+        exported.remove("quorum-initial-group-size");
+        if exported != ExportedQueue::default() {
+            table.put_string("exported", &exported.to_json());
         }
     }
 
@@ -204,6 +229,11 @@ impl<'a> Converter<'a> {
         }
         self.check_flags("exchange", &item, &[("durable", true), ("auto_delete", false)]);
         let arguments = self.broker.exchange_arguments(&item);
+        for key in arguments.keys().filter(|key| key.starts_with("federation-")) {
+            let entry = format!("`{key}` of the exchange `{name}`: a test cluster connects to no other broker");
+            self.tables.left_out.push(entry);
+        }
+
         let mut table = Table::named(name);
         let delayed = item["type"] == "x-delayed-message";
         let kind = if delayed { text(&arguments, "x-delayed-type") } else { item["type"].as_str() }.unwrap_or("direct");
@@ -254,13 +284,13 @@ impl<'a> Converter<'a> {
         let mut row = Table::default();
         if binding["destination_type"] == "exchange" {
             let named = self.mentions.exchange_refs.contains(to);
-            if !self.try_add(named, |converter| converter.add_exchange(to)) || !self.reaches_queue(to) {
+            if !self.try_add(source, named, |converter| converter.add_exchange(to)) || !self.reaches_queue(to) {
                 return None;
             }
             row.put_string("exchange", to);
         } else {
             let known = self.broker.queues.contains_key(to) || self.mentions.queues.contains(to);
-            if !known || !self.try_add(self.mentions.has_queue(to), |converter| converter.add_queue(to)) {
+            if !known || !self.try_add(source, self.mentions.has_queue(to), |converter| converter.add_queue(to)) {
                 return None;
             }
             row.put_string("queue", to);
@@ -298,7 +328,7 @@ pub(super) fn text<'a>(arguments: &'a Arguments, key: &str) -> Option<&'a str> {
 fn write_limits(arguments: &Arguments, setting: &RunSettings, table: &mut Table, unhandled: &mut BTreeSet<&str>) {
     let number = |key: &str| arguments.get(key).and_then(Json::as_u64);
     if let Some(ttl) = number("x-message-ttl").filter(|_| unhandled.remove("x-message-ttl"))
-        && ttl <= TTL_MAX
+        && ttl <= ExportedQueue::TIME_MS_MAX
     {
         table.put_string("ttl", &format!("{ttl}ms"));
     }

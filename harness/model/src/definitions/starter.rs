@@ -83,6 +83,9 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
         let lost = broker.dead_letter_loss_reason(queue)?;
         Some(format!("dead letters of `{queue}` are lost: {lost}"))
     }));
+    if let Ok(scenario) = outline.scenario(&used, json) {
+        notes.extend(scenario.rabbitmq.left_out.iter().map(|entry| format!("left out: {entry}")));
+    }
     let more = broker.queues.len() - used.len() - left_out.len();
     if more > 0 {
         notes.push(format!("there are {more} more queues: add clients for those that matter to you"));
@@ -105,8 +108,7 @@ impl StarterBuilder<'_> {
         used: &mut Vec<&'q str>,
         left_out: &mut Vec<(&'q str, Vec<Problem>)>,
     ) {
-        let text = expand_definitions("", self.text(queues), |_: &Path| Ok(json.to_owned()));
-        match (text.and_then(|text| Scenario::parse("", &text)), queues) {
+        match (self.scenario(queues, json), queues) {
             (Ok(_), _) => used.extend(queues),
             (Err(problems), [queue]) => left_out.push((queue, problems)),
             (Err(_), _) => {
@@ -117,10 +119,16 @@ impl StarterBuilder<'_> {
         }
     }
 
+    fn scenario(&self, queues: &[&str], json: &str) -> Result<Scenario, Vec<Problem>> {
+        let text = expand_definitions("", self.text(queues), |_: &Path| Ok(json.to_owned()))?;
+        Scenario::parse("", &text)
+    }
+
     /// Returns the text of a scenario with clients for `queues`.
     fn text(&self, queues: &[&str]) -> String {
         let Self { name, file, vhost, broker, dead_letter_queues: letters } = self;
-        let mut text = format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\n", quoted(name));
+        let mut text =
+            format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\nrabbitmq-defaults = true\n", quoted(name));
         let _ = writeln!(text, "definitions = {}", quoted(file));
         if let Some(vhost) = vhost.or((!broker.other_vhosts.is_empty()).then_some(&broker.vhost)) {
             let _ = writeln!(text, "vhost = {}", quoted(vhost));

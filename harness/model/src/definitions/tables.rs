@@ -12,6 +12,8 @@ pub(super) struct Tables {
     pub(super) exchanges: Vec<Table>,
     /// An error message and a label for each unsupported definition.
     pub(super) problems: Vec<(String, String)>,
+    /// See [`super::left_out`].
+    pub(super) left_out: Vec<String>,
 }
 
 #[derive(Default)]

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, mem, path::Path};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 use super::{BUILTIN, KEY};
+use crate::rabbitmq::{CONF_FILE_KEY, PLUGINS_FILE_KEY};
 
 /// The keys whose paths and commands depend on `[application] folder`.
 const APPLICATION_KEYS: [&str; 5] = ["application", "processes", "checks", "services", "load"];
@@ -42,7 +43,9 @@ fn prefix_paths(base: &mut DocumentMut, folder: &Path) {
         }
     };
     if let Some(cluster) = base.get_mut("cluster").and_then(Item::as_table_like_mut) {
-        let paths = cluster.iter_mut().filter(|(key, _)| matches!(key.get(), "definitions" | "defined-by"));
+        let paths = cluster
+            .iter_mut()
+            .filter(|(key, _)| matches!(key.get(), "definitions" | "defined-by" | CONF_FILE_KEY | PLUGINS_FILE_KEY));
         paths.for_each(|(_, item)| prefix(item));
     }
     let has_application = APPLICATION_KEYS.iter().any(|key| base.contains_key(key));

@@ -1,0 +1,71 @@
+//! Names the entries of a definitions file that the tables of a scenario cannot hold.
+//!
+//! Each result has the form `entry: reason`. None quotes the value of a parameter, which can have a password.
+
+use serde_json::Value as Json;
+
+use super::policy::Policy;
+use crate::{
+    application::GUEST,
+    rabbitmq::{DeadLetterStrategy, ExportedQueue, ignored_strategy},
+};
+
+/// Global parameters that only identify the exporting cluster.
+const IDENTITY: [&str; 4] = ["cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value"];
+
+/// Returns the entries that belong to no single queue or exchange. `file` is an export of a whole cluster.
+pub(super) fn of_vhost(file: &Json, vhost: &str) -> Vec<String> {
+    let list = |name: &str| file[name].as_array().into_iter().flatten();
+    let mut entries = Vec::new();
+
+    for item in list("policies").chain(list("parameters")).filter(|item| item["vhost"] == vhost) {
+        let name = name_of(item);
+        match item["component"].as_str() {
+            None | Some("operator_policy") => {
+                if Policy::read(&item["name"], item.get("value").unwrap_or(item)).is_none() {
+                    entries.push(format!("the policy `{name}`: Ferret cannot read its pattern"));
+                }
+            }
+            Some("vhost-limits") => entries.push(format!("the limits of `{vhost}`: they could keep the clients out")),
+            Some(kind) => entries.push(format!("the {kind} `{name}`: the checks cannot follow messages through it")),
+        }
+    }
+    for name in list("global_parameters").map(name_of).filter(|name| !IDENTITY.contains(name)) {
+        entries.push(format!("the global parameter `{name}`: only one virtual host is imported"));
+    }
+    if list("users").any(|user| user["name"] != GUEST) {
+        entries.push("the users and their permissions: the built-in clients log in as `guest`".to_owned());
+    }
+    entries
+}
+
+/// Removes the keys that the nodes must not get from the queue `name`, and returns them together with those that
+/// RabbitMQ ignores. `has_destination` says whether its dead-letter exchange or queue exists.
+pub(super) fn of_queue(name: &str, queue: &mut ExportedQueue, is_quorum: bool, has_destination: bool) -> Vec<String> {
+    let arguments = Json::from(queue.effective(is_quorum));
+    let mut entries = Vec::new();
+
+    for key in ["federation-upstream", "federation-upstream-set"] {
+        if queue.remove(key) {
+            entries.push(format!("`{key}` of the queue `{name}`: a test cluster connects to no other broker"));
+        }
+    }
+    if arguments["x-expires"].as_u64().is_some_and(|time| time <= ExportedQueue::TIME_MS_MAX) {
+        queue.remove("expires");
+        entries.push(format!("`expires` of the queue `{name}`: the queue must last until the final drain"));
+    }
+    if !has_destination && queue.remove("dead-letter-exchange") {
+        queue.remove("dead-letter-routing-key");
+        entries.push(format!("`dead-letter-exchange` of the queue `{name}`: its destination is not in the file"));
+    }
+    if arguments["x-dead-letter-strategy"] == DeadLetterStrategy::AtLeastOnce.name()
+        && queue.dead_letter_strategy(is_quorum) == DeadLetterStrategy::AtMostOnce
+    {
+        entries.push(ignored_strategy(name));
+    }
+    entries
+}
+
+fn name_of(item: &Json) -> &str {
+    item["name"].as_str().unwrap_or_default()
+}
