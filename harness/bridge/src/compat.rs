@@ -14,7 +14,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     let scenario = scenario.to_model();
     let sharing = internal::Sharing::nothing();
     if scenario.uses_rabbitmq() && !scenario.has_processes() {
-        let output = internal::run_builtin(&scenario, seed, options, &sharing, stop, progress);
+        let output = internal::run_builtin(&scenario, seed, options, None, &sharing, stop, progress);
         return ferret_app::internal::Judged { output, observations: Default::default() }.into();
     }
     internal::run(&scenario, seed, options, &sharing, stop, progress).into()

@@ -27,7 +27,7 @@ use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots, Summary};
 use crate::{
     error::Error,
     host::SimHost,
-    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs, forgotten_replica_note},
+    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs, add_replicas, forgotten_replica_note},
     reference::{Reference, References},
     stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
@@ -213,7 +213,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
             Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
         });
     }
-    let Remains { logs, leaders, summaries } = cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
+    let Remains { logs, leaders, replicas, summaries } =
+        cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
     let programs = combined([host.programs.finish()].into_iter().chain(summaries));
     if programs.must_repeat {
         return Err(Error::Diverged);
@@ -237,6 +238,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         if cluster.is_some() {
             add_logs(&mut raw, logs);
+            add_replicas(&mut raw, &replicas, scenario);
             raw.sampled_leaders = leaders.since(raw.load_began);
         } else {
             let white_box: Vec<_> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();

@@ -46,5 +46,6 @@ pub mod internal {
         queues::{
             confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
         },
+        raft::external::{check_acknowledgements, check_replicas},
     };
 }

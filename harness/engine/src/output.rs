@@ -7,6 +7,7 @@ use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
+use ferret_model::PublishedBug;
 use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
 
 /// The raw results of a run, before the invariants are checked.
@@ -39,6 +40,8 @@ pub struct RawRun {
     pub has_supervised_nodes: bool,
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
+    /// An accepted bug that has destroyed data of the broker. It excuses the violations of the run.
+    pub destroyed_by: Option<PublishedBug>,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.

@@ -561,7 +561,7 @@ pub(super) struct SwarmTable {
     /// The fault kinds to exclude.
     pub(super) without: Vec<At<Name<names::SwarmKindName>>>,
     /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate. On RabbitMQ, a
-    /// whole run has at most a sixth of this number. Default 24.
+    /// whole run has at most a quarter of this number. Default 24.
     #[schemars(range(min = 0.1, max = 600))]
     pub(super) intensity: Field<f64>,
     /// The range of fault durations, sampled on a logarithmic scale. Default 100ms..8s; with `[[processes]]`,
@@ -583,8 +583,8 @@ pub(super) struct SwarmTable {
     /// With `combinations`: rare situations that the seeds test in turn, instead of the usual sequences of faults.
     /// Default: none.
     pub(super) focus: Field<Vec<At<Name<names::FocusName>>>>,
-    /// How the steps for `[[processes]]` are drawn. With 2, they are aimed at the events of the run without faults.
-    /// With 1, a seed has the steps that it had before that version. Default 2.
+    /// How the steps for `[[processes]]` or for RabbitMQ are drawn. With 2, they are aimed at the events of the run
+    /// without faults, or at the states of RabbitMQ's replicas. With 1, they come at random times. Default 2.
     #[schemars(range(min = 1, max = 2))]
     pub(super) version: Field<u8>,
 }
@@ -606,6 +606,8 @@ pub(super) struct ExpectTable {
     /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
     #[schemars(schema_with = "findings::schema")]
     pub(super) findings: BTreeMap<String, At<String>>,
+    /// The published bugs of RabbitMQ that give a warning in place of a failure, such as `ra-637`.
+    pub(super) accept: Vec<At<Name<names::PublishedBugName>>>,
     /// The queues in which an application's messages are meant to end without an ack: `{ queued = ["audit"] }`. For
     /// `unroutable` and `returned`, name the exchange. `*` matches any text.
     #[schemars(schema_with = "crate::fates::schema")]

@@ -354,6 +354,10 @@ impl Scenario {
         if !expect.sometimes.is_empty() {
             line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));
         }
+        if !expect.accepted.is_empty() {
+            let names: Vec<String> = expect.accepted.iter().map(|bug| quoted(bug.name())).collect();
+            line(out, "accept", format!("[{}]", names.join(", ")));
+        }
         if expect.effective_faults > 0 {
             line(out, "effective-faults", expect.effective_faults);
         }

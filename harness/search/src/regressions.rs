@@ -43,7 +43,7 @@ pub struct Entry {
     pub invariant: String,
     #[serde(default)]
     pub reason: String,
-    /// Whether a swarm aims the seed's steps at the events of the scenario's processes. Older entries lack the key.
+    /// Whether a swarm aims the seed's steps at processes or at RabbitMQ's replicas. Older entries lack the key.
     #[serde(default)]
     pub aimed: bool,
 }

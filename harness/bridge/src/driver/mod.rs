@@ -45,6 +45,9 @@ pub trait Observer {
     /// A program has begun to listen on `port`.
     fn on_listen(&self, _port: u16) {}
 
+    /// A connection has new data. A task that reads it has been woken.
+    fn on_readable(&self, _connection: ConnectionId) {}
+
     fn before_step(&self) {}
 
     fn after_step(&self) {}
@@ -82,7 +85,10 @@ impl Driver {
             };
             for event in step.events {
                 match event {
-                    Event::Readable(id) => self.readers.borrow_mut().remove(&id).into_iter().for_each(Waker::wake),
+                    Event::Readable(id) => {
+                        self.readers.borrow_mut().remove(&id).into_iter().for_each(Waker::wake);
+                        observer.on_readable(id);
+                    }
                     other => observer.on_event(other),
                 }
             }

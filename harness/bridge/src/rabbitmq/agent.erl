@@ -42,6 +42,13 @@ spawn(fun() ->
         Watch(Queues)
     end,
 
+    Forms = fun Forms(Source) ->
+        case erl_scan:tokens([], Source, 1) of
+            {done, {ok, Tokens, _}, Rest} -> [element(2, erl_parse:parse_form(Tokens)) | Forms(Rest)];
+            _ -> []
+        end
+    end,
+
     Handle = fun
         ($L, Modules) ->
             Load([binary_to_atom(Module) || Module <- Lines(Modules)]),
@@ -59,6 +66,12 @@ spawn(fun() ->
             [Load(Modules) || Application <- [rabbit, rabbit_common, ra, aten, ranch],
                               {ok, Modules} <- [application:get_key(Application, modules)]],
             lists:sort([[atom_to_binary(Module), $\n] || {Module, _} <- code:all_loaded()]);
+        ($T, Request) ->
+            {ok, [ProbePort, MessagesMax], Source} = io_lib:fread("~d ~d", binary_to_list(Request)),
+            {ok, Probe, Code} = compile:forms(Forms(Source), [no_ssa_opt, return_errors]),
+            {module, _} = code:load_binary(Probe, "probe.erl", Code),
+            ok = Probe:start(ProbePort, MessagesMax),
+            <<>>;
         ($N, _) ->
             integer_to_binary(length(rabbit_nodes:list_running()));
         ($I, Definitions) ->

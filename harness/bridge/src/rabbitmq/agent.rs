@@ -27,6 +27,8 @@ pub(super) enum Request<'a> {
     Boot(&'a str),
     /// Loads the modules that serve clients, and lists all loaded modules.
     ListModules,
+    /// Compiles and starts the probe for Ra. The text has its two arguments, and then its source.
+    StartProbe(&'a str),
     CountRunningNodes,
     ImportDefinitions(&'a str),
     ExportDefinitions,
@@ -59,6 +61,7 @@ impl Request<'_> {
             Self::LoadModules(modules) => (b'L', modules),
             Self::Boot(name) => (b'B', name),
             Self::ListModules => (b'M', ""),
+            Self::StartProbe(text) => (b'T', text),
             Self::CountRunningNodes => (b'N', ""),
             Self::ImportDefinitions(json) => (b'I', json),
             Self::ExportDefinitions => (b'E', ""),

@@ -1,6 +1,7 @@
 //! Runs and evaluates one seed of a scenario whose built-in clients use RabbitMQ.
 
 use std::{
+    path::Path,
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Instant,
@@ -20,7 +21,10 @@ use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
 
-use super::{BOOT_SEED, Cluster, Installation, Remains, add_logs};
+use super::{
+    BOOT_SEED, Cluster, Installation, Remains, add_logs, add_replicas,
+    search::{self, Guide, GuidedClients},
+};
 use crate::{
     error::{Error, simulation_error},
     run::{Sharing, abandon, combined, report_late_wakeups},
@@ -29,31 +33,37 @@ use crate::{
 
 /// Runs a scenario without processes on RabbitMQ, on a dedicated thread, until it finishes or `stop` is set.
 ///
-/// All events stay in memory. `sharing` changes only the cost of the run.
+/// All events stay in memory. `sharing` changes only the cost of the run. `home` is a changed copy of the installation
+/// to run in its place.
 pub fn run_builtin(
     scenario: &Scenario,
     seed: u64,
     options: &RunOptions,
+    home: Option<&Path>,
     sharing: &Sharing,
     stop: &AtomicBool,
     progress: &Progress,
 ) -> RunOutput {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
-    let scenario = &options.scenario_for_seed(scenario, seed);
-    let attempt = |reuse| {
+    let scenario = &options.applied_to(scenario);
+    let attempt = |scenario: &Scenario, guide: Option<Guide>, reuse| {
         check_support(scenario)?;
-        let installation = rabbitmq_for(scenario)?;
+        let installation = rabbitmq_for(scenario)?.copied_to(home);
         let sharing = Sharing { reuse, ..sharing.clone() };
         let scenario = with_default_limit(scenario, &installation.version);
         let trial = Trial { scenario, installation, seed, options: *options, sharing };
-        let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
+        let work = move |stop: &_, progress: &_| {
+            let mut guide = guide;
+            execute(&trial, guide.as_mut(), stop, progress).map(|output| (output, guide))
+        };
         ferret_run::on_simulation_thread(BOOT_SEED, stop, progress, work).map_err(Error::Simulation)?
     };
-    let result = match attempt(sharing.reuse) {
-        Err(Error::Diverged) => attempt(Reuse::Nothing),
-        result => result,
-    };
+    let result =
+        search::run_seed(scenario, seed, |scenario, guide| match attempt(scenario, guide.clone(), sharing.reuse) {
+            Err(Error::Diverged) => attempt(scenario, guide, Reuse::Nothing),
+            result => result,
+        });
     let mut output = result.unwrap_or_else(|error| {
         let mut output =
             evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients: Clients::Builtin });
@@ -74,7 +84,12 @@ struct Trial {
     sharing: Sharing,
 }
 
-fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<RunOutput, Error> {
+fn execute(
+    trial: &Trial,
+    mut guide: Option<&mut Guide>,
+    stop: &Arc<AtomicBool>,
+    progress: &Progress,
+) -> Result<RunOutput, Error> {
     let Trial { ref scenario, ref installation, seed, ref options, ref sharing } = *trial;
     let cluster = Cluster::new(scenario, installation.clone(), seed, sharing, stop);
     let seeds = RunSeeds { start: BOOT_SEED, run: seed };
@@ -88,10 +103,15 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         cluster.set_up(&mut backend, scenario, stop).await?;
         let state = backend.start_clients(stop).await.map_err(simulation_error)?;
         let mut clients = BuiltinClients { scenario, state, stop };
-        let is_complete = run_phases(&mut backend, &mut clients, progress).await.map_err(Error::Simulation)?;
-        if is_complete { Ok(()) } else { Err(Halt::Interrupted) }
+        let is_complete = match guide.as_deref_mut() {
+            Some(guide) => {
+                run_phases(&mut backend, &mut GuidedClients { clients, guide, cluster: &cluster, seed }, progress).await
+            }
+            None => run_phases(&mut backend, &mut clients, progress).await,
+        };
+        if is_complete.map_err(Error::Simulation)? { Ok(()) } else { Err(Halt::Interrupted) }
     });
-    let Remains { logs, leaders, summaries } = cluster.finish();
+    let Remains { logs, leaders, replicas, summaries } = cluster.finish();
     let programs = combined(summaries);
     if programs.must_repeat {
         return Err(Error::Diverged);
@@ -99,6 +119,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     progress.enter(Phase::Judging);
     let booting = backend.booting_nodes();
     let mut raw = backend.into_raw_run();
+    let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.version));
+    let scenario = with_steps.as_ref().unwrap_or(scenario);
     let mut start_error = None;
     match completed(result) {
         Ok(is_complete) => raw.stopped = !is_complete,
@@ -108,6 +130,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let is_complete = !raw.stopped && raw.failure.is_none();
     raw.sampled_leaders = leaders.since(raw.load_began);
     add_logs(&mut raw, logs);
+    ferret_sim::without_watchdog(|| add_replicas(&mut raw, &replicas, scenario));
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
     output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);

@@ -10,11 +10,12 @@ use std::{
 };
 
 use ferret_events::{ClusterView, Nanos};
-use ferret_model::Scenario;
+use ferret_model::{Scenario, chain::Situation};
 use ferret_rabbitmq::{
     LeaderSpans,
     leaders::{Row, Tracker},
     log::Line,
+    ra::{Replicas, Visibility},
     settings::configuration,
 };
 use ferret_run::internal::ExternalBroker;
@@ -53,6 +54,7 @@ pub(crate) struct Cluster {
     view: Rc<RefCell<ClusterView>>,
     pub(super) tracker: RefCell<Tracker>,
     leaders: RefCell<LeaderSpans>,
+    pub(super) replicas: RefCell<Replicas>,
     summaries: RefCell<Vec<Summary>>,
     failure: OnceCell<String>,
 }
@@ -82,6 +84,7 @@ pub(crate) struct Remains {
     /// Each node's lines, with the times of the simulation.
     pub logs: BTreeMap<NodeId, Vec<LogLine>>,
     pub leaders: LeaderSpans,
+    pub replicas: Replicas,
     /// One for each start of a node.
     pub summaries: Vec<Summary>,
 }
@@ -113,6 +116,7 @@ impl Cluster {
         };
         let view = Rc::default();
         Rc::new(Self {
+            replicas: Replicas::new(Visibility::of(&installation.version)).into(),
             installation,
             configuration,
             shared: Arc::clone(&sharing.clusters),
@@ -145,7 +149,7 @@ impl Cluster {
             process.into_iter().for_each(|node| self.add_summary(node.driver.call(Session::finish)));
             logs.insert(id, log);
         }
-        Remains { logs, leaders: self.leaders.take(), summaries: self.summaries.take() }
+        Remains { logs, leaders: self.leaders.take(), replicas: self.replicas.take(), summaries: self.summaries.take() }
     }
 
     /// Returns the lines of a node's log that best explain why its last start has failed: those from its first error
@@ -167,6 +171,10 @@ impl Cluster {
         let reply = self.process(node).map(|node| node.agent.ask(request));
         self.world().wake_signal.raise();
         async { reply.ok_or(AgentError::NoAnswer)?.await }
+    }
+
+    pub(super) fn situations(&self) -> Vec<Situation> {
+        self.replicas.borrow().situations((self.world().clock)())
     }
 
     pub(super) fn for_each_session(&self, act: impl Fn(NodeId, &mut Session)) {
@@ -239,6 +247,7 @@ impl Cluster {
             None => self.fail(format!("the files of {id} could not be read")),
         }
         self.add_summary(node.driver.call(Session::finish));
+        self.replicas.borrow_mut().end_node(id, (self.world().clock)());
         self.note_leaders();
     }
 

@@ -4,8 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ferret_engine::RawRun;
 use ferret_events::Nanos;
-use ferret_model::findings::BROKER_CRASHES;
-use ferret_rabbitmq::log::{Crash, crashes};
+use ferret_model::{Scenario, findings::BROKER_CRASHES};
+use ferret_rabbitmq::{
+    log::{Crash, crashes},
+    ra::{RaftResults, Replicas},
+};
 use ferret_record::{InvariantResult, InvariantVerdict};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
@@ -23,6 +26,13 @@ pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>) {
     raw.log = logs.into_values().flatten().collect();
     raw.log.sort_by_key(|line| line.at);
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
+}
+
+/// Adds the results for the invariants of Raft.
+pub(crate) fn add_replicas(raw: &mut RawRun, replicas: &Replicas, scenario: &Scenario) {
+    let RaftResults { results, destroyed_by } = replicas.check(&raw.history, raw.load_began, &scenario.expect.accepted);
+    raw.found.extend(results);
+    raw.destroyed_by = raw.destroyed_by.or(destroyed_by);
 }
 
 /// Returns a note if a node has forgotten a replica of a quorum queue, which can look like a bug of the application.

@@ -1,6 +1,6 @@
 //! The RabbitMQ installation whose nodes run in the simulation.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ferret_model::{Scenario, SimulatedBroker};
 use ferret_rabbitmq::{features, installation};
@@ -60,6 +60,12 @@ impl Installation {
         // The nodes have another working directory.
         let server = server.canonicalize().map_err(|_| incomplete())?;
         Ok(Self { server, plugins, erlang, version })
+    }
+
+    /// Returns the copy of this installation in `home`, if there is one.
+    pub fn copied_to(self, home: Option<&Path>) -> Self {
+        let Some(home) = home else { return self };
+        Self { server: home.join("sbin/rabbitmq-server"), plugins: home.join("plugins"), ..self }
     }
 
     /// Finds the installation, and checks that it has the version and the features that `scenario` needs.

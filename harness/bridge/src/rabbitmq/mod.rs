@@ -4,6 +4,7 @@
 //! - [`node`] connects a VM to its machine's network, disk and clock.
 //! - [`cluster`] keeps what outlasts a node's process, and [`boot`] forms the cluster.
 //! - [`builtin`] runs the built-in clients against it, and [`findings`] reads the nodes' logs.
+//! - [`search`] aims the faults of a swarm at the states of the replicas.
 
 mod agent;
 mod boot;
@@ -12,6 +13,7 @@ mod cluster;
 mod findings;
 mod installation;
 mod node;
+mod search;
 mod vm;
 
 use std::{
@@ -24,7 +26,7 @@ use ferret_supervisor::internal::{Counts, Snapshots};
 pub(crate) use self::{
     boot::BOOT_SEED,
     cluster::{Cluster, Remains},
-    findings::{add_logs, forgotten_replica_note},
+    findings::{add_logs, add_replicas, forgotten_replica_note},
     installation::Installation,
 };
 pub use self::{builtin::run_builtin, installation::InstallationError};

@@ -52,6 +52,8 @@ pub(super) struct Node {
     stalled_calls: Cell<Option<u64>>,
     /// The output after the last complete line.
     partial_line: RefCell<Vec<u8>>,
+    /// The probe's bytes after its last complete report.
+    partial_report: RefCell<Vec<u8>>,
     was_told_to_stop: Cell<bool>,
     exited: Notify,
 }
@@ -112,6 +114,7 @@ impl Node {
             syncs: Cell::new(0),
             stalled_calls: Cell::new(None),
             partial_line: RefCell::default(),
+            partial_report: RefCell::default(),
             was_told_to_stop: Cell::new(false),
             exited: Notify::new(),
             id,
@@ -265,6 +268,24 @@ impl Observer for Rc<Node> {
                 node.open_ports.borrow_mut().remove(&port);
             });
         }
+    }
+
+    /// The probe is read at once and not by a task, so that no fault can delay or lose a report.
+    fn on_readable(&self, connection: ConnectionId) {
+        if Some(connection) != self.vm.probe {
+            return;
+        }
+        let mut reports = self.partial_report.borrow_mut();
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = self.driver.call(|session| session.read(connection, &mut buffer)) {
+            reports.extend(&buffer[..length]);
+        }
+
+        let complete = reports.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        for report in reports[..complete].split_inclusive(|byte| *byte == b'\n') {
+            self.cluster.replicas.borrow_mut().read(self.id, report, self.platform.nanos());
+        }
+        reports.drain(..complete);
     }
 
     fn before_step(&self) {

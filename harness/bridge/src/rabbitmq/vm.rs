@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
+use ferret_rabbitmq::ra::{PROBE_SOURCE, Visibility};
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{Disk, Program, Session},
@@ -42,6 +43,8 @@ echo 'disk 134217728 67108864 67108864 50% /'
 pub(super) struct Vm {
     pub command: ProcessId,
     pub agent: ConnectionId,
+    /// The reports about Ra. `None` if the probe does not know this version, or could not start.
+    pub probe: Option<ConnectionId>,
     pub mapper_port: u16,
     /// The port at which this node reaches each node.
     pub peer_ports: BTreeMap<NodeId, u16>,
@@ -88,10 +91,14 @@ pub(super) fn start(session: &mut Session, installation: &Installation, modules:
     })?;
     stepper.session.accept(agent);
     stepper.load(agent, "")?;
+    let probe = match Visibility::of(&installation.version).messages_max() {
+        Some(messages_max) => stepper.start_probe(agent, messages_max)?,
+        None => None,
+    };
     // The first node does not know the modules yet, and the others branch off here.
     stepper.session.branch(1);
     stepper.load(agent, modules)?;
-    Ok(Vm { command, agent, mapper_port, peer_ports })
+    Ok(Vm { command, agent, probe, mapper_port, peer_ports })
 }
 
 /// Steps a session with a private clock.
@@ -105,16 +112,28 @@ impl Stepper<'_> {
     fn load(&mut self, agent: ConnectionId, modules: &str) -> Result<(), VmError> {
         // The list is far smaller than the connection's buffer.
         self.session.write(agent, &Request::LoadModules(modules).encode(0))?;
-        self.run_until(|session, event| {
-            let mut reply = [0; 64];
-            let length = (event == Event::Readable(agent)).then(|| session.read(agent, &mut reply))?.ok()?;
-            Message::decode(reply.get(size_of::<u32>()..length)?).map(drop)
-        })
+        self.run_until(|session, event| reply_in(&event, session, agent).map(drop))
+    }
+
+    fn start_probe(&mut self, agent: ConnectionId, messages_max: i64) -> Result<Option<ConnectionId>, VmError> {
+        let port = self.session.listen_delayed()?;
+        self.session.write(agent, &Request::StartProbe(&format!("{port} {messages_max} {PROBE_SOURCE}")).encode(0))?;
+
+        let mut probe = None;
+        let reply = self.run_until(|session, event| {
+            if let Event::Connected { connection, .. } = event {
+                session.accept(connection);
+                probe = Some(connection);
+            }
+            reply_in(&event, session, agent)
+        })?;
+        Ok(if matches!(reply, Message::Reply { reply: Ok(_), .. }) { probe } else { None })
     }
 
     fn run_until<T>(&mut self, mut find: impl FnMut(&mut Session, Event) -> Option<T>) -> Result<T, VmError> {
         while self.now < LEAD_TIME {
             let (step, _) = self.session.step(self.now)?;
+            let has_events = !step.events.is_empty();
             let mut found = None;
             for event in step.events {
                 match event {
@@ -125,10 +144,23 @@ impl Stepper<'_> {
             if let Some(found) = found {
                 return Ok(found);
             }
-            self.now = step.next.unwrap_or(LEAD_TIME);
+            // `find` may have woken the VM.
+            if !has_events {
+                self.now = step.next.unwrap_or(LEAD_TIME);
+            }
         }
         Err(VmError::NoAgent { output: String::from_utf8_lossy(&self.output).into_owned() })
     }
+}
+
+/// Reads the agent's reply, if `event` announces one.
+fn reply_in(event: &Event, session: &mut Session, agent: ConnectionId) -> Option<Message> {
+    if *event != Event::Readable(agent) {
+        return None;
+    }
+    let mut reply = vec![0; 1 << 16];
+    let length = session.read(agent, &mut reply).ok()?;
+    Message::decode(reply.get(size_of::<u32>()..length)?)
 }
 
 fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_port: u16) -> Program {

@@ -1,8 +1,10 @@
 //! Checkers for Raft safety: elections, quorums, log consistency and durability across restarts.
 
+mod acknowledgements;
 pub(crate) mod amnesia;
 mod divergence;
 pub(crate) mod durability;
+pub(crate) mod external;
 pub(crate) mod leadership;
 pub(crate) mod logs;
 mod probation;

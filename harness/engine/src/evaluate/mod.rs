@@ -168,6 +168,10 @@ impl Evaluator<'_> {
             let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
             unchecked::excuse(scenario, self.has_application, unplanted, &mut results);
         }
+        if let Some(bug) = self.raw.destroyed_by {
+            let of_broker = results.iter_mut().filter(|result| Invariant::from_name(&result.name).is_some());
+            of_broker.for_each(|result| bug.excuse(result));
+        }
         self.record.invariants = results;
     }
 

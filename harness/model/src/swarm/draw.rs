@@ -465,7 +465,7 @@ impl FaultGenerator<'_> {
 }
 
 impl DrawnStep {
-    fn end_time(&self) -> u64 {
+    pub(super) fn end_time(&self) -> u64 {
         self.at + self.lasts.unwrap_or(0)
     }
 }

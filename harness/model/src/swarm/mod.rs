@@ -14,10 +14,11 @@
 //! confirmed messages on any broker.
 //!
 //! With [`combinations`], a seed also generates whole workloads and sequences of related faults. [`rabbitmq`] has a
-//! smaller draw for RabbitMQ.
+//! smaller draw for RabbitMQ, and [`chain`] chooses its faults during the run.
 
 mod aimed;
 mod application;
+pub mod chain;
 mod clients;
 mod combinations;
 mod draw;
@@ -59,7 +60,7 @@ pub struct Swarm {
     pub lasts: Spread<Duration>,
     /// The longest fault of an aimed draw.
     pub aimed_lasts_max: Duration,
-    /// Whether the steps for processes are aimed at the events of a run without faults (version 2).
+    /// Whether steps are aimed at the events of processes, or at the states of RabbitMQ's replicas (version 2).
     pub is_aimed: bool,
     /// Whether to randomize the baseline network and disk behavior.
     pub weather: bool,
@@ -106,8 +107,18 @@ impl Scenario {
 
     /// Returns whether the steps of `seed` depend on a [`Survey`].
     pub fn needs_survey(&self, seed: u64) -> bool {
-        let is_aimed = self.swarm.as_ref().is_some_and(|swarm| swarm.is_aimed);
-        is_aimed && self.has_processes() && !self.application.first_swarm_seeds.contains(&seed)
+        self.has_processes() && self.may_aim(seed)
+    }
+
+    /// Returns whether the steps of `seed` come from a [`chain::FaultChain`], and so are known only after its run.
+    pub fn chains_faults(&self, seed: u64) -> bool {
+        let has_own_steps = self.swarm.as_ref().is_some_and(|swarm| draw::has_own_steps(self, swarm));
+        self.uses_rabbitmq() && !self.has_processes() && !has_own_steps && self.may_aim(seed)
+    }
+
+    /// A seed that was stored before the swarm aimed keeps its random steps.
+    fn may_aim(&self, seed: u64) -> bool {
+        self.swarm.as_ref().is_some_and(|swarm| swarm.is_aimed) && !self.application.first_swarm_seeds.contains(&seed)
     }
 
     /// Like [`Self::drawn_by_swarm`]. The steps for processes are aimed at the events of `survey`, if there is one.
@@ -169,6 +180,12 @@ impl Checker<'_> {
             return;
         }
         self.check_focus(&at.value, scenario, swarm);
+        // `--broker warren` leaves the key in the text, but a file for Warren alone has no use for it.
+        let can_aim = scenario.has_processes() || scenario.broker_option().is_some();
+        if !can_aim && let Some(span) = span(&at.value.version) {
+            let help = Some("leave it out".to_owned());
+            self.problems.add(span, "`version` has no effect", "it is only for `[[processes]]` and RabbitMQ", help);
+        }
         if scenario.has_processes() {
             let keys = Vec::from_iter(application::fault_keys());
             for name in at.value.faults.value().into_iter().flatten().filter(|name| !keys.contains(&&*name.value.text))
@@ -223,10 +240,6 @@ impl Checker<'_> {
         let Field(Some(at)) = field else { return None };
         let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations, version, .. } =
             &at.value;
-        if let Some(span) = span(version).filter(|_| !has_processes) {
-            let help = Some("leave it out".to_owned());
-            self.problems.add(span, "`version` has no effect", "it is only for `[[processes]]`", help);
-        }
         if combinations.or(false) {
             let spans = [("intensity", span(intensity)), ("for", span(lasts))];
             for (key, span) in spans.into_iter().chain([("clients", span(clients)), ("growth", span(growth))]) {

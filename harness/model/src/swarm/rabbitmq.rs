@@ -53,17 +53,35 @@ fn possible_kinds(scenario: &Scenario, swarm: &Swarm) -> Vec<Kind> {
 }
 
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> GeneratedTimeline {
-    // Only a quorum queue has followers that a step can target.
-    let mut with_roles = scenario.clone();
-    with_roles.queues.iter_mut().filter(|queue| queue.kind != QueueKind::Quorum).for_each(|it| it.group_size = 1);
-    let mut draw = Draw {
-        scenario: &with_roles,
-        swarm,
-        rng: Pcg64::new(seed.into(), STREAM),
-        faults: SingleFaults::new(&with_roles, swarm, seed),
-        load: millis(scenario.run.duration),
-    };
-    GeneratedTimeline { initial_nodes: None, steps: draw.timeline(), baseline: None, spares: 0 }
+    let steps = Draw::new(&with_roles(scenario), swarm, seed).timeline();
+    GeneratedTimeline { initial_nodes: None, steps, baseline: None, spares: 0 }
+}
+
+/// Returns the steps of one fault that begins at `at`. Each kind that the swarm allows is equally likely.
+pub(super) fn any_fault(scenario: &Scenario, swarm: &Swarm, seed: u64, at: u64) -> Vec<DrawnStep> {
+    let scenario = with_roles(scenario);
+    let mut kinds = possible_kinds(&scenario, swarm);
+    kinds.dedup();
+
+    let mut draw = Draw::new(&scenario, swarm, seed);
+    let Some(kind) = draw.rng.one_of(&kinds) else { return Vec::new() };
+    let lasts = draw.length(kind).max(EFFECTIVE_MS_MIN.min(millis(swarm.lasts.max)));
+    draw.fault_at(kind, at, lasts)
+}
+
+/// Returns the lengths of a silence after which the nodes have disconnected, if the load is long enough for one.
+pub(super) fn disconnecting_silences(scenario: &Scenario) -> Option<RangeInclusive<u64>> {
+    let ticktime = net_ticktime_ms(&scenario.rabbitmq_conf);
+    let shortest = ticktime * 3 / 2;
+    let longest = (ticktime * 5 / 2).min(millis(scenario.run.duration) * 9 / 10);
+    (shortest <= longest).then_some(shortest..=longest)
+}
+
+/// Only a quorum queue has followers that a step can target.
+fn with_roles(scenario: &Scenario) -> Scenario {
+    let mut scenario = scenario.clone();
+    scenario.queues.iter_mut().filter(|queue| queue.kind != QueueKind::Quorum).for_each(|it| it.group_size = 1);
+    scenario
 }
 
 /// All times are in milliseconds.
@@ -75,7 +93,18 @@ struct Draw<'a> {
     load: u64,
 }
 
-impl Draw<'_> {
+impl<'a> Draw<'a> {
+    fn new(scenario: &'a Scenario, swarm: &'a Swarm, seed: u64) -> Self {
+        let rng = Pcg64::new(seed.into(), STREAM);
+        Self {
+            scenario,
+            swarm,
+            rng,
+            faults: SingleFaults::new(scenario, swarm, seed),
+            load: millis(scenario.run.duration),
+        }
+    }
+
     fn timeline(&mut self) -> Vec<DrawnStep> {
         let kinds = possible_kinds(self.scenario, self.swarm);
         // A run in which no fault has an effect fails, so the first fault is one that always has an effect.
@@ -118,16 +147,17 @@ impl Draw<'_> {
 
     /// Returns the lengths after which the nodes have disconnected, or else a large part of the load.
     fn long_silences(&self) -> RangeInclusive<u64> {
-        let ticktime = net_ticktime_ms(&self.scenario.rabbitmq_conf);
-        let shortest = ticktime * 3 / 2;
-        let longest = (ticktime * 5 / 2).min(self.load * 9 / 10);
-        if shortest <= longest { shortest..=longest } else { self.load / 3..=self.load * 3 / 4 }
+        disconnecting_silences(self.scenario).unwrap_or(self.load / 3..=self.load * 3 / 4)
     }
 
     /// Returns the steps of a fault that ends within the load, unless it is too long for that.
     fn fault(&mut self, kind: Kind, lasts: u64) -> Vec<DrawnStep> {
         let latest = self.load.saturating_sub(lasts).clamp(self.load / 10, self.load * 3 / 4);
         let at = self.rng.random_range(self.load / 20..=latest);
+        self.fault_at(kind, at, lasts)
+    }
+
+    fn fault_at(&mut self, kind: Kind, at: u64, lasts: u64) -> Vec<DrawnStep> {
         match kind {
             Kind::Partition if !self.rng.one_in(3) => {
                 vec![step(kind, at, Some(lasts), table([("isolate", self.one_node().into())]))]

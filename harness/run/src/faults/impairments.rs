@@ -192,6 +192,8 @@ impl Impairments {
     }
 
     pub fn effect(&mut self, fault: u32) -> &mut Effect {
+        // A step can be added during the run.
+        self.effects.resize(self.effects.len().max(fault as usize + 1), Effect::default());
         &mut self.effects[fault as usize]
     }
 

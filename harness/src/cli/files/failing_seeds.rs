@@ -25,7 +25,8 @@ pub(crate) fn save(records: &[RunRecord], scenarios: &[Scenario], err: &mut dyn 
     let mut files: BTreeMap<PathBuf, Vec<Entry>> = BTreeMap::new();
     for record in records {
         if let Some(seed) = regressions::of_run(record) {
-            let aimed = scenarios.iter().any(|it| it.path == record.scenario.path && it.needs_survey(record.seed));
+            let mut of_run = scenarios.iter().filter(|it| it.path == record.scenario.path);
+            let aimed = of_run.any(|it| it.needs_survey(record.seed) || it.chains_faults(record.seed));
             let entry = Entry { aimed, ..seed.into() };
             let uses_rabbitmq = record.simulated_rabbitmq().is_some();
             let file = regressions::path_for_broker(Path::new(&record.scenario.path), uses_rabbitmq);

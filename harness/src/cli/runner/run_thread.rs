@@ -33,8 +33,14 @@ pub(crate) fn with_drawn_steps<S: Simulate>(
     seed: u64,
     interrupt: &Interrupt,
 ) -> Scenario {
-    let run = || simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt).observations?.drawn;
-    let aimed = scenario.needs_survey(seed).then(run).flatten();
+    let run = || simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt);
+    let aimed = if scenario.needs_survey(seed) {
+        run().observations.and_then(|observations| observations.drawn)
+    } else if scenario.chains_faults(seed) {
+        Scenario::parse(&scenario.path, &run().record.scenario.text).ok()
+    } else {
+        None
+    };
     Scenario { swarm: None, ..aimed.unwrap_or_else(|| scenario.drawn_by_swarm(seed)) }
 }
 

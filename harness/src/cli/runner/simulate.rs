@@ -1,6 +1,6 @@
 //! The interface between the command line and the simulator. Command-line tests implement it with a scripted fake.
 
-use std::{sync::atomic::AtomicBool, time::Duration};
+use std::{path::Path, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_app::internal::{Observations, StackPoint};
 use ferret_bridge::internal::{Reuse, SupportError};
@@ -21,12 +21,21 @@ pub struct RunRequest<'a> {
     pub reuse: Reuse,
     /// The instant of an earlier run at which this one ends, with the stacks of its processes.
     pub stacks_at: Option<&'a StackPoint>,
+    /// A copy of the installed RabbitMQ with a planted bug, for a run with built-in clients.
+    pub planted_home: Option<&'a Path>,
 }
 
 impl<'a> RunRequest<'a> {
     /// Creates a request with the default options.
     pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
-        Self { scenario, seed, options: RunOptions::default(), reuse: Reuse::Everything, stacks_at: None }
+        Self {
+            scenario,
+            seed,
+            options: RunOptions::default(),
+            reuse: Reuse::Everything,
+            stacks_at: None,
+            planted_home: None,
+        }
     }
 
     pub fn with_options(self, options: RunOptions) -> Self {

@@ -50,7 +50,7 @@ impl Simulate for Simulator {
     type Event = TraceEvent;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
-        let RunRequest { scenario, seed, options, reuse, stacks_at } = request;
+        let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home } = request;
         let sharing = || {
             self.shared().map_or_else(Sharing::nothing, |it| Sharing {
                 snapshots: Arc::clone(&it.snapshots),
@@ -67,7 +67,18 @@ impl Simulate for Simulator {
             };
             (output, Some(observations))
         } else if scenario.uses_rabbitmq() {
-            (ferret_bridge::internal::run_builtin(scenario, seed, &options, &sharing(), stop, progress), None)
+            (
+                ferret_bridge::internal::run_builtin(
+                    scenario,
+                    seed,
+                    &options,
+                    planted_home,
+                    &sharing(),
+                    stop,
+                    progress,
+                ),
+                None,
+            )
         } else {
             (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
         };

@@ -121,14 +121,19 @@ impl Session {
         }
         // Runs with other seeds branch here.
         if matches!(request, Request::Reseed(_) | Request::Branch(_)) {
-            self.publish();
-            self.save_if_it_pays();
+            self.save();
         }
         let reply = self.execute(&request);
         if let Some(sharing) = self.sharing.as_mut().filter(|sharing| sharing.is_recording) {
             sharing.record(Exchange { request, reply: reply.clone() });
         }
         reply
+    }
+
+    /// Takes a snapshot for later runs that will branch here. This does not change the run.
+    pub fn save(&mut self) {
+        self.publish();
+        self.save_if_it_pays();
     }
 
     /// Returns the programs in their present state, for a use that ruins them. Nothing more is recorded.

@@ -1,0 +1,87 @@
+//! The published bugs of RabbitMQ that Ferret recognizes, and that `[expect] accept` can name.
+
+use ferret_record::{InvariantResult, InvariantVerdict};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum PublishedBug {
+    StaleWrittenIndex,
+    TruncationToSnapshot,
+    ReadAfterSnapshot,
+    LostRegistration,
+}
+
+struct Descriptor {
+    name: &'static str,
+    effect: &'static str,
+    link: &'static str,
+    fixed_in: Option<&'static str>,
+}
+
+impl PublishedBug {
+    pub const ALL: [Self; 4] =
+        [Self::StaleWrittenIndex, Self::TruncationToSnapshot, Self::ReadAfterSnapshot, Self::LostRegistration];
+
+    fn descriptor(self) -> Descriptor {
+        match self {
+            Self::StaleWrittenIndex => Descriptor {
+                name: "ra-637",
+                effect: "a follower acknowledged overwritten entries, which can lose confirmed messages",
+                link: "https://github.com/rabbitmq/ra/pull/637",
+                fixed_in: Some("4.3.3"),
+            },
+            // The published fixes of these two only move the crash, as `docs/evidence/rabbitmq.md` shows.
+            Self::TruncationToSnapshot => Descriptor {
+                name: "ra-558",
+                effect: "a replica crashed as it truncated its log to its snapshot",
+                link: "https://github.com/rabbitmq/ra/pull/558",
+                fixed_in: None,
+            },
+            Self::ReadAfterSnapshot => Descriptor {
+                name: "rabbitmq-12635",
+                effect: "a process crashed as it read a message that a snapshot had replaced",
+                link: "https://github.com/rabbitmq/rabbitmq-server/issues/12635",
+                fixed_in: None,
+            },
+            Self::LostRegistration => Descriptor {
+                name: "rabbitmq-17710",
+                effect: "a node lost its replica of a new quorum queue",
+                link: "https://github.com/rabbitmq/rabbitmq-server/discussions/17710",
+                fixed_in: None,
+            },
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        self.descriptor().name
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|bug| bug.name() == name)
+    }
+
+    pub fn effect(self) -> &'static str {
+        self.descriptor().effect
+    }
+
+    pub fn link(self) -> &'static str {
+        self.descriptor().link
+    }
+
+    /// Returns the first version of RabbitMQ with a fix, if one is known.
+    pub fn fixed_in(self) -> Option<&'static str> {
+        self.descriptor().fixed_in
+    }
+
+    /// Attributes a violated or undecided result to this bug, so that it does not fail the run.
+    pub fn excuse(self, result: &mut InvariantResult) {
+        if !matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided) {
+            return;
+        }
+        result.verdict = InvariantVerdict::NotRecoverable;
+        result.lost = None;
+        result.witness.clear();
+        let explanation = result.explanation.get_or_insert_default();
+        explanation.push_str(&format!("; but the accepted bug {} occurred in this run", self.name()));
+    }
+}

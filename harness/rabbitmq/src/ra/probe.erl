@@ -1,0 +1,144 @@
+%% Reports what the replicas of quorum queues do, as lines of JSON. `report.rs` describes the lines.
+%%
+%% It uses the call tracing of the Erlang VM, so Ra's code stays as it is, and no process of Ra waits for the probe.
+%% The node compiles this file without the preprocessor, so it cannot have macros.
+-module(ferret_probe).
+-export([start/2]).
+
+%% A state with more than MessagesMax messages is not copied to the probe.
+start(Port, MessagesMax) ->
+    {ok, Socket} = gen_tcp:connect({127, 0, 0, 1}, Port, [binary, {active, false}]),
+    Probe = spawn_opt(fun() -> put(messages_max, MessagesMax), serve(Socket, [], #{}) end, [{priority, max}]),
+    ok = gen_tcp:controlling_process(Socket, Probe),
+
+    lists:foreach(fun({{Module, _, _} = Function, MatchSpec}) ->
+                      {module, Module} = code:ensure_loaded(Module),
+                      1 = erlang:trace_pattern(Function, MatchSpec, [local])
+                  end, patterns(MessagesMax)),
+    erlang:trace(new_processes, true, [call, arity, {tracer, Probe}]),
+    ok.
+
+patterns(MessagesMax) ->
+    Server = fun(Key) -> {map_get, Key, {element, 3, '$2'}} end,
+    Status = ['$1' | lists:map(Server, [current_term, voted_for, log, cluster, cluster_index_term])],
+    Acknowledgement = {cast, '_', {'_', {append_entries_reply, '$1', true, '_', '$2', '$3'}}},
+    IsShortQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}, {'=<', {element, 4, '$1'}, MessagesMax + 1}],
+    IsQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}],
+    [{{ra, start_cluster, 3}, [{['_', '$1', '_'], [], [{message, '$1'}]}]},
+     {{ra_server, recover, 1}, [{['$1'], [], [{message, '$1'}]}]},
+     {{ra_log, append, 2}, [{['$1', '_'], [], [{message, ['$1']}]}]},
+     {{ra_log, write, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
+     {{ra_server, apply_with, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
+     {{ra_machine, apply, 4}, [{['_', '_', '_', '$1'], IsShortQueue, [{message, none}, {return_trace}]},
+                               {['_', '_', '_', '$1'], IsQueue, [{message, too_long}]}]},
+     {{ra_log, recover_snapshot, 1}, [{'_', [], [{message, none}, {return_trace}]}]},
+     %% A replica calls this after each event, with its new state, and before it sends anything.
+     {{ra_server_proc, handle_effects, 4}, [{['$1', '_', '_', '$2'], [], [{message, Status}]}]},
+     {{ra_server_proc, handle_effect, 5},
+      [{['_', Acknowledgement, '_', '_', '_'], [], [{message, ['$1', '$2', '$3']}]}]}].
+
+%% Replicas has the id and the last status of each process that is a replica of a queue.
+serve(Socket, Unsent, Replicas) ->
+    Timeout = case Unsent of [] -> infinity; _ -> 0 end,
+    receive
+        {trace, Pid, Kind, {_, Function, _}, Value} ->
+            {Lines, NewReplicas} =
+                try
+                    handle(Pid, {Kind, Function}, Value, Replicas)
+                catch
+                    _:_ -> {[#{failed => #{function => Function}}], Replicas}
+                end,
+            serve(Socket, lists:reverse(Lines, Unsent), NewReplicas);
+        _ ->
+            serve(Socket, Unsent, Replicas)
+    after Timeout ->
+        gen_tcp:send(Socket, [[rabbit_json:encode(Line), $\n] || Line <- lists:reverse(Unsent)]),
+        serve(Socket, [], Replicas)
+    end.
+
+handle(_, {call, start_cluster}, Configurations, Replicas) ->
+    {[#{declared => #{replicas => [Id || #{uid := Id} <- Configurations]}}], Replicas};
+handle(Pid, {call, recover}, Server, Replicas) ->
+    case ra_server:machine(Server) of
+        {machine, rabbit_fifo, #{queue_resource := {resource, VirtualHost, queue, Queue}}} ->
+            Id = ra_server:uid(Server),
+            Fields = [maps:get(Key, Server) || Key <- [current_term, voted_for, log, cluster, cluster_index_term]],
+            Started = #{id => Id, vhost => VirtualHost, queue => Queue, status => status([recover | Fields]),
+                        state => queue_state(maps:get(machine_state, Server))},
+            {[#{started => Started}], Replicas#{Pid => {Id, none}}};
+        _ ->
+            {[], Replicas}
+    end;
+handle(Pid, _, _, Replicas) when not is_map_key(Pid, Replicas) ->
+    {[], Replicas};
+handle(Pid, {call, handle_effects}, Fields, Replicas) ->
+    Status = status(Fields),
+    case maps:get(Pid, Replicas) of
+        {_, Status} -> {[], Replicas};
+        {Id, _} -> {[step(Id, #{status => Status})], Replicas#{Pid := {Id, Status}}}
+    end;
+handle(Pid, Event, Value, Replicas) ->
+    {Id, _} = maps:get(Pid, Replicas),
+    {[step(Id, Step) || Step <- steps(Event, Value)], Replicas#{Pid := {Id, none}}}.
+
+step(Id, Step) ->
+    #{step => #{id => Id, step => Step}}.
+
+steps({call, Function}, Entries) when Function =:= append; Function =:= write ->
+    [#{append => entry(Entry)} || Entry <- Entries];
+%% Ra derives this command from an entry that it is already applying.
+steps({call, apply_with}, {_, _, {'$usr', _, {machine_version, _, _}, none}}) ->
+    [];
+steps({call, apply_with}, Entry) ->
+    [#{apply => entry(Entry)}];
+steps({return_from, apply}, Result) ->
+    [#{state => queue_state(element(1, Result))}];
+steps({call, apply}, too_long) ->
+    [#{state => null}];
+steps({return_from, recover_snapshot}, {#{index := Index, term := Term}, State}) ->
+    [#{install => [Index, Term]}, #{state => queue_state(State)}];
+steps({call, handle_effect}, [Term, Index, EntryTerm]) ->
+    [#{acknowledge => #{term => Term, entry => position({Index, EntryTerm})}}];
+steps(_, _) ->
+    [].
+
+entry({Index, Term, Command}) ->
+    #{position => [Index, Term], hash => hash(Command)}.
+
+status([Role, Term, Vote, Log, Cluster, {MembersIndex, _}]) ->
+    IsVoter = fun({_, #{voter_status := #{membership := Membership}}}) -> Membership =:= voter;
+                 (_) -> true
+              end,
+    {Voters, Learners} = lists:partition(IsVoter, lists:sort(maps:to_list(Cluster))),
+    #{role => Role,
+      term => Term,
+      vote => node_number(Vote),
+      last => position(ra_log:last_index_term(Log)),
+      synced => position(ra_log:last_written(Log)),
+      snapshot => position(ra_log:snapshot_index_term(Log)),
+      members => #{index => MembersIndex,
+                   voters => [node_number(Member) || {Member, _} <- Voters],
+                   learners => [node_number(Member) || {Member, _} <- Learners]}}.
+
+position({Index, Term}) when is_integer(Term) -> [max(Index, 0), Term];
+position({Index, _}) -> [max(Index, 0), 0];
+position(undefined) -> [0, 0].
+
+%% The nodes are named n1@localhost, n2@localhost and so on.
+node_number({_, Node}) -> element(1, string:to_integer(tl(atom_to_list(Node))));
+node_number(undefined) -> null.
+
+%% A new queue may begin with an older version of the state machine, whose record is another.
+queue_state(State) ->
+    try
+        #{num_messages := Messages, num_checked_out := Unacked} = Overview = rabbit_fifo:overview(State),
+        true = Messages =< get(messages_max),
+        DeadLetters = maps:get(num_discarded, Overview, 0) + maps:get(num_discard_checked_out, Overview, 0),
+        %% A snapshot has this part of the state. The rest is caches and indexes.
+        #{hash => hash(rabbit_fifo:dehydrate_state(State)), unacked => Unacked, dead_letters => DeadLetters}
+    catch
+        error:_ -> null
+    end.
+
+hash(Term) ->
+    erlang:phash2(Term, 1 bsl 32).

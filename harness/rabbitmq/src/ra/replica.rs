@@ -1,0 +1,189 @@
+//! Translates the reports about one replica into the observations that a node of Warren emits.
+//!
+//! Ra differs from Warren in two ways. Its commit index can exceed the log and can decrease, so an entry counts as
+//! committed when the replica applies it. It can also cut its log without writing to the disk, so a truncation is
+//! observed with the append that follows it.
+
+use std::mem;
+
+use ferret_events::Nanos;
+use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState};
+
+use super::report::{Entry, Members, Position, QueueState, Role, Status, Step};
+
+/// The hash of a state that the probe has not read. Real hashes have 32 bits.
+pub(super) const UNKNOWN_STATE: u64 = u64::MAX;
+
+/// One life of a replica's process.
+pub(super) struct Replica {
+    pub node: NodeId,
+    pub group: GroupId,
+    pub status: Status,
+    pub state: Option<QueueState>,
+    pub applied: LogIndex,
+    pub started_at: Nanos,
+    /// Set while the replica is the leader.
+    pub elected_at: Option<Nanos>,
+    pub truncated_at: Option<Nanos>,
+    /// An entry that has been overwritten, and that the replica still names as the last one on its disk.
+    pub stale_synced: Option<Position>,
+    /// The appends since the last status.
+    appends: Vec<Entry>,
+    /// The applied entries and installed snapshots since the last status.
+    applies: Vec<Observation>,
+}
+
+impl Replica {
+    pub fn new(node: NodeId, group: GroupId, status: Status, state: Option<QueueState>, now: Nanos) -> Self {
+        Self {
+            node,
+            group,
+            applied: status.snapshot.index,
+            status,
+            state,
+            started_at: now,
+            elected_at: None,
+            truncated_at: None,
+            stale_synced: None,
+            appends: Vec::new(),
+            applies: Vec::new(),
+        }
+    }
+
+    /// Returns the observations about what the replica has read from its files.
+    pub fn recovery(&self, queue: String) -> Vec<Observation> {
+        let group = self.group;
+        let Status { term, vote, last, snapshot, .. } = self.status;
+        let recovered = RecoveredState {
+            group,
+            term,
+            vote,
+            // Ra does not sync its commit index.
+            commit: LogIndex(0),
+            snapshot: (snapshot.index, snapshot.term),
+            last: (last.index, last.term),
+        };
+        vec![Observation::GroupOpened { group, queue }, Observation::Recovered(Box::new(recovered)), self.members()]
+    }
+
+    /// Ends the process. Its last appends may have reached the disk.
+    pub fn end(self) -> Vec<Observation> {
+        self.appends.iter().map(|entry| self.appended(entry)).collect()
+    }
+
+    pub fn step(&mut self, step: Step, now: Nanos) -> Vec<Observation> {
+        let group = self.group;
+        let state_hash = self.state_hash();
+        match step {
+            Step::Append(entry) => self.appends.push(entry),
+            Step::Apply(Entry { position: Position { index, term }, hash }) => {
+                self.applied = index;
+                self.applies.push(Observation::Committed { group, index, term });
+                self.applies.push(Observation::Applied { group, index, term, hash, state_hash });
+            }
+            Step::Install(Position { index, term }) => {
+                self.applied = index;
+                self.applies.push(Observation::SnapshotInstalled { group, index, term, state_hash });
+            }
+            Step::State(state) => self.set_state(state),
+            Step::Status(status) => return self.set_status(status, now),
+            Step::Acknowledge { term, entry } => {
+                return vec![Observation::AppendAcknowledged { group, term, index: entry.index }];
+            }
+        }
+        Vec::new()
+    }
+
+    fn state_hash(&self) -> u64 {
+        self.state.map_or(UNKNOWN_STATE, |state| state.hash)
+    }
+
+    fn set_state(&mut self, state: Option<QueueState>) {
+        self.state = state;
+        let hash = self.state_hash();
+        if let Some(Observation::Applied { state_hash, .. } | Observation::SnapshotInstalled { state_hash, .. }) =
+            self.applies.last_mut()
+        {
+            *state_hash = hash;
+        }
+    }
+
+    fn set_status(&mut self, status: Status, now: Nanos) -> Vec<Observation> {
+        let before = mem::replace(&mut self.status, status);
+        let mut observations = self.election_changes(&before, now);
+        observations.extend(self.log_changes(&before, now));
+        if self.status.members != before.members {
+            observations.push(self.members());
+        }
+        observations.append(&mut self.applies);
+
+        let Position { index, term } = self.status.snapshot;
+        if index > before.snapshot.index {
+            observations.push(Observation::Compacted { group: self.group, index, term });
+        }
+        observations
+    }
+
+    fn election_changes(&mut self, before: &Status, now: Nanos) -> Vec<Observation> {
+        let group = self.group;
+        let Status { role, term, vote, .. } = self.status;
+        let mut observations = Vec::new();
+
+        if term != before.term {
+            if self.elected_at.take().is_some() {
+                observations.push(Observation::SteppedDown { group, term: before.term });
+            }
+            // Ra waits for the fsync of a term or a vote before it continues.
+            observations.push(Observation::EnteredTerm { group, term });
+            observations.push(Observation::HardStatePersisted { group, term, commit: LogIndex(0) });
+        }
+
+        // A candidate clears its vote for itself when another node wins the term.
+        if let Some(candidate) = vote
+            && candidate != self.node
+            && (term, vote) != (before.term, before.vote)
+        {
+            observations.push(Observation::VoteGranted { group, term, candidate });
+        }
+
+        if before.role == Role::Candidate && role == Role::Leader {
+            self.elected_at = Some(now);
+            observations.push(Observation::BecameLeader { group, term });
+        }
+        observations
+    }
+
+    fn log_changes(&mut self, before: &Status, now: Nanos) -> Vec<Observation> {
+        let Status { last, synced, .. } = self.status;
+
+        // An append fails while the process of the write-ahead log is down.
+        let mut appends = mem::take(&mut self.appends);
+        appends.truncate(appends.iter().rposition(|entry| entry.position == last).map_or(0, |found| found + 1));
+        // Ra repeats an append when its table in memory is full.
+        appends.dedup_by_key(|entry| entry.position);
+
+        let first_changed = appends.first().map_or(LogIndex(last.index.0 + 1), |entry| entry.position.index);
+        if first_changed <= before.last.index {
+            self.truncated_at = Some(now);
+        }
+
+        let mut observations: Vec<_> = appends.iter().map(|entry| self.appended(entry)).collect();
+        if synced != before.synced {
+            self.stale_synced = None;
+            observations.push(Observation::Persisted { group: self.group, last: synced.index });
+        } else if first_changed <= synced.index {
+            self.stale_synced = Some(synced);
+        }
+        observations
+    }
+
+    fn appended(&self, entry: &Entry) -> Observation {
+        let Position { index, term } = entry.position;
+        Observation::Appended { group: self.group, index, term, hash: entry.hash }
+    }
+
+    fn members(&self) -> Observation {
+        let Members { index, voters, learners } = self.status.members.clone();
+        Observation::Members { group: self.group, index, voters, learners }
+    }
+}
