@@ -27,11 +27,12 @@ pub use self::compat::*;
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
+    pub use ferret_rabbitmq::planted::{PATCHES, Patch};
     pub use ferret_supervisor::internal::{Counts, Reuse, Snapshots};
 
     pub use crate::{
         probe::{ProbeError, probe, probe_snapshots},
-        rabbitmq::{Clusters, InstallationError, run_builtin},
+        rabbitmq::{Clusters, InstallationError, PlantError, plant, run_builtin},
         reference::References,
         run::{Sharing, mark_unreplayable, run, run_for_stacks},
         stacks::no_stacks_at,

@@ -237,7 +237,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         if cluster.is_some() {
-            add_logs(&mut raw, logs);
+            add_logs(&mut raw, logs, scenario);
             add_replicas(&mut raw, &replicas, scenario);
             raw.sampled_leaders = leaders.since(raw.load_began);
         } else {

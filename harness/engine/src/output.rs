@@ -7,7 +7,7 @@ use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
-use ferret_model::PublishedBug;
+use ferret_model::KnownBug;
 use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
 
 /// The raw results of a run, before the invariants are checked.
@@ -41,7 +41,7 @@ pub struct RawRun {
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
     /// An accepted bug that has destroyed data of the broker. It excuses the violations of the run.
-    pub destroyed_by: Option<PublishedBug>,
+    pub destroyed_by: Option<KnownBug>,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.

@@ -7,7 +7,7 @@ use std::{
 
 use ferret_check::{Invariant, LivenessCheck};
 
-use crate::{PublishedBug, fates::ExpectedFates, findings::Severity};
+use crate::{KnownBug, fates::ExpectedFates, findings::Severity};
 
 /// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,8 +29,8 @@ pub struct Expect {
     /// The severities that the file sets, by the name of the finding.
     pub severities: BTreeMap<String, Severity>,
     pub fates: ExpectedFates,
-    /// The published bugs that give a warning in place of a failure.
-    pub accepted: BTreeSet<PublishedBug>,
+    /// The known bugs that give a warning in place of a failure.
+    pub accepted: BTreeSet<KnownBug>,
     /// The minimum number of faults that must have an effect for the run to pass.
     pub effective_faults: u64,
 }

@@ -606,8 +606,8 @@ pub(super) struct ExpectTable {
     /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
     #[schemars(schema_with = "findings::schema")]
     pub(super) findings: BTreeMap<String, At<String>>,
-    /// The published bugs of RabbitMQ that give a warning in place of a failure, such as `ra-637`.
-    pub(super) accept: Vec<At<Name<names::PublishedBugName>>>,
+    /// The known bugs of RabbitMQ that give a warning in place of a failure, such as `ra-637`.
+    pub(super) accept: Vec<At<Name<names::KnownBugName>>>,
     /// The queues in which an application's messages are meant to end without an ack: `{ queued = ["audit"] }`. For
     /// `unroutable` and `returned`, name the exchange. `*` matches any text.
     #[schemars(schema_with = "crate::fates::schema")]

@@ -297,7 +297,7 @@ pub mod names {
         InvariantOrAll, "invariant", std::iter::once("all").chain(InvariantOrCheck::all()).collect();
         InvariantOrPanic, "invariant",
             std::iter::once(PANIC).chain(Invariant::ALL.into_iter().map(Invariant::name)).collect();
-        PublishedBugName, "published bug", crate::PublishedBug::ALL.map(crate::PublishedBug::name).into();
+        KnownBugName, "known bug", crate::KnownBug::ALL.map(crate::KnownBug::name).into();
         SometimesName, "coverage condition", Sometimes::ALL.into_iter().map(Sometimes::name).collect();
     }
 }

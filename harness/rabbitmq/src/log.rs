@@ -1,5 +1,7 @@
 //! Reads the lines of a node's log, and finds the crashes of Erlang processes in them.
 
+use ferret_model::KnownBug;
+
 /// A crash's reason is cut after this many characters.
 const REASON_CHARACTERS_MAX: usize = 160;
 
@@ -40,6 +42,7 @@ pub struct Crash {
     pub initial_call: String,
     /// The exception, with the beginning of its stack.
     pub reason: String,
+    pub known_bug: Option<KnownBug>,
 }
 
 /// Finds the crash reports in the texts of one node's lines.
@@ -52,12 +55,25 @@ pub fn crashes(texts: &[&str]) -> Vec<Crash> {
         let initial_call = report.iter().find_map(|message| message.strip_prefix("initial call: "))?;
         let exception = report.iter().position(|message| message.starts_with("exception "))?;
         let mut reason = report[exception..].join(" ");
+        let known_bug = known_bug(&reason);
         if let Some((end, _)) = reason.char_indices().nth(REASON_CHARACTERS_MAX) {
             reason.replace_range(end.., "…");
         }
-        Some(Crash { line, initial_call: initial_call.to_owned(), reason })
+        Some(Crash { line, initial_call: initial_call.to_owned(), reason, known_bug })
     };
     (0..texts.len()).filter_map(crash_at).collect()
+}
+
+/// Recognizes a bug by the exception and the stack of its crash.
+fn known_bug(exception: &str) -> Option<KnownBug> {
+    const SIGNATURES: [(KnownBug, [&str; 2]); 4] = [
+        (KnownBug::TruncationToSnapshot, ["{not_found,", "handle_follower"]),
+        (KnownBug::TruncationToSnapshot, ["false", "set_last_index0"]),
+        (KnownBug::ReadAfterSnapshot, ["zipwith", "delivery_effect"]),
+        (KnownBug::ReadAfterSnapshot, ["badkey", "exec_read"]),
+    ];
+    let matching = SIGNATURES.iter().find(|(_, parts)| parts.iter().all(|part| exception.contains(part)));
+    matching.map(|(bug, _)| *bug)
 }
 
 /// Splits a text into its Erlang process and its trimmed message.
@@ -90,7 +106,10 @@ mod tests {
             "<0.9.0>     ancestors: [<0.8.0>]",
         ];
         let reason = "exception error: no match of right hand side value 3 in function  ra_log:write/2".to_owned();
-        assert_eq!(crashes(&texts), [Crash { line: 1, initial_call: "ra_server_proc:init/1".to_owned(), reason }]);
+        assert_eq!(
+            crashes(&texts),
+            [Crash { line: 1, initial_call: "ra_server_proc:init/1".to_owned(), reason, known_bug: None }]
+        );
         assert_eq!(crashes(&texts[..1]), []);
     }
 }

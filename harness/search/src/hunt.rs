@@ -93,8 +93,14 @@ pub struct Run {
 }
 
 /// Calls `run` with seeds 1, 2, … until `bug` is detected or a limit is reached. Stops early if `run` returns `None`.
-pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Run>) -> HuntResult {
-    let mut hunted = HuntResult::new(Some(bug.name()));
+pub fn hunt(bug: Sabotage, limits: Limits, run: impl FnMut(u64) -> Option<Run>) -> HuntResult {
+    hunt_named(bug.name(), limits, run)
+}
+
+/// Like [`hunt`], for a bug of any broker.
+#[doc(hidden)]
+pub fn hunt_named(bug: &'static str, limits: Limits, mut run: impl FnMut(u64) -> Option<Run>) -> HuntResult {
+    let mut hunted = HuntResult::new(Some(bug));
     for seed in 1..=limits.seeds {
         let Some(run) = run(seed) else { break };
         hunted.add(&run);

@@ -129,7 +129,7 @@ fn execute(
     }
     let is_complete = !raw.stopped && raw.failure.is_none();
     raw.sampled_leaders = leaders.since(raw.load_began);
-    add_logs(&mut raw, logs);
+    add_logs(&mut raw, logs, scenario);
     ferret_sim::without_watchdog(|| add_replicas(&mut raw, &replicas, scenario));
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));

@@ -1,11 +1,12 @@
 //! Adds what the nodes have left to the results of a run.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_engine::RawRun;
-use ferret_events::Nanos;
-use ferret_model::{Scenario, findings::BROKER_CRASHES};
+use ferret_events::{EventKind, Nanos};
+use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_rabbitmq::{
+    known_bugs,
     log::{Crash, crashes},
     ra::{RaftResults, Replicas},
 };
@@ -19,10 +20,17 @@ pub(super) const LOG_LINES_MAX: usize = 200_000;
 pub(super) const EXIT_LINE: &str = "Ferret: the Erlang VM has ended with ";
 /// The number of kinds of crash that an explanation describes.
 const SHOWN: usize = 2;
+/// A node logs this if it has lost the registration of a replica.
+const NOT_REGISTERED: &str = "name_not_registered";
+/// The built-in clients' queues are declared before the load, and Ra has saved their registrations by this time.
+const REGISTERED_BY: Nanos = Nanos(1_500_000_000);
 
-/// Adds the nodes' logs, and the finding about the crashes in them.
-pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>) {
-    raw.found.push(crash_finding(&logs, raw.load_began));
+/// Adds the nodes' logs, and the findings about the crashes and the known bugs in them.
+pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>, scenario: &Scenario) {
+    raw.found.extend(crash_findings(&logs, raw.load_began, &scenario.expect.accepted));
+    if !scenario.has_processes() {
+        add_lost_registrations(raw, &logs, scenario);
+    }
     raw.log = logs.into_values().flatten().collect();
     raw.log.sort_by_key(|line| line.at);
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
@@ -35,9 +43,24 @@ pub(crate) fn add_replicas(raw: &mut RawRun, replicas: &Replicas, scenario: &Sce
     raw.destroyed_by = raw.destroyed_by.or(destroyed_by);
 }
 
+fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>>, scenario: &Scenario) {
+    const BUG: KnownBug = KnownBug::LostRegistration;
+    for event in raw.history.events.iter().take_while(|event| event.at <= REGISTERED_BY) {
+        if let EventKind::NodeDown { node, .. } = event.kind
+            && logs.get(&node).is_some_and(|log| log.iter().any(|line| line.text.contains(NOT_REGISTERED)))
+        {
+            let is_accepted = scenario.expect.accepted.contains(&BUG);
+            let evidence = format!("{node} ended at {:.3} s, and then logged `{NOT_REGISTERED}`", event.at.seconds());
+            raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
+            raw.destroyed_by = is_accepted.then_some(BUG);
+            return;
+        }
+    }
+}
+
 /// Returns a note if a node has forgotten a replica of a quorum queue, which can look like a bug of the application.
 pub(crate) fn forgotten_replica_note(logs: &BTreeMap<NodeId, Vec<LogLine>>) -> Option<String> {
-    let (node, _) = logs.iter().find(|(_, log)| log.iter().any(|line| line.text.contains("name_not_registered")))?;
+    let (node, _) = logs.iter().find(|(_, log)| log.iter().any(|line| line.text.contains(NOT_REGISTERED)))?;
     Some(format!(
         "{node} lost its replica of a quorum queue in a restart (`name_not_registered` in its log), which may be the \
          cause of a failure. RabbitMQ does that if a node ends soon after the queue's declaration. Begin the \
@@ -51,18 +74,48 @@ struct NodeCrash {
     crash: Crash,
 }
 
-fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> InvariantResult {
+impl NodeCrash {
+    fn describe(&self) -> String {
+        let Self { at, node, crash } = self;
+        format!("At {:.3} s on {node}, `{}` ended with: {}", at.seconds(), crash.initial_call, crash.reason)
+    }
+}
+
+/// Returns `broker-crashes`, and a warning for each known bug among the crashes. Accepted bugs count only there.
+fn crash_findings(
+    logs: &BTreeMap<NodeId, Vec<LogLine>>,
+    zero: Nanos,
+    accepted: &BTreeSet<KnownBug>,
+) -> Vec<InvariantResult> {
+    let mut found = all_crashes(logs, zero);
+    let mut results = Vec::new();
+    for bug in KnownBug::ALL {
+        if let Some(first) = found.iter().find(|it| it.crash.known_bug == Some(bug)) {
+            results.push(known_bugs::warning(bug, &first.describe(), accepted.contains(&bug)));
+        }
+    }
+
+    found.retain(|it| it.crash.known_bug.is_none_or(|bug| !accepted.contains(&bug)));
+    results.insert(0, crash_finding(logs, found));
+    results
+}
+
+fn all_crashes(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Vec<NodeCrash> {
     let mut found = Vec::new();
     for (&node, log) in logs {
         let texts: Vec<&str> = log.iter().map(|line| line.text.as_str()).collect();
         let exit = |(line, text): (usize, &&str)| {
             let reason = text.strip_prefix(EXIT_LINE)?.to_owned();
-            Some(Crash { line, initial_call: "beam.smp".to_owned(), reason })
+            Some(Crash { line, initial_call: "beam.smp".to_owned(), reason, known_bug: None })
         };
         let of_node = crashes(&texts).into_iter().chain(texts.iter().enumerate().filter_map(exit));
-        found.extend(of_node.map(|crash| NodeCrash { at: log[crash.line].at, node, crash }));
+        found.extend(of_node.map(|crash| NodeCrash { at: log[crash.line].at.since(zero), node, crash }));
     }
     found.sort_by_key(|crash| crash.at);
+    found
+}
+
+fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, found: Vec<NodeCrash>) -> InvariantResult {
     let count = found.len();
     let mut kinds: Vec<NodeCrash> = Vec::new();
     for crash in found {
@@ -70,10 +123,6 @@ fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Invarian
             kinds.push(crash);
         }
     }
-    let describe = |NodeCrash { at, node, crash }: &NodeCrash| {
-        let seconds = Duration::from_nanos(at.since(zero).0).as_secs_f64();
-        format!("At {seconds:.3} s on {node}, `{}` ended with: {}", crash.initial_call, crash.reason)
-    };
     let result = InvariantResult {
         name: BROKER_CRASHES.to_owned(),
         promise: "no Erlang process of a node crashes".to_owned(),
@@ -89,7 +138,7 @@ fn crash_finding(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Invarian
         return InvariantResult {
             verdict: InvariantVerdict::Violated,
             lost: Some(format!("{count} Erlang {} crashed", if count == 1 { "process" } else { "processes" })),
-            explanation: Some(kinds.iter().map(describe).collect::<Vec<_>>().join(" ")),
+            explanation: Some(kinds.iter().map(NodeCrash::describe).collect::<Vec<_>>().join(" ")),
             ..result
         };
     }
@@ -117,9 +166,23 @@ mod tests {
 
     use super::*;
 
-    fn verdict(texts: &[&str]) -> InvariantVerdict {
+    fn findings(texts: &[&str], accepted: &[KnownBug]) -> Vec<InvariantResult> {
         let line = |text: &&str| LogLine { at: Nanos(0), machine: MachineId(0), level: "INFO", text: (*text).into() };
-        crash_finding(&BTreeMap::from([(NodeId(1), texts.iter().map(line).collect())]), Nanos(0)).verdict
+        let logs = BTreeMap::from([(NodeId(1), texts.iter().map(line).collect())]);
+        crash_findings(&logs, Nanos(0), &accepted.iter().copied().collect())
+    }
+
+    fn verdict(texts: &[&str]) -> InvariantVerdict {
+        findings(texts, &KnownBug::ALL)[0].verdict
+    }
+
+    #[test]
+    fn a_known_crash_is_named_and_counts_unless_it_is_accepted() {
+        let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: badkey in exec_read"];
+        let strict = findings(&crash, &[]);
+        assert_eq!(strict[0].verdict, InvariantVerdict::Violated);
+        assert_eq!(strict[1].name, "rabbitmq-12635");
+        assert_eq!(verdict(&crash), InvariantVerdict::Holds);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! - [`node`] connects a VM to its machine's network, disk and clock.
 //! - [`cluster`] keeps what outlasts a node's process, and [`boot`] forms the cluster.
 //! - [`builtin`] runs the built-in clients against it, and [`findings`] reads the nodes' logs.
-//! - [`search`] aims the faults of a swarm at the states of the replicas.
+//! - [`search`] aims the faults of a swarm at the states of the replicas, and [`mod@plant`] patches a copy of RabbitMQ.
 
 mod agent;
 mod boot;
@@ -13,6 +13,7 @@ mod cluster;
 mod findings;
 mod installation;
 mod node;
+mod plant;
 mod search;
 mod vm;
 
@@ -29,7 +30,11 @@ pub(crate) use self::{
     findings::{add_logs, add_replicas, forgotten_replica_note},
     installation::Installation,
 };
-pub use self::{builtin::run_builtin, installation::InstallationError};
+pub use self::{
+    builtin::run_builtin,
+    installation::InstallationError,
+    plant::{PlantError, plant},
+};
 
 /// The usual number of sessions in a run: three nodes and a restart.
 const SESSIONS_PER_RUN: usize = 4;

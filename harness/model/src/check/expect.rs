@@ -45,7 +45,7 @@ impl Checker<'_> {
             standstill: None,
             severities: table.findings.iter().filter_map(severity).collect(),
             fates: fates(table),
-            accepted: table.accept.iter().filter_map(|name| crate::PublishedBug::from_name(&name.value.text)).collect(),
+            accepted: table.accept.iter().filter_map(|name| crate::KnownBug::from_name(&name.value.text)).collect(),
             effective_faults: table.effective_faults.or(0),
         };
         for (name, limit) in &table.thresholds {

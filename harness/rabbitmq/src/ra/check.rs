@@ -7,23 +7,23 @@ use ferret_check::{
     internal::{check_acknowledgements, check_replicas},
 };
 use ferret_events::{Event, EventKind, History, Nanos};
-use ferret_model::PublishedBug;
+use ferret_model::KnownBug;
 use ferret_record::{InvariantResult, InvariantVerdict};
 use warren_platform::Observation;
 
 use super::{COMPARED_MESSAGES_MAX, Replicas, Visibility, replica::UNKNOWN_STATE};
-use crate::published::{accepted_warning, name_in};
+use crate::known_bugs::{name_in, warning};
 
 pub struct RaftResults {
     /// One result for each invariant of Raft, and a warning for an accepted bug.
     pub results: Vec<InvariantResult>,
     /// An accepted bug that has destroyed committed entries. Any other invariant can fail after that.
-    pub destroyed_by: Option<PublishedBug>,
+    pub destroyed_by: Option<KnownBug>,
 }
 
 impl Replicas {
     /// Checks a run whose `history` counts its times from `zero`.
-    pub fn check(&self, history: &History, zero: Nanos, accepted: &BTreeSet<PublishedBug>) -> RaftResults {
+    pub fn check(&self, history: &History, zero: Nanos, accepted: &BTreeSet<KnownBug>) -> RaftResults {
         if let Some(reason) = self.why_unobserved() {
             let mut results = check_replicas(&history.without_events());
             for result in &mut results {
@@ -32,20 +32,28 @@ impl Replicas {
             return RaftResults { results, destroyed_by: None };
         }
 
-        // The stale acknowledgements are checked apart, so that they cannot hide another bug.
-        let stale = &self.stale_acks.positions;
-        let mut results = check_replicas(&self.merged_with(history, zero, |position, _| !stale.contains(&position)));
+        // The acknowledgements of each known bug are checked apart, so that they cannot hide another bug.
+        let known = &self.known_acks.by_position;
+        let mut results =
+            check_replicas(&self.merged_with(history, zero, |position, _| !known.contains_key(&position)));
         self.note_uncompared_states(result_of(&mut results, Invariant::ReplicaAgreement));
-        let mut checked = RaftResults { results, destroyed_by: None };
-        if stale.is_empty() {
-            return checked;
-        }
 
-        let is_kept = |position, observation: &Observation| {
-            stale.contains(&position) || !matches!(observation, Observation::AppendAcknowledged { .. })
-        };
-        if let Some(violation) = check_acknowledgements(&self.merged_with(history, zero, is_kept)) {
-            self.add_stale_ack(&mut checked, violation, accepted);
+        // The violations that count are added last, so that an accepted bug cannot excuse them.
+        let mut bugs: Vec<KnownBug> = known.values().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        bugs.sort_by_key(|bug| !accepted.contains(bug));
+
+        let mut checked = RaftResults { results, destroyed_by: None };
+        for bug in bugs {
+            let is_kept = |position, observation: &Observation| {
+                known.get(&position) == Some(&bug) || !matches!(observation, Observation::AppendAcknowledged { .. })
+            };
+            let Some(violation) = check_acknowledgements(&self.merged_with(history, zero, is_kept)) else { continue };
+            let is_decisive = self.known_acks.decisive.contains(&bug);
+            if accepted.contains(&bug) {
+                checked.add_accepted(bug, violation, is_decisive);
+            } else {
+                checked.add_violation(bug, violation, is_decisive);
+            }
         }
         checked
     }
@@ -60,35 +68,6 @@ impl Replicas {
             return Some(error.to_string());
         }
         self.events.is_empty().then(|| "Ferret saw no replica of a quorum queue".to_owned())
-    }
-
-    fn add_stale_ack(&self, checked: &mut RaftResults, violation: InvariantResult, accepted: &BTreeSet<PublishedBug>) {
-        const BUG: PublishedBug = PublishedBug::StaleWrittenIndex;
-        let has_affected_commit = self.stale_acks.has_affected_commit;
-        let results = &mut checked.results;
-        let has_lost_entries = result_of(results, Invariant::CommittedStays).verdict == InvariantVerdict::Violated;
-        let quorum = result_of(results, Invariant::Quorum);
-        let is_quorum_violated = quorum.verdict == InvariantVerdict::Violated;
-
-        if !accepted.contains(&BUG) {
-            if !is_quorum_violated {
-                *quorum = violation;
-            }
-            if !is_quorum_violated || has_affected_commit {
-                name_in(quorum, BUG);
-            }
-            return;
-        }
-
-        if !is_quorum_violated {
-            quorum.explanation = Some(format!("except for the accepted bug {}", BUG.name()));
-        } else if has_affected_commit {
-            BUG.excuse(quorum);
-        }
-        if has_affected_commit && has_lost_entries {
-            checked.destroyed_by = Some(BUG);
-        }
-        results.push(accepted_warning(BUG, violation.explanation.unwrap_or_default(), violation.witness));
     }
 
     fn note_uncompared_states(&self, agreement: &mut InvariantResult) {
@@ -126,6 +105,38 @@ impl Replicas {
         }
         events.sort_by_key(|event| event.at);
         History { events, ..history.without_events() }
+    }
+}
+
+/// `is_decisive` says whether a commit had its majority only through the bug.
+impl RaftResults {
+    fn add_violation(&mut self, bug: KnownBug, violation: InvariantResult, is_decisive: bool) {
+        self.destroyed_by = None;
+        let quorum = result_of(&mut self.results, Invariant::Quorum);
+        if quorum.verdict != InvariantVerdict::Violated {
+            *quorum = violation;
+            name_in(quorum, bug);
+        } else if is_decisive && bug == KnownBug::StaleWrittenIndex {
+            name_in(quorum, bug);
+        } else {
+            self.results.push(warning(bug, &violation.explanation.unwrap_or_default(), false));
+        }
+    }
+
+    fn add_accepted(&mut self, bug: KnownBug, violation: InvariantResult, is_decisive: bool) {
+        let committed_stays = result_of(&mut self.results, Invariant::CommittedStays);
+        if is_decisive && committed_stays.verdict == InvariantVerdict::Violated {
+            self.destroyed_by = Some(bug);
+        }
+
+        let quorum = result_of(&mut self.results, Invariant::Quorum);
+        if is_decisive {
+            bug.excuse(quorum);
+        }
+        quorum.explanation.get_or_insert(format!("except for the accepted bug {}", bug.name()));
+
+        let warning = warning(bug, &violation.explanation.unwrap_or_default(), true);
+        self.results.push(InvariantResult { witness: violation.witness, ..warning });
     }
 }
 

@@ -5,23 +5,23 @@
 //! sign that they also see assignments and settles. The Raft groups of Khepri and of streams are not observed.
 
 mod check;
+mod known_acks;
 mod replica;
 mod report;
 mod situations;
-mod stale_acks;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
 use ferret_events::{Event, EventKind, Nanos};
-use warren_platform::{GroupId, NodeId, Observation};
+use warren_platform::{GroupId, NodeId, Observation, Term};
 
 pub use self::check::RaftResults;
 use self::{
+    known_acks::KnownAcks,
     replica::Replica,
     report::{Report, Started, Step},
-    stale_acks::StaleAcks,
 };
 
 /// The source of the Erlang module `ferret_probe`.
@@ -69,7 +69,9 @@ pub struct Replicas {
     /// The latest group of each virtual host and queue.
     group_by_queue: BTreeMap<(String, String), GroupId>,
     events: Vec<Event>,
-    stale_acks: StaleAcks,
+    /// Each replica's last vote for another node.
+    votes: BTreeMap<(NodeId, GroupId), (Term, NodeId)>,
+    known_acks: KnownAcks,
     /// The first report that was not understood. The observations are incomplete after it.
     error: Option<ProbeError>,
 }
@@ -119,7 +121,7 @@ impl Replicas {
         *latest = group.max(*latest);
 
         let replica = Replica::new(node, group, status, state, now);
-        let recovery = replica.recovery(queue);
+        let recovery = replica.recovery(queue, self.votes.get(&(node, group)).copied());
         if let Some(crashed) = self.running.insert((node, id), replica) {
             self.record(node, crashed.end(), now);
         }
@@ -128,13 +130,16 @@ impl Replicas {
 
     fn step(&mut self, node: NodeId, id: String, step: Step, now: Nanos) {
         let Some(replica) = self.running.get_mut(&(node, id)) else { return };
-        self.stale_acks.observe(replica, &step, self.events.len());
+        self.known_acks.observe(replica, &step, self.events.len());
         let observations = replica.step(step, now);
         self.record(node, observations, now);
     }
 
     fn record(&mut self, node: NodeId, observations: Vec<Observation>, at: Nanos) {
         for observation in observations {
+            if let Observation::VoteGranted { group, term, candidate } = observation {
+                self.votes.insert((node, group), (term, candidate));
+            }
             self.events.push(Event { at, kind: EventKind::Observed { node, observation } });
         }
     }

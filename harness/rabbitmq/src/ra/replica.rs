@@ -7,7 +7,7 @@
 use std::mem;
 
 use ferret_events::Nanos;
-use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState};
+use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
 use super::report::{Entry, Members, Position, QueueState, Role, Status, Step};
 
@@ -51,9 +51,18 @@ impl Replica {
     }
 
     /// Returns the observations about what the replica has read from its files.
-    pub fn recovery(&self, queue: String) -> Vec<Observation> {
+    pub fn recovery(&self, queue: String, last_vote: Option<(Term, NodeId)>) -> Vec<Observation> {
         let group = self.group;
-        let Status { term, vote, last, snapshot, .. } = self.status;
+        let Status { term, mut vote, last, snapshot, .. } = self.status;
+
+        // A pre-vote replaces the stored vote with the replica's own name. That still rules out a second vote.
+        if let Some((voted_in, candidate)) = last_vote
+            && voted_in == term
+            && vote == Some(self.node)
+        {
+            vote = Some(candidate);
+        }
+
         let recovered = RecoveredState {
             group,
             term,

@@ -18,8 +18,8 @@ pub(super) struct File {
     pub(super) version: Field<u32>,
     /// The gate's name, shown in reports.
     pub(super) name: Field<String>,
-    /// Scenario files to simulate, or folders to search for them, relative to the policy's folder. Required unless the
-    /// policy has `[[live]]` or `[[explore]]`.
+    /// Scenario files to simulate, or folders to search for them, relative to the policy's folder. A name may begin
+    /// with `builtin:`. Required unless the policy has `[[live]]` or `[[explore]]`.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
     /// A filter that selects scenarios, such as `tag(gate) & !name(soak)`. Default: all.
@@ -33,12 +33,27 @@ pub(super) struct File {
     /// The number of failed runs after which no more runs start.
     #[schemars(range(min = 1))]
     pub(super) max_fail: Field<u64>,
+    pub(super) cluster: Field<ClusterTable>,
     pub(super) expect: ExpectTable,
     /// Planted bugs that must be caught, to prove that the gate can fail.
     pub(super) planted: Vec<At<PlantedTable>>,
     pub(super) baseline: Field<BaselineTable>,
     pub(super) live: Vec<At<LiveTable>>,
     pub(super) explore: Vec<At<ExploreTable>>,
+}
+
+/// The files of your cluster, for the built-in scenarios of `scenarios`. Paths are relative to the policy's folder.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct ClusterTable {
+    /// Exported definitions. Their queues and exchanges replace those of each scenario.
+    pub(super) definitions: Field<String>,
+    /// The virtual host of `definitions` to use.
+    pub(super) vhost: Field<String>,
+    /// Your rabbitmq.conf. It replaces the `rabbitmq-conf` of each scenario.
+    pub(super) rabbitmq_conf_file: Field<String>,
+    /// Your enabled_plugins file.
+    pub(super) enabled_plugins_file: Field<String>,
 }
 
 /// Scenarios to run on real processes, as `ferret live` does.
@@ -94,6 +109,9 @@ pub(super) struct ExpectTable {
     /// Limits on metrics, applied to every run that measures them, such as `"confirm.p99" = "< 7s"`.
     #[schemars(schema_with = "thresholds_schema")]
     pub(super) thresholds: BTreeMap<String, At<String>>,
+    /// The known bugs of RabbitMQ that give a warning in place of a failure. It replaces the list of each scenario
+    /// of `scenarios`.
+    pub(super) accept: Field<Vec<At<Name<names::KnownBugName>>>>,
 }
 
 fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {

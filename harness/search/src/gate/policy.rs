@@ -7,7 +7,7 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_model::{At, Field, Metric, Sometimes, Threshold, budget, limit, line_of, shape};
+use ferret_model::{At, Field, KnownBug, Metric, Overrides, Sometimes, Threshold, budget, limit, line_of, shape};
 use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
@@ -21,6 +21,8 @@ use super::{
 pub use crate::compat::gate_policy::*;
 use crate::{filter::Filter, plan::SeedRange, seed_syntax::seed_range};
 
+/// Begins the path of a scenario that is compiled into Ferret.
+const BUILTIN: &str = "builtin:";
 const EXAMPLE: &str = "a minimal policy:\nversion = 1\nname = \"main\"\nscenarios = [\"smoke\"]";
 
 /// Returns the metrics that a policy may limit, which are the metrics stored in a run record.
@@ -95,28 +97,50 @@ impl Policy {
     /// # Errors
     /// Returns all errors, in file order.
     pub fn parse_with_entries(path: &str, text: &str) -> Result<(Self, Vec<Entry>), Vec<Problem>> {
-        let mut problems = Problems::new(path, text);
-        if let Some(key) = find_scenario_key(text) {
-            let span = text.find(key).map_or(0..0, |at| at..at + key.len());
-            let help = "write a policy that names it: `scenarios = [\"FILE\"]`".to_owned();
-            problems.add(&span, "this is a scenario, not a policy", "policies have no such key", Some(help));
-            return Err(problems.into_sorted());
+        let ParsedPolicy { policy, entries, overrides } = parse_policy(path, text)?;
+        if overrides == Overrides::default() {
+            return Ok((policy, entries));
         }
-        let Some(file) = shape::read::<File>("policy", EXAMPLE, schema().as_value(), text, &mut problems) else {
-            return Err(problems.into_sorted());
-        };
-        let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-        let mut validator = Validator { problems: &mut problems, text, folder };
-        let entries = validator.entries(&file);
-        let policy = validator.policy(path, file);
-        if problems.is_empty() { Ok((policy, entries)) } else { Err(problems.into_sorted()) }
+        let mut problems = Problems::new(path, text);
+        let help = Some("use `ferret gate`".to_owned());
+        problems.add(&(0..0), "this program cannot apply `[cluster]` or `accept`", "in this policy", help);
+        Err(problems.into_sorted())
     }
+}
+
+/// Everything that a policy file says.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct ParsedPolicy {
+    pub policy: Policy,
+    pub entries: Vec<Entry>,
+    pub overrides: Overrides,
+}
+
+#[doc(hidden)]
+pub fn parse_policy(path: &str, text: &str) -> Result<ParsedPolicy, Vec<Problem>> {
+    let mut problems = Problems::new(path, text);
+    if let Some(key) = find_scenario_key(text) {
+        let span = text.find(key).map_or(0..0, |at| at..at + key.len());
+        let help = "write a policy that names it: `scenarios = [\"FILE\"]`".to_owned();
+        problems.add(&span, "this is a scenario, not a policy", "policies have no such key", Some(help));
+        return Err(problems.into_sorted());
+    }
+    let Some(file) = shape::read::<File>("policy", EXAMPLE, schema().as_value(), text, &mut problems) else {
+        return Err(problems.into_sorted());
+    };
+    let folder = Path::new(path).parent().unwrap_or(Path::new(""));
+    let mut validator = Validator { problems: &mut problems, text, folder };
+    let entries = validator.entries(&file);
+    let overrides = validator.overrides(&file);
+    let policy = validator.policy(path, file);
+    if problems.is_empty() { Ok(ParsedPolicy { policy, entries, overrides }) } else { Err(problems.into_sorted()) }
 }
 
 /// Returns a top-level key of `text` that only scenarios have, if any. Detects a scenario passed as a policy.
 fn find_scenario_key(text: &str) -> Option<&'static str> {
     let table: toml::Table = text.parse().ok()?;
-    ["cluster", "queues", "timeline"].into_iter().find(|key| table.contains_key(*key))
+    ["run", "queues", "timeline"].into_iter().find(|key| table.contains_key(*key))
 }
 
 /// Converts the raw tables into a [`Policy`]. An invalid value is reported and replaced by a placeholder, so that
@@ -166,6 +190,41 @@ impl Validator<'_> {
         }
     }
 
+    fn overrides(&mut self, file: &File) -> Overrides {
+        let names = file.expect.accept.0.as_ref().map(|at| &at.value);
+        let accepted = names.map(|names| names.iter().filter_map(|it| KnownBug::from_name(&it.value.text)).collect());
+        let Field(Some(At { value: cluster, span })) = &file.cluster else {
+            return Overrides { accepted, ..Overrides::default() };
+        };
+
+        let mut scenarios = file.scenarios.0.iter().flat_map(|at| &at.value);
+        if !scenarios.any(|path| path.value.starts_with(BUILTIN)) {
+            let help = "add `builtin:rabbitmq/gate` to `scenarios`, or move these keys into your scenarios".to_owned();
+            self.problems.add(span, "`[cluster]` has no effect", "it applies only to built-in scenarios", Some(help));
+        }
+        if let (Field(Some(vhost)), Field(None)) = (&cluster.vhost, &cluster.definitions) {
+            let help = Some("add `definitions`".to_owned());
+            self.problems.add(&vhost.span, "`vhost` has no effect", "it selects a part of the definitions", help);
+        }
+
+        Overrides {
+            definitions: self.existing_file(&cluster.definitions),
+            vhost: cluster.vhost.0.as_ref().map(|at| at.value.clone()),
+            conf_file: self.existing_file(&cluster.rabbitmq_conf_file),
+            plugins_file: self.existing_file(&cluster.enabled_plugins_file),
+            accepted,
+        }
+    }
+
+    fn existing_file(&mut self, field: &Field<String>) -> Option<String> {
+        let at = field.0.as_ref()?;
+        if !self.folder.join(&at.value).is_file() {
+            let help = Some("paths are relative to the policy's folder".to_owned());
+            self.problems.add(&at.span, format!("no file at `{}`", at.value), "not found", help);
+        }
+        Some(at.value.clone())
+    }
+
     pub(super) fn line(&self, span: &Range<usize>) -> u32 {
         line_of(self.text, span.start)
     }
@@ -175,6 +234,11 @@ impl Validator<'_> {
         let Field(Some(at)) = field else { return None };
         let mut paths = Vec::new();
         for one in &at.value {
+            // The command line has the built-in scenarios, and reports an unknown one.
+            if one.value.starts_with(BUILTIN) {
+                paths.push(PathBuf::from(&one.value));
+                continue;
+            }
             let path = self.folder.join(&one.value);
             if !path.exists() {
                 let help =

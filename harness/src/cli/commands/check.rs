@@ -7,16 +7,18 @@ use ferret_app::internal::check_programs;
 use ferret_bridge::internal::SupportError;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_search::gate;
+use ferret_search::internal::ParsedPolicy;
 use ferret_text::visible;
 use warren_types::text::quoted;
 
 use crate::cli::{
     commands::gate::{
         entries,
-        inputs::{ErrorOutput, read_policy},
+        inputs::{ErrorOutput, read_policy, select_all},
     },
     error::{CommandError, CommandResult},
     exit_status::Exit,
+    files::builtin,
     files::paths::Selection,
     runner::{
         broker::{self, BrokerOption, Refusal},
@@ -129,7 +131,12 @@ fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>
 }
 
 fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
-    let (policy, entries) = read_policy(path, ErrorOutput::PLAIN, streams)?;
+    let ParsedPolicy { policy, entries, .. } = read_policy(path, ErrorOutput::PLAIN, streams)?;
+    // The parser has looked for the files, but it does not know the built-in scenarios.
+    let built_in: Vec<_> = policy.scenarios.iter().filter(|path| builtin::is_builtin(path)).cloned().collect();
+    if !built_in.is_empty() {
+        select_all(&built_in, ErrorOutput::PLAIN, streams)?;
+    }
     let mut tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
     entries::brokers(&policy, &mut tasks, simulate, ErrorOutput::PLAIN, streams).map(drop)
 }

@@ -28,7 +28,7 @@ use ferret_search::{
         judge::{Evidence, PlantedBugResult},
         unit::Unit,
     },
-    internal::seed_range,
+    internal::{ParsedPolicy, seed_range},
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -95,6 +95,9 @@ A policy:
 Examples:
   ferret gate
       gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
+  ferret gate builtin:rabbitmq
+      Tests the installed RabbitMQ. To test it with your definitions and rabbitmq.conf, name them
+      under [cluster] in a policy with scenarios = [\"builtin:rabbitmq/gate\"].
   ferret gate release.toml --annotate github
       Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
   ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
@@ -133,7 +136,7 @@ Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret gate --help` for a policy, examples and exit codes.")]
 pub(crate) struct GateArgs {
-    /// The policy file; the default is gate.toml or scenarios/gate.toml
+    /// The policy file, or builtin:rabbitmq; the default is gate.toml or scenarios/gate.toml
     #[arg(value_name = "POLICY")]
     policy: Option<PathBuf>,
 
@@ -220,7 +223,7 @@ pub(crate) fn gate<S: Simulate>(
         return Err(UsageError::AnnotateWithJson.into());
     }
     let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let (policy, mut entries) = read_policy(&path, error_output, streams)?;
+    let ParsedPolicy { policy, mut entries, overrides, .. } = read_policy(&path, error_output, streams)?;
     let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
     if has_overrides && policy.scenarios.is_empty() {
         return Err(UsageError::NoScenariosToOverride.into());
@@ -231,6 +234,9 @@ pub(crate) fn gate<S: Simulate>(
     }
     let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
     let mut selection = select(&policy, error_output, streams)?;
+    if let Some(accepted) = &overrides.accepted {
+        selection.scenarios.iter_mut().for_each(|scenario| scenario.accept(accepted));
+    }
     selection = prepare(selection, args, simulate, error_output, streams)?;
     selection.scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, args.sabotage))?;
     // Validate all inputs before starting any run.

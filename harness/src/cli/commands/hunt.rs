@@ -1,9 +1,11 @@
 //! `ferret hunt`: runs each planted bug under faults until an invariant detects it. Control runs use the same faults
 //! without a planted bug, and must not violate any invariant.
 
+mod bugs;
 mod table;
 
 use std::{
+    collections::BTreeMap,
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
@@ -16,22 +18,25 @@ use std::{
 };
 
 use clap::Args;
-use ferret_engine::RunOptions;
 use ferret_model::Scenario;
+use ferret_reports::PlannedRun;
 use ferret_search::{
     hunt,
     hunt::{ControlSummary, HuntResult, Limits, Run},
+    plan::{Order, Seeds, plan},
 };
 use serde_json::json;
 use warren::platform::Sabotage;
+use warren_types::text::quoted;
 
+use self::bugs::Bug;
 use crate::cli::{
-    commands::options::{budget_parser, sabotage_parser},
+    commands::options::budget_parser,
     error::{CommandError, CommandResult},
     exit_status::Exit,
     files::paths::Selection,
     runner::{
-        broker::{self, BrokerOption},
+        broker::{self, BrokerName, BrokerOption},
         determinism,
         hold::HoldArg,
         interrupt::Interrupt,
@@ -59,10 +64,13 @@ Examples:
   ferret hunt --seeds 200 --table docs/evidence/planted-bugs.md
       Hunts all bugs and updates the table in that file. The table replaces the text
       between the lines <!-- ferret hunt: begin --> and <!-- ferret hunt: end -->.
+  ferret hunt --broker rabbitmq
+      Plants each of RabbitMQ's bugs in a copy of the installation, in target/ferret-planted. Then
+      makes the runs of `ferret gate builtin:rabbitmq` until one fails.
   ferret hunt power-loss.toml --broker rabbitmq --seeds 10
-      Hunts skip-sync, the only bug that can be planted in RabbitMQ.
+      Hunts skip-sync with your scenario, or the bugs that --only names.
   ferret hunt --list
-      Lists the planted bugs and the invariants that each violates.
+      Lists the planted bugs of the broker, and the invariants that each violates.
   ferret hunt --message-format json | jq -r 'select(.catch == null) | .bug'
       Prints one JSON object per bug, and one for the control.
 
@@ -75,6 +83,8 @@ not caught · 5 interrupted · 2, 3, 4 as in `ferret run`";
 
 /// The default folder of hunt scenarios in a source checkout.
 const DEFAULT_FOLDER: &str = "scenarios/hunt";
+/// The scenarios of `ferret gate builtin:rabbitmq`.
+const RABBITMQ_GATE: &str = "builtin:rabbitmq/gate";
 
 /// The default number of seeds per bug. A miss with fewer seeds is inconclusive, because some bugs need about a
 /// hundred.
@@ -85,7 +95,7 @@ const DEFAULT_SEEDS: u64 = 200;
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret hunt --help` for examples and exit codes.")]
 pub(crate) struct HuntArgs {
     /// Scenario files, or folders to search for `.toml` files; the default is scenarios/hunt, or builtin:hunt if that
-    /// folder does not exist
+    /// folder does not exist, or builtin:rabbitmq/gate with `--broker rabbitmq`
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
 
@@ -94,8 +104,8 @@ pub(crate) struct HuntArgs {
     list: bool,
 
     /// Hunt only these bugs, separated by commas: `a,b`
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = sabotage_parser(), hide_possible_values = true)]
-    only: Vec<Sabotage>,
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Bug::parser(), hide_possible_values = true)]
+    only: Vec<Bug>,
 
     /// The number of seeds to try per bug, and the number of control runs
     #[arg(long, value_name = "N", default_value_t = DEFAULT_SEEDS, value_parser = clap::value_parser!(u64).range(1..))]
@@ -132,12 +142,30 @@ impl HuntArgs {
     pub(crate) fn format(&self) -> MessageFormat {
         self.message_format
     }
+
+    fn is_for_rabbitmq(&self) -> bool {
+        self.broker.broker == Some(BrokerName::Rabbitmq)
+    }
+
+    /// Returns whether the hunt makes the runs of RabbitMQ's built-in gate.
+    fn follows_gate(&self) -> bool {
+        self.is_for_rabbitmq() && self.paths.is_empty()
+    }
+
+    fn scenario_paths(&self) -> Vec<PathBuf> {
+        match &self.paths[..] {
+            [] if self.follows_gate() => vec![RABBITMQ_GATE.into()],
+            [] if Path::new(DEFAULT_FOLDER).is_dir() => vec![DEFAULT_FOLDER.into()],
+            [] => vec!["builtin:hunt".into()],
+            paths => paths.to_vec(),
+        }
+    }
 }
 
 /// A unit of work for a worker thread.
 #[derive(Clone, Copy)]
 enum Task {
-    Bug(Sabotage),
+    Bug(Bug),
     /// A control run: this seed without a planted bug.
     Control(u64),
 }
@@ -150,7 +178,7 @@ pub(crate) fn hunt<S: Simulate>(
 ) -> CommandResult {
     let simulate = &args.hold.apply_to(simulate);
     if args.list {
-        return list(args.message_format, streams);
+        return list(args, streams);
     }
     if let Some(path) = &args.table
         && let Err(error) = table::check_markers(path)
@@ -158,9 +186,7 @@ pub(crate) fn hunt<S: Simulate>(
         writeln!(streams.err, "cannot put the table into {}: {error}", path.shown())?;
         return Ok(Exit::Usage);
     }
-    let default_paths =
-        [PathBuf::from(if Path::new(DEFAULT_FOLDER).is_dir() { DEFAULT_FOLDER } else { "builtin:hunt" })];
-    let mut selection = Selection::read(if args.paths.is_empty() { &default_paths } else { &args.paths });
+    let mut selection = Selection::read(&args.scenario_paths());
     if selection.is_empty() {
         return Err(CommandError::NothingFound);
     }
@@ -172,41 +198,61 @@ pub(crate) fn hunt<S: Simulate>(
             writeln!(streams.err, "note: {} is left out: Warren's bugs cannot be planted in RabbitMQ", left_out.name)?;
         }
     }
-    for scenario in selection.scenarios.iter_mut().filter(|scenario| scenario.uses_rabbitmq()) {
-        args.only.iter().try_for_each(|bug| broker::check_sabotage(scenario, Some(*bug)))?;
-        args.broker.prepare(scenario, simulate)?;
+    for scenario in &mut selection.scenarios {
+        args.only.iter().try_for_each(|bug| bug.check(scenario))?;
+        if scenario.uses_rabbitmq() {
+            args.broker.prepare(scenario, simulate)?;
+        }
     }
-    broker::announce_boot(&selection.scenarios, streams)?;
-    let can_plant = |bug: &Sabotage| selection.scenarios.iter().all(|scenario| scenario.broker.can_plant(*bug));
-    let upgrades = selection.scenarios.iter().any(|scenario| scenario.from.is_some());
-    let bugs = match &args.only[..] {
-        [] => Sabotage::ALL
-            .into_iter()
-            .filter(can_plant)
-            .filter(|bug| upgrades || !hunt::needs_an_upgrade(*bug))
-            .collect(),
-        only => only.to_vec(),
-    };
+
+    let scenarios = &selection.scenarios;
+    let bugs = selected_bugs(args, scenarios);
+    let planted_homes = bugs::plant_patches(&bugs, streams)?;
+    broker::announce_boot(scenarios, streams)?;
+    let gate_plan = args.follows_gate().then(|| plan_of_gate(scenarios));
+    let seeds = gate_plan.as_ref().map_or(args.seeds, |plan| args.seeds.min(plan.len() as u64));
+
     let mut tasks: Vec<Task> = bugs.iter().map(|bug| Task::Bug(*bug)).collect();
     if !args.no_control {
-        tasks.extend((1..=args.seeds).map(Task::Control));
+        tasks.extend((1..=seeds).map(Task::Control));
     }
-    let state = HuntState {
-        simulate,
-        interrupt,
-        scenarios: &selection.scenarios,
-        limits: Limits { seeds: args.seeds, cpu: args.budget },
-    };
+    let limits = Limits { seeds, cpu: args.budget };
+    let state = HuntState { simulate, interrupt, scenarios, gate_plan, planted_homes, limits };
     let workers = pool::workers(broker::jobs(args.jobs, &selection.scenarios));
-    let mut reporter = HuntReporter { format: args.message_format, control: Vec::new(), caught: Vec::new() };
+    let mut reporter = HuntReporter { format: args.message_format, seeds, control: Vec::new(), caught: Vec::new() };
     let _silence = PanicSilencer::install();
     state.run(&tasks, workers, |hunted, done| reporter.add_result(hunted, done, tasks.len(), streams))?;
     reporter.finish(bugs.len(), args, streams)
 }
 
-fn list(format: MessageFormat, streams: &mut Streams<'_>) -> CommandResult {
-    for bug in Sabotage::ALL {
-        match format {
+fn selected_bugs(args: &HuntArgs, scenarios: &[Scenario]) -> Vec<Bug> {
+    if !args.only.is_empty() {
+        return args.only.clone();
+    }
+    if args.follows_gate() {
+        return Bug::of_rabbitmq().collect();
+    }
+    let can_plant = |bug: &Sabotage| scenarios.iter().all(|scenario| scenario.broker.can_plant(*bug));
+    let upgrades = scenarios.iter().any(|scenario| scenario.from.is_some());
+    let bugs = Sabotage::ALL.into_iter().filter(can_plant);
+    bugs.filter(|bug| upgrades || !hunt::needs_an_upgrade(*bug)).map(Bug::Sabotage).collect()
+}
+
+/// Returns the runs of a gate that uses each scenario's own seeds.
+fn plan_of_gate(scenarios: &[Scenario]) -> Vec<PlannedRun> {
+    let seeds = scenarios.iter().map(|scenario| scenario.run.seeds);
+    let seeds: Vec<_> =
+        seeds.map(|own| Seeds { stored: Vec::new(), first: own.from, count: Some(own.count) }).collect();
+    plan(&seeds, Order::BySeed)
+}
+
+fn list(args: &HuntArgs, streams: &mut Streams<'_>) -> CommandResult {
+    let bugs: Vec<Bug> = if args.is_for_rabbitmq() { Bug::of_rabbitmq().collect() } else { Bug::of_warren().collect() };
+    for bug in bugs {
+        match args.message_format {
+            MessageFormat::Human if args.is_for_rabbitmq() => {
+                writeln!(streams.out, "{:<36} {}", bug.name(), bug.describe())?;
+            }
             MessageFormat::Human => {
                 let catchers = streams.out_style.faint(&format!("breaks {}", bug.caught_by().join(", ")));
                 writeln!(streams.out, "{:<24} {}\n{:24} {catchers}", bug.name(), bug.describe(), "")?;
@@ -225,6 +271,9 @@ struct HuntState<'a, S> {
     simulate: &'a S,
     interrupt: &'a Interrupt,
     scenarios: &'a [Scenario],
+    /// The runs to make, if not successive seeds.
+    gate_plan: Option<Vec<PlannedRun>>,
+    planted_homes: BTreeMap<&'static str, PathBuf>,
     limits: Limits,
 }
 
@@ -262,29 +311,43 @@ impl<S: Simulate> HuntState<'_, S> {
     /// Runs one task. Returns `None` if the user interrupted the hunt.
     fn run_task(&self, task: Task) -> Option<HuntResult> {
         let hunted = match task {
-            Task::Bug(bug) => hunt::hunt(bug, self.limits, |seed| self.simulate(Some(bug), seed)),
+            Task::Bug(bug) => hunt::hunt_named(bug.name(), self.limits, |seed| self.simulate(Some(bug), seed)),
             Task::Control(seed) => hunt::control(&self.simulate(None, seed)?),
         };
         (!self.interrupt.asked()).then_some(hunted)
     }
 
-    fn simulate(&self, sabotage: Option<Sabotage>, seed: u64) -> Option<Run> {
+    /// Makes the run with this number, which counts from 1.
+    fn simulate(&self, bug: Option<Bug>, number: u64) -> Option<Run> {
         if self.interrupt.asked() {
             return None;
         }
-        let scenario = ferret_search::internal::scenario_of(self.scenarios, seed);
-        let options = RunOptions { sabotage, ..RunOptions::default() };
-        Some(determinism::simulate_with_bug(
-            self.simulate,
-            RunRequest::new(scenario, seed).with_options(options),
-            self.interrupt,
-        ))
+        let mut request = match &self.gate_plan {
+            Some(plan) => {
+                let PlannedRun { scenario, seed } = plan[number as usize - 1];
+                RunRequest::new(&self.scenarios[scenario as usize], seed)
+            }
+            None => RunRequest::new(ferret_search::internal::scenario_of(self.scenarios, number), number),
+        };
+        match bug {
+            Some(Bug::Sabotage(bug)) => request.options.sabotage = Some(bug),
+            Some(Bug::Patch(patch)) => request.planted_home = Some(&self.planted_homes[patch.name]),
+            None => {}
+        }
+
+        let mut run = determinism::simulate_with_bug(self.simulate, request, self.interrupt);
+        if let Some(home) = request.planted_home {
+            run.record.replay.insert_str(0, &format!("RABBITMQ_HOME={} ", quoted(&home.to_string_lossy())));
+        }
+        Some(run)
     }
 }
 
 /// Collects and prints the results of finished tasks.
 struct HuntReporter {
     format: MessageFormat,
+    /// The limit on the runs for each bug.
+    seeds: u64,
     control: Vec<HuntResult>,
     caught: Vec<HuntResult>,
 }
@@ -319,7 +382,7 @@ impl HuntReporter {
             self.caught.iter().filter(|one| one.catch.is_none()).filter_map(|one| one.bug).collect();
         let alarms: Vec<_> = self.control.iter().filter_map(|one| one.catch.as_ref()).collect();
         let unfinished: Vec<&String> = self.control.iter().flat_map(|one| &one.unfinished).collect();
-        let expected = if args.no_control { 0 } else { args.seeds };
+        let expected = if args.no_control { 0 } else { self.seeds };
         let complete = self.caught.len() == bugs && self.control.len() as u64 == expected;
         let control_summary = ControlSummary::of(&self.control);
         let ControlSummary { cpu_seconds: cpu, virtual_seconds: simulated, .. } = control_summary;
@@ -370,7 +433,7 @@ impl HuntReporter {
                     )?;
                 }
                 if !missed.is_empty() {
-                    let line = format!("not caught within {} seeds: {}", args.seeds, missed.join(", "));
+                    let line = format!("not caught within {} seeds: {}", self.seeds, missed.join(", "));
                     writeln!(streams.out, "{}", style.bad(&line))?;
                     writeln!(streams.out, "  {}", missed_bug_advice(args))?;
                 }
@@ -409,7 +472,8 @@ fn row(hunted: &HuntResult, style: Style) -> String {
     let costs = format!("{seeds:>4} seeds {cpu_seconds:>7.1} s CPU {virtual_seconds:>7.0} s virtual");
     match &hunted.catch {
         Some(catch) => {
-            let surprise = if hunted.is_surprising() { " (not one of those expected)" } else { "" };
+            let has_expectation = Sabotage::from_name(name).is_some();
+            let surprise = if has_expectation && hunted.is_surprising() { " (not one of those expected)" } else { "" };
             format!("{} {name:<24} {costs}  {}{surprise}", style.good("caught"), catch.by.join(", "))
         }
         None => format!("{} {name:<24} {costs}  -", style.bad("MISSED")),

@@ -13,19 +13,24 @@ use std::{
 
 use ferret_search::gate;
 
+use super::overridden::is_overridden;
+
 const PREFIX: &str = "builtin:";
 
 /// The path (relative to `scenarios/`) and text of each built-in scenario, sorted by path.
 static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
+/// The same for the built-in policies.
+static POLICIES: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
 /// Registers the built-in scenarios, each as a path relative to `scenarios/` and its text. Call this once before
 /// running the command line; otherwise there are no built-in scenarios.
 pub fn register_builtin_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
-    let is_scenario = |path: &str| path.ends_with(".toml") && !gate::is_policy(Path::new(path));
-    let mut scenarios: Vec<_> = files.into_iter().filter(|(path, _)| is_scenario(path)).collect();
+    let files = files.into_iter().filter(|(path, _)| path.ends_with(".toml"));
+    let (policies, mut scenarios): (Vec<_>, Vec<_>) = files.partition(|(path, _)| gate::is_policy(Path::new(path)));
     scenarios.sort_unstable();
     // Ignore a second registration, because the first set of scenarios may be in use.
     let _ = SCENARIOS.set(scenarios);
+    let _ = POLICIES.set(policies);
 }
 
 fn scenarios() -> &'static [(&'static str, &'static str)] {
@@ -38,7 +43,7 @@ fn strip_builtin_prefix(path: &Path) -> Option<&str> {
 }
 
 pub(crate) fn is_builtin(path: &Path) -> bool {
-    strip_builtin_prefix(path).is_some()
+    strip_builtin_prefix(path).is_some() || is_overridden(path)
 }
 
 /// Returns the text of the built-in scenario at `path`, if there is one.
@@ -47,8 +52,20 @@ pub(crate) fn text(path: &Path) -> Option<&'static str> {
     scenarios().iter().find(|(path, _)| *path == inner).map(|(_, text)| *text)
 }
 
+/// Returns the text of the policy `gate.toml` in a built-in folder, or `None` if `path` has no `builtin:` prefix.
+pub(crate) fn policy(path: &Path) -> Option<io::Result<&'static str>> {
+    let inner = strip_builtin_prefix(path)?;
+    let is_named = |file: &str| file == inner || file.strip_suffix("/gate.toml") == Some(inner);
+    let found = POLICIES.get().into_iter().flatten().find(|(file, _)| is_named(file));
+    let unknown = || io::Error::new(ErrorKind::NotFound, "no such built-in policy; available: builtin:rabbitmq");
+    Some(found.map(|(_, text)| *text).ok_or_else(unknown))
+}
+
 /// Lists the built-in scenarios at or below `path`. Returns `None` if `path` has no `builtin:` prefix.
 pub(crate) fn files(path: &Path) -> Option<io::Result<Vec<PathBuf>>> {
+    if is_overridden(path) {
+        return Some(Ok(vec![path.to_owned()]));
+    }
     let inner = strip_builtin_prefix(path)?;
     let is_selected = |file: &str| {
         let rest = file.strip_prefix(inner);

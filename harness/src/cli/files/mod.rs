@@ -8,6 +8,7 @@ pub(crate) mod failing_seeds;
 pub(crate) mod layout;
 pub(crate) mod node_logs;
 pub(crate) mod out_lock;
+pub(crate) mod overridden;
 pub(crate) mod paths;
 pub(crate) mod previous_output;
 pub(crate) mod reading;

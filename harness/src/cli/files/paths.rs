@@ -163,6 +163,9 @@ fn read_scenario(file: &Path) -> io::Result<String> {
 
 /// Reads a file or a built-in scenario.
 pub(crate) fn read_source(file: &Path) -> io::Result<String> {
+    if let Some(text) = super::overridden::read(file) {
+        return text;
+    }
     if let Some(Err(unknown)) = builtin::files(file) {
         return Err(unknown);
     }

@@ -6,7 +6,7 @@
 use std::{fs, io, num::NonZeroUsize};
 
 use clap::{Args, ValueEnum};
-use ferret_bridge::internal::SupportError;
+use ferret_bridge::internal::{PlantError, SupportError};
 use ferret_engine::Support;
 use ferret_live::internal::unsupported_thresholds;
 use ferret_model::{Scenario, SimulatedBroker};
@@ -52,6 +52,10 @@ pub(crate) enum Refusal {
     OtherVersion { path: String, pinned: String, installed: String },
     #[error("{path} runs on RabbitMQ, in which only `skip-sync` can be planted: `{bug}` needs --broker warren")]
     PlantedBug { path: String, bug: &'static str },
+    #[error("`{bug}` cannot be planted in {path}: it needs --broker rabbitmq, and a scenario without processes")]
+    Patch { path: String, bug: &'static str },
+    #[error(transparent)]
+    Plant(#[from] PlantError),
 }
 
 impl From<SupportError> for Refusal {

@@ -214,7 +214,8 @@ impl FaultChain {
     }
 
     fn add_fault(&mut self, now: u64, situation: Situation) {
-        let mut mover = Mover { scenario: &self.base, swarm: &self.swarm, rng: &mut self.rng, situation };
+        let absent = self.faults.iter().filter(|fault| now < fault.ends).filter_map(|fault| fault.absent).collect();
+        let mut mover = Mover { scenario: &self.base, swarm: &self.swarm, rng: &mut self.rng, situation, absent };
         let Some(drawn) = mover.draw(now, self.faults.is_empty()) else { return };
         let ends = drawn.steps.iter().map(DrawnStep::end_time).max().unwrap_or(now);
         self.steps.extend(drawn.steps);

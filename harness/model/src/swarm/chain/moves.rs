@@ -73,11 +73,11 @@ impl Reaction {
             // Hand unfinished work to another leader.
             ReplicaState::PendingDeadLetters => (40, &[(2, Aimed(Partition, Leader)), (1, Aimed(Kill, Leader))]),
             // Split the vote, or test that it is durable.
-            ReplicaState::Candidate => (8, &[
+            ReplicaState::Candidate => (4, &[
                 (2, Aimed(Partition, Replica)), (2, Aimed(Latency, Replica)), (1, Aimed(PowerLoss, All)),
             ]),
             // Interrupt the resending of commands and deliveries.
-            ReplicaState::NewLeader | ReplicaState::NewLeaderWithUnacked => (20, &[
+            ReplicaState::NewLeader | ReplicaState::NewLeaderWithUnacked => (15, &[
                 (2, Aimed(Partition, Leader)), (2, Aimed(Reset, Leader)), (3, Aimed(ClientCrash, Clients)),
                 (1, Aimed(Kill, Leader)),
             ]),
@@ -108,6 +108,8 @@ pub(super) struct Mover<'a> {
     pub swarm: &'a Swarm,
     pub rng: &'a mut Pcg64,
     pub situation: Situation,
+    /// The nodes that a fault already keeps from the others.
+    pub absent: Vec<NodeId>,
 }
 
 impl Mover<'_> {
@@ -116,6 +118,10 @@ impl Mover<'_> {
         let mut possible = Vec::new();
         for &(weight, candidate) in Reaction::to(self.situation.state).moves {
             let is_possible = match candidate {
+                // A second silence would only prolong the first.
+                Move::Aimed(Kind::Partition | Kind::Pause, victim) if self.absent.contains(&self.nodes(victim)[0]) => {
+                    false
+                }
                 Move::Aimed(kind, _) => self.swarm.faults.contains(&kind) && kind.applies_to(self.scenario, self.swarm),
                 // A run in which no fault has an effect fails, and an aimed fault is likelier to have one.
                 Move::Any => !is_first || possible.is_empty(),

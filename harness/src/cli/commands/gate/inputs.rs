@@ -6,11 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_model::Problem;
+use ferret_model::{Overrides, Problem};
 use ferret_reports::{FileError, render_file_errors};
 use ferret_search::{
-    gate::{Baseline, Policy, entry::Entry},
-    internal::{BaselineError, parse_baseline},
+    gate::{Baseline, Policy},
+    internal::{BaselineError, ParsedPolicy, parse_baseline, parse_policy},
 };
 use ferret_text::internal::write_own_commands;
 use serde_json::json;
@@ -18,6 +18,7 @@ use serde_json::json;
 use crate::cli::{
     error::CommandError,
     files::{
+        builtin, overridden,
         paths::{NoMatch, Selection},
         reading::read_text,
     },
@@ -51,8 +52,8 @@ pub(crate) fn read_policy(
     path: &Path,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> Result<(Policy, Vec<Entry>), CommandError> {
-    let text = match read_text(path) {
+) -> Result<ParsedPolicy, CommandError> {
+    let text = match builtin::policy(path).map_or_else(|| read_text(path), |text| text.map(str::to_owned)) {
         Ok(text) => text,
         Err(error) => {
             writeln!(streams.err, "ferret: {}: {error}", path.shown())?;
@@ -65,8 +66,13 @@ pub(crate) fn read_policy(
             return Err(CommandError::InvalidInput);
         }
     };
-    match Policy::parse_with_entries(&path.to_string_lossy(), &text) {
-        Ok(policy) => Ok(policy),
+    match parse_policy(&path.to_string_lossy(), &text) {
+        Ok(mut parsed) => {
+            if parsed.overrides != Overrides::default() {
+                parsed.policy.scenarios = overridden::paths(path, &parsed.policy.scenarios);
+            }
+            Ok(parsed)
+        }
         Err(problems) => {
             for problem in &problems {
                 writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;

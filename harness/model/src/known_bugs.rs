@@ -1,52 +1,64 @@
-//! The published bugs of RabbitMQ that Ferret recognizes, and that `[expect] accept` can name.
+//! The bugs of RabbitMQ that Ferret recognizes, and that `[expect] accept` can name.
 
 use ferret_record::{InvariantResult, InvariantVerdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum PublishedBug {
+pub enum KnownBug {
     StaleWrittenIndex,
     TruncationToSnapshot,
     ReadAfterSnapshot,
     LostRegistration,
+    UnsyncedAck,
 }
 
 struct Descriptor {
     name: &'static str,
     effect: &'static str,
-    link: &'static str,
+    link: Option<&'static str>,
     fixed_in: Option<&'static str>,
 }
 
-impl PublishedBug {
-    pub const ALL: [Self; 4] =
-        [Self::StaleWrittenIndex, Self::TruncationToSnapshot, Self::ReadAfterSnapshot, Self::LostRegistration];
+impl KnownBug {
+    pub const ALL: [Self; 5] = [
+        Self::StaleWrittenIndex,
+        Self::TruncationToSnapshot,
+        Self::ReadAfterSnapshot,
+        Self::LostRegistration,
+        Self::UnsyncedAck,
+    ];
 
     fn descriptor(self) -> Descriptor {
         match self {
             Self::StaleWrittenIndex => Descriptor {
                 name: "ra-637",
                 effect: "a follower acknowledged overwritten entries, which can lose confirmed messages",
-                link: "https://github.com/rabbitmq/ra/pull/637",
+                link: Some("https://github.com/rabbitmq/ra/pull/637"),
                 fixed_in: Some("4.3.3"),
             },
             // The published fixes of these two only move the crash, as `docs/evidence/rabbitmq.md` shows.
             Self::TruncationToSnapshot => Descriptor {
                 name: "ra-558",
                 effect: "a replica crashed as it truncated its log to its snapshot",
-                link: "https://github.com/rabbitmq/ra/pull/558",
+                link: Some("https://github.com/rabbitmq/ra/pull/558"),
                 fixed_in: None,
             },
             Self::ReadAfterSnapshot => Descriptor {
                 name: "rabbitmq-12635",
                 effect: "a process crashed as it read a message that a snapshot had replaced",
-                link: "https://github.com/rabbitmq/rabbitmq-server/issues/12635",
+                link: Some("https://github.com/rabbitmq/rabbitmq-server/issues/12635"),
+                fixed_in: None,
+            },
+            Self::UnsyncedAck => Descriptor {
+                name: "ra-unsynced-ack",
+                effect: "a follower acknowledged entries that it had not synced, when the leader sent them again",
+                link: None,
                 fixed_in: None,
             },
             Self::LostRegistration => Descriptor {
                 name: "rabbitmq-17710",
                 effect: "a node lost its replica of a new quorum queue",
-                link: "https://github.com/rabbitmq/rabbitmq-server/discussions/17710",
+                link: Some("https://github.com/rabbitmq/rabbitmq-server/discussions/17710"),
                 fixed_in: None,
             },
         }
@@ -64,7 +76,8 @@ impl PublishedBug {
         self.descriptor().effect
     }
 
-    pub fn link(self) -> &'static str {
+    /// Returns the address of the bug's report, if it has one.
+    pub fn link(self) -> Option<&'static str> {
         self.descriptor().link
     }
 

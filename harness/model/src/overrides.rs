@@ -1,0 +1,206 @@
+//! Applies the settings of a gate's policy to the text of a scenario.
+//!
+//! With the user's definitions, a scenario keeps its faults and gets the queues and clients that `ferret new` would
+//! write for those definitions.
+
+use std::{collections::BTreeSet, io, path::Path};
+
+use toml_edit::{Array, DocumentMut, Item, Value};
+
+use crate::{
+    KnownBug, QueueKind, Scenario, expand_definitions,
+    rabbitmq::{CONF_FILE_KEY, PLUGINS_FILE_KEY},
+    scenario_for,
+};
+
+const WORKLOAD_TABLES: [&str; 8] =
+    ["queues", "exchanges", "publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
+/// The messages per second of all publishers together. A message is the main cost of a run on RabbitMQ.
+const TOTAL_RATE: i64 = 16;
+
+/// The paths are relative to the policy's folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Overrides {
+    pub definitions: Option<String>,
+    pub vhost: Option<String>,
+    pub conf_file: Option<String>,
+    pub plugins_file: Option<String>,
+    pub accepted: Option<BTreeSet<KnownBug>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum OverrideError {
+    #[error("cannot read the definitions {file}: {error}")]
+    Unreadable { file: String, error: io::Error },
+    #[error("cannot use the definitions {file}: {reason}")]
+    Unusable { file: String, reason: String },
+}
+
+impl Overrides {
+    /// Returns a scenario without `extends` with these settings. `read` loads a file of the policy's folder.
+    ///
+    /// # Errors
+    /// If the definitions have no queue that the built-in clients can use.
+    pub fn apply(&self, text: &str, read: impl Fn(&Path) -> io::Result<String>) -> Result<String, OverrideError> {
+        let mut file: DocumentMut = text.parse().expect("the text has been parsed before");
+        if let Some(path) = &self.conf_file {
+            file["cluster"]["rabbitmq-conf"] = Item::None;
+            file["cluster"][CONF_FILE_KEY] = path.into();
+        }
+        if let Some(path) = &self.plugins_file {
+            file["cluster"][PLUGINS_FILE_KEY] = path.into();
+        }
+        if let Some(accepted) = &self.accepted {
+            write_accepted(&mut file, accepted);
+        }
+        let Some(path) = &self.definitions else { return Ok(file.to_string()) };
+
+        let json = read(Path::new(path)).map_err(|error| OverrideError::Unreadable { file: path.clone(), error })?;
+        let unusable = |reason| OverrideError::Unusable { file: path.clone(), reason };
+        let starter = scenario_for("starter", path, &json, self.vhost.as_deref()).map_err(|(why, _)| unusable(why))?;
+        let parsed = expand_definitions("", starter.text.clone(), |_| Ok(json.clone()))
+            .and_then(|text| Scenario::parse("", &text))
+            .map_err(|problems| unusable(problems[0].message.clone()))?;
+
+        retarget_steps(&mut file, &parsed);
+        Ok(with_workload(file, starter.text.parse().expect("it has just been parsed")))
+    }
+}
+
+impl Scenario {
+    /// Replaces `[expect] accept`, also in the text.
+    pub fn accept(&mut self, bugs: &BTreeSet<KnownBug>) {
+        let mut file: DocumentMut = self.text.parse().expect("the text has been parsed before");
+        write_accepted(&mut file, bugs);
+        self.text = file.to_string();
+        self.expect.accepted.clone_from(bugs);
+    }
+}
+
+fn write_accepted(file: &mut DocumentMut, bugs: &BTreeSet<KnownBug>) {
+    let expect = file.entry("expect").or_insert_with(toml_edit::table);
+    expect["accept"] = Array::from_iter(bugs.iter().map(|bug| bug.name())).into();
+}
+
+/// Replaces the queues and clients of `file` with those of `starter`.
+fn with_workload(mut file: DocumentMut, mut starter: DocumentMut) -> String {
+    file.retain(|key, _| !WORKLOAD_TABLES.contains(&key));
+    for key in ["definitions", "vhost", "rabbitmq-defaults"] {
+        file["cluster"][key] = starter["cluster"].get(key).cloned().unwrap_or_default();
+    }
+    // These expectations were written for the other workload.
+    if let Some(expect) = file.get_mut("expect").and_then(Item::as_table_like_mut) {
+        for key in ["invariants", "sometimes", "thresholds"] {
+            expect.remove(key);
+        }
+    }
+
+    starter.retain(|key, _| WORKLOAD_TABLES.contains(&key));
+    if let Some(publishers) = starter.get_mut("publishers").and_then(Item::as_array_of_tables_mut) {
+        let rate = (TOTAL_RATE / publishers.len() as i64).max(2);
+        publishers.iter_mut().for_each(|group| group["rate"] = rate.into());
+    }
+    // A consumer must hold some deliveries when a fault begins.
+    if let Some(consumers) = starter.get_mut("consumers").and_then(Item::as_array_of_tables_mut) {
+        consumers.iter_mut().for_each(|group| group["work"] = "0ms..60ms".into());
+    }
+    format!("{file}{starter}")
+}
+
+/// Aims the steps that name a queue or a client at those of `workload`, in turn.
+fn retarget_steps(file: &mut DocumentMut, workload: &Scenario) {
+    let steps = file.get_mut("timeline").and_then(|timeline| timeline.get_mut("steps")?.as_array_mut());
+    let quorum_queues = workload.queues.iter().filter(|queue| queue.kind == QueueKind::Quorum && queue.group_size > 1);
+    let mut queues = quorum_queues.map(|queue| queue.name.as_str()).cycle();
+    let mut publishers = workload.publishers.iter().map(|group| group.name.as_str()).cycle();
+    let mut consumers = workload.consumers.iter().map(|group| group.name.as_str()).cycle();
+
+    for step in steps.into_iter().flat_map(Array::iter_mut).filter_map(Value::as_inline_table_mut) {
+        let queue = queues.next();
+        let needs_publisher = step.contains_key("channel-close") || step.contains_key("ignore-flow");
+        let client = if needs_publisher { publishers.next() } else { consumers.next().or_else(|| publishers.next()) };
+        for (key, value) in step.iter_mut() {
+            retarget(key.get(), value, queue, client.unwrap_or_default());
+        }
+    }
+}
+
+fn retarget(key: &str, value: &mut Value, queue: Option<&str>, client: &str) {
+    match value {
+        Value::InlineTable(table) => table.iter_mut().for_each(|(key, it)| retarget(key.get(), it, queue, client)),
+        Value::Array(items) => items.iter_mut().for_each(|item| retarget(key, item, queue, client)),
+        Value::String(_) if key == "client" => *value = client.into(),
+        Value::String(text) => {
+            let Some((role, _)) = text.value().split_once(':') else { return };
+            match (role, queue) {
+                ("down" | "restarted", _) => {}
+                ("reconnected", _) => *value = format!("{role}:{client}").into(),
+                (_, Some(queue)) => *value = format!("{role}:{queue}").into(),
+                (_, None) => *value = "any".into(),
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Action, Target, parse_with_definitions};
+
+    const SCENARIO: &str = r#"
+version = 1
+name = "s"
+run = { duration = "9s" }
+cluster = { nodes = 3, broker = "rabbitmq", rabbitmq-conf = "net_ticktime = 4" }
+queues = [{ name = "orders" }]
+publishers = [{ name = "pub", queue = "orders", rate = 1 }]
+consumers = [{ name = "con", queue = "orders" }]
+timeline.steps = [
+  { at = "1s", kill = { node = "leader:orders" }, for = "1s" },
+  { at = "4s", client-crash = { client = "con" }, for = "1s" },
+]
+expect.accept = ["ra-637"]
+"#;
+
+    fn applied(overrides: &Overrides, file: &str) -> Scenario {
+        let read = |_: &Path| Ok(file.to_owned());
+        parse_with_definitions("s.toml", overrides.apply(SCENARIO, read).unwrap(), read, Scenario::parse).unwrap()
+    }
+
+    fn with_queue_of_type(kind: &str) -> Scenario {
+        let queue = serde_json::json!({
+            "vhost": "/", "name": "mail", "durable": true, "auto_delete": false, "arguments": { "x-queue-type": kind }
+        });
+        let overrides = Overrides { definitions: Some("definitions.json".into()), ..Overrides::default() };
+        applied(&overrides, &serde_json::json!({ "vhosts": [{ "name": "/" }], "queues": [queue] }).to_string())
+    }
+
+    #[test]
+    fn the_faults_hit_the_queues_and_clients_of_the_definitions() {
+        let scenario = with_queue_of_type("quorum");
+        assert_eq!(Vec::from_iter(scenario.queues.iter().map(|queue| &queue.name)), ["mail"]);
+        assert!(matches!(&scenario.steps[0].action, Action::Kill { node } if node[..] == [Target::Leader(0)]));
+        assert!(scenario.text.contains(r#"client = "from-mail""#), "{}", scenario.text);
+    }
+
+    #[test]
+    fn without_a_quorum_queue_a_role_becomes_any_node() {
+        let scenario = with_queue_of_type("classic");
+        assert!(matches!(&scenario.steps[0].action, Action::Kill { node } if node[..] == [Target::Any]));
+    }
+
+    #[test]
+    fn the_configuration_file_replaces_the_lines_of_the_scenario() {
+        let overrides = Overrides { conf_file: Some("rabbitmq.conf".into()), ..Overrides::default() };
+        let text = applied(&overrides, "heartbeat = 7\n").text;
+        assert!(text.contains("heartbeat = 7") && !text.contains("net_ticktime"), "{text}");
+    }
+
+    #[test]
+    fn an_empty_list_accepts_no_bug_and_a_missing_one_changes_nothing() {
+        let strict = Overrides { accepted: Some(BTreeSet::new()), ..Overrides::default() };
+        assert_eq!(applied(&strict, "").expect.accepted, BTreeSet::new());
+        assert_eq!(applied(&Overrides::default(), "").expect.accepted, [KnownBug::StaleWrittenIndex].into());
+    }
+}

@@ -1,0 +1,41 @@
+//! Names a known bug of RabbitMQ in the results of a run.
+
+use ferret_model::KnownBug;
+use ferret_record::{InvariantResult, InvariantVerdict};
+
+/// Adds the bug and its link to the explanation of a result.
+pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
+    let explanation = result.explanation.get_or_insert_default();
+    explanation.push_str(&format!(". {}", describe(bug, false)));
+}
+
+/// Returns the warning about a bug that has occurred.
+pub fn warning(bug: KnownBug, evidence: &str, is_accepted: bool) -> InvariantResult {
+    InvariantResult {
+        name: bug.name().to_owned(),
+        promise: "a known bug of RabbitMQ does not occur".to_owned(),
+        verdict: InvariantVerdict::Holds,
+        required: false,
+        checked: 1,
+        unit: "run".to_owned(),
+        lost: Some(bug.effect().to_owned()),
+        explanation: Some(format!("{evidence}. {}", describe(bug, is_accepted))),
+        witness: Vec::new(),
+    }
+}
+
+fn describe(bug: KnownBug, is_accepted: bool) -> String {
+    let name = bug.name();
+    let mut text = match bug.link() {
+        Some(link) => format!("This is the published bug {name} ({link})"),
+        None => format!("This is the bug {name}, of which no report is known (docs/evidence/rabbitmq.md)"),
+    };
+    if let Some(version) = bug.fixed_in() {
+        text += &format!(", which RabbitMQ {version} fixes");
+    }
+    if is_accepted {
+        text + ". The scenario accepts it"
+    } else {
+        text + &format!(". To accept it, write `accept = [\"{name}\"]` under `[expect]`")
+    }
+}
