@@ -56,6 +56,8 @@ class Kind:
     point: str = ""
     reports: str = ""
     known: str = ""
+    arguable: str = ""
+    forged: str = ""
 
     def covers(self, run: Run) -> bool:
         return bool(re.search(self.point, run.point) and re.search(self.failure, run.failure))
