@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the README's picture of a report: the first day that the planted bug of `ferret demo` shows on, as a headless
+# Makes the manual's picture of a report: the first seed that fails with the planted bug of `ferret demo`, as a headless
 # Chromium draws its report. Needs `chromium` (apt-get install chromium).
 # Usage: reports/picture/make.sh [FERRET_BINARY] (default: target/release/ferret)
 set -eu
@@ -21,5 +21,5 @@ chromium --headless=new $sandbox --disable-gpu --hide-scrollbars --user-data-dir
     --window-size=1200,612 --virtual-time-budget=5000 --screenshot="$folder/report.png" "file://$report" 2>/dev/null
 mv "$folder/report.png" "$here/report.png"
 bytes=$(wc -c <"$here/report.png")
-[ "$bytes" -lt 200000 ] || { echo "$here/report.png has $bytes bytes, which is too many for a README" >&2; exit 1; }
+[ "$bytes" -lt 200000 ] || { echo "$here/report.png has $bytes bytes, which is too many for the manual" >&2; exit 1; }
 echo "$here/report.png: $bytes bytes"

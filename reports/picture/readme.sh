@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the README's picture: the report of the lost reply in `ferret demo --system`. Needs Chromium.
+# Makes the README's picture: the report of scenarios/demo/three-faults.toml. Needs Chromium.
 #
 # Usage: reports/picture/readme.sh [FERRET]    (default: target/release/ferret)
 set -euo pipefail
@@ -8,8 +8,10 @@ ferret=$(realpath "${1:-$here/../../target/release/ferret}")
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 
-(cd "$folder" && "$ferret" demo --system --out demo >/dev/null)
-reports=("$folder"/demo/found/*-payments-lose-reply/seed-1/report.html)
-options=(--headless=new --disable-gpu --hide-scrollbars "--window-size=1200,594" --virtual-time-budget=5000)
+# The report shows the scenario's path, so keep it relative.
+(cd "$here/../.." && "$ferret" run scenarios/demo/three-faults.toml --jobs 1 --out "$folder/run" >/dev/null)
+report=$folder/run/three-faults/seed-1/report.html
+
+options=(--headless=new --disable-gpu --hide-scrollbars "--window-size=1200,624" --virtual-time-budget=5000)
 ((EUID != 0)) || options+=(--no-sandbox) # Chromium's sandbox does not start as root.
-chromium "${options[@]}" --user-data-dir="$folder/browser" --screenshot="$here/double-charge.png" "file://${reports[0]}"
+chromium "${options[@]}" --user-data-dir="$folder/browser" --screenshot="$here/three-faults.png" "file://$report"

@@ -1,8 +1,8 @@
-//! Tests that run the `ferret demo` binary outside a source checkout.
+//! Tests that run `ferret demo` and the README's scenario outside a source checkout.
 
 use std::{
     io::{BufRead, BufReader},
-    process::{Command, Stdio},
+    process::{Command, Output, Stdio},
 };
 
 use ferret::cli::exit;
@@ -10,6 +10,9 @@ use tempfile::TempDir;
 
 /// The program under test.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ferret");
+
+const README: &str = include_str!("../../../README.md");
+const README_SCENARIO: &str = include_str!("../../scenarios/demo/three-faults.toml");
 
 fn demo(folder: &TempDir, args: &[&str]) -> Command {
     let mut command = Command::new(PROGRAM);
@@ -42,8 +45,7 @@ fn the_demo_of_a_system_needs_no_other_program_and_prints_what_the_readme_quotes
     let output = demo(&folder, &["--system", "--out", "demo"]).env("PATH", "/nonexistent").output().expect("it runs");
     let printed = String::from_utf8(output.stdout).expect("text");
     assert_eq!(output.status.code(), Some(0), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
-    let readme = include_str!("../../../README.md");
-    let quoted = readme.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a finding");
+    let quoted = README.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a finding");
     for line in quoted.lines() {
         assert!(printed.contains(line), "README quotes {line:?}, which is not printed:\n{printed}");
     }
@@ -77,6 +79,37 @@ fn a_folder_in_use_is_left_alone() {
     assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)));
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(printed, "ferret: mine is not empty; name a new folder, or omit --out\n");
+}
+
+#[test]
+fn the_readme_quotes_its_scenario_verbatim() {
+    let quoted = README.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+    assert_eq!(quoted, Some(README_SCENARIO));
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn the_scenario_of_the_readme_passes() {
+    let output = run_readme_scenario(&[]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn the_scenario_of_the_readme_fails_with_its_planted_bug() {
+    let output = run_readme_scenario(&["--sabotage", "confirm-before-majority"]);
+    assert_eq!(output.status.code(), Some(100), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("queue-linearizable"), "{output:?}");
+}
+
+/// Runs the README's scenario without any other program in `PATH`.
+fn run_readme_scenario(args: &[&str]) -> Output {
+    let folder = folder();
+    std::fs::write(folder.path().join("three-faults.toml"), README_SCENARIO).expect("it is written");
+
+    let mut command = Command::new(PROGRAM);
+    command.current_dir(folder.path()).env("PATH", "/nonexistent");
+    command.args(["run", "three-faults.toml", "--out", "out"]).args(args).output().expect("it runs")
 }
 
 /// Masks the parts of the output that vary between machines or builds: timings, paths and hashes.
