@@ -15,7 +15,7 @@ from .additions import additions
 from .checks import Check, Generator
 from .interface import Interface, Json
 
-RELEASE = "dd538743"
+RELEASE = "a747376b"
 
 # A package whose description has these words is not part of the stable interface.
 INTERNAL = "internal to ferret"

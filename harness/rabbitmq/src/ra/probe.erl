@@ -35,7 +35,8 @@ patterns(MessagesMax) ->
      %% A replica calls this after each event, with its new state, and before it sends anything.
      {{ra_server_proc, handle_effects, 4}, [{['$1', '_', '_', '$2'], [], [{message, Status}]}]},
      {{ra_server_proc, handle_effect, 5},
-      [{['_', Acknowledgement, '_', '_', '_'], [], [{message, ['$1', '$2', '$3']}]}]}].
+      [{['_', Acknowledgement, '_', '_', '_'], [], [{message, ['$1', '$2', '$3']}]},
+       {['_', {reply, {request_vote_result, '$1', '$2'}}, '_', '_', '_'], ['$2'], [{message, ['$1']}]}]}].
 
 %% Replicas has the id and the last status of each process that is a replica of a queue.
 serve(Socket, Unsent, Replicas) ->
@@ -99,6 +100,8 @@ steps({return_from, recover_snapshot}, {#{index := Index, term := Term}, State})
     [#{install => [Index, Term]}, #{state => queue_state(State)}];
 steps({call, handle_effect}, [Term, Index, EntryTerm]) ->
     [#{acknowledge => #{term => Term, entry => position({Index, EntryTerm})}}];
+steps({call, handle_effect}, [Term]) ->
+    [#{vote => Term}];
 steps(_, _) ->
     [].
 

@@ -96,6 +96,13 @@ impl Replica {
             }
             Step::State(state) => self.set_state(state),
             Step::Status(status) => return self.set_status(status, now),
+            Step::Vote(term) => {
+                return Vec::from_iter(self.status.vote.map(|candidate| Observation::VoteGranted {
+                    group,
+                    term,
+                    candidate,
+                }));
+            }
             Step::Acknowledge { term, entry } => {
                 return vec![Observation::AppendAcknowledged { group, term, index: entry.index }];
             }
@@ -135,24 +142,16 @@ impl Replica {
 
     fn election_changes(&mut self, before: &Status, now: Nanos) -> Vec<Observation> {
         let group = self.group;
-        let Status { role, term, vote, .. } = self.status;
+        let Status { role, term, .. } = self.status;
         let mut observations = Vec::new();
 
         if term != before.term {
             if self.elected_at.take().is_some() {
                 observations.push(Observation::SteppedDown { group, term: before.term });
             }
-            // Ra waits for the fsync of a term or a vote before it continues.
+            // Ra waits for the fsync of a term before it continues.
             observations.push(Observation::EnteredTerm { group, term });
             observations.push(Observation::HardStatePersisted { group, term, commit: LogIndex(0) });
-        }
-
-        // A candidate clears its vote for itself when another node wins the term.
-        if let Some(candidate) = vote
-            && candidate != self.node
-            && (term, vote) != (before.term, before.vote)
-        {
-            observations.push(Observation::VoteGranted { group, term, candidate });
         }
 
         if before.role == Role::Candidate && role == Role::Leader {

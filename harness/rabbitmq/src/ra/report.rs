@@ -44,6 +44,8 @@ pub(super) enum Step {
     State(Option<QueueState>),
     /// The replica has handled an event.
     Status(Status),
+    /// The replica sends the vote that its status has. The status alone does not show that, as it has pre-votes too.
+    Vote(Term),
     /// A follower tells the leader of `term` that it has the log up to `entry`.
     Acknowledge {
         term: Term,

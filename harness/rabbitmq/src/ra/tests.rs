@@ -1,1 +1,233 @@
+//! Each test sends the reports of a queue with three replicas, and checks the run.
 
+use ferret_events::History;
+use ferret_model::{KnownBug, chain::ReplicaState};
+use ferret_record::InvariantVerdict;
+use serde_json::{Value, json};
+
+use super::*;
+
+struct Queue {
+    replicas: Replicas,
+    statuses: BTreeMap<u64, Value>,
+}
+
+impl Queue {
+    /// Returns a queue whose leader in term 1 is n1. All replicas have synced and applied entry 1.
+    fn new() -> Self {
+        let mut queue = Self { replicas: Replicas::new(Visibility::LogsAndStates), statuses: BTreeMap::new() };
+        queue.declare();
+        queue
+    }
+
+    fn declare(&mut self) {
+        self.send(1, &json!({ "declared": { "replicas": ["r1", "r2", "r3"] } }));
+        for node in 1..=3 {
+            let members = json!({ "index": 0, "voters": [1, 2, 3], "learners": [] });
+            let status = json!({
+                "role": "follower", "term": 0, "vote": null, "members": members,
+                "last": [0, 0], "synced": [0, 0], "snapshot": [0, 0],
+            });
+            self.statuses.insert(node, status);
+            self.restart(node, &json!({}));
+        }
+        self.elect(1, 1);
+        (1..=3).for_each(|node| self.append_and_sync(node, 1..=1, 1));
+        (1..=3).for_each(|node| self.apply(node, [1, 1], 7));
+    }
+
+    /// Returns a queue in which n2 leads term 2, and n1 has overwritten its synced entries 2 to 9 with one entry.
+    fn with_overwritten_tail() -> Self {
+        let mut queue = Self::new();
+        queue.append_and_sync(1, 2..=9, 1);
+        queue.elect(2, 2);
+        queue.append_and_sync(2, 2..=3, 2);
+        queue.append(1, 2..=2, 2);
+        queue
+    }
+
+    fn send(&mut self, node: u64, report: &Value) {
+        self.replicas.read(NodeId(node), report.to_string().as_bytes(), Nanos(0));
+    }
+
+    fn step(&mut self, node: u64, step: &Value) {
+        self.send(node, &json!({ "step": { "id": format!("r{node}"), "step": step } }));
+    }
+
+    fn changed_status(&mut self, node: u64, changes: &Value) -> Value {
+        let status = self.statuses.get_mut(&node).unwrap();
+        status.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        status.clone()
+    }
+
+    fn set(&mut self, node: u64, changes: &Value) {
+        let status = self.changed_status(node, changes);
+        self.step(node, &json!({ "status": status }));
+    }
+
+    fn restart(&mut self, node: u64, changes: &Value) {
+        let status = self.changed_status(node, changes);
+        let id = format!("r{node}");
+        self.send(node, &json!({ "started": { "id": id, "vhost": "/", "queue": "q", "status": status } }));
+    }
+
+    fn elect(&mut self, node: u64, term: u64) {
+        (1..=3).for_each(|node| self.set(node, &json!({ "term": term })));
+        self.set(node, &json!({ "role": "candidate" }));
+        self.set(node, &json!({ "role": "leader" }));
+    }
+
+    fn append(&mut self, node: u64, indexes: std::ops::RangeInclusive<u64>, term: u64) {
+        for index in indexes.clone() {
+            self.step(node, &json!({ "append": { "position": [index, term], "hash": index } }));
+        }
+        self.set(node, &json!({ "last": [indexes.end(), term] }));
+    }
+
+    fn append_and_sync(&mut self, node: u64, indexes: std::ops::RangeInclusive<u64>, term: u64) {
+        self.append(node, indexes.clone(), term);
+        self.set(node, &json!({ "synced": [indexes.end(), term] }));
+    }
+
+    fn apply(&mut self, node: u64, position: [u64; 2], state: u64) {
+        self.step(node, &json!({ "apply": { "position": position, "hash": position[0] } }));
+        self.step(node, &json!({ "state": { "hash": state, "unacked": 0, "dead_letters": 0 } }));
+        self.set(node, &json!({}));
+    }
+
+    fn acknowledge(&mut self, node: u64, entry: [u64; 2]) {
+        let term = self.statuses[&node]["term"].clone();
+        self.step(node, &json!({ "acknowledge": { "term": term, "entry": entry } }));
+    }
+
+    fn check(&self, accepted: &[KnownBug]) -> RaftResults {
+        let history = History { nodes: [1, 2, 3].map(NodeId).into(), ..History::default() };
+        self.replicas.check(&history, Nanos(0), &accepted.iter().copied().collect())
+    }
+
+    /// Returns the names of the violations and the warnings.
+    fn reported(&self, accepted: &[KnownBug]) -> Vec<String> {
+        assert!(self.replicas.error.is_none(), "{:?}", self.replicas.error);
+        self.check(accepted).results.into_iter().filter(|it| it.lost.is_some()).map(|it| it.name).collect()
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn a_follower_may_acknowledge_an_entry_only_after_its_fsync() {
+    let mut early = Queue::new();
+    (1..=2).for_each(|node| early.append(node, 2..=2, 1));
+    early.acknowledge(2, [2, 1]);
+    assert_eq!(early.reported(&KnownBug::ALL), ["quorum"]);
+
+    let mut synced = Queue::new();
+    (1..=2).for_each(|node| synced.append_and_sync(node, 2..=2, 1));
+    synced.acknowledge(2, [2, 1]);
+    assert_eq!(synced.reported(&[]), NOTHING);
+}
+
+#[test]
+fn a_follower_may_not_acknowledge_an_entry_that_its_leader_lacks() {
+    let mut queue = Queue::new();
+    queue.append_and_sync(1, 2..=2, 1);
+    queue.elect(2, 2);
+    queue.acknowledge(1, [1, 1]);
+    assert_eq!(queue.reported(&[]), NOTHING);
+
+    queue.acknowledge(1, [2, 1]);
+    assert_eq!(queue.reported(&[]), ["quorum"]);
+}
+
+#[test]
+fn an_acknowledgement_of_an_overwritten_entry_is_named_and_can_be_accepted() {
+    let mut queue = Queue::with_overwritten_tail();
+    assert_eq!(queue.reported(&[]), NOTHING);
+
+    queue.acknowledge(1, [9, 1]);
+    assert_eq!(queue.reported(&[]), ["quorum"]);
+    let mut explanations = queue.check(&[]).results.into_iter().filter_map(|result| result.explanation);
+    assert!(explanations.any(|text| text.contains("https://github.com/rabbitmq/ra/pull/637")));
+    assert_eq!(queue.reported(&[KnownBug::StaleWrittenIndex]), ["ra-637"]);
+    assert_eq!(queue.reported(&[KnownBug::UnsyncedAck]), ["quorum"]);
+}
+
+#[test]
+fn an_accepted_bug_does_not_hide_another_false_acknowledgement() {
+    let mut queue = Queue::with_overwritten_tail();
+    queue.acknowledge(1, [9, 1]);
+    queue.append(3, 2..=3, 2);
+    queue.acknowledge(3, [3, 2]);
+    assert_eq!(queue.reported(&KnownBug::ALL), ["quorum", "ra-637"]);
+}
+
+#[test]
+fn an_accepted_bug_excuses_a_run_only_after_it_has_lost_a_committed_entry() {
+    let mut queue = Queue::with_overwritten_tail();
+    queue.acknowledge(1, [9, 1]);
+    (2..=3).for_each(|index| queue.apply(2, [index, 2], 7));
+    assert_eq!(queue.check(&KnownBug::ALL).destroyed_by, None);
+
+    queue.elect(1, 3);
+    assert_eq!(queue.check(&KnownBug::ALL).destroyed_by, Some(KnownBug::StaleWrittenIndex));
+    assert_eq!(queue.check(&[]).destroyed_by, None);
+}
+
+#[test]
+fn a_sent_vote_must_survive_a_restart_and_a_pre_vote_need_not() {
+    let reported = |is_sent: bool, recovered_vote: Value| {
+        let mut queue = Queue::new();
+        queue.set(3, &json!({ "term": 2, "vote": 2 }));
+        if is_sent {
+            queue.step(3, &json!({ "vote": 2 }));
+        }
+        queue.restart(3, &json!({ "vote": recovered_vote }));
+        queue.reported(&[])
+    };
+    assert_eq!(reported(true, Value::Null), ["durability"]);
+    assert_eq!(reported(false, Value::Null), NOTHING);
+    assert_eq!(reported(true, json!(2)), NOTHING);
+    assert_eq!(reported(true, json!(3)), NOTHING, "a pre-vote has replaced the vote");
+}
+
+#[test]
+fn replicas_must_have_one_state_after_an_entry() {
+    let mut queue = Queue::new();
+    (1..=3).for_each(|node| queue.append_and_sync(node, 2..=2, 1));
+    (1..=2).for_each(|node| queue.apply(node, [2, 1], 8));
+    assert_eq!(queue.reported(&[]), NOTHING);
+
+    queue.apply(3, [2, 1], 9);
+    assert_eq!(queue.reported(&[]), ["replica-agreement"]);
+}
+
+#[test]
+fn a_queue_that_is_declared_again_begins_a_new_log() {
+    let mut queue = Queue::with_overwritten_tail();
+    queue.declare();
+    assert_eq!(queue.reported(&[]), NOTHING);
+}
+
+#[test]
+fn an_unknown_version_or_an_unreadable_report_makes_every_result_vacuous_with_a_note() {
+    let mut unknown = Queue::new();
+    unknown.replicas.visibility = Visibility::of("5.0.0");
+    let mut unreadable = Queue::new();
+    unreadable.send(1, &json!({ "failed": { "function": "write" } }));
+
+    let results: Vec<_> = [unknown, unreadable].iter().flat_map(|queue| queue.check(&[]).results).collect();
+    assert_eq!(results.len(), 14);
+    assert!(results.iter().all(|result| result.verdict == InvariantVerdict::Vacuous && result.explanation.is_some()));
+}
+
+#[test]
+fn the_situations_show_an_uncommitted_tail_and_its_truncation() {
+    let has = |queue: &Queue, state| queue.replicas.situations(Nanos(0)).iter().any(|it| it.state == state);
+    let mut queue = Queue::new();
+    assert!(!has(&queue, ReplicaState::UncommittedTail));
+
+    queue.append_and_sync(1, 2..=9, 1);
+    assert!(has(&queue, ReplicaState::UncommittedTail));
+    assert!(!has(&queue, ReplicaState::Truncated));
+    assert!(has(&Queue::with_overwritten_tail(), ReplicaState::Truncated));
+}
