@@ -35,7 +35,7 @@ const LOAD_WANTED: u64 = 28_000;
 const EXTENSION_MAX: u64 = 3;
 /// A run has at most `intensity` divided by this many faults, which is six by default.
 const INTENSITY_PER_FAULT: f64 = 4.0;
-/// With more faults at once, the cluster does nothing.
+/// With more faults of nodes at once, the cluster does nothing.
 const ACTIVE_MAX: usize = 2;
 /// A node is [`ReplicaState::Returning`] for this long before its fault ends.
 const RETURN_NOTICE: u64 = 300;
@@ -111,6 +111,7 @@ struct Fault {
     ends: u64,
     /// The node that the fault keeps from the others.
     absent: Option<NodeId>,
+    hits_nodes: bool,
 }
 
 impl FaultChain {
@@ -199,7 +200,7 @@ impl FaultChain {
 
     fn has_room(&self, now: u64) -> bool {
         let faults_max = ((self.swarm.intensity / INTENSITY_PER_FAULT) as usize).max(1);
-        let active = self.faults.iter().filter(|fault| now + RETURN_NOTICE < fault.ends).count();
+        let active = self.faults.iter().filter(|fault| fault.hits_nodes && now + RETURN_NOTICE < fault.ends).count();
         // A replay numbers the faults by their times, so the steps must be added in that order.
         let has_pending_step = self.steps.last().is_some_and(|step| now < step.at);
         let is_late = now >= millis(self.base.run.duration) * 9 / 10;
@@ -219,7 +220,7 @@ impl FaultChain {
         let Some(drawn) = mover.draw(now, self.faults.is_empty()) else { return };
         let ends = drawn.steps.iter().map(DrawnStep::end_time).max().unwrap_or(now);
         self.steps.extend(drawn.steps);
-        self.faults.push(Fault { ends, absent: drawn.absent });
+        self.faults.push(Fault { ends, absent: drawn.absent, hits_nodes: drawn.hits_nodes });
 
         // A recovery takes seconds, and its states come before an unrelated fault.
         self.next_opening = self.next_opening.max(ends + self.rng.random_range(2_000..=6_000));

@@ -33,8 +33,12 @@ enum Victim {
     Replica,
     Leader,
     Followers,
+    /// The followers, without the node that has the state.
+    OtherFollowers,
     All,
+    /// One group of clients.
     Clients,
+    Publishers,
 }
 
 pub(super) struct Reaction {
@@ -49,7 +53,7 @@ impl Reaction {
     pub fn to(state: ReplicaState) -> Self {
         use Kind::{ClientCrash, DiskSlow, DiskStall, Kill, Latency, Partition, Pause, PowerLoss, Reset};
         use Move::{Aimed, Any};
-        use Victim::{All, Clients, Followers, Leader, Replica};
+        use Victim::{All, Clients, Followers, Leader, OtherFollowers, Publishers, Replica};
 
         let (percent, moves): (u32, &[(usize, Move)]) = match state {
             // Start a recovery.
@@ -58,18 +62,20 @@ impl Reaction {
                 (1, Aimed(DiskSlow, Replica)), (1, Aimed(DiskSlow, Followers)), (1, Aimed(DiskStall, Leader)),
                 (1, Aimed(Latency, Leader)), (1, Aimed(Kill, Leader)), (1, Aimed(PowerLoss, All)), (10, Any),
             ]),
-            // Leave the entries undecided, or keep their senders from repeating them.
-            ReplicaState::UncommittedTail => (15, &[
-                (2, Aimed(Partition, Leader)), (2, Aimed(ClientCrash, Clients)), (1, Aimed(PowerLoss, Leader)),
+            // Leave the entries undecided.
+            ReplicaState::UncommittedTail => (10, &[
+                (2, Aimed(Partition, Leader)), (1, Aimed(Reset, Leader)), (1, Aimed(PowerLoss, Leader)),
             ]),
             // Discard the writes, or let them finish under another leader.
             ReplicaState::Unsynced => (25, &[
                 (4, Aimed(Partition, Leader)), (1, Aimed(PowerLoss, Replica)), (1, Aimed(PowerLoss, All)),
             ]),
             // Make the queue depend on the replica that is behind.
-            ReplicaState::Lagging | ReplicaState::BehindSnapshot | ReplicaState::DeposedLeader => (5, &[
-                (2, Aimed(DiskStall, Leader)), (2, Aimed(ClientCrash, Clients)), (1, Aimed(Kill, Leader)),
+            ReplicaState::Lagging | ReplicaState::BehindSnapshot => (5, &[
+                (2, Aimed(DiskStall, Leader)), (2, Aimed(DiskStall, OtherFollowers)), (1, Aimed(Kill, Leader)),
             ]),
+            // Keep the senders of its entries from repeating them, so that the two logs stay different.
+            ReplicaState::DeposedLeader => (60, &[(4, Aimed(ClientCrash, Publishers)), (1, Aimed(ClientCrash, Clients))]),
             // Hand unfinished work to another leader.
             ReplicaState::PendingDeadLetters => (40, &[(2, Aimed(Partition, Leader)), (1, Aimed(Kill, Leader))]),
             // Split the vote, or test that it is durable.
@@ -84,12 +90,12 @@ impl Reaction {
             // Prolong the catching up, or start an election before it.
             ReplicaState::Returning | ReplicaState::Recovering => (75, &[
                 (6, Aimed(DiskSlow, Replica)), (1, Aimed(DiskStall, Replica)), (1, Aimed(Latency, Replica)),
-                (2, Aimed(Partition, Leader)), (1, Aimed(Kill, Leader)),
+                (2, Aimed(Partition, Leader)), (1, Aimed(Partition, OtherFollowers)), (1, Aimed(Kill, Leader)),
             ]),
             // Interrupt the replacement of the log, on either side.
             ReplicaState::Truncated | ReplicaState::ReceivingSnapshot => (75, &[
                 (5, Aimed(Partition, Leader)), (1, Aimed(Partition, Replica)), (1, Aimed(PowerLoss, Replica)),
-                (1, Aimed(Kill, Replica)), (1, Aimed(PowerLoss, Leader)),
+                (2, Aimed(Partition, OtherFollowers)), (1, Aimed(Kill, Replica)), (1, Aimed(PowerLoss, Leader)),
             ]),
         };
         Self { percent, moves }
@@ -100,6 +106,7 @@ pub(super) struct DrawnFault {
     pub steps: Vec<DrawnStep>,
     /// The node that the fault keeps from the others.
     pub absent: Option<NodeId>,
+    pub hits_nodes: bool,
 }
 
 /// Draws the fault for one situation.
@@ -112,12 +119,13 @@ pub(super) struct Mover<'a> {
     pub absent: Vec<NodeId>,
 }
 
-impl Mover<'_> {
+impl<'a> Mover<'a> {
     /// Returns `None` if the swarm allows none of the situation's faults.
     pub fn draw(&mut self, now: u64, is_first: bool) -> Option<DrawnFault> {
         let mut possible = Vec::new();
         for &(weight, candidate) in Reaction::to(self.situation.state).moves {
             let is_possible = match candidate {
+                Move::Aimed(_, victim) if self.nodes(victim).is_empty() && self.groups(victim).is_empty() => false,
                 // A second silence would only prolong the first.
                 Move::Aimed(Kind::Partition | Kind::Pause, victim) if self.absent.contains(&self.nodes(victim)[0]) => {
                     false
@@ -136,7 +144,7 @@ impl Mover<'_> {
         Some(match self.rng.one_of(&possible)? {
             Move::Aimed(kind, victim) => self.aimed(kind, victim, at),
             Move::Any => {
-                DrawnFault { steps: any_fault(self.scenario, self.swarm, self.rng.random(), at), absent: None }
+                DrawnFault { steps: any_fault(self.scenario, self.swarm, self.rng.random(), at), absent: None, hits_nodes: true }
             }
         })
     }
@@ -155,7 +163,7 @@ impl Mover<'_> {
                 table([("from", target), ("to", "all".into()), ("add", add.into())])
             }
             Kind::ClientCrash => {
-                let group = self.rng.one_of(&client_groups(self.scenario)).expect("the fault applies to the scenario");
+                let group = self.rng.one_of(&self.groups(victim)).expect("the fault applies to the scenario");
                 table([("client", group.into())])
             }
             _ => table([("node", target)]),
@@ -166,7 +174,7 @@ impl Mover<'_> {
             (Kind::Partition | Kind::Pause, [node]) => Some(*node),
             _ => None,
         };
-        DrawnFault { steps: vec![step(kind, at, lasts, action)], absent }
+        DrawnFault { steps: vec![step(kind, at, lasts, action)], absent, hits_nodes: !nodes.is_empty() }
     }
 
     fn nodes(&self, victim: Victim) -> Vec<NodeId> {
@@ -176,8 +184,17 @@ impl Mover<'_> {
             Victim::Replica => vec![node],
             Victim::Leader => vec![leader.unwrap_or(node)],
             Victim::Followers => all.filter(|other| Some(*other) != leader).collect(),
+            Victim::OtherFollowers => all.filter(|other| Some(*other) != leader && *other != node).collect(),
             Victim::All => all.collect(),
-            Victim::Clients => Vec::new(),
+            Victim::Clients | Victim::Publishers => Vec::new(),
+        }
+    }
+
+    fn groups(&self, victim: Victim) -> Vec<&'a str> {
+        match victim {
+            Victim::Clients => client_groups(self.scenario),
+            Victim::Publishers => self.scenario.publishers.iter().map(|group| group.name.as_str()).collect(),
+            _ => Vec::new(),
         }
     }
 
@@ -194,6 +211,7 @@ impl Mover<'_> {
             },
             // TCP can take seconds to resume after a partition.
             Kind::DiskSlow | Kind::DiskStall | Kind::Latency => 3_000..=8_000,
+            Kind::ClientCrash => 1_000..=10_000,
             _ => 200..=3_000,
         };
         self.rng.random_range(range)
