@@ -34,7 +34,7 @@ fn describe(bug: KnownBug, is_accepted: bool) -> String {
         text += &format!(", which RabbitMQ {version} fixes");
     }
     if is_accepted {
-        text + ". The scenario accepts it"
+        text + ". It is accepted in this run"
     } else {
         text + &format!(". To accept it, write `accept = [\"{name}\"]` under `[expect]`")
     }

@@ -20,7 +20,7 @@ pub(super) fn all_scenarios() -> Vec<Scenario> {
     let mut scenarios = Vec::new();
     for folder in fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
         for file in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-            if file.extension().is_some_and(|extension| extension == "toml") {
+            if file.extension().is_some_and(|extension| extension == "toml") && !ferret_model::is_policy(&file) {
                 let text = fs::read_to_string(&file).unwrap();
                 scenarios.push(Scenario::parse(&file.to_string_lossy(), &text).expect("the tree's files are valid"));
             }

@@ -38,9 +38,13 @@ pub(crate) fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, Vec<LogLine>>, s
 
 /// Adds the results for the invariants of Raft.
 pub(crate) fn add_replicas(raw: &mut RawRun, replicas: &Replicas, scenario: &Scenario) {
-    let RaftResults { results, destroyed_by } = replicas.check(&raw.history, raw.load_began, &scenario.expect.accepted);
+    // A run with an application tests that application, so a known bug fails it only by losing entries.
+    let accepted = &scenario.expect.accepted;
+    let tolerated = if scenario.has_processes() { &KnownBug::ALL.into() } else { accepted };
+
+    let RaftResults { results, destroyed_by } = replicas.check(&raw.history, raw.load_began, tolerated);
     raw.found.extend(results);
-    raw.destroyed_by = raw.destroyed_by.or(destroyed_by);
+    raw.destroyed_by = raw.destroyed_by.or(destroyed_by.filter(|bug| accepted.contains(bug)));
 }
 
 fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>>, scenario: &Scenario) {

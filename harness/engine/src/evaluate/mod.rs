@@ -10,8 +10,10 @@ use std::mem;
 
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::simulation::SimError;
-use ferret_model::{Scenario, findings::BROKER_CRASHES};
-use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict, violated};
+use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
+use ferret_record::{
+    InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Standstill, Verdict, violated,
+};
 
 use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
 
@@ -99,9 +101,14 @@ impl FoundSummary {
     fn of(found: &[InvariantResult]) -> Self {
         Self {
             has_undecided: found.iter().any(|result| result.verdict == InvariantVerdict::Undecided),
-            has_checked_something: found.iter().any(|result| result.checked > 0 && result.name != BROKER_CRASHES),
+            has_checked_something: found.iter().any(|result| result.checked > 0 && !is_about_nodes(&result.name)),
         }
     }
+}
+
+/// Such a result has something to check even if no client does anything.
+fn is_about_nodes(name: &str) -> bool {
+    name == BROKER_CRASHES || REPLICATION_INVARIANTS.contains(&name) || KnownBug::from_name(name).is_some()
 }
 
 impl Evaluator<'_> {

@@ -27,7 +27,9 @@ fn shipped() -> Vec<(String, Scenario)> {
             } else if path.extension().is_some_and(|extension| extension == "toml") && !crate::is_policy(&path) {
                 let text = std::fs::read_to_string(&path).expect("it can be read");
                 let name = path.display().to_string();
-                let scenario = Scenario::parse(&name, &text).expect("shipped scenarios are valid");
+                let read = |file: &std::path::Path| std::fs::read_to_string(file);
+                let scenario = crate::parse_with_definitions(&name, text, read, Scenario::parse)
+                    .expect("shipped scenarios are valid");
                 found.push((name, scenario));
             }
         }

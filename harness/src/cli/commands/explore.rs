@@ -79,7 +79,7 @@ Exit codes: as in `ferret run`. If the budget is spent before a failure is found
 /// The interval between progress lines when standard error is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Try a fault at every message and every request of your application
+/// Try a fault at each kind of message and request of your application
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret explore --help` for examples.")]
 pub(crate) struct ExploreArgs {

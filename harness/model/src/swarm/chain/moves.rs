@@ -143,9 +143,11 @@ impl<'a> Mover<'a> {
         let at = now + self.rng.log_uniform(1, (load / 100).clamp(1, 300));
         Some(match self.rng.one_of(&possible)? {
             Move::Aimed(kind, victim) => self.aimed(kind, victim, at),
-            Move::Any => {
-                DrawnFault { steps: any_fault(self.scenario, self.swarm, self.rng.random(), at), absent: None, hits_nodes: true }
-            }
+            Move::Any => DrawnFault {
+                steps: any_fault(self.scenario, self.swarm, self.rng.random(), at),
+                absent: None,
+                hits_nodes: true,
+            },
         })
     }
 
