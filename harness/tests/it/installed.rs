@@ -121,3 +121,34 @@ fn the_version_names_the_build() {
     assert!(build.0.starts_with(&format!("ferret {} (", env!("CARGO_PKG_VERSION"))), "{out}");
     assert!(build.1.len() == 16 && build.1.bytes().all(|byte| byte.is_ascii_hexdigit()), "{out}");
 }
+
+#[test]
+fn a_policy_runs_a_builtin_scenario_on_the_queues_of_its_definitions() {
+    let installed = Installed::new();
+    let policy = "version = 1\nname = 'mine'\nscenarios = ['builtin:demo/three-faults.toml']\n\
+                  cluster.definitions = 'definitions.json'";
+    let definitions = r#"{"vhosts": [{"name": "/"}], "queues": [
+        {"vhost": "/", "name": "mail", "durable": true, "auto_delete": false, "arguments": {"x-queue-type": "quorum"}}
+    ]}"#;
+    fs::write(installed.0.path().join("gate.toml"), policy).unwrap();
+    let (status, _, err) = installed.ferret(&["gate"]);
+    assert_eq!(status, code(3), "{err}");
+    assert!(err.contains("no file at `definitions.json`"), "{err}");
+
+    fs::write(installed.0.path().join("definitions.json"), definitions).unwrap();
+    let (status, out, err) = installed.ferret(&["gate", "--out", "out"]);
+    assert_eq!(status, code(exit::PASS), "{out}{err}");
+    let record = fs::read_to_string(installed.0.path().join("out/three-faults/seed-1/run.json")).unwrap();
+    assert!(record.contains("leader of mail"));
+
+    let record: serde_json::Value = serde_json::from_str(&record).unwrap();
+    let (_, replayed, err) = installed.ferret(&["run", record["scenario"]["path"].as_str().unwrap()]);
+    assert!(replayed.contains(record["trace_hash"].as_str().unwrap()), "{replayed}{err}");
+}
+
+#[test]
+fn a_bug_of_rabbitmq_is_not_hunted_on_warren() {
+    let (status, _, err) = Installed::new().ferret(&["hunt", "--only", "rabbitmq-no-dedup"]);
+    assert_eq!(status, code(2), "{err}");
+    assert!(err.contains("--broker rabbitmq"), "{err}");
+}
