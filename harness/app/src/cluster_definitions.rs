@@ -5,7 +5,7 @@ mod login;
 
 use std::io;
 
-use ferret_model::{Scenario, application::GUEST};
+use ferret_model::{Scenario, application::GUEST, rabbitmq::IDENTITY_PARAMETERS};
 use serde_json::{Value, json};
 use warren_types::ROOT;
 
@@ -118,7 +118,11 @@ fn list<'a>(definitions: &'a mut Value, name: &str) -> &'a mut Vec<Value> {
 /// brokers that an export names. Returns a line for each removed entry that could affect messages.
 fn remove_remote_links(definitions: &mut Value) -> Vec<String> {
     let mut removed = Vec::new();
-    list(definitions, "global_parameters").clear();
+    for parameter in list(definitions, "global_parameters").drain(..) {
+        if !IDENTITY_PARAMETERS.iter().any(|name| parameter["name"] == *name) {
+            removed.push(format!("global parameter {}", parameter["name"]));
+        }
+    }
     list(definitions, "parameters").retain(|parameter| {
         let is_local = matches!(parameter["component"].as_str(), Some("operator_policy" | "vhost-limits"));
         if !is_local {

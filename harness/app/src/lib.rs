@@ -44,6 +44,7 @@ mod tests;
 mod tls;
 mod topology;
 mod tracker;
+mod unseen_changes;
 
 pub use self::{
     compat::{Host, Judged, Observations, check_programs, definitions, mask_scenario, programs_hash},

@@ -44,6 +44,7 @@ pub struct Recording {
     pub sees_all_clients: bool,
     /// The broker identified itself as Warren in a handshake.
     pub is_on_warren: bool,
+    pub unseen_changes: crate::unseen_changes::UnseenChanges,
     /// The events in order, for the history.
     pub seen: Vec<(Nanos, Seen)>,
     /// By [`ClientId`]: the name of the scenario's process, or else a unique name for the connection.
@@ -351,6 +352,8 @@ pub struct Delivery {
     /// The `x-delivery-count` header.
     pub returns: u64,
     pub settled: Option<(Time, Settlement)>,
+    /// The consumer settled it with `basic.nack`.
+    pub is_nacked: bool,
 }
 
 impl Delivery {

@@ -68,13 +68,14 @@ impl<'a> SimHost<'a> {
             DeclaredDefinitions::of(scenario).map_err(|error| Error::Definitions { reason: error.to_string() })?;
         let admin = Machine::add(&mut backend, "the harness");
         let tls = Tls::new(scenario, &mut supervisor).map_err(Error::Authority)?;
-        let programs = Programs::new(supervisor, Rc::clone(&admin), tls, backend.clock());
+        let settings = rabbitmq.as_ref().map(|cluster| cluster.installation.settings.clone()).unwrap_or_default();
+        let programs = Programs::new(supervisor, Rc::clone(&admin), tls, settings.http_ports(), backend.clock());
         let ports = Ports::default();
         admin.spawn(Box::pin(Rc::clone(&programs).run(Rc::clone(&ports))));
         Ok(Self {
             backend,
             programs,
-            notes: Vec::new(),
+            notes: settings.left_out.iter().map(|entry| format!("left out: {entry}")).collect(),
             scenario,
             declared,
             rabbitmq,

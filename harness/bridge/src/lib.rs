@@ -36,6 +36,6 @@ pub mod internal {
         reference::References,
         run::{Sharing, mark_unreplayable, run, run_for_stacks},
         stacks::no_stacks_at,
-        support::{SupportError, check_support, installed_rabbitmq},
+        support::{SupportError, check_support, installed_rabbitmq, left_out},
     };
 }

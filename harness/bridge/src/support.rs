@@ -1,6 +1,6 @@
 //! Checks, before a run, that this machine can run a scenario's processes and RabbitMQ nodes in virtual time.
 
-use ferret_app::internal::{ProgramError, check_programs};
+use ferret_app::internal::{DeclaredDefinitions, ProgramError, check_programs};
 use ferret_engine::Support;
 use ferret_model::Scenario;
 use ferret_supervisor::internal::Unsupported;
@@ -43,6 +43,24 @@ pub fn check_support(scenario: &Scenario) -> Result<(), SupportError> {
 /// If there is none.
 pub fn installed_rabbitmq() -> Result<String, SupportError> {
     Ok(Installation::find()?.version)
+}
+
+/// Names the definitions, settings and plugins that a run in virtual time would leave out.
+pub fn left_out(scenario: &Scenario) -> Vec<String> {
+    // Errors are reported when the run is prepared.
+    let mut entries = scenario.rabbitmq.left_out.clone();
+    if scenario.has_processes()
+        && let Some(import) = DeclaredDefinitions::of(scenario).ok().and_then(|declared| declared.for_import())
+    {
+        entries = import.skipped;
+    }
+
+    if scenario.uses_rabbitmq() {
+        entries.extend(Installation::for_scenario(scenario).into_iter().flat_map(|found| found.settings.left_out));
+    } else if !scenario.rabbitmq_conf.is_empty() || !scenario.rabbitmq.plugins.is_empty() {
+        entries.push("RabbitMQ's settings and plugins: they need `--broker rabbitmq`".to_owned());
+    }
+    entries
 }
 
 /// Returns the installation for a run on RabbitMQ, if that supports every step. The swarm must have been drawn.

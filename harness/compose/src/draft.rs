@@ -46,6 +46,10 @@ pub(crate) struct Cluster {
     pub(crate) password: Option<Template>,
     pub(crate) vhost: Option<String>,
     pub(crate) definitions: Option<PathBuf>,
+    pub(crate) conf_file: Option<PathBuf>,
+    pub(crate) plugins_file: Option<PathBuf>,
+    /// The image enables the management plugin, unless `plugins_file` replaces its list.
+    pub(crate) has_management: bool,
 }
 
 /// An entry of `[services]`.
@@ -120,12 +124,21 @@ impl Draft {
     /// Leaves out the broker's definitions, which the scenario model has refused for `reason`. Returns `false` if
     /// there are none.
     pub fn leave_out_definitions(&mut self, reason: &str) -> bool {
-        let Some(file) = self.cluster.definitions.take() else { return false };
+        self.leave_out_file("definitions", reason)
+    }
+
+    /// Like [`Self::leave_out_definitions`], for the file of any `key` of `[cluster]`.
+    #[doc(hidden)]
+    pub fn leave_out_file(&mut self, key: &str, reason: &str) -> bool {
+        let named = match key {
+            "definitions" => self.cluster.definitions.take(),
+            "rabbitmq-conf-file" => self.cluster.conf_file.take(),
+            "enabled-plugins-file" => self.cluster.plugins_file.take(),
+            _ => None,
+        };
+        let Some(file) = named else { return false };
         let file = self.path(&file);
-        self.note(
-            "",
-            format!("{file} cannot be imported: {reason}. Correct it, and name it as `definitions` in [cluster]."),
-        );
+        self.note("", format!("{file} cannot be imported: {reason}. Correct it, and name it as `{key}` in [cluster]."));
         true
     }
 }

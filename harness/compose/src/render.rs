@@ -212,6 +212,12 @@ impl Writer<'_> {
         self.entry("password", cluster.password.as_ref().map(value));
         self.entry("vhost", cluster.vhost.as_deref().map(string));
         self.entry("definitions", cluster.definitions.as_ref().map(|file| string(&self.draft.path(file))));
+        self.entry("rabbitmq-conf-file", cluster.conf_file.as_ref().map(|file| string(&self.draft.path(file))));
+        self.entry("enabled-plugins-file", cluster.plugins_file.as_ref().map(|file| string(&self.draft.path(file))));
+        if cluster.has_management && cluster.plugins_file.is_none() {
+            self.line("plugins = [\"rabbitmq_management\"]  # for --broker rabbitmq");
+        }
+        self.line("rabbitmq-defaults = true");
         if !self.draft.hosts.is_empty() {
             self.line("\n[hosts]  # further host names; one with an empty list refuses connections");
         }

@@ -28,6 +28,9 @@ pub async fn execute(
     folder: &Path,
     stop: &AtomicBool,
 ) -> Result<LiveOutcome, LiveError> {
+    let scenario = &super::rabbitmq::for_broker(scenario, broker);
+    scenario.rabbitmq.left_out.iter().for_each(|entry| note(&format!("left out: {entry}")));
+
     let history = ferret_engine::empty_history(scenario);
     let mut backend = LiveBackend::prepare_for_builtin_clients(scenario, seed, broker, folder, history).await?;
     let complete = run_clients(&mut backend, broker, folder, stop).await?;

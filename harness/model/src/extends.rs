@@ -20,7 +20,12 @@ use toml::de::DeTable;
 use toml_edit::DocumentMut;
 
 pub use self::{origin::Place, schema::editor_schema};
-use crate::{Problem, Problems, check::Checker, values::Field};
+use crate::{
+    Problem, Problems,
+    check::Checker,
+    rabbitmq::{Login, copy_files},
+    values::Field,
+};
 
 const KEY: &str = "extends";
 /// Begins the path of a scenario that is compiled into Ferret. It is in no folder.
@@ -82,6 +87,11 @@ impl ScenarioFiles {
 
     pub fn has_base(&self) -> bool {
         self.0.len() > 1
+    }
+
+    /// Returns the merged text with the `user` and `password` of its `rabbitmq.conf`, if that can be read.
+    pub fn text_with_login(&self, read: impl Fn(&Path) -> io::Result<String>) -> String {
+        copy_files(&self.0[0].path, self.merged_text(), read, Login::Copied).unwrap_or_else(|_| self.merged_text())
     }
 
     /// Returns the text of a scenario that needs no base. It is that of the file, if the file has no `extends`.

@@ -1,9 +1,18 @@
 //! Features of scenarios that a RabbitMQ version lacks.
 
-use ferret_model::{QueueKind, Scenario};
+use ferret_events::temporary::Kind;
+use ferret_model::{
+    QueueKind, Scenario,
+    rabbitmq::{conf, removed_argument},
+};
 
 pub fn is_at_least_4(version: &str) -> bool {
-    version.split('.').next().and_then(|major| major.parse::<u32>().ok()).is_some_and(|major| major >= 4)
+    is_at_least(version, &[4])
+}
+
+/// Compares a version such as `4.3.0-rc.1` with `numbers`, such as `[4, 3]`.
+pub fn is_at_least(version: &str, numbers: &[u32]) -> bool {
+    version.split('.').map_while(|number| number.parse::<u32>().ok()).ge(numbers.iter().copied())
 }
 
 /// Describes a feature of the scenario that `version` no longer has.
@@ -14,6 +23,38 @@ pub fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
          or set RABBITMQ_HOME to RabbitMQ 3",
         queue.name
     ))
+}
+
+/// Describes a request of the scenario's own clients that RabbitMQ refuses or ignores from 4.3 on.
+pub fn removed_request(scenario: &Scenario, version: &str) -> Option<String> {
+    if !is_at_least(version, &[4, 3]) {
+        return None;
+    }
+
+    for queue in &scenario.queues {
+        if let Some(argument) = scenario.exported(queue).and_then(|it| removed_argument(&it.arguments)) {
+            let name = &queue.name;
+            return Some(format!("queue `{name}` has `{argument}`, which RabbitMQ {version} refuses. Remove it"));
+        }
+    }
+
+    let mut kinds = scenario.subscribers.iter().flat_map(|group| &group.kinds);
+    let has_transient_queue = kinds.any(|kind| matches!(kind, Kind::Transient | Kind::AutoDelete | Kind::Expiring));
+    let shares_prefetch = scenario.consumers.iter().any(|group| !group.also.is_empty());
+    for (is_used, what, feature) in [
+        (
+            has_transient_queue,
+            "queues of `subscribers` that are neither durable nor exclusive",
+            "transient_nonexcl_queues",
+        ),
+        (shares_prefetch, "a shared prefetch (`also`)", "global_qos"),
+    ] {
+        let key = format!("deprecated_features.permit.{feature}");
+        if is_used && conf::find(&scenario.rabbitmq_conf, &key).is_none_or(|setting| setting.value() != "true") {
+            return Some(format!("RabbitMQ {version} does not permit {what}. Add `{key} = true` to `rabbitmq-conf`"));
+        }
+    }
+    None
 }
 
 /// Describes a request of the scenario's own clients that every version refuses.
@@ -50,6 +91,24 @@ pub(crate) mod tests {
              queues = [{{ name = 'q', {keys} }}]\npublishers = [{{ name = 'p', queue = 'q', rate = 1 }}]"
         );
         Scenario::parse("s.toml", &text).expect("it is valid")
+    }
+
+    #[test]
+    fn version_4_3_refuses_a_queue_mode() {
+        let mut lazy = with_queue(r#"type = 'classic', exported = '{"arguments": {"x-queue-mode": "lazy"}}'"#);
+        lazy.broker = ferret_model::SimulatedBroker::RabbitMq { version: None };
+        assert!(removed_request(&lazy, "4.3.0-rc.1").is_some());
+        assert_eq!(removed_request(&lazy, "4.2.5"), None);
+    }
+
+    #[test]
+    fn version_4_3_needs_a_setting_for_transient_queues() {
+        let text = with_queue("type = 'quorum'").text + "\nsubscribers = [{ name = 'fan' }]";
+        let mut scenario = Scenario::parse("s.toml", &text).expect("it is valid");
+        assert!(removed_request(&scenario, "4.3.0").is_some());
+
+        scenario.rabbitmq_conf = "deprecated_features.permit.transient_nonexcl_queues = true".to_owned();
+        assert_eq!(removed_request(&scenario, "4.3.0"), None);
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Valu
         let Some(exported) = scenario.exported(queue).filter(|it| !it.operator_policy.is_empty()) else { continue };
         let mut value = empty_policy(queue);
         value["definition"] = exported.operator_policy.clone().into();
+        // Only an operator policy must state its priority.
+        value["priority"] = 0.into();
         let name = policy_name(queue);
         parameters.push(json!({ "component": "operator_policy", "vhost": "/", "name": name, "value": value }));
     }

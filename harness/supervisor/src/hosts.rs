@@ -30,6 +30,7 @@ pub struct HostTable {
     /// For the commands with each name: entries that replace those of `names`. One without addresses does not resolve.
     pub overrides: BTreeMap<String, Names>,
     /// Connections to these addresses are bridged with a delayed handshake, unless a program listens there.
+    /// Port 0 stands for every port.
     pub bridged: BTreeSet<SocketAddr>,
     /// A connection to one of these ports of any local address goes to the given server.
     pub forwarded: BTreeMap<u16, SocketAddr>,
@@ -71,7 +72,7 @@ impl Hosts {
     }
 
     pub fn is_bridged(&self, server: SocketAddr) -> bool {
-        self.table.bridged.contains(&server)
+        self.table.bridged.contains(&server) || self.table.bridged.contains(&SocketAddr::new(server.ip(), 0))
     }
 
     /// Returns the server that a connection to `address` reaches.

@@ -1,7 +1,7 @@
 //! Divides the settings of a queue between the arguments of its declaration and its policy.
 
 use amq_protocol::types::{AMQPValue, FieldTable};
-use ferret_model::{DeadLetterStrategy, Queue, Scenario};
+use ferret_model::{DeadLetterStrategy, Queue, QueueKind, Scenario};
 use serde_json::Value as Json;
 
 use crate::dead_letters::{DECLARED_ONLY, rule_arguments};
@@ -17,7 +17,7 @@ pub fn declared_arguments(scenario: &Scenario, queue: &Queue, names: &[String]) 
     }
 
     for (name, value) in settings(scenario, queue, names) {
-        if !queue.rules.by_policy || DECLARED_ONLY.contains(&name) {
+        if !is_in_policy(queue, name) {
             table.insert(name.into(), value);
         }
     }
@@ -38,11 +38,50 @@ pub(crate) fn settings(scenario: &Scenario, queue: &Queue, names: &[String]) -> 
     settings
 }
 
+pub(crate) fn is_in_policy(queue: &Queue, argument: &str) -> bool {
+    // The delivery limit of a policy applies only to quorum queues.
+    let would_be_ignored = argument == "x-delivery-limit" && queue.kind != QueueKind::Quorum;
+    queue.rules.by_policy && !DECLARED_ONLY.contains(&argument) && !would_be_ignored
+}
+
 fn field_value(value: &Json) -> AMQPValue {
     match value {
         Json::Bool(flag) => AMQPValue::Boolean(*flag),
         Json::String(text) => AMQPValue::LongString(text.as_str().into()),
         // No argument that RabbitMQ reads has any further type.
         other => other.as_i64().map_or(AMQPValue::Void, AMQPValue::LongLongInt),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn declared(keys: &str) -> Vec<String> {
+        let text = format!(
+            "version = 1\nname = 's'\nrun.duration = '1s'\ncluster = {{ nodes = 3, broker = 'rabbitmq' }}\n\
+             queues = [{{ name = 'q', {keys} }}, {{ name = 'dead' }}]"
+        );
+        let scenario = Scenario::parse_for_application("s.toml", &text).expect("it is valid");
+        let arguments = declared_arguments(&scenario, &scenario.queues[0], &["q".into(), "dead".into()]);
+        arguments.inner().keys().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn at_least_once_comes_with_the_overflow_that_it_needs() {
+        let names = declared("dead-letters = 'dead', dead-letter-strategy = 'at-least-once'");
+        assert_eq!(names[2..], ["x-dead-letter-strategy", "x-overflow"]);
+    }
+
+    #[test]
+    fn exported_arguments_replace_the_rules() {
+        let exported = r#"{"arguments": {"x-queue-leader-locator": "balanced"}, "policy": {"max-length": 5}}"#;
+        assert_eq!(declared(&format!("max-length = 5, exported = '{exported}'")), ["x-queue-leader-locator"]);
+    }
+
+    #[test]
+    fn only_a_quorum_queue_gets_its_delivery_limit_from_a_policy() {
+        assert!(declared("delivery-limit = 1, by-policy = true").is_empty());
+        assert_eq!(declared("delivery-limit = 1, by-policy = true, type = 'classic'"), ["x-delivery-limit"]);
     }
 }

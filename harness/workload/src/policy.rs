@@ -5,7 +5,7 @@ use ferret_model::{QueueKind, Scenario};
 use serde_json::{Map, Value as Json, json};
 use warren_platform::NodeId;
 
-use super::{dead_letters::DECLARED_ONLY, declaration::settings};
+use super::declaration::{is_in_policy, settings};
 
 /// A length or byte limit that no test queue reaches, so it has no effect.
 const UNREACHABLE_LIMIT: u64 = 1 << 50;
@@ -22,8 +22,7 @@ pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
     let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let ruled = scenario.queues.iter().filter(|queue| queue.rules.by_policy && scenario.exported(queue).is_none());
     let policy = ruled.map(|queue| {
-        let of_policies =
-            settings(scenario, queue, &names).into_iter().filter(|(name, _)| !DECLARED_ONLY.contains(name));
+        let of_policies = settings(scenario, queue, &names).into_iter().filter(|(name, _)| is_in_policy(queue, name));
         let mut definition: Map<String, Json> =
             of_policies.map(|(name, value)| (name.trim_start_matches("x-").to_owned(), json(&value))).collect();
         let free = ["max-length-bytes", "max-length"].into_iter().find(|name| !definition.contains_key(*name));

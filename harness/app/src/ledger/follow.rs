@@ -289,6 +289,9 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             _ if self.excuses.absence.may_have_auto_acked(arrival.queue, arrival.window.earliest, missing.gone) => {
                 return Outcome::Lost(Loss::AutoAck);
             }
+            _ if self.unaccepted().is_none() && recording.unseen_changes.may_affect(self.routed.publish.at) => {
+                format!("a request to the management API may have removed them from {name}. Make that change over AMQP")
+            }
             _ if self.routed.publish.confirmed().is_some() => return Outcome::Lost(Loss::Confirmed),
             _ => return self.unaccepted().unwrap_or(Outcome::Lost(Loss::WithoutConfirms)),
         })

@@ -100,7 +100,7 @@ pub fn unmask_copy(
     let Ok(mut copy) = text.parse::<DocumentMut>() else { return Ok(text) };
     let files =
         read(&original).ok().and_then(|text| ScenarioFiles::read(&original.to_string_lossy(), text, &read).ok());
-    let mut source: DocumentMut = files.and_then(|files| files.merged_text().parse().ok()).unwrap_or_default();
+    let mut source: DocumentMut = files.and_then(|files| files.text_with_login(&read).parse().ok()).unwrap_or_default();
     let mut sources = tables(&mut source);
     for (owner, table) in tables(&mut copy) {
         let mut missing = toml_edit::Table::new();

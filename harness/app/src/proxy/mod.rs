@@ -63,6 +63,13 @@ impl Proxy {
         recording.failed_dials.push(FailedDial { process, began: now, ended: now });
     }
 
+    /// Looks at bytes that the process has sent to a node's management API.
+    #[doc(hidden)]
+    pub fn note_api_traffic(&self, bytes: &[u8]) {
+        let recorder = &self.interceptor.recorder;
+        recorder.write().unseen_changes.note(bytes, recorder.now());
+    }
+
     /// Records that the process has connected to a node through a host name.
     #[doc(hidden)]
     pub fn note_host_name(&self) {

@@ -18,9 +18,13 @@ use crate::{
 
 /// A connection to node 1 with confirms, which has declared the quorum queue `q`.
 fn on_broker(product: &str) -> Script {
+    with_arguments(product, json!({}))
+}
+
+fn with_arguments(product: &str, arguments: Value) -> Script {
     let server_properties = fields(&json!({ "product_name": product }));
     let start = connection::Start { server_properties, ..Default::default() };
-    let mut script = Script::with_queue(json!({}));
+    let mut script = Script::with_queue(arguments);
     script.broker(AMQPClass::Connection(connection::AMQPMethod::Start(start)));
     script
 }
@@ -221,4 +225,65 @@ fn a_dead_letter_during_a_fault_differs_unless_it_is_sent_at_least_once() {
     assert!(run("at-most-once", "partition"));
     assert!(!run("at-least-once", "partition"));
     assert!(!run("at-most-once", "disk-slow"));
+}
+
+/// A consumer requeues one message several `times`, and then acks it.
+fn requeued(product: &str, arguments: Value, times: usize) -> Script {
+    let mut script = with_arguments(product, arguments);
+    script.publish(1).consume("q", false).deliver(0);
+    script.repeat(times, |script, _| script.reject(true).deliver_with("q", 0, true, &Value::Null)).ack();
+    script
+}
+
+#[test]
+fn a_22nd_delivery_fails_on_warren_where_rabbitmq_would_have_dropped_the_message() {
+    let fails = |product, arguments, times| requeued(product, arguments, times).found().contains("app-poison");
+    assert!(fails("Warren", json!({}), 21));
+    assert!(!fails("Warren", json!({}), 20));
+    assert!(!fails("Warren", json!({ "x-delivery-limit": -1 }), 21));
+    assert!(!fails("Warren", json!({ "x-dead-letter-exchange": "dead" }), 21));
+    assert!(!fails("RabbitMQ", json!({}), 21));
+}
+
+#[test]
+fn a_22nd_delivery_is_a_difference_where_rabbitmq_would_have_dead_lettered_the_message() {
+    let script = |times| requeued("Warren", json!({ "x-dead-letter-exchange": "dead" }), times);
+    assert!(depends_on("imported queues", &script(21), &[]));
+    assert!(!depends_on("imported queues", &script(20), &[]));
+}
+
+#[test]
+fn only_a_reject_counts_towards_the_delivery_limit_of_4_3() {
+    let run = |method| {
+        let mut script = with_arguments("Warren", json!({ "x-delivery-limit": 0 }));
+        script.publish(1).consume("q", false).deliver(0).client(AMQPClass::Basic(method)).drain([]);
+        depends_on("for nacks", &script, &[])
+    };
+    assert!(run(Basic::Nack(basic::Nack { delivery_tag: 1, multiple: false, requeue: true })));
+    assert!(!run(Basic::Reject(basic::Reject { delivery_tag: 1, requeue: true })));
+}
+
+#[test]
+fn only_a_quorum_queue_has_a_consumer_timeout_in_4_3() {
+    let run = |kind| {
+        let mut script = on_warren();
+        script.change(declare_queue("t", &json!({ "x-queue-type": kind }))).send("", "t", false, "a").confirm();
+        script.consume("t", false).deliver_with("t", 0, false, &Value::Null);
+        script.close_channel("PRECONDITION_FAILED - delivery acknowledgement on channel 1 timed out", 0);
+        depends_on("for classic queues", &script, &[])
+    };
+    assert!(run("classic"));
+    assert!(!run("quorum"));
+}
+
+#[test]
+fn queue_modes_and_delayed_exchanges_end_with_4_3() {
+    let queue = |arguments| depends_on("classic queues", on_warren().change(declare_queue("t", &arguments)), &[]);
+    assert!(queue(json!({ "x-queue-mode": "lazy" })));
+    assert!(queue(json!({ "x-queue-version": 1 })));
+    assert!(!queue(json!({ "x-queue-version": 2 })));
+
+    let exchange = |kind| depends_on("exchanges", on_warren().change(declare_exchange("e", kind, &json!({}))), &[]);
+    assert!(exchange("x-delayed-message"));
+    assert!(!exchange("direct"));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fancy_regex::Regex;
-use ferret_model::ExchangeKind;
+use ferret_model::{ExchangeKind, rabbitmq::DEFAULT_DELIVERY_LIMIT};
 use serde_json::Value;
 use warren_types::internal::compile_pattern;
 
@@ -12,9 +12,6 @@ use crate::{
     message::milliseconds,
     recording::{Name, Time},
 };
-
-/// The delivery limit of a quorum queue in RabbitMQ 4, unless one is set.
-const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
 #[derive(Clone, Default)]
 pub struct QueueRules {
@@ -37,6 +34,8 @@ pub struct QueueRules {
     /// A full queue refuses new messages instead of dropping old ones.
     pub refuses: bool,
     pub delivery_limit: Option<u64>,
+    /// No argument or policy sets the delivery limit.
+    pub has_default_limit: bool,
     pub dead_letter_exchange: Option<Name>,
     pub dead_letter_key: Option<String>,
     /// RabbitMQ keeps each dead letter until its target has confirmed it.
@@ -68,12 +67,20 @@ impl QueueRules {
             bytes_max: lowest("max-length-bytes"),
             // Versions differ in whether the argument or the policy wins.
             refuses: text("overflow").is_some() && values("overflow").iter().all(|mode| *mode != "drop-head"),
-            delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT)),
+            delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT.into())),
+            has_default_limit,
             dead_letter_exchange: text("dead-letter-exchange").map(|exchange| name.sibling(exchange)),
             dead_letter_key: text("dead-letter-routing-key").map(str::to_owned),
             dead_letters_at_least_once: text("dead-letter-strategy") == Some("at-least-once")
                 && text("overflow") == Some("reject-publish"),
         }
+    }
+
+    /// Returns whether RabbitMQ 4 would have given up on a message before the last of its `deliveries`.
+    pub fn exceeds_default_limit(&self, deliveries: usize) -> bool {
+        let is_steady = !self.policy_changed && self.interim.iter().all(|(_, rules)| rules.has_default_limit);
+        let requeues = deliveries.saturating_sub(1);
+        self.kind == "quorum" && self.has_default_limit && is_steady && requeues > DEFAULT_DELIVERY_LIMIT as usize
     }
 
     pub fn is_temporary(&self) -> bool {

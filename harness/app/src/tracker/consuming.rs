@@ -209,6 +209,7 @@ impl Consuming {
             self.after_unknown_tag.get_or_insert_default();
         }
         for (tag, index) in take_tags(&mut self.unsettled, tag, multiple) {
+            cx.recording.deliveries[index].is_nacked = matches!(settle, Settle::Nack { .. });
             if let Some(doubtful) = &mut self.after_unknown_tag {
                 doubtful.push(index);
             }
@@ -260,6 +261,7 @@ fn delivery(cx: &Context<'_>, queue: QueueId, no_ack: bool, tag: u64, redelivere
         by_get: false,
         deaths: Vec::new(),
         returns: 0,
+        is_nacked: false,
         settled: no_ack.then_some((cx.now, Settlement::Acked)),
     }
 }

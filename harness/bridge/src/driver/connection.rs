@@ -21,18 +21,22 @@ use crate::upstream::Failure;
 /// Linux gives up on unacknowledged data after about this time, with its default `tcp_retries2`.
 const RETRANSMISSION_LIMIT: Duration = Duration::from_secs(925);
 
+type Tap = Box<dyn Fn(&[u8])>;
+
 /// Ferret's end of a connection with a program.
 pub struct Connection {
-    driver: Rc<Driver>,
-    id: ConnectionId,
-    platform: SimPlatform,
+    pub(super) driver: Rc<Driver>,
+    pub(super) id: ConnectionId,
+    pub(super) platform: SimPlatform,
     /// The error that the program gets when this is dropped.
     pub failure: Failure,
+    /// Sees the bytes that the program sends.
+    pub on_read: Option<Tap>,
 }
 
 impl Connection {
     pub fn new(driver: &Rc<Driver>, id: ConnectionId, platform: &SimPlatform) -> Self {
-        Self { driver: Rc::clone(driver), id, platform: platform.clone(), failure: Failure::default() }
+        Self { driver: Rc::clone(driver), id, platform: platform.clone(), failure: Failure::default(), on_read: None }
     }
 
     fn passed(&self, bytes: &[u8]) {
@@ -67,9 +71,13 @@ impl AsyncRead for Connection {
             match self.driver.call(|supervisor| supervisor.read(self.id, space)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => {
-                    return Poll::Ready(
-                        read.inspect(|count| self.passed(&space[..*count])).map(|count| buffer.advance(count)),
-                    );
+                    let count = read?;
+                    self.passed(&space[..count]);
+                    if let Some(tap) = &self.on_read {
+                        tap(&space[..count]);
+                    }
+                    buffer.advance(count);
+                    return Poll::Ready(Ok(()));
                 }
             }
         }

@@ -4,6 +4,7 @@
 //! enters the trace.
 
 mod connection;
+mod relay;
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,7 +22,7 @@ use ferret_supervisor::{ConnectionId, Event, internal::Session};
 use tokio::sync::Notify;
 use warren_platform::Platform;
 
-pub use self::connection::Connection;
+pub use self::{connection::Connection, relay::relay};
 use crate::upstream::simulated_timeouts;
 
 pub struct Driver {

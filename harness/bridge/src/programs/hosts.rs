@@ -37,7 +37,7 @@ impl Programs {
             Some(process) => to_node.rfind(|route| route.proxy.name() == process.launch.name),
             None => to_node.next(),
         }?;
-        if dial.server.ip() == node_address(node) {
+        if dial.server.ip() == node_address(node) && AMQP_PORTS.contains(&dial.server.port()) {
             route.proxy.note_host_name();
         }
         Some(route.clone())
@@ -47,7 +47,8 @@ impl Programs {
 impl Resolver for SupervisedResolver {
     fn set(&self, table: &HostTable) {
         let HostTable { addresses, names, overrides, forwarded } = table.clone();
-        let with_ports = |ip: &IpAddr| AMQP_PORTS.map(|port| SocketAddr::new(*ip, port));
+        let ports = AMQP_PORTS.iter().chain(&self.0.http_ports);
+        let with_ports = |&ip: &IpAddr| ports.clone().map(move |port| SocketAddr::new(ip, *port));
         let bridged = self.0.state.borrow().nodes.keys().flat_map(with_ports).collect();
         let table = ferret_supervisor::internal::HostTable { addresses, names, overrides, bridged, forwarded };
         self.0.call(|supervisor| supervisor.set_hosts(table));

@@ -54,6 +54,8 @@ pub struct Programs {
     /// Sentences about the files that a power loss has left alone.
     pub kept_files: RefCell<BTreeSet<String>>,
     pub tls: Rc<Tls>,
+    /// The ports of the nodes' HTTP plugins.
+    http_ports: Vec<u16>,
     state: RefCell<State>,
     /// The machine that runs the supervisor's task, and those of the links.
     machine: Rc<Machine>,
@@ -94,6 +96,7 @@ impl Programs {
         supervisor: Session,
         machine: Rc<Machine>,
         tls: Rc<Tls>,
+        http_ports: Vec<u16>,
         clock: impl Fn() -> Nanos + 'static,
     ) -> Rc<Self> {
         Rc::new(Self {
@@ -103,6 +106,7 @@ impl Programs {
             stack_points: RefCell::default(),
             kept_files: RefCell::default(),
             tls,
+            http_ports,
             state: RefCell::default(),
             machine,
         })
@@ -159,6 +163,9 @@ impl Programs {
                     None if AMQP_PORTS.contains(&port) => {
                         machine.spawn(Box::pin(programs.serve_usual_port(id, Rc::clone(ports))));
                     }
+                    None if self.http_ports.contains(&port) => {
+                        machine.spawn(Box::pin(programs.serve_http_port(id, port, Rc::clone(ports))));
+                    }
                     None => machine.spawn(Box::pin(programs.serve_link(id, Rc::clone(machine)))),
                 }
             }
@@ -186,6 +193,25 @@ impl Programs {
             Some(route) => self.spawn_proxy(id, route),
             None => self.serve_link(id, machine).await,
         }
+    }
+
+    /// Connects a process to an HTTP plugin of a node, or to another process that listens on that port.
+    async fn serve_http_port(self: Rc<Self>, id: ConnectionId, port: u16, ports: Ports) {
+        let Some(Route { proxy, machine, node }) = self.route_by_address(id, &ports) else {
+            let machine = Rc::clone(&self.machine);
+            return self.serve_link(id, machine).await;
+        };
+
+        Rc::clone(&machine).spawn(Box::pin(async move {
+            let mut connection = Connection::new(&self.driver, id, &machine.platform());
+            if proxy.refuses() {
+                return connection.failure.set(Some(Errno::CONNREFUSED));
+            }
+
+            connection.on_read = Some(Box::new(move |bytes| proxy.note_api_traffic(bytes)));
+            // The process has seen the error that ends the connection.
+            let _ = connection.relay_to(&format!("{node}:{port}")).await;
+        }));
     }
 
     /// Makes the simulated connection for a process's `connect`, and then runs its proxy.

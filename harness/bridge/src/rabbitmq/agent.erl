@@ -15,8 +15,9 @@ spawn(fun() ->
     %% RabbitMQ searches every folder of its plugins for each module that it loads, so it gets only those it needs.
     LinkPlugins = fun(Installed, Folder) ->
         filelib:ensure_path(Folder),
+        {ok, OfPlugins} = file:read_file("plugin_folders"),
         [file:make_symlink(filename:join(Installed, Name), filename:join(Folder, Name))
-         || Name <- filelib:wildcard("{rabbit,credentials_obfuscation}-*", Installed)]
+         || Name <- filelib:wildcard("{rabbit,credentials_obfuscation}-*", Installed) ++ Lines(OfPlugins)]
     end,
 
     Row = fun(Queue) ->

@@ -43,7 +43,9 @@ impl Cluster {
     ) -> PhaseResult<Error> {
         self.world.get_or_init(|| WorldAccess { clock: Box::new(backend.clock()), wake_signal: backend.wake_signal() });
         let run = &scenario.run;
-        let key = format!("{} {:?}", self.configuration, (scenario.cluster.nodes, run.net, run.disk, run.tick));
+        let plugins = self.installation.settings.enabled_plugins();
+        let key =
+            format!("{} {plugins} {:?}", self.configuration, (scenario.cluster.nodes, run.net, run.disk, run.tick));
         // Parallel runs wait for the first boot, so that they can continue from it.
         let gate = self.shared.gate(key);
         let lock = || without_watchdog(|| gate.lock().unwrap_or_else(PoisonError::into_inner));

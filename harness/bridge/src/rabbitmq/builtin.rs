@@ -137,6 +137,7 @@ fn execute(
     let record = &mut output.record;
     let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
     record.invariants.extend(untested_limit.map(untested_limit_warning));
+    record.invariants.extend(left_out_warning(scenario, installation));
     for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
         record.verdict = record.verdict.max(Verdict::Undecided);
         record.reasons.push(format!("{node} was still booting {} s after its start: see its log", lasted.as_secs()));
@@ -156,6 +157,15 @@ fn execute(
 fn untested_limit_warning(explanation: String) -> InvariantResult {
     let promise = "the queues have RabbitMQ's defaults";
     warning("not-checked", promise, "this run did not test the default delivery limit", explanation)
+}
+
+fn left_out_warning(scenario: &Scenario, installation: &Installation) -> Option<InvariantResult> {
+    let entries = [&scenario.rabbitmq.left_out[..], &installation.settings.left_out].concat();
+    if entries.is_empty() {
+        return None;
+    }
+    let promise = "the nodes have all of the scenario's definitions, settings and plugins";
+    Some(warning("left-out", promise, "the nodes ran without a part of your configuration", entries.join("; ")))
 }
 
 fn late_wakeup_warning(explanation: String) -> InvariantResult {

@@ -16,7 +16,6 @@ use ferret_rabbitmq::{
     leaders::{Row, Tracker},
     log::Line,
     ra::{Replicas, Visibility},
-    settings::configuration,
 };
 use ferret_run::internal::ExternalBroker;
 use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH, internal::WakeSignal};
@@ -103,8 +102,8 @@ impl Cluster {
             "log.console.use_colors = off".to_owned(),
             "log.file = false".to_owned(),
         ];
-        let configuration = configuration(scenario, &lines);
-        let disk = vm::first_disk(&configuration);
+        let configuration = installation.settings.configuration(scenario, &lines);
+        let disk = vm::first_disk(&configuration, &installation.settings);
         let state = || NodeState {
             process: None,
             disk: disk.clone(),

@@ -161,7 +161,7 @@ fn why_incomplete(node: NodeId, log: &[LogLine]) -> Option<String> {
     }
     // Every first boot logs a warning, in a line that begins with its Erlang process.
     let has_known_line = log.iter().any(|line| line.text.starts_with('<'));
-    (!has_known_line).then(|| format!("`rabbitmq-conf` hides the warnings of {node}, or changes their format"))
+    (!has_known_line).then(|| format!("the log of {node} has an unknown format"))
 }
 
 #[cfg(test)]

@@ -3,7 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use ferret_model::{Scenario, SimulatedBroker};
-use ferret_rabbitmq::{features, installation};
+use ferret_rabbitmq::{
+    features, installation,
+    plugins::Catalog,
+    settings::{NodeSettings, SettingsError, Usage},
+};
 
 const INSTALL: &str = "micromamba create -p DIR -c conda-forge rabbitmq-server";
 
@@ -15,6 +19,8 @@ pub(crate) struct Installation {
     /// The folder with `erl`.
     pub erlang: PathBuf,
     pub version: String,
+    /// Those of the scenario for which the installation was found.
+    pub settings: NodeSettings,
 }
 
 /// Why a scenario cannot run on the installed RabbitMQ.
@@ -40,6 +46,8 @@ pub enum InstallationError {
     OtherVersion { path: String, wanted: String, installed: String },
     #[error("{path}: {reason}")]
     Feature { path: String, reason: String },
+    #[error("{path}: {reason}")]
+    Settings { path: String, reason: SettingsError },
 }
 
 impl Installation {
@@ -50,8 +58,7 @@ impl Installation {
         let incomplete = || InstallationError::Incomplete(server.clone());
         let plugins = installation::plugins(&server).ok_or_else(incomplete)?;
         let version = installation::version(&server).ok_or_else(incomplete)?;
-        let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
-        if numbers[..] < [3, 13][..] {
+        if !features::is_at_least(&version, &[3, 13]) {
             return Err(InstallationError::TooOld(version));
         }
         let search_path = installation::search_path(&server);
@@ -59,7 +66,7 @@ impl Installation {
         let erlang = erlang.ok_or_else(|| InstallationError::NoErlang(server.clone()))?;
         // The nodes have another working directory.
         let server = server.canonicalize().map_err(|_| incomplete())?;
-        Ok(Self { server, plugins, erlang, version })
+        Ok(Self { server, plugins, erlang, version, settings: NodeSettings::default() })
     }
 
     /// Returns the copy of this installation in `home`, if there is one.
@@ -77,11 +84,21 @@ impl Installation {
         {
             return Err(InstallationError::OtherVersion { path, wanted: wanted.clone(), installed: found.version });
         }
+
         // An application declares its queues itself.
-        let refused = features::refused_request(scenario).filter(|_| !scenario.has_processes());
-        match features::removed_feature(scenario, &found.version).or(refused) {
-            Some(reason) => Err(InstallationError::Feature { path, reason }),
-            None => Ok(found),
+        let has_application = scenario.has_processes();
+        let mut refused = features::removed_feature(scenario, &found.version);
+        if !has_application {
+            refused =
+                refused.or(features::refused_request(scenario)).or(features::removed_request(scenario, &found.version));
+        }
+        if let Some(reason) = refused {
+            return Err(InstallationError::Feature { path, reason });
+        }
+
+        match NodeSettings::new(scenario, &Catalog::read(&found.plugins), Usage { is_live: false, has_application }) {
+            Ok(settings) => Ok(Self { settings, ..found }),
+            Err(reason) => Err(InstallationError::Settings { path, reason }),
         }
     }
 }

@@ -14,13 +14,13 @@ use std::{
 
 use ferret_events::{Nanos, nanos};
 use ferret_rabbitmq::{epmd::PortMapper, settings::node_name};
-use ferret_sim::{SimPlatform, SimStream, without_watchdog};
+use ferret_sim::{SimPlatform, without_watchdog};
 use ferret_supervisor::{
     ConnectionId, Event, Signal,
     internal::{Session, SyncOutcome},
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    io::{AsyncReadExt, AsyncWriteExt},
     sync::Notify,
 };
 use warren_platform::{Disk, Listener, NodeId, Platform, Sabotage};
@@ -28,12 +28,9 @@ use warren_platform::{Disk, Listener, NodeId, Platform, Sabotage};
 use super::{
     agent::{Agent, Request},
     cluster::Cluster,
-    vm::{AMQP_PORT, DISTRIBUTION_PORT, LEAD_TIME, Vm, VmError},
+    vm::{self, DISTRIBUTION_PORT, LEAD_TIME, Vm, VmError},
 };
-use crate::{
-    driver::{Connection, Driver, Observer},
-    upstream::errno,
-};
+use crate::driver::{Connection, Driver, Observer, relay};
 
 pub(super) struct Node {
     pub driver: Rc<Driver>,
@@ -134,6 +131,7 @@ impl Node {
             } else {
                 session.branch(seed);
             }
+            session.set_hosts(vm::hosts(self.id));
             session.import_disk(&disk);
             session.hold_syncs(self.vm.command);
         });
@@ -162,27 +160,23 @@ impl Node {
         Connection::new(&self.driver, id, &self.platform)
     }
 
-    /// Serves a connection that the VM has opened to one of its bridged ports.
+    /// Serves a connection that the VM has opened to one of its bridged ports, or to the address of another node.
     async fn serve_outgoing(&self, port: u16, id: ConnectionId) -> io::Result<()> {
-        let mut connection = self.connection(id);
-        let Some((peer, _)) = self.vm.peer_ports.iter().find(|(_, of_peer)| **of_peer == port) else {
+        if port == self.vm.mapper_port {
+            let connection = self.connection(id);
             self.driver.change(|session| session.accept(id));
             return self.map_port(connection).await;
+        }
+
+        let address = match self.vm.peer_ports.iter().find(|(_, of_peer)| **of_peer == port) {
+            Some((peer, _)) => format!("{peer}:{DISTRIBUTION_PORT}"),
+            None => {
+                let dial = self.driver.call(|session| session.dial(id));
+                let peer = dial.and_then(|dial| vm::node_at(dial.server.ip())).ok_or(io::ErrorKind::HostUnreachable)?;
+                format!("{peer}:{port}")
+            }
         };
-        let handshake = async {
-            let stream = self.platform.dial(&format!("{peer}:{DISTRIBUTION_PORT}"))?;
-            self.driver.share_timeouts(id, &stream);
-            stream.connected().await.map(|()| stream)
-        };
-        let result = tokio::select! {
-            biased;
-            // The VM has closed its socket.
-            _ = connection.read_u8() => Err(io::ErrorKind::ConnectionAborted.into()),
-            result = handshake => result,
-        };
-        let stream = result.inspect_err(|error| connection.failure.set(Some(errno(error))))?;
-        self.driver.change(|session| session.accept(id));
-        relay(connection, stream).await
+        self.connection(id).relay_to(&address).await
     }
 
     async fn map_port(&self, mut connection: Connection) -> io::Result<()> {
@@ -231,12 +225,6 @@ impl Node {
     }
 }
 
-/// Copies bytes until both directions have ended. An error of the network reaches the VM.
-async fn relay(mut connection: Connection, mut stream: SimStream) -> io::Result<()> {
-    let copied = copy_bidirectional(&mut connection, &mut stream).await;
-    copied.inspect_err(|error| connection.failure.set(Some(errno(error)))).map(drop)
-}
-
 impl Observer for Rc<Node> {
     fn on_event(&self, event: Event) {
         match event {
@@ -262,7 +250,7 @@ impl Observer for Rc<Node> {
     }
 
     fn on_listen(&self, port: u16) {
-        if [AMQP_PORT, DISTRIBUTION_PORT].contains(&port) && self.open_ports.borrow_mut().insert(port) {
+        if self.open_ports.borrow_mut().insert(port) {
             self.spawn("listener", async move |node| {
                 let _ = node.listen(port).await;
                 node.open_ports.borrow_mut().remove(&port);

@@ -3,12 +3,22 @@
 //! Loading and compiling the code is most of the cost of a boot. It is the same for every node and every restart, and
 //! happens before the simulation's time begins. So all of them continue from one snapshot.
 
-use std::{collections::BTreeMap, io, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
 
-use ferret_rabbitmq::ra::{PROBE_SOURCE, Visibility};
+use ferret_app::internal::node_address;
+use ferret_rabbitmq::{
+    ra::{PROBE_SOURCE, Visibility},
+    settings::NodeSettings,
+};
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
-    internal::{Disk, Program, Session},
+    internal::{Disk, HostTable, Program, Session},
 };
 use warren_platform::NodeId;
 
@@ -30,6 +40,9 @@ const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle 
                             -kernel inet_dist_use_interface {127,0,0,1}";
 const CONFIGURATION_FILE: &str = "rabbitmq.conf";
 const PLUGINS_FILE: &str = "enabled_plugins";
+/// Lists the folders that the agent links for the enabled plugins.
+const PLUGIN_FOLDERS_FILE: &str = "plugin_folders";
+const PROGRAM_NAME: &str = "rabbitmq";
 /// Peer discovery starts a second VM, which must not ask a name server either.
 const RESOLVER_FILE: &str = "inetrc";
 
@@ -61,17 +74,35 @@ pub(super) enum VmError {
 }
 
 /// Returns the files of a node that has never run.
-pub(super) fn first_disk(configuration: &str) -> Disk {
+pub(super) fn first_disk(configuration: &str, settings: &NodeSettings) -> Disk {
     let mut disk = Disk::default();
     disk.add_file(CONFIGURATION_FILE, 0o644, configuration.as_bytes());
     disk.add_file("bin/df", 0o755, DF_SCRIPT.as_bytes());
-    disk.add_file(PLUGINS_FILE, 0o644, b"[].\n");
+    disk.add_file(PLUGINS_FILE, 0o644, settings.enabled_plugins().as_bytes());
+    let folders = settings.folders.iter().filter_map(|folder| folder.file_name()?.to_str());
+    disk.add_file(PLUGIN_FOLDERS_FILE, 0o644, Vec::from_iter(folders).join("\n").as_bytes());
     disk.add_file(
         RESOLVER_FILE,
         0o644,
         b"{lookup, [file]}.\n{resolv_conf, \"\"}.\n{host, {127,0,0,1}, [\"localhost\"]}.\n",
     );
     disk
+}
+
+/// Gives the VM's host name the address of its node, and bridges every port of the other nodes. The replica of a
+/// stream listens on a random port, and sends that address to its leader.
+pub(super) fn hosts(node: NodeId) -> HostTable {
+    const EVERY_PORT: u16 = 0;
+    let peers = (1..=NODES_MAX).map(NodeId).filter(|peer| *peer != node);
+    HostTable {
+        addresses: [(PROGRAM_NAME.to_owned(), node_address(node))].into(),
+        bridged: peers.map(|peer| SocketAddr::from((node_address(peer), EVERY_PORT))).collect(),
+        ..HostTable::default()
+    }
+}
+
+pub(super) fn node_at(address: IpAddr) -> Option<NodeId> {
+    (1..=NODES_MAX).map(NodeId).find(|node| node_address(*node) == address)
 }
 
 /// Starts a VM in a new session, and makes it load `modules`.
@@ -198,7 +229,7 @@ fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_por
     // Peer discovery passes the cookie on to its VM, which would refuse a second one from `ERL_FLAGS`.
     let arguments = ["-noinput", "-setcookie", "ferret", "-eval", agent::SOURCE];
     Program {
-        name: "rabbitmq".to_owned(),
+        name: PROGRAM_NAME.to_owned(),
         words: [installation.server.clone().into()].into_iter().chain(arguments.map(Into::into)).collect(),
         env: variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         folder: data.to_owned(),

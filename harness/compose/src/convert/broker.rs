@@ -39,6 +39,9 @@ pub(super) fn convert(brokers: &[&Container<'_>], draft: &mut Draft) {
             password: cluster.password.or(own.password),
             vhost: cluster.vhost.or(own.vhost),
             definitions: cluster.definitions.or(own.definitions),
+            conf_file: cluster.conf_file.or(own.conf_file),
+            plugins_file: cluster.plugins_file.or(own.plugins_file),
+            has_management: cluster.has_management || own.has_management,
         };
     }
     if brokers.len() > 1 {
@@ -82,13 +85,31 @@ fn read(broker: &Container<'_>, draft: &mut Draft) -> Cluster {
         let text = format!("The cluster listens on port 5672, not {port}. Change the port in the processes' `env`.");
         draft.note(&broker.service.name, text);
     }
+
+    let conf_files = files.iter().filter(|file| has_extension(&file.inside, "conf"));
+    let conf_files = conf_files.filter(|file| !file.inside.ends_with("rabbitmq-env.conf"));
+    let conf_file = conf_files.max_by_key(|file| file.inside.ends_with("rabbitmq.conf"));
+    let plugins_file = files.iter().find(|file| file.inside.ends_with("enabled_plugins"));
+    if let Some(file) = conf_file {
+        let carried = self::settings(broker, std::slice::from_ref(file));
+        settings.retain(|key, value| carried.get(key) != Some(value));
+    }
+    if conf_file.or(plugins_file).is_some() {
+        let text = "Its settings and plugins apply only with `--broker rabbitmq`. `ferret check --broker rabbitmq` names \
+                    those that are left out.";
+        draft.note(&broker.service.name, text);
+    }
     note_other_settings(broker, &settings, &files, draft);
+
     Cluster {
         nodes: 1,
         user: (!is_guest).then_some(user),
         password: (!is_guest).then_some(password),
         vhost: vhost.filter(|vhost| vhost != "/"),
         definitions,
+        conf_file: conf_file.map(|file| file.host.clone()),
+        plugins_file: plugins_file.map(|file| file.host.clone()),
+        has_management: is_bitnami || broker.image.base.contains("management"),
     }
 }
 
@@ -143,10 +164,11 @@ fn note_other_settings(broker: &Container<'_>, settings: &Settings, files: &[Map
                     export_definitions`, and name the file as `definitions` in [cluster].";
         draft.note(name, text);
     }
-    let enables_plugins = files.iter().any(|file| file.inside.ends_with("enabled_plugins"))
-        || broker.image.runs.iter().any(|script| script.contains("rabbitmq-plugins"));
-    if enables_plugins {
-        draft.note(name, "Plugins are not carried over. The cluster speaks AMQP 0-9-1, and has delayed exchanges.");
+    if broker.image.runs.iter().any(|script| script.contains("rabbitmq-plugins")) {
+        draft.note(
+            name,
+            "The Dockerfile enables plugins. For `--broker rabbitmq`, list them as `plugins` in [cluster].",
+        );
     }
 }
 

@@ -246,8 +246,8 @@ pub(crate) fn note_outside_servers(names: &Names, draft: &mut Draft) {
     }
     let uses_management = |it: &&Process| texts(it, draft).iter().any(|text| !find_word(text, "15672").is_empty());
     for name in draft.processes.iter().filter(uses_management).map(|it| it.name.clone()).collect::<Vec<_>>() {
-        let text = "The management port 15672 refuses connections. Wait for port 5672 instead, and create queues and \
-                    users with `definitions` in [cluster].";
+        let text = "The management port 15672 needs `--broker rabbitmq` and the plugin `rabbitmq_management`. Without \
+                    them, wait for port 5672, and create queues and users with `definitions` in [cluster].";
         draft.note(&name, text);
     }
 }

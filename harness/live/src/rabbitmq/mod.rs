@@ -15,12 +15,13 @@ use std::{
 };
 
 use ferret_app::internal::ClusterLogin;
-use ferret_model::{Scenario, application::GUEST};
+use ferret_model::{Scenario, SimulatedBroker, application::GUEST};
 use ferret_rabbitmq::{
     features,
     installation::{self, search_path},
+    plugins::Catalog,
     policies,
-    settings::{configuration, node_name},
+    settings::{NodeSettings, SettingsError, Usage, node_name},
 };
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -31,6 +32,7 @@ use super::{
     cluster::{Cluster, Launch, free_ports},
     http_api::{ApiError, HttpApi},
     management::Management,
+    note,
     readiness::OVERVIEW,
 };
 
@@ -45,10 +47,33 @@ struct Ports {
 /// Why `scenario` cannot run on `broker`, as far as that is known before a node starts.
 pub fn unsupported(scenario: &Scenario, broker: &Broker, has_app: bool) -> Option<String> {
     let Broker::RabbitMq(program) = broker else { return None };
-    let mut versions = program.older.iter().chain([&program.path]).filter_map(|server| installation::version(server));
-    let removed = versions.find_map(|version| features::removed_feature(scenario, &version));
-    // An application declares its queues itself.
-    removed.or_else(|| features::refused_request(scenario).filter(|_| !has_app))
+    let scenario = &for_broker(scenario, broker);
+    for server in program.older.iter().chain([&program.path]) {
+        let version = installation::version(server).unwrap_or_default();
+        let mut refused = features::removed_feature(scenario, &version);
+        // An application declares its queues itself.
+        if !has_app {
+            refused = refused.or(features::refused_request(scenario)).or(features::removed_request(scenario, &version));
+        }
+        if refused.is_some() {
+            return refused;
+        }
+    }
+    node_settings(program.initial_path(), scenario, has_app).err().map(|error| error.to_string())
+}
+
+/// Returns the scenario with the queues that its built-in clients get on `broker`, whichever broker its file names.
+pub(super) fn for_broker(scenario: &Scenario, broker: &Broker) -> Scenario {
+    let Broker::RabbitMq(program) = broker else {
+        return Scenario { broker: SimulatedBroker::Warren, ..scenario.clone() };
+    };
+    let scenario = Scenario { broker: SimulatedBroker::RabbitMq { version: None }, ..scenario.clone() };
+    policies::with_default_limit(&scenario, &installation::version(program.initial_path()).unwrap_or_default())
+}
+
+fn node_settings(server: &Path, scenario: &Scenario, has_application: bool) -> Result<NodeSettings, SettingsError> {
+    let catalog = installation::plugins(server).map(|folder| Catalog::read(&folder)).unwrap_or_default();
+    NodeSettings::new(scenario, &catalog, Usage { is_live: true, has_application })
 }
 
 /// Starts the scenario's nodes with the script `server`, and tracks queue leaders in the background. Returns the
@@ -59,6 +84,10 @@ pub(super) async fn start(
     folder: &Path,
     StartOptions { view, wires, vhost, has_app }: StartOptions<'_>,
 ) -> Result<(Cluster, String), LiveError> {
+    let settings = node_settings(server, scenario, has_app).map_err(io::Error::other);
+    let settings = settings.map_err(LiveError::io("configure RabbitMQ"))?;
+    settings.left_out.iter().for_each(|entry| note(&format!("left out: {entry}")));
+
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let folder = absolute(folder).map_err(LiveError::io("find the folder"))?;
     let mut free = free_ports(3 * nodes.len()).await?.into_iter();
@@ -81,8 +110,9 @@ pub(super) async fn start(
         }
         let mapper = epmd::open(peer_ports).await.map_err(LiveError::io("open a port"))?;
         let data = folder.join(node.to_string());
-        let settings = settings(scenario, own, &cluster.log(node), api_user);
-        write_settings(&data, &settings, &secret).map_err(LiveError::io(format!("write to {}", data.display())))?;
+        let configuration = settings.configuration(scenario, &own_lines(own, &cluster.log(node), api_user));
+        write_settings(&data, &configuration, &settings.enabled_plugins(), &secret)
+            .map_err(LiveError::io(format!("write to {}", data.display())))?;
         let launch = Launch {
             program: server.to_owned(),
             arguments: Vec::new(),
@@ -132,8 +162,8 @@ fn random_cookie() -> io::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
 }
 
-/// Returns a node's `rabbitmq.conf`.
-fn settings(scenario: &Scenario, ports: &Ports, log: &Path, api_user: &str) -> String {
+/// Returns Ferret's lines of a node's `rabbitmq.conf`.
+fn own_lines(ports: &Ports, log: &Path, api_user: &str) -> Vec<String> {
     let mut lines = vec![
         format!("listeners.tcp.1 = {}", ports.clients),
         "management.tcp.ip = 127.0.0.1".to_owned(),
@@ -144,13 +174,13 @@ fn settings(scenario: &Scenario, ports: &Ports, log: &Path, api_user: &str) -> S
     if api_user != GUEST {
         lines.extend([format!("default_user = {api_user}"), format!("default_pass = {api_user}")]);
     }
-    configuration(scenario, &lines)
+    lines
 }
 
-fn write_settings(data: &Path, settings: &str, secret: &str) -> io::Result<()> {
+fn write_settings(data: &Path, settings: &str, plugins: &str, secret: &str) -> io::Result<()> {
     fs::create_dir_all(data)?;
     fs::write(data.join("rabbitmq.conf"), settings)?;
-    fs::write(data.join("plugins"), "[rabbitmq_management].\n")?;
+    fs::write(data.join("plugins"), plugins)?;
     // Erlang reads the cookie from the home directory, and requires that only the owner can read it.
     let cookie =
         fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(data.join(".erlang.cookie"));

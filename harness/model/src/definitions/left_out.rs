@@ -7,11 +7,8 @@ use serde_json::Value as Json;
 use super::policy::Policy;
 use crate::{
     application::GUEST,
-    rabbitmq::{DeadLetterStrategy, ExportedQueue, ignored_strategy},
+    rabbitmq::{DeadLetterStrategy, ExportedQueue, IDENTITY_PARAMETERS, ignored_strategy},
 };
-
-/// Global parameters that only identify the exporting cluster.
-const IDENTITY: [&str; 4] = ["cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value"];
 
 /// Returns the entries that belong to no single queue or exchange. `file` is an export of a whole cluster.
 pub(super) fn of_vhost(file: &Json, vhost: &str) -> Vec<String> {
@@ -30,7 +27,7 @@ pub(super) fn of_vhost(file: &Json, vhost: &str) -> Vec<String> {
             Some(kind) => entries.push(format!("the {kind} `{name}`: the checks cannot follow messages through it")),
         }
     }
-    for name in list("global_parameters").map(name_of).filter(|name| !IDENTITY.contains(name)) {
+    for name in list("global_parameters").map(name_of).filter(|name| !IDENTITY_PARAMETERS.contains(name)) {
         entries.push(format!("the global parameter `{name}`: only one virtual host is imported"));
     }
     if list("users").any(|user| user["name"] != GUEST) {

@@ -99,3 +99,11 @@ impl ExportedQueue {
             && self.dead_letter_strategy(is_quorum) == strategy
     }
 }
+
+/// Returns an argument with which RabbitMQ 4.3 refuses a queue's declaration.
+pub fn removed_argument(arguments: &Arguments) -> Option<&'static str> {
+    if arguments.contains_key("x-queue-mode") {
+        return Some("x-queue-mode");
+    }
+    (*arguments.get("x-queue-version")? == 1).then_some("x-queue-version = 1")
+}

@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::exported::{Arguments, ExportedQueue};
+pub use self::exported::{Arguments, ExportedQueue, removed_argument};
 pub(crate) use self::files::{CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, copy_files};
 use crate::{
     Queue, QueueKind, Scenario,
@@ -20,6 +20,10 @@ use crate::{
 
 /// From 4.0 on, a quorum queue drops a message that is requeued more often than this, unless it has its own limit.
 pub const DEFAULT_DELIVERY_LIMIT: u32 = 20;
+
+/// Global parameters that only identify the exporting cluster.
+pub const IDENTITY_PARAMETERS: [&str; 4] =
+    ["cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value"];
 
 /// The settings of queues are here by name, because the released [`Queue`] cannot get further fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

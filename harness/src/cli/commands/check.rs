@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ferret_app::internal::check_programs;
-use ferret_bridge::internal::SupportError;
+use ferret_bridge::internal::{SupportError, left_out};
 use ferret_model::{Scenario, findings::Severity};
 use ferret_search::gate;
 use ferret_search::internal::ParsedPolicy;
@@ -108,6 +108,9 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
             writeln!(streams.out, "    warning: {}", visible::escape_line(&why.to_string()))?;
         }
         write!(streams.out, "{risks}")?;
+        for entry in left_out(scenario) {
+            writeln!(streams.out, "    note: left out: {}", visible::escape_line(&entry))?;
+        }
         for lost in scenario.lost_letters() {
             writeln!(streams.out, "    note: {}", visible::escape_line(&lost))?;
         }

@@ -116,8 +116,10 @@ fn valid_output(mut draft: Draft, path: &Path, secrets_path: &Path) -> Result<Ou
             return Ok(output);
         };
         let line = |problem: &Problem| output.scenario.lines().nth(problem.line() - 1).unwrap_or_default();
-        let of_definitions = problems.iter().find(|problem| line(problem).starts_with("definitions = "));
-        if !of_definitions.is_some_and(|problem| draft.leave_out_definitions(problem.label())) {
+        let has_left_out_file = problems.iter().any(|problem| {
+            line(problem).split_once(" = ").is_some_and(|(key, _)| draft.leave_out_file(key, problem.label()))
+        });
+        if !has_left_out_file {
             return Err(CommandError::NotConvertible { problems: problems.iter().map(describe).collect() });
         }
     }

@@ -330,6 +330,7 @@ pub(crate) fn run<S: Simulate>(
     let plan = sweep::build_plan(&seeds, may_stop_early).map_err(UsageError::TooManyRuns)?;
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    broker::announce_left_out(&selection.scenarios, streams)?;
     broker::announce_boot(&selection.scenarios, streams)?;
     let sweep = Sweep {
         scenarios: &selection.scenarios,

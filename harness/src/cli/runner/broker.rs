@@ -10,6 +10,7 @@ use ferret_bridge::internal::{PlantError, SupportError};
 use ferret_engine::Support;
 use ferret_live::internal::unsupported_thresholds;
 use ferret_model::{Scenario, SimulatedBroker};
+use ferret_text::visible;
 use warren::platform::Sabotage;
 
 use crate::cli::{
@@ -147,6 +148,16 @@ pub(crate) fn announce_boot<'a>(
     let broker = describe(&scenario.broker);
     writeln!(streams.err, "booting {broker} in virtual time; this takes about 30 s for each cluster")?;
     streams.err.flush()
+}
+
+/// Names the definitions that built-in clients run without on Warren. Other runs have them in their results.
+pub(crate) fn announce_left_out(scenarios: &[Scenario], streams: &mut Streams<'_>) -> io::Result<()> {
+    for scenario in scenarios.iter().filter(|scenario| !scenario.uses_rabbitmq() && !scenario.has_processes()) {
+        for entry in &scenario.rabbitmq.left_out {
+            writeln!(streams.err, "note: left out of {}: {}", scenario.name, visible::escape_line(entry))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns `--jobs`. Its default for RabbitMQ is limited by the available memory.

@@ -201,8 +201,8 @@ impl Files {
         !shows_processes && !is_shared(&path) && !leads_to_shared
     }
 
-    /// With `hosts`, the program resolves their names.
-    pub fn handle(&mut self, context: &mut Context, call: FileCall, hosts: Option<&mut Hosts>) -> io::Result<Outcome> {
+    /// The program resolves the names of `hosts`.
+    pub fn handle(&mut self, context: &mut Context, call: FileCall, hosts: &mut Hosts) -> io::Result<Outcome> {
         let caller = context.caller;
         let now = context.clock.wall();
         let is_socket = |at| reach_argument(caller, at)?.symlink_metadata().map(|it| it.file_type().is_socket());
@@ -313,13 +313,7 @@ impl Files {
                 .is_ok_and(|path| listing::is_hidden_cache(context, importer, at.base, &path))
     }
 
-    fn open(
-        &mut self,
-        context: &mut Context,
-        at: PathAt,
-        flags: i32,
-        hosts: Option<&mut Hosts>,
-    ) -> io::Result<Outcome> {
+    fn open(&mut self, context: &mut Context, at: PathAt, flags: i32, hosts: &mut Hosts) -> io::Result<Outcome> {
         let caller = context.caller;
         let path = read_path(caller, at)?;
         let text = path.to_string_lossy();
@@ -335,9 +329,7 @@ impl Files {
         if let Some(outcome) = self.fixed.open(context, &path, flags)? {
             return Ok(outcome);
         }
-        if let Some(hosts) = hosts
-            && let Some(outcome) = self.open_resolver_file(context, &path, flags, hosts)?
-        {
+        if let Some(outcome) = self.open_resolver_file(context, &path, flags, hosts)? {
             return Ok(outcome);
         }
         if VOLATILE.contains(&&*text) {

@@ -37,15 +37,12 @@ impl Supervisor {
             // The call may depend on this thread's own writes and closes.
             self.update_sockets();
         }
-        let is_dedicated = self.programs.is_dedicated;
         let mut context = self.programs.context(caller, &self.clock, &mut self.report);
         match call {
             Call::Plain => return Ok(Flow::Quiet),
-            Call::SystemName if is_dedicated => return Ok(Flow::Quiet),
             Call::SystemName => return answer_uname(&context).map(|()| Flow::Quiet),
             Call::File(call) => {
-                let hosts = (!is_dedicated).then_some(&mut self.sockets.hosts);
-                let outcome = self.files.handle(&mut context, call, hosts)?;
+                let outcome = self.files.handle(&mut context, call, &mut self.sockets.hosts)?;
                 return self.finish(outcome).map(|()| Flow::Quiet);
             }
             Call::Socket(call) => {

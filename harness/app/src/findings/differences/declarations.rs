@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::{ChannelId, QueueId};
+use ferret_events::{ChannelId, ClientId, QueueId};
+use ferret_model::rabbitmq::removed_argument;
 
 use super::{Case, Run};
 use crate::{
@@ -36,10 +37,7 @@ impl Declaration<'_> {
 
 /// Returns the declarations in order.
 pub(super) fn all(recording: &Recording) -> Vec<Declaration<'_>> {
-    let mut first_channels = BTreeMap::new();
-    for (index, channel) in recording.channels.iter().enumerate() {
-        first_channels.entry(channel.client).or_insert(ChannelId(index as u32));
-    }
+    let first_channels = first_channels(recording);
     let declarations = recording.requests.iter().filter_map(|request| {
         let Some(Change::DeclareQueue(Some(queue), Some(spec))) = &request.change else { return None };
         Some(Declaration { at: request.asked, channel: *first_channels.get(&request.client)?, queue: *queue, spec })
@@ -61,6 +59,27 @@ pub(super) fn global_prefetch(run: &Run<'_>) -> Vec<Case> {
         let &(at, prefetch) = channel.shared_prefetch.first()?;
         let text = format!("sent `basic.qos` with a prefetch of {prefetch} and `global = true`");
         Some(Case { at, channel: ChannelId(index as u32), text })
+    });
+    cases.collect()
+}
+
+pub(super) fn removed_arguments(run: &Run<'_>) -> Vec<Case> {
+    let cases = run.declarations.iter().filter_map(|declaration| {
+        let argument = removed_argument(&declaration.spec.arguments)?;
+        Some(declaration.case(run, &format!("with `{argument}`")))
+    });
+    cases.collect()
+}
+
+pub(super) fn delayed_exchanges(run: &Run<'_>) -> Vec<Case> {
+    let recording = run.ledger.evidence.recording;
+    let first_channels = first_channels(recording);
+    let cases = recording.requests.iter().filter_map(|request| match &request.change {
+        Some(Change::DeclareExchange(name, spec)) if spec.kind == "x-delayed-message" => {
+            let text = format!("declared exchange {name} with the type `x-delayed-message`");
+            Some(Case { at: request.asked, channel: *first_channels.get(&request.client)?, text })
+        }
+        _ => None,
     });
     cases.collect()
 }
@@ -100,4 +119,12 @@ pub(super) fn quorum_priorities(run: &Run<'_>) -> Vec<Case> {
 pub(super) fn may_be_deleted(run: &Run<'_>, queue: QueueId, from: Time, to: Time) -> bool {
     let removals = run.ledger.evidence.topology.removals(queue);
     removals.iter().any(|removal| removal.cause != RemovalCause::Purge && removal.window.overlaps(from, to))
+}
+
+fn first_channels(recording: &Recording) -> BTreeMap<ClientId, ChannelId> {
+    let mut first_channels = BTreeMap::new();
+    for (index, channel) in recording.channels.iter().enumerate() {
+        first_channels.entry(channel.client).or_insert(ChannelId(index as u32));
+    }
+    first_channels
 }

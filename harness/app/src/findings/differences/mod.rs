@@ -5,6 +5,7 @@
 
 mod declarations;
 mod faults;
+mod redeliveries;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
 use crate::{ledger::Ledger, recording::Time};
 
-const DIFFERENCES: [Difference; 9] = [
+const DIFFERENCES: [Difference; 14] = [
     Difference {
         finding: DEPRECATED,
         topic: "transient non-exclusive queues",
@@ -29,6 +30,37 @@ const DIFFERENCES: [Difference; 9] = [
         find: declarations::global_prefetch,
         advice: "RabbitMQ 4.3 ignores the flag, and limits each consumer that starts later. Set the prefetch with \
                  `global = false`, before `basic.consume`",
+    },
+    Difference {
+        finding: DEPRECATED,
+        topic: "the arguments of version 1 classic queues",
+        find: declarations::removed_arguments,
+        advice: "RabbitMQ 4.3 refuses the declaration. Remove the argument",
+    },
+    Difference {
+        finding: DEPRECATED,
+        topic: "delayed exchanges",
+        find: declarations::delayed_exchanges,
+        advice: "Their plugin needs Mnesia, which RabbitMQ 4.3 has removed. Use a queue with a TTL and a dead-letter \
+                 exchange, or `x-delayed-retry-*` of a quorum queue",
+    },
+    Difference {
+        finding: DEPRECATED,
+        topic: "a delivery limit for nacks",
+        find: redeliveries::counted_nacks,
+        advice: "RabbitMQ 4.3 does not count `basic.nack`, so the message would return without end. Use `basic.reject`",
+    },
+    Difference {
+        finding: DEPRECATED,
+        topic: "a consumer timeout for classic queues",
+        find: redeliveries::classic_timeouts,
+        advice: "On RabbitMQ 4.3, the consumer keeps the message until its channel closes. Use a quorum queue",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "the delivery limit of imported queues",
+        find: redeliveries::missed_dead_letters,
+        advice: "Warren gives an imported queue no default limit. RabbitMQ 4 dead-letters the message",
     },
     Difference {
         finding: OF_WARREN,

@@ -61,6 +61,9 @@ impl<'a> Situations<'a> {
     }
 
     pub fn of(&self, account: &Account<'_>, entry: &Entry) -> Situation {
+        if self.is_over_default_limit(entry) && !self.is_poison(account, entry) {
+            return Situation::OverDefaultLimit;
+        }
         if self.is_expected(account, entry) {
             return Situation::Expected;
         }
@@ -158,6 +161,15 @@ impl<'a> Situations<'a> {
             && undisturbed >= self.conclusion.ending.liveness
             && last.until() <= last.at + self.conclusion.ending.liveness;
         Some(if was_forgotten { Takeback::ForgottenAck } else { Takeback::SlowJob })
+    }
+
+    fn is_over_default_limit(&self, entry: &Entry) -> bool {
+        let recording = self.ledger.evidence.recording;
+        let Some((queue, rules)) = entry.queue.zip(self.rules(entry)) else { return false };
+        recording.is_on_warren
+            && rules.exceeds_default_limit(entry.deliveries)
+            && rules.dead_letter_exchange.is_none()
+            && !self.conclusion.expected.allows("dropped", &recording.queue(queue).name)
     }
 
     fn is_poison(&self, account: &Account<'_>, entry: &Entry) -> bool {

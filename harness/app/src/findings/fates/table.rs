@@ -20,6 +20,8 @@ pub enum Situation {
     DeadLettered,
     /// The message was delivered again and again, and never acked.
     Poison,
+    /// Warren delivered the message again where RabbitMQ's default delivery limit drops it.
+    OverDefaultLimit,
     /// The message was the latest copy of one that its consumer kept publishing again.
     Republished,
     /// The message was on its way when the application was stopped, or a check published it.
@@ -203,7 +205,7 @@ pub fn verdict(situation: Situation, checks: Checks) -> Verdict {
         (AutoAcked(Exposure::Recent), _) | (AutoAcked(Exposure::Backlog), NoEvidence) => Fail(Acks),
         (AutoAcked(Exposure::Backlog), Hold) | (AutoAcked(Exposure::Possible), _) => Warning(Acks),
 
-        (Situation::Poison, _) | (Republished, NoEvidence) => Fail(Finding::Poison),
+        (Situation::Poison | OverDefaultLimit, _) | (Republished, NoEvidence) => Fail(Finding::Poison),
         (Republished, Hold) => Warning(Finding::Poison),
 
         (Held(_, Complete) | Held(Holding::Overtaken, Brief), _) => Fail(Unacked),

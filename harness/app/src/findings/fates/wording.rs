@@ -23,7 +23,10 @@ use crate::{
 
 const USE_MANUAL_ACKS: &str = "Turn off automatic acks, and ack after the work";
 const USE_CONFIRMS: &str = "Turn on publisher confirms (`confirm.select`), and publish unconfirmed messages again";
-const LIMIT_RETRIES: &str = "Limit the retries (`x-delivery-limit`, or the count in `x-death`), and dead-letter the message to a queue that keeps it";
+const LIMIT_RETRIES: &str = "Limit the retries (`x-delivery-limit` with `basic.reject`, or the count in `x-death`), and dead-letter the message to a queue that keeps it";
+const DEFAULT_LIMIT: &str = "Warren kept the message, but a quorum queue of RabbitMQ 4 drops it after 21 deliveries \
+    (from 4.3 on, `basic.nack` does not count). Wait longer between attempts, add a dead-letter exchange, or set \
+    `x-delivery-limit` to -1";
 const RAISE_LIVENESS: &str =
     "In real time, Ferret waits only for `liveness`. If the work is only slow, raise that under `[run]`";
 
@@ -36,6 +39,7 @@ pub fn predicate(situation: Situation) -> &'static str {
             "acked automatically and may never have been processed"
         }
         Situation::Poison => "redelivered again and again and never acked",
+        Situation::OverDefaultLimit => "requeued beyond the default delivery limit of RabbitMQ 4",
         Situation::Republished => "published again and again by a consumer",
         Situation::Held(Holding::Overtaken | Holding::Alone, _) => "delivered and never acked",
         Situation::Held(Holding::Behind, _) => "left behind a delivery that was never acked",
@@ -112,6 +116,9 @@ impl Wording<'_, '_> {
                 self.received(delivery, &format!(", and had not acked it when the broker took it back {held} later"))
             }),
             Situation::Poison => self.poison(account, entry),
+            Situation::OverDefaultLimit => deliveries
+                .next_back()
+                .map(|last| self.received(last, &format!(", after {} earlier deliveries", entry.deliveries - 1))),
             Situation::Republished => {
                 let rounds = self.situations.lineage.descent(account.index).rounds;
                 let text = format!("published {} again, in round {rounds} of a loop", quoted(recording, account.index));
@@ -181,6 +188,7 @@ impl Wording<'_, '_> {
                 let causes = self.causes(consumer);
                 if causes.is_empty() { vec![LIMIT_RETRIES.to_owned()] } else { causes }
             }
+            Situation::OverDefaultLimit => vec![DEFAULT_LIMIT.to_owned()],
             Situation::Republished => vec!["Limit the retries".to_owned(), self.expectation(entry)],
             Situation::Held(holding, wait) => self.held(entry, holding, wait),
             Situation::Left(state, wait) => self.left(entry, state, wait),

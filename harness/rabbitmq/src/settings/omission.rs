@@ -1,0 +1,121 @@
+//! The settings and plugins that a test cluster cannot have, each with its reason.
+
+use std::{fmt, path::Path};
+
+use ferret_model::{Scenario, application::GUEST, rabbitmq::conf::Setting};
+
+use super::Usage;
+
+/// The plugins that serve another messaging protocol, each on its own port.
+pub(super) const OTHER_PROTOCOLS: [&str; 5] =
+    ["rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream", "rabbitmq_web_mqtt", "rabbitmq_web_stomp"];
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Omission {
+    Listener,
+    Tls,
+    Discovery,
+    Log,
+    ClientLogin,
+    ApplicationLogin,
+    Authentication,
+    Definitions,
+    DefaultPolicy,
+    Secret,
+    Variable,
+    File,
+    SharedPort,
+    DisabledPlugin(String),
+}
+
+impl Omission {
+    pub(super) fn of_plugin(name: &str, usage: Usage) -> Option<Self> {
+        if name.starts_with("rabbitmq_peer_discovery_") || name == "rabbitmq_aws" {
+            return Some(Self::Discovery);
+        }
+        if name == "rabbitmq_trust_store" {
+            return Some(Self::Tls);
+        }
+        let has_port = OTHER_PROTOCOLS.contains(&name) || name == "rabbitmq_prometheus";
+        (usage.is_live && has_port).then_some(Self::SharedPort)
+    }
+
+    pub(super) fn of_setting(setting: Setting<'_>, scenario: &Scenario, usage: Usage) -> Option<Self> {
+        let value = setting.value();
+        let parts: Vec<&str> = setting.key.split('.').collect();
+        match parts[..] {
+            _ if parts.iter().any(|part| part.starts_with("ssl")) => Some(Self::Tls),
+            ["listeners", ..] | ["distribution", "listener", ..] | [.., "proxy_protocol"] => Some(Self::Listener),
+            [_, "listeners", ..] | [_, "tcp" | "listener", "ip"] => Some(Self::Listener),
+            ["management", "tcp" | "listener" | "path_prefix", ..] if usage.is_live => Some(Self::Listener),
+            ["cluster_formation", "peer_discovery_backend" | "classic_config" | "dns" | "node_type", ..]
+            | ["cluster_formation", "k8s" | "aws" | "consul" | "etcd" | "node_cleanup", ..] => Some(Self::Discovery),
+
+            // Elections are logged at the level `info`.
+            ["log", "syslog" | "exchange" | "journald", ..] => Some(Self::Log),
+            ["log", .., "level"] if matches!(value, "debug" | "info") => None,
+            ["log", ..] => Some(Self::Log),
+
+            ["default_user" | "default_pass" | "default_vhost" | "default_user_tags", ..]
+            | ["default_permissions" | "default_users", ..] => {
+                Some(if usage.has_application { Self::ApplicationLogin } else { Self::ClientLogin })
+            }
+            [first, ..] if first.starts_with("auth_") || first == "credential_validator" => Some(Self::Authentication),
+            ["management", key, ..] if key.starts_with("oauth_") || key == "disable_basic_auth" => {
+                Some(Self::Authentication)
+            }
+
+            ["load_definitions"] | ["definitions", "local", "path"] if can_load(value, scenario) => None,
+            ["definitions", "import_backend"] if value == "local_filesystem" => None,
+            [.., "load_definitions"] | ["definitions", ..] => Some(Self::Definitions),
+            ["default_policies", ..] if !usage.has_application => Some(Self::DefaultPolicy),
+
+            _ if setting.is_secret() => Some(Self::Secret),
+            _ if value.contains("$(") || value.starts_with("$<") => Some(Self::Variable),
+            [.., last] if ["include", "dir", "directory", "file"].iter().any(|end| last.ends_with(end)) => {
+                Some(Self::File)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// With a plugin, a shovel or a federation link in the file could connect to the user's real brokers.
+fn can_load(path: &str, scenario: &Scenario) -> bool {
+    let path = Path::new(path);
+    scenario.rabbitmq.plugins.is_empty() && path.is_absolute() && path.exists()
+}
+
+/// Returns whether Ferret gives the setting its effect in another way.
+pub(super) fn is_provided(setting: Setting<'_>, scenario: &Scenario, usage: Usage) -> bool {
+    let value = setting.value();
+    let login = scenario.application.credentials.as_ref().filter(|_| usage.has_application);
+    match setting.key {
+        "default_user" => value == login.map_or(GUEST, |login| &login.user),
+        "default_pass" => login.is_some_and(|login| login.password != GUEST),
+        "default_vhost" => value == scenario.application_vhost().unwrap_or("/"),
+        "log.console" => value == "true",
+        key => key.starts_with("listeners.tcp.") && value.rsplit(':').next() == Some("5672"),
+    }
+}
+
+impl fmt::Display for Omission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Listener => "Ferret sets up the listeners of the nodes",
+            Self::Tls => "the nodes have no certificates, and Ferret terminates TLS for them",
+            Self::Discovery => "Ferret forms the cluster itself",
+            Self::Log => "Ferret reads elections and crashes from the log",
+            Self::ClientLogin => "the built-in clients log in as `guest`, to the virtual host `/`",
+            Self::ApplicationLogin => "the application's login is `user`, `password` and `vhost` under `[cluster]`",
+            Self::Authentication => "Ferret's own users need the default authentication",
+            Self::Definitions => "the nodes get the file of `definitions` under `[cluster]`",
+            Self::DefaultPolicy => "the checks know only the policies of `definitions` under `[cluster]`",
+            Self::Secret => "secrets are not copied",
+            Self::Variable => "the nodes do not have your variables and files, so write the value into `rabbitmq-conf`",
+            Self::File => "each node uses only its own folder",
+            Self::SharedPort => "live nodes would all listen on the same port",
+            Self::DisabledPlugin(name) => return write!(f, "the plugin `{name}` is not enabled"),
+        })
+    }
+}
