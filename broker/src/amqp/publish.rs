@@ -71,22 +71,60 @@ impl<P: Platform> Channel<P> {
         planted!(self, {}, BccShown => content.properties = addressing.restore_bcc(&content.properties));
         addressing.rewrite_reply_to(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
         self.wait_for_resources().await;
-        let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
-            return Err(Refusal::no_exchange(&self.full_name(exchange)).into());
-        };
-        groups.retain(|group| !self.cluster().is_in_other_vhost(*group, &self.context.vhost));
+        let groups = self.target_queues(publish, &addressing, barrier).await?;
         let mut routed = Routed { content, addressing, groups };
         if self.transaction.is_some() {
             self.charge_transaction(&mut routed)?;
         } else {
-            self.yield_to_consumers(&routed.groups).await;
-            self.reserve(publish, &routed).await;
+            self.wait_for_targets(publish, &mut routed, barrier).await?;
         }
         match &mut self.transaction {
             Some(transaction) => transaction.publish(publish, routed, &self.context.server.cluster.meta()),
             None => self.submit_routed(publish, routed),
         }
         Ok(())
+    }
+
+    /// Routes the message within its virtual host.
+    ///
+    /// # Errors
+    /// 404 if the exchange does not exist, and 403 if it is internal.
+    async fn target_queues(
+        &mut self,
+        publish: &Publish,
+        addressing: &Addressing,
+        barrier: u64,
+    ) -> Result<Vec<GroupId>, AmqpError> {
+        let Some(mut groups) = self.route(publish, addressing, barrier).await? else {
+            return Err(Refusal::no_exchange(&self.full_name(publish.exchange.as_str())).into());
+        };
+        groups.retain(|group| !self.cluster().is_in_other_vhost(*group, &self.context.vhost));
+        Ok(groups)
+    }
+
+    /// Waits until the target queues can take the message, and routes it again if one of them is deleted meanwhile.
+    /// RabbitMQ routes a blocked publish only after the block, so it too returns the message or finds the new queue.
+    async fn wait_for_targets(
+        &mut self,
+        publish: &Publish,
+        routed: &mut Routed,
+        barrier: u64,
+    ) -> Result<(), AmqpError> {
+        loop {
+            let declared = self.count_declared(&routed.groups);
+            self.yield_to_consumers(&routed.groups).await;
+            self.reserve(publish, routed).await;
+            if self.count_declared(&routed.groups) >= declared {
+                return Ok(());
+            }
+
+            routed.groups = self.target_queues(publish, &routed.addressing, barrier).await?;
+        }
+    }
+
+    fn count_declared(&self, groups: &[GroupId]) -> usize {
+        let meta = self.cluster().meta();
+        groups.iter().filter(|group| meta.queue_of(**group).is_some()).count()
     }
 
     /// Counts a message against the memory limit of open transactions.
@@ -170,7 +208,7 @@ impl<P: Platform> Channel<P> {
         let cluster = self.cluster();
         let limit = self.context.server.config.backlog_max;
         let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > limit;
-        let refused = groups.extract_if(.., overfull).count() > 0;
+        let mut refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
         let fanout = cluster.fanout(&groups, bytes);
         let mut with_bcc = None;
@@ -191,7 +229,9 @@ impl<P: Platform> Channel<P> {
             };
             let sequence = self.cluster().submit_copy(&fanout, group, operation);
             if sequence == 0 {
-                // The queue was just deleted. Treat it as deleted before the publish.
+                // The queue was deleted after the routing, for example during a blocked commit. The outcome is that of
+                // a publish which was pending at the delete.
+                refused |= !group.is_transient();
                 continue;
             }
             operations.push((group, sequence));
