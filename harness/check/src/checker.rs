@@ -10,7 +10,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, seconds},
     },
-    incremental,
+    clients, incremental,
     invariant::{DataLoss, Invariant},
     liveness, queues, raft,
 };
@@ -112,5 +112,6 @@ fn run_checker_on_prefix(ledger: &Ledger<'_>, config: &CheckConfig, name: Invari
 }
 
 pub(crate) fn run_checker(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
-    (name.descriptor().checker)(ledger, config)
+    let descriptor = name.descriptor();
+    clients::add_checks((descriptor.checker)(ledger, config), ledger, descriptor.client_checks)
 }

@@ -6,10 +6,12 @@
 //!
 //! `queues` checks client-visible guarantees, `raft` checks the replicas' logs, and `liveness` checks recovery from
 //! faults. `analysis` holds the shared indexes. [`fifo`] is the algorithm behind `queue-linearizable`. `incremental`
-//! checks a long history while it grows. `invariant` has the descriptor of each invariant.
+//! checks a long history while it grows. `invariant` has the descriptor of each invariant. `clients` has the parts of
+//! the checks that need no internal events of the broker.
 
 mod analysis;
 mod checker;
+mod clients;
 mod compat;
 mod exercises;
 pub mod fifo;
@@ -42,7 +44,7 @@ pub mod internal {
         analysis::{ledger, pairing, participants, queue_rules, verdict},
         checker::{applicable_invariants, check, lock_overlaps},
         incremental::{IncrementalChecker, pruned_history},
-        invariant::needs_only_client_events,
+        invariant::{limit_without_internal_events, needs_only_client_events},
         queues::{
             confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
         },

@@ -27,6 +27,7 @@ mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use consumer_timeout::consumer_timeout_ns;
 use ferret_events::nanos;
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId};
@@ -37,6 +38,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Tally, Witness, seconds},
     },
+    clients::{self, progress::check_waiting_messages, turns::check_fair_turns},
     liveness::{
         blocked::find_blocked_while_empty,
         consumer_timeout::check_consumer_timeout,
@@ -153,12 +155,18 @@ fn check_client_progress(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let settles = check_settle_deadlines(ledger, bound);
     let disconnects = check_disconnects(ledger);
     let timeouts = check_consumer_timeout(ledger);
+    let waits = clients::run(ledger, |ledger, evidence| check_waiting_messages(ledger, evidence, bound));
+    let turns = clients::run(ledger, |ledger, evidence| check_fair_turns(ledger, evidence, bound));
+    let checked = [&deliveries, &settles, &disconnects, &timeouts, &waits, &turns].iter().map(|it| it.checked).sum();
+
     let violation = LivenessCheck::UnsentDelivery
         .found(deliveries.violation)
         .or(LivenessCheck::IgnoredSettle.found(settles.violation))
         .or(LivenessCheck::UnexplainedDisconnect.found(disconnects.violation))
-        .or(LivenessCheck::ConsumerTimeout.found(timeouts.violation));
-    Tally { checked: deliveries.checked + settles.checked + disconnects.checked + timeouts.checked, violation }
+        .or(LivenessCheck::ConsumerTimeout.found(timeouts.violation))
+        .or(waits.violation)
+        .or(LivenessCheck::UnfairDispatch.found(turns.violation));
+    Tally { checked, violation }
 }
 
 /// The results of the liveness checks that also apply during faults, regardless of how the run ends.

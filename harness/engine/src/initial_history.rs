@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use ferret_events::{ClientId, History, Publishing, QueueId, QueueRules};
-use ferret_model::{CONSUMER_TIMEOUT, Publishers, Scenario, skews_clocks};
+use ferret_events::{
+    ClientId, History, Publishing, QueueId, QueueRules,
+    conditions::{Broker, Conditions, Priorities, QueueTraits},
+};
+use ferret_model::{CONSUMER_TIMEOUT, DeadLetterStrategy, Publishers, QueueKind, Scenario, skews_clocks};
 
 use crate::ClientRole;
 
@@ -26,6 +29,7 @@ pub fn empty_history(scenario: &Scenario) -> History {
             .map(millis),
         body_max: scenario.publishers.iter().map(|group| group.body.max).max().filter(|_| scenario.from.is_none()),
         bodies: body_size_ranges(scenario),
+        conditions: conditions(scenario),
         ..History::default()
     }
 }
@@ -64,6 +68,25 @@ pub fn client_roles(scenario: &Scenario) -> Vec<ClientRole> {
         roles.push(ClientRole { name: SETUP_CLIENT.into(), role: "setup" });
     }
     roles
+}
+
+/// Returns the conditions that are known before the run. A client's handshake later identifies the broker.
+fn conditions(scenario: &Scenario) -> Conditions {
+    let queues = scenario.queues.iter().map(|queue| QueueTraits {
+        is_quorum: queue.kind == QueueKind::Quorum,
+        dead_letters_at_least_once: scenario.dead_letter_strategy(queue) == DeadLetterStrategy::AtLeastOnce,
+    });
+
+    let mut priorities = Vec::new();
+    for group in &scenario.publishers {
+        let own = if group.properties { Priorities::Rotating } else { Priorities::Fixed(group.priority) };
+        priorities.extend((0..group.count).map(|_| own));
+    }
+    // A consumer that forwards messages sets all properties.
+    priorities.extend(scenario.consumers.iter().flat_map(|group| (0..group.count).map(|_| Priorities::Rotating)));
+
+    let broker = if scenario.uses_rabbitmq() { Broker::RabbitMq(None) } else { Broker::Warren };
+    Conditions { broker, queues: queues.collect(), priorities, ..Conditions::default() }
 }
 
 /// Returns the minimum and maximum body size for each queue. Empty if no queue has a limit in bytes.

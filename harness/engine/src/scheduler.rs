@@ -206,6 +206,7 @@ impl Scheduler {
         record.description = description;
         record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
+        self.recorder.update_conditions(|conditions| _ = conditions.reach.insert(fault, victims::reach(&action)));
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.read(|history| victims(&action, &roster.members, history)) {
             self.recorder.record(EventKind::FaultHits { fault, victim });

@@ -4,7 +4,7 @@ use ferret_record::{DiskSample, LinkSample};
 use serde::{Deserialize, Serialize};
 use warren_platform::NodeId;
 
-use crate::{ClientId, Event, EventKind, Nanos, PrunedEvents, QueueId, QueueRules, exercise};
+use crate::{ClientId, Event, EventKind, Nanos, PrunedEvents, QueueId, QueueRules, conditions::Conditions, exercise};
 
 /// The events and metadata of a run, as input for the checkers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,8 @@ pub struct History {
     /// Each node's disk usage at the end of the run, in the order of `nodes`. Set only for simulated runs.
     #[serde(default)]
     pub stored_at_end: Vec<Stored>,
+    #[serde(default)]
+    pub conditions: Conditions,
     /// A description of each fault of the timeline.
     pub faults: Vec<String>,
     pub events: Vec<Event>,
@@ -93,6 +95,7 @@ impl History {
             consumer_timeout_ms: self.consumer_timeout_ms,
             body_max: self.body_max,
             bodies: self.bodies.clone(),
+            conditions: self.conditions.clone(),
             faults: self.faults.clone(),
             ..Self::default()
         }

@@ -10,6 +10,7 @@ mod close_reason;
 mod cluster_view;
 #[doc(hidden)]
 pub mod compat;
+pub mod conditions;
 mod event;
 pub mod exercise;
 mod history;

@@ -19,6 +19,8 @@ pub struct Recorder {
     /// The number of leading events whose order is final. New events are inserted after them.
     finalized: Cell<usize>,
     channels: Cell<u32>,
+    channels_lost: Cell<u32>,
+    has_observations: Cell<bool>,
     changes: Cell<u32>,
     /// The number of publish outcomes and deliveries so far.
     progress: Cell<u64>,
@@ -51,6 +53,8 @@ impl Recorder {
             history: RefCell::new(history),
             finalized: Cell::new(0),
             channels: Cell::new(0),
+            channels_lost: Cell::new(0),
+            has_observations: Cell::new(false),
             changes: Cell::new(0),
             progress: Cell::new(0),
             milestones: Cell::default(),
@@ -117,6 +121,12 @@ impl Recorder {
         history.events.insert(position, event);
     }
 
+    /// Adds a fact that became known during the run. It does not enter the trace hash.
+    #[doc(hidden)]
+    pub fn update_conditions(&self, update: impl FnOnce(&mut crate::conditions::Conditions)) {
+        update(&mut self.history.borrow_mut().conditions);
+    }
+
     /// Ends a tick. Later events are placed after all events recorded so far.
     pub fn end_tick(&self) {
         self.finalized.set(self.history.borrow().events.len());
@@ -167,6 +177,8 @@ impl Recorder {
         match kind {
             EventKind::Publish { .. } | EventKind::Temporary { .. } => milestones.published = true,
             EventKind::DrainEnded { .. } => milestones.drained = true,
+            EventKind::ChannelLost { .. } => self.channels_lost.set(self.channels_lost.get() + 1),
+            EventKind::Observed { .. } => self.has_observations.set(true),
             EventKind::PublishOutcome { .. }
             | EventKind::Deliver { .. }
             | EventKind::GetReply { delivery: Some(_), .. } => self.progress.set(self.progress.get() + 1),
@@ -178,6 +190,17 @@ impl Recorder {
     /// Returns the number of publish outcomes and deliveries so far. If it stops growing, the workload has stalled.
     pub fn progress(&self) -> u64 {
         self.progress.get()
+    }
+
+    /// Returns whether clients have opened channels, and the broker reports no internal events.
+    #[doc(hidden)]
+    pub fn sees_only_clients(&self) -> bool {
+        self.channels.get() > 0 && !self.has_observations.get()
+    }
+
+    #[doc(hidden)]
+    pub fn has_open_channels(&self) -> bool {
+        self.channels_lost.get() < self.channels.get()
     }
 
     pub fn milestones(&self) -> Milestones {

@@ -90,6 +90,7 @@ impl EventSink {
 
     fn record(&mut self, batch: &History) {
         self.checker.history().faults.clone_from(&batch.faults);
+        self.checker.history().conditions.clone_from(&batch.conditions);
         batch.events.iter().for_each(|event| self.meter.observe(event));
         self.spool.iter_mut().for_each(|spool| spool.append(&batch.events));
     }

@@ -10,7 +10,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable, LongString},
 };
-use ferret_events::{ClientId, MessageId};
+use ferret_events::{ClientId, MessageId, conditions::Priorities};
 pub use ferret_model::BODY_BYTES_MIN;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -66,8 +66,7 @@ fn properties(message: MessageId) -> BasicProperties {
     persistent()
         .with_content_type("text/plain".into())
         .with_content_encoding("utf-8".into())
-        // A quorum queue reorders messages with a priority above 4.
-        .with_priority((sequence % 5) as u8)
+        .with_priority(Priorities::Rotating.of(message))
         .with_correlation_id(format!("{}/{sequence}", publisher.0).into())
         .with_reply_to("replies".into())
         .with_message_id(format!("{sequence}.{attempt}").into())

@@ -42,6 +42,10 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
     }
     workload.busy.set(workload.busy.get() + 1);
     let began = platform.now();
+    if workload.recorder.sees_only_clients() {
+        wait_for_returns(&platform, &workload).await;
+    }
+
     let mut errors = Vec::new();
     let mut rounds = 0;
     let complete = loop {
@@ -77,6 +81,16 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
     };
     workload.recorder.record(EventKind::DrainEnded { complete, reason: errors.join("; ") });
     workload.busy.set(workload.busy.get() - 1);
+}
+
+/// Waits until the other clients have closed their channels, and the queues have taken back their messages. Without the
+/// broker's logs, only the return of such a message shows that its ack had no effect.
+async fn wait_for_returns<P: Platform>(platform: &P, workload: &WorkloadState) {
+    let deadline = platform.now() + REPLY_TIMEOUT;
+    while workload.recorder.has_open_channels() && platform.now() < deadline {
+        platform.sleep(PHASE_POLL).await;
+    }
+    platform.sleep(IDLE_TIMEOUT).await;
 }
 
 async fn drain_through<P: Platform>(

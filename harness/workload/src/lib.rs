@@ -27,7 +27,9 @@ mod tenant_client;
 use std::{rc::Rc, time::Duration};
 
 pub use ferret_engine::clients::{Phase, WorkloadState};
-use ferret_events::{Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, QueueId};
+use ferret_events::{
+    Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, QueueId, conditions::Broker,
+};
 use ferret_model::ClientKind;
 use tokio::sync::oneshot;
 use warren_platform::{NodeId, Platform};
@@ -127,6 +129,10 @@ impl ClientConfig {
         let declaring = self.record_declare_request(workload);
         let link = Link::connect(self.kind, platform, address, &self.setup).await;
         record_declare_outcome(workload, declaring, link.is_ok());
+
+        if let Ok(Link::Native(link)) = &link {
+            workload.recorder.update_conditions(|conditions| conditions.broker = Broker::from_product(link.product()));
+        }
         link
     }
 

@@ -97,7 +97,7 @@ pub struct Incoming {
     pub consumer: usize,
     pub tag: u64,
     pub redelivered: bool,
-    /// The value of the `x-acquired-count` header.
+    /// The value of the `x-acquired-count` header, or else of `x-delivery-count`.
     pub delivery_count: Option<u32>,
     pub properties: BasicProperties,
     pub body: Vec<u8>,

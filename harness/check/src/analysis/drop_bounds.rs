@@ -1,13 +1,18 @@
 //! Decides from the clients' events whether a queue's TTL or limits can have removed a message.
 //!
 //! Warren's logs show each removal. Without them, a limit that the run never reached must not excuse a loss. Each bound
-//! is generous, so a loss is still excused whenever the limit may have applied.
+//! is generous, so a loss is still excused whenever the limit may have applied. For the built-in clients on a known
+//! broker, `clients::evidence` has tighter bounds.
 
 use std::collections::BTreeMap;
 
-use ferret_events::QueueId;
+use ferret_events::{QueueId, conditions::Broker};
 
-use super::ledger::{Attempt, Ledger, Position};
+use super::{
+    ledger::{Attempt, Ledger, Position},
+    queue_rules::DropSite,
+};
+use crate::clients::vanished::{Onward, may_expire_or_overflow, onward};
 
 /// The bytes of a message's properties that a broker may count towards a limit, at most.
 const PROPERTIES_BYTES_MAX: u64 = 1024;
@@ -22,13 +27,33 @@ struct Usage {
     unseen_returns: u64,
 }
 
-/// Returns whether the message's queue may have dropped or dead-lettered it before any client received it.
-pub(crate) fn may_have_dropped(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
+/// Returns where a message that no client received may have been dropped.
+pub(crate) fn possible_drop_site(ledger: &Ledger<'_>, attempt: &Attempt) -> DropSite {
+    let by_rules = ledger.drop_site(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some());
     let has_logs = !ledger.applied_log().queues.is_empty();
     let is_pruned = ledger.in_pruned_prefix(0);
     if has_logs || is_pruned || attempt.delay.is_some() {
-        return true;
+        return by_rules;
     }
+    if ledger.history.conditions.broker == Broker::Unknown {
+        return if may_have_dropped(ledger, attempt) { by_rules } else { DropSite::Nowhere };
+    }
+
+    let evidence = ledger.evidence();
+    if !evidence.may_drop(ledger, attempt) {
+        return DropSite::Nowhere;
+    }
+    match onward(ledger, &evidence, attempt) {
+        // `dead-letter` warns of these. Returns that no client saw are too weak a reason to accept a loss.
+        Onward::AtMostOnce(_) if may_expire_or_overflow(ledger, &evidence, attempt) => DropSite::Downstream,
+        Onward::Owed { .. } | Onward::AtMostOnce(_) => DropSite::Nowhere,
+        Onward::MayBeRefused => DropSite::Downstream,
+        Onward::MayEnd => by_rules,
+    }
+}
+
+/// Decides from totals over the whole run, which hold for any broker and any client.
+fn may_have_dropped(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
     let usage = ledger.memoize(usage_by_queue).get(&attempt.queue).copied().unwrap_or_default();
     may_have_expired(ledger, attempt)
         || may_have_overflowed(ledger, attempt.queue, usage)

@@ -330,6 +330,11 @@ impl<'h> Ledger<'h> {
         copies.any(|copy| self.receipts_of(copy).any(|receipt| receipt.dead_lettered))
     }
 
+    /// Returns the copy of a publish that belongs to `queue`.
+    pub(crate) fn copy_in(&self, id: MessageId, queue: QueueId) -> Option<&Attempt> {
+        self.attempts[self.copies(id)].iter().find(|copy| copy.queue == queue)
+    }
+
     /// Returns the range of `attempts` that holds the per-queue copies of one publish.
     fn copies(&self, id: MessageId) -> std::ops::Range<usize> {
         let Some(&first) = self.by_id.get(&id) else { return 0..0 };

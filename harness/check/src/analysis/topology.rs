@@ -32,7 +32,7 @@ use ferret_events::{
 use warren_platform::{Observation, Reason};
 
 use crate::analysis::{
-    drop_bounds::may_have_dropped,
+    drop_bounds::possible_drop_site,
     ledger::{Attempt, Ledger, Position},
     queue_rules::DropSite,
     verdict::Witness,
@@ -302,9 +302,9 @@ pub(crate) fn missing_cause(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: P
     if !definitely_enqueued(ledger, attempt, confirmed) {
         return MissingCause::Dropped;
     }
-    match ledger.drop_site(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some()) {
+    match possible_drop_site(ledger, attempt) {
         DropSite::Nowhere => {}
-        _ if !may_have_dropped(ledger, attempt) => {}
+
         DropSite::SourceQueue => return MissingCause::Removed,
         DropSite::Downstream => return MissingCause::Dropped,
     }

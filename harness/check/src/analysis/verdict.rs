@@ -32,6 +32,11 @@ pub(crate) struct Judgement {
 enum Outcome {
     /// The invariant holds, with an optional remark for the user.
     Holds(Option<String>),
+    /// The broker may do what happened, but the user should know. `lost` states the effect.
+    Warning {
+        lost: String,
+        witness: Witness,
+    },
     Violated(Witness),
     Undecided(String),
     NotRecoverable(String),
@@ -101,6 +106,23 @@ impl Judgement {
         Self { checked, outcome: Outcome::NotRecoverable(reason), cases: 0 }
     }
 
+    /// Adds the result of a further check. The first violation wins.
+    pub(crate) fn and(self, tally: Tally) -> Self {
+        let checked = self.checked + tally.checked;
+        match tally.violation {
+            Some(witness) if !self.is_violated() => Self::violated(checked, witness),
+            _ => Self { checked, ..self },
+        }
+    }
+
+    /// Turns a passing result into a warning. Other results are unchanged.
+    pub(crate) fn with_warning(self, lost: String, witness: Witness) -> Self {
+        match self.outcome {
+            Outcome::Holds(_) => Self { outcome: Outcome::Warning { lost, witness }, ..self },
+            _ => self,
+        }
+    }
+
     /// Sets the number of violations found.
     pub(crate) fn cases(self, cases: usize) -> Self {
         Self { cases: cases as u64, ..self }
@@ -139,10 +161,17 @@ impl Judgement {
     pub(crate) fn into_result(self, name: Invariant, ledger: &Ledger<'_>) -> InvariantResult {
         let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
         let checked = self.checked.saturating_add_signed(before);
+        let mut lost = None;
         let (verdict, explanation, witness) = match self.outcome {
+            Outcome::Warning { lost: effect, witness } => {
+                lost = Some(effect);
+                let events = ledger.format_witness(&witness);
+                (InvariantVerdict::Holds, Some(witness.explanation), events)
+            }
             Outcome::Holds(remark) if checked == 0 => (InvariantVerdict::Vacuous, remark, Vec::new()),
             Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
             Outcome::Violated(witness) => {
+                lost = Some(name.impact(self.cases));
                 let events = ledger.format_witness(&witness);
                 (InvariantVerdict::Violated, Some(witness.explanation), events)
             }
@@ -156,7 +185,7 @@ impl Judgement {
             required: true,
             checked,
             unit: name.descriptor().unit.to_owned(),
-            lost: (verdict == InvariantVerdict::Violated).then(|| name.impact(self.cases)),
+            lost,
             explanation,
             witness,
         }

@@ -16,7 +16,8 @@ have something to check. The default, `all`, selects those that the scenario exe
 
 ## Guarantees
 
-RabbitMQ and a live cluster of Warren provide no internal events. An invariant that needs them is *vacuous* there, which
+On RabbitMQ and on a live cluster of Warren, queues are checked [from the clients' events](#checks-from-client-events).
+The output lists an invariant with a limit in the last column as *partly checked*. One with \"no\" is *vacuous* there, which
 fails the run only if the scenario names it. The column for RabbitMQ describes runs with the scenario's own clients. For
 an application, see [findings](findings.md).
 
@@ -26,6 +27,25 @@ an application, see [findings](findings.md).
 
 const EXCUSES: &str = "
 `delivery-limit` is another name for `delivery-count`.
+
+## Checks from client events
+
+These checks run on both brokers. A client cannot see when a queue applies an ack, so they rely on these bounds:
+
+| bound | value |
+|---|---|
+| A settle takes effect, and a delivery arrives, if no fault is recent. | 2 s |
+| A fault can still break a connection after its end. A broker notices a client that is gone. | 15 s |
+| A ready message reaches a consumer with credit, once no fault is active. | `[run] liveness`, at least 5 s |
+
+A queue may take back a delivery from an open channel only if a fault can have disconnected the channel's node. A crash
+or a slow disk can disconnect only its own node. A network fault or a pause can disconnect any node. For a classic
+queue of RabbitMQ, every fault of a node counts.
+
+A delivery to the final drain proves that the message was waiting, so the drain exposes a starved consumer. To expose
+one of several consumers, keep publishing for more than half of the liveness bound after the last fault.
+
+The clients learn RabbitMQ's version in the handshake. On another product, these checks do not run.
 
 ## Excuses
 
@@ -75,11 +95,7 @@ fn the_page_is_current() {
 
 fn guarantee_row(Descriptor { name, guarantee, applies, unit, from_outside, .. }: &Descriptor) -> String {
     let checked = applies.map_or("always".to_owned(), |(condition, _)| format!("if {condition}"));
-    let rabbitmq = match from_outside {
-        FromOutside::Yes => "yes".to_owned(),
-        FromOutside::Partly(limit) => format!("yes, {limit}"),
-        FromOutside::No => "no".to_owned(),
-    };
+    let rabbitmq = rabbitmq_cell(*from_outside);
     format!("| `{name}` | {guarantee} | {checked} | {unit} | {rabbitmq} |\n")
 }
 
@@ -93,6 +109,15 @@ fn excuse_row(Descriptor { name, data_loss, excuses, .. }: &Descriptor) -> Strin
 }
 
 fn check_row(check: &CheckDescriptor) -> String {
-    let [during_faults, rabbitmq] = [check.during_faults, check.from_outside].map(|is| if is { "yes" } else { "no" });
+    let during_faults = if check.during_faults { "yes" } else { "no" };
+    let rabbitmq = rabbitmq_cell(check.from_outside);
     format!("| `{}` | {} | {during_faults} | {rabbitmq} |\n", check.name, check.guarantee)
+}
+
+fn rabbitmq_cell(from_outside: FromOutside) -> String {
+    match from_outside {
+        FromOutside::Yes => "yes".to_owned(),
+        FromOutside::Partly(limit) => format!("yes, {limit}"),
+        FromOutside::No(reason) => format!("no: {reason}"),
+    }
 }

@@ -11,6 +11,7 @@ pub use table::Invariant;
 use crate::{
     CheckConfig,
     analysis::{ledger::Ledger, verdict::Judgement},
+    clients::ClientCheck,
 };
 
 type Checker = fn(&Ledger<'_>, &CheckConfig) -> Judgement;
@@ -21,6 +22,8 @@ type Condition = (&'static str, fn(&History) -> bool);
 pub(crate) struct Descriptor {
     invariant: Invariant,
     pub(crate) checker: Checker,
+    /// The checks of the clients' events that run after `checker`.
+    pub(crate) client_checks: &'static [ClientCheck],
     name: &'static str,
     guarantee: &'static str,
     /// The things that the checker counts, in the plural.
@@ -52,15 +55,25 @@ pub(crate) enum DataLoss {
 
 /// Whether client events are enough for the checker. A live cluster, such as RabbitMQ, provides no others.
 #[derive(Clone, Copy)]
-enum FromOutside {
+pub(crate) enum FromOutside {
     Yes,
-    Partly(#[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))] &'static str),
-    No,
+    /// With the limit of the check.
+    Partly(&'static str),
+    /// With the reason.
+    No(#[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))] &'static str),
 }
 
 /// Returns whether the events of the built-in clients are enough to check all of `invariant`.
 pub fn needs_only_client_events(invariant: Invariant) -> bool {
     matches!(invariant.descriptor().from_outside, FromOutside::Yes)
+}
+
+/// Returns the limit of an invariant that the clients' events check only in part, such as `except for …`.
+pub fn limit_without_internal_events(invariant: Invariant) -> Option<&'static str> {
+    match invariant.descriptor().from_outside {
+        FromOutside::Partly(limit) => Some(limit),
+        FromOutside::Yes | FromOutside::No(_) => None,
+    }
 }
 
 impl Descriptor {
@@ -70,6 +83,7 @@ impl Descriptor {
             invariant,
             checker,
             name: "",
+            client_checks: &[],
             guarantee: "",
             unit: "",
             impact: "",
@@ -78,7 +92,7 @@ impl Descriptor {
             excuses: "",
             data_loss: DataLoss::Excuses,
             needs_message_history: false,
-            from_outside: FromOutside::No,
+            from_outside: FromOutside::No("clients cannot see the replicas' logs"),
         }
     }
 }

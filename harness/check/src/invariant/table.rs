@@ -7,7 +7,11 @@ use ferret_events::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::{DataLoss, Descriptor, FromOutside};
-use crate::{analysis::verdict::Judgement, liveness, queues, raft};
+use crate::{
+    analysis::verdict::Judgement,
+    clients::{active_consumer, counts, limits, overtaking, ownership, requeues, turns, vanished},
+    liveness, queues, raft,
+};
 
 /// A guarantee that the broker must uphold. Scenarios and reports refer to it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -61,9 +65,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact_of_one: Some("1 confirmed message was lost"),
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
             its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. On RabbitMQ, a TTL \
-            excuses it only if that time has passed, and a length limit only if the run published more than that. A \
-            delivery limit excuses it only if the unanswered gets, the subscriptions, and the faults during each \
-            subscription add up to the limit. A loss within these bounds is not detected there.",
+            or limit excuses it only if the run can have reached it while the message was in that queue. The same \
+            applies to each dead-letter queue on its way. A loss within these bounds is not detected there.",
         from_outside: FromOutside::Yes,
         ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },
@@ -105,6 +108,10 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "settled messages",
         impact: "an acknowledged message came back",
         excuses: "A message may be redelivered if its ack was sent but not committed.",
+        from_outside: FromOutside::Partly(
+            "except for a settle shortly before its channel ends or a fault disconnects it",
+        ),
+        client_checks: &[ownership::check_settled_stay_away],
         ..Descriptor::new(Invariant::NoAckResurrection, |ledger, _| queues::ownership::no_ack_resurrection(ledger))
     },
     Descriptor {
@@ -114,6 +121,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a message was given to two consumers at once",
         excuses: "A client that is cut off may still hold a message that the queue has reassigned.",
         needs_message_history: true,
+        from_outside: FromOutside::Partly("except where a fault may have disconnected the consumer"),
+        client_checks: &[ownership::check_single_holder],
         ..Descriptor::new(Invariant::SingleOwner, |ledger, _| queues::ownership::single_owner(ledger))
     },
     Descriptor {
@@ -133,9 +142,11 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "requeued messages are served from their original position",
         unit: "assignments",
         impact: "requeued messages came back out of order",
-        excuses: "Queues with priorities.",
+        excuses: "Queues with priorities. A quorum queue of RabbitMQ serves messages in the order of their return, \
+            and without a delivery limit it puts a nacked message last.",
         needs_message_history: true,
-        from_outside: FromOutside::Partly("only while one channel consumes from the queue"),
+        from_outside: FromOutside::Partly("only among the deliveries to one channel"),
+        client_checks: &[requeues::check_returned_order, overtaking::check_returned_first],
         ..Descriptor::new(Invariant::RequeueOrder, |ledger, _| queues::requeue::requeue_order(ledger))
     },
     Descriptor {
@@ -144,9 +155,10 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             is enforced",
         unit: "assignments and redeliveries",
         impact: "a message's delivery count is wrong",
-        excuses: "An assignment that the channel declined does not count.",
+        excuses: "An assignment that the channel declined does not count. From RabbitMQ 4.3 on, neither does a nack.",
         needs_message_history: true,
-        from_outside: FromOutside::Partly("only from the `x-delivery-count` header"),
+        from_outside: FromOutside::Partly("except for a count that rises too fast during a fault"),
+        client_checks: &[counts::check_counts],
         ..Descriptor::new(Invariant::DeliveryCount, |ledger, _| queues::delivery_count::delivery_count(ledger))
     },
     Descriptor {
@@ -157,6 +169,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "A settle may have no effect if the message was already requeued, or the channel ended without a \
             clean close.",
         needs_message_history: true,
+        from_outside: FromOutside::Partly("only by whether the message is delivered again"),
+        client_checks: &[vanished::check_returned_messages],
         ..Descriptor::new(Invariant::SettleApplied, |ledger, _| queues::settles::settle_applied(ledger))
     },
     Descriptor {
@@ -164,7 +178,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "no consumer holds more unsettled deliveries than its prefetch",
         unit: "limited deliveries",
         impact: "a consumer got more messages than its prefetch allows",
-        excuses: "Replies to `basic.get` and deliveries to no-ack consumers do not count.",
+        excuses: "Replies to `basic.get` and deliveries to no-ack consumers do not count. On RabbitMQ, neither \
+            does a delivery that the queue took back during a fault that can disconnect the consumer's node.",
         data_loss: DataLoss::NeverExcuses,
         from_outside: FromOutside::Partly("except for deliveries after `cancel-ok`"),
         ..Descriptor::new(Invariant::Prefetch, |ledger, _| queues::prefetch::prefetch(ledger))
@@ -176,7 +191,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a publish got a missing, duplicate or wrong outcome",
         excuses: "Confirms may arrive in any order, and may cover several publishes.",
         data_loss: DataLoss::NeverExcuses,
-        from_outside: FromOutside::Partly("except for nacks without a cause"),
+        from_outside: FromOutside::Partly("except for nacks near a fault or a length limit"),
+        client_checks: &[limits::check_nacks],
         ..Descriptor::new(Invariant::ConfirmProtocol, |ledger, _| queues::confirms::confirm_protocol(ledger))
     },
     Descriptor {
@@ -249,6 +265,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "lock acquisitions",
         impact: "two clients had the lock at once",
         excuses: "A client that is cut off may believe that it still holds the lock.",
+        from_outside: FromOutside::Partly("except where a fault may have disconnected the consumer"),
+        client_checks: &[ownership::check_lock_holder],
         ..Descriptor::new(Invariant::Lock, |ledger, _| queues::lock::lock(ledger))
     },
     Descriptor {
@@ -260,8 +278,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             history.rules.iter().any(|rules| rules.dead_letters.is_some())
         })),
         excuses: "Duplicates. A message that the target enqueued and then dropped, or lost to a purge or a no-ack \
-            consumer.",
-        from_outside: FromOutside::Partly("only the `x-death` header and `reject-publish-dlx`"),
+            consumer. If a queue of RabbitMQ dead-letters at most once, a loss during a fault is a warning.",
+        from_outside: FromOutside::Partly("except for dead letters that their target may have refused or dropped"),
         ..Descriptor::new(Invariant::DeadLetter, |ledger, _| queues::dead_letter::dead_letter(ledger))
     },
     Descriptor {
@@ -274,7 +292,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
                 || history.publishing.iter().any(|options| options.ttl_ms.is_some())
         })),
         excuses: "Delivery up to 1 s late, expiry up to 5 s late, periods with faults, and runs with clock faults.",
-        from_outside: FromOutside::Partly("only late deliveries of messages with their own TTL"),
+        from_outside: FromOutside::Partly("except for a late expiry without a delivery"),
+        client_checks: &[limits::check_expiry],
         ..Descriptor::new(Invariant::Ttl, |ledger, _| queues::expiry::ttl(ledger))
     },
     Descriptor {
@@ -295,6 +314,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "messages delivered by priority",
         impact: "a message was served before one of a higher priority",
         applies: Some(("a queue has `priorities`", |history| history.rules.iter().any(|rules| rules.priorities > 0))),
+        from_outside: FromOutside::Partly("only among the deliveries to one channel"),
+        client_checks: &[overtaking::check_priorities],
         ..Descriptor::new(Invariant::Priority, |ledger, _| queues::dispatch_order::priority(ledger))
     },
     Descriptor {
@@ -303,6 +324,10 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "messages delivered to the active consumer",
         impact: "two consumers were active at once",
         applies: Some(("a queue has `single-active`", |history| history.rules.iter().any(|rules| rules.single_active))),
+        from_outside: FromOutside::Partly(
+            "except where a fault may have disconnected the consumer, or another has a higher priority",
+        ),
+        client_checks: &[active_consumer::check_one_active],
         ..Descriptor::new(Invariant::SingleActiveConsumer, |ledger, _| {
             queues::dispatch_order::single_active_consumer(ledger)
         })
@@ -315,7 +340,10 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         applies: Some(("a queue has a length or byte limit", |history| {
             history.rules.iter().any(|rules| rules.length_max.is_some() || rules.bytes_max.is_some())
         })),
-        excuses: "A `reject-publish` queue may exceed its limit through requeues.",
+        excuses: "A `reject-publish` queue may exceed its limit through requeues. A quorum queue of RabbitMQ may \
+            accept publishes for 2 s after it is full.",
+        from_outside: FromOutside::Partly("only for the messages that are delivered later"),
+        client_checks: &[limits::check_length],
         ..Descriptor::new(Invariant::MaxLength, |ledger, _| queues::length::max_length(ledger))
     },
     Descriptor {
@@ -327,6 +355,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             history.events.iter().any(|event| matches!(event.kind, EventKind::ConsumerPriority { .. }))
         })),
         excuses: "Queues with a single active consumer.",
+        from_outside: FromOutside::Partly("only for credit that is unused for 4 s"),
+        client_checks: &[turns::check_consumer_priorities],
         ..Descriptor::new(Invariant::ConsumerPriority, |ledger, _| liveness::consumer_priority(ledger))
     },
     Descriptor {
@@ -364,7 +394,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "obligations",
         impact: "the cluster failed to make progress",
         excuses: "Faults left the cluster or a group without a majority at the end.",
-        from_outside: FromOutside::Partly("only the checks marked below"),
+        from_outside: FromOutside::Partly("only for the progress that clients can observe"),
         ..Descriptor::new(Invariant::Liveness, liveness::liveness)
     },
     Descriptor {
@@ -377,6 +407,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             queues::two_priorities::applies,
         )),
         excuses: "While a requeued message is ready, only the order within each level is checked.",
+        from_outside: FromOutside::Partly("except for the ratio of the two levels"),
+        client_checks: &[overtaking::check_quorum_levels],
         ..Descriptor::new(Invariant::QuorumPriority, |ledger, _| queues::two_priorities::quorum_priority(ledger))
     },
     Descriptor {
@@ -386,6 +418,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a graceful stop affected clients like a crash",
         applies: Some(("a node of the current version is asked to stop", queues::graceful_stop::applies)),
         excuses: "Another fault within 10 s, a node that is down or starting, or a stop that ran into a timeout.",
+        from_outside: FromOutside::No("it describes Warren's shutdown"),
         ..Descriptor::new(Invariant::GracefulStop, |ledger, _| queues::graceful_stop::graceful_stop(ledger))
     },
     Descriptor {
@@ -395,6 +428,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a user reached data without permission",
         applies: Some(("a simulated scenario names it, which adds the tenant client", |_| false)),
         excuses: "A missing message after a permitted request without an answer, or after a loss of fsynced data.",
+        from_outside: FromOutside::No("the tenant client runs only on Warren"),
         // The result of `check_tenants` replaces this one.
         ..Descriptor::new(Invariant::TenantIsolation, |_, _| Judgement::holds(0))
     },
@@ -405,6 +439,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a drained node was not safe to stop",
         applies: Some(("a step drains a node", |_| false)),
         excuses: "A drain of under 7 s or of several nodes, or another fault during it or up to 10 s before.",
+        from_outside: FromOutside::No("it describes Warren's maintenance mode"),
         // The result of `check_drains` replaces this one.
         ..Descriptor::new(Invariant::GracefulDrain, |_, _| Judgement::holds(0))
     },
@@ -415,6 +450,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "the broker gave a wrong answer",
         applies: Some(("a simulated scenario names it, which adds the model client", |_| false)),
         excuses: "An exercise that overlaps a fault, a leader change, a snapshot transfer or the final drain.",
+        from_outside: FromOutside::No("the model client runs only on Warren"),
         // The result of `check_exercises` replaces this one.
         ..Descriptor::new(Invariant::AmqpModel, |_, _| Judgement::holds(0))
     },

@@ -157,7 +157,7 @@ fn stalls(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
 }
 
 /// Returns the run's consumer timeout in nanoseconds, or `u64::MAX` if it is disabled.
-fn consumer_timeout_ns(ledger: &Ledger<'_>) -> u64 {
+pub(crate) fn consumer_timeout_ns(ledger: &Ledger<'_>) -> u64 {
     match ledger.history.consumer_timeout_ms {
         None => nanos(CONSUMER_TIMEOUT),
         Some(0) => u64::MAX,

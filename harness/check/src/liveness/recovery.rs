@@ -14,6 +14,7 @@ use super::{
     exited_nodes::NodeExit,
     starvation::{ConsumerKey, Holder},
     stuck_dead_letters::check_dead_letters_forwarded,
+    unanswered::blocked_intervals,
 };
 use crate::{
     LivenessCheck,
@@ -75,8 +76,18 @@ impl RecoveryChecker<'_, '_> {
 
     pub(super) fn check_publish_outcomes(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
+        let blocked = blocked_intervals(ledger);
         for attempt in &ledger.attempts {
-            let deadline = self.deadline.max(ledger.time(attempt.published).0.saturating_add(self.timeout));
+            let mut deadline = self.deadline.max(ledger.time(attempt.published).0.saturating_add(self.timeout));
+            if attempt.outcome.is_some_and(|(_, at)| ledger.time(at).0 > deadline) {
+                // The broker does not read a blocked connection, so the blocked part of the bound is granted again.
+                let start = deadline - self.timeout;
+                let intervals = blocked.get(&attempt.channel).into_iter().flatten();
+                let blocked_ns: u64 =
+                    intervals.map(|&(from, to)| to.min(deadline).saturating_sub(from.max(start))).sum();
+                deadline = (deadline + blocked_ns.min(self.timeout)).min(self.end);
+            }
+
             let lost = ledger.channels.get(&attempt.channel).and_then(|channel| channel.lost);
             if deadline > self.end || lost.is_some_and(|at| ledger.time(at).0 <= deadline) {
                 continue;

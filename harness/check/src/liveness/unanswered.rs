@@ -56,7 +56,7 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
 }
 
 /// The intervals from `connection.blocked` to `connection.unblocked`, in order, in nanoseconds.
-fn blocked_intervals(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
+pub(super) fn blocked_intervals(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
     let mut intervals: BTreeMap<ChannelId, Vec<(u64, u64)>> = BTreeMap::new();
     for (_, event) in ledger.external_events() {
         match event.kind {

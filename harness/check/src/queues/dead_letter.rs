@@ -23,6 +23,7 @@ use crate::{
         unreceived::Unreceived,
         verdict::{Judgement, Tally, Witness},
     },
+    clients::{self, dead_letters, vanished},
     queues::confirmed_loss::conclusive_drain,
 };
 
@@ -42,6 +43,19 @@ struct DeadLetter {
 }
 
 pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
+    let judgement = clients::add_checks(
+        check_logs_and_routes(ledger),
+        ledger,
+        &[dead_letters::check_causes, vanished::check_dead_letters_arrive],
+    );
+
+    let Tally { checked: count, violation } = clients::run(ledger, vanished::find_permitted_losses);
+    let Some(witness) = violation else { return judgement };
+    let lost = if count == 1 { "1 dead letter was lost".to_owned() } else { format!("{count} dead letters were lost") };
+    judgement.and(Tally::holds(count)).with_warning(lost, witness)
+}
+
+fn check_logs_and_routes(ledger: &Ledger<'_>) -> Judgement {
     let letters = collect_dead_letters(ledger);
     let headers = check_death_headers(ledger, &letters);
     let refused = check_reject_publish_dlx(ledger);

@@ -7,9 +7,11 @@
 //! [`super::ownership`] checks the exact counts in the queue's log. The client-side check uses the `x-delivery-count`
 //! header: two deliveries of a message never have the same count, and a delivery that was definitely dispatched later
 //! has the higher count. A first delivery has no header and counts as 0. A redelivery without the header is ignored.
+//! From RabbitMQ 4.3 on, a nack leaves the count as it is. See also [`crate::clients::counts`].
 
 use std::collections::BTreeMap;
 
+use ferret_events::conditions::Broker;
 use warren_platform::{Observation, Reason};
 
 use crate::{
@@ -86,6 +88,8 @@ fn check_received_counts(ledger: &Ledger<'_>) -> Tally {
         // Skip dead letters, because the count restarts in the target queue.
         let here = ledger.receipts_of(attempt).filter(|receipt| receipt.queue == attempt.queue && receipt.is_direct());
         let counted: Vec<(&Receipt, u32)> = here.filter_map(|receipt| Some((receipt, count_of(receipt)?))).collect();
+        let must_rise = !matches!(ledger.history.conditions.broker, Broker::RabbitMq(_))
+            || ledger.promises(attempt.queue).counts_every_return;
         let mut by_count: BTreeMap<u32, &Receipt> = BTreeMap::new();
         let mut by_channel: BTreeMap<_, (&Receipt, u32)> = BTreeMap::new();
         // The highest count so far, after each receipt.
@@ -99,7 +103,7 @@ fn check_received_counts(ledger: &Ledger<'_>) -> Tally {
                 .flatten()
                 .find(|(_, earlier)| *earlier > count);
             // `no-fresh-duplicate` reports two deliveries with a count of 0.
-            let same = by_count.get(&count).filter(|_| count > 0).map(|earlier| (*earlier, count));
+            let same = by_count.get(&count).filter(|_| count > 0 && must_rise).map(|earlier| (*earlier, count));
             if let Some((earlier, known)) = lower.or(same) {
                 let explanation = format!(
                     "{} was delivered to {} at {} with a delivery count of {known}, and to {} at {} with {count}",

@@ -16,7 +16,7 @@ use crate::analysis::{
 };
 
 pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
-    let mut latest: BTreeMap<(ChannelId, QueueId, ChannelId), (Position, Position)> = BTreeMap::new();
+    let mut latest: BTreeMap<(ChannelId, QueueId, ChannelId, u8), (Position, Position)> = BTreeMap::new();
     let mut checked = 0;
     for (number, receipt) in ledger.receipts.iter().enumerate().filter(|(_, receipt)| receipt.is_fresh()) {
         let Some(index) = receipt.attempt else { continue };
@@ -28,7 +28,7 @@ pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
             continue;
         }
         let here = (attempt.published, receipt.received);
-        match latest.entry((attempt.channel, receipt.queue, receipt.channel)) {
+        match latest.entry((attempt.channel, receipt.queue, receipt.channel, ledger.level(attempt))) {
             Entry::Vacant(entry) => {
                 entry.insert(here);
             }

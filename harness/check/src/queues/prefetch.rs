@@ -1,8 +1,9 @@
 //! `prefetch`: a consumer never holds more unsettled deliveries than its prefetch limit (AMQP 0-9-1, `basic.qos`).
 //!
 //! A delivery counts from its receipt until the client writes the settle to the socket. The broker receives the settle
-//! later, so a correct broker never exceeds the limit by this count. A message that the broker revoked when it declared
-//! the node lost still counts until the client settles it. Replies to `basic.get` do not count.
+//! later, so a correct broker never exceeds the limit by this count. A message that Warren revoked when it declared
+//! the node lost still counts until the client settles it. RabbitMQ frees its credit at once. Replies to `basic.get` do
+//! not count.
 //!
 //! Several consumers of one queue on one channel are checked against the sum of their limits. All consumers of a
 //! channel are checked against the shared limit, if any. A consumer must receive nothing after `cancel-ok`.
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind, QueueId, Settle};
 
+use super::confirmed_loss::conclusive_drain;
 use crate::analysis::{
     ledger::{Ledger, Position, Receipt},
     verdict::{Judgement, Witness},
@@ -60,7 +62,8 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                 if !all && *count <= consumer_limit {
                     continue;
                 }
-                let holding = tags.values().map(|&index| &ledger.receipts[index]);
+                let counted = tags.values().filter(|index| !may_be_taken_back(ledger, **index, at));
+                let holding = counted.map(|&index| &ledger.receipts[index]);
                 let holding: Vec<&Receipt> = holding.filter(|receipt| all || receipt.queue == queue).collect();
                 let (limit, of, consumers) = match all {
                     true => (shared_limit, String::new(), " for all its consumers"),
@@ -105,6 +108,24 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
         }
     }
     Judgement::holds(checked)
+}
+
+/// Returns whether RabbitMQ may have taken the delivery back before `now`. That needs a fault which can disconnect the
+/// consumer's node, and the message must then be delivered again, unless its queue can have removed it.
+fn may_be_taken_back(ledger: &Ledger<'_>, index: usize, now: Position) -> bool {
+    let Receipt { channel, queue, received, .. } = ledger.receipts[index];
+    if !ledger.promises(queue).frees_revoked_credit {
+        return false;
+    }
+
+    let evidence = ledger.evidence();
+    let Some(seen) = evidence.seen(ledger, index) else { return false };
+    let may_have_returned = seen.attempt.receipts.len() > 1
+        || evidence.may_drop(ledger, seen.attempt)
+        || evidence.may_be_emptied(queue)
+        || !ledger.promises(queue).is_replicated
+        || conclusive_drain(ledger).is_err();
+    may_have_returned && evidence.disturbances.may_disconnect(ledger, channel, queue, ledger.span(received, now))
 }
 
 fn delivery_after_cancel(ledger: &Ledger<'_>, receipt: usize, ended: Position) -> Witness {

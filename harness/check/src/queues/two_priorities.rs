@@ -1,6 +1,6 @@
 //! The two priority levels of a quorum queue without `x-max-priority`: 0 to 4 are normal, and the rest are high.
 //!
-//! Such a queue is FIFO until it holds both levels. Only its log shows the level of a message.
+//! Such a queue is FIFO until it holds both levels. Its log shows the level of each message.
 //!
 //! `quorum-priority` checks the order of assignments. Each level is FIFO, and a normal message never overtakes a high
 //! one. While high messages wait behind an older normal one, exactly two of any three assignments are high. Requeues
@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_events::{EventKind, History, QueueId};
+use ferret_events::{EventKind, History, QueueId, conditions::Priorities};
 use warren_platform::{GroupId, Observation};
 
 use super::dispatch_order::ReadyMessages;
@@ -19,6 +19,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },
+    clients::promises::NORMAL_PRIORITY_MAX,
 };
 
 /// The levels as [`Observation::Ranked`] reports them.
@@ -36,6 +37,15 @@ pub(crate) fn quorum_priority(ledger: &Ledger<'_>) -> Judgement {
 
 /// Returns whether a queue has received a message of the high level, possibly among the pruned events.
 pub(crate) fn applies(history: &History) -> bool {
+    let is_high = |it: &Priorities| matches!(*it, Priorities::Fixed(priority) if priority > NORMAL_PRIORITY_MAX);
+    if history.conditions.priorities.iter().any(is_high) {
+        let ledger = Ledger::new(history);
+        if !ledger.has_logs() {
+            let mut queues = (0..).map(QueueId).take(history.queues.len());
+            return queues.any(|queue| ledger.rules(queue).priorities == 0 && ledger.has_mixed_levels(queue));
+        }
+    }
+
     let name = Invariant::QuorumPriority.name();
     let is_ranked =
         |kind: &EventKind| matches!(kind, EventKind::Observed { observation: Observation::Ranked { .. }, .. });
@@ -113,7 +123,9 @@ impl Ledger<'_> {
 
     /// Returns whether priorities exempt the queue from FIFO order.
     pub(crate) fn is_ordered_by_priority(&self, queue: QueueId) -> bool {
-        self.rules(queue).priorities > 0 || self.memoize(reordered_queues).contains(&queue)
+        self.rules(queue).priorities > 0
+            || self.memoize(reordered_queues).contains(&queue)
+            || !self.has_logs() && self.has_mixed_levels(queue)
     }
 }
 

@@ -355,3 +355,14 @@ fn a_group_that_one_node_has_closed_must_still_have_a_leader_and_be_kept() {
     // All nodes closed the group, which means that the queue was deleted.
     end([N1, N2, N3].into_iter().fold(stepped(), closed)).accepted(Liveness);
 }
+
+#[test]
+fn the_time_for_which_a_publisher_is_blocked_extends_the_bound() {
+    let confirmed = |story: Story| story.wait(3).confirm(m(1)).wait(20).drained();
+    let published = || story().publish(m(1)).healed();
+    let blocked =
+        published().event(EventKind::Blocked { channel: PUB }).wait(3).event(EventKind::Unblocked { channel: PUB });
+
+    confirmed(blocked).accepted(Invariant::Liveness);
+    confirmed(published().wait(3)).rejected(Invariant::Liveness, "[liveness/unanswered-publish]");
+}

@@ -8,6 +8,7 @@ mod compat;
 mod confirms;
 mod false_positives;
 mod fifo;
+mod from_clients;
 mod graceful_stop;
 mod ignored_settles;
 mod leaderless;

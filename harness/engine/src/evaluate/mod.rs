@@ -9,7 +9,7 @@ pub(crate) mod verdict;
 use std::mem;
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_events::simulation::SimError;
+use ferret_events::{conditions::Conditions, simulation::SimError};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_record::{
     InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Standstill, Verdict, violated,
@@ -51,6 +51,8 @@ pub fn evaluate(mut evaluation: Evaluation<'_>) -> RunOutput {
     if matches!(evaluation.clients, Clients::Application { .. }) {
         let role = |name: &String| ClientRole { name: name.clone(), role: "application" };
         raw.roles = raw.history.clients.iter().map(role).collect();
+        // The conditions describe the scenario's queues and built-in clients, not those of the application.
+        raw.history.conditions = Conditions::default();
     }
     let metrics = RunMetrics::of(&raw.history, &raw.roles);
     evaluate_measured(evaluation, metrics)
@@ -178,6 +180,9 @@ impl Evaluator<'_> {
         if let Some(bug) = self.raw.destroyed_by {
             let of_broker = results.iter_mut().filter(|result| Invariant::from_name(&result.name).is_some());
             of_broker.for_each(|result| bug.excuse(result));
+        }
+        if self.raw.from_outside && !self.has_application {
+            unchecked::note_limits(&mut results);
         }
         self.record.invariants = results;
     }

@@ -1,7 +1,10 @@
 //! Reports the expectations that a run cannot check. Only simulated Warren shows its internal state, and the
 //! invariants about the built-in clients do not apply to an application.
 
-use ferret_check::{Invariant, internal::needs_only_client_events};
+use ferret_check::{
+    Invariant,
+    internal::{limit_without_internal_events, needs_only_client_events},
+};
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict};
 
@@ -45,6 +48,15 @@ pub(super) fn excuse(
         explanation: Some("Use `ferret run` with the built-in clients for that".to_owned()),
         ..holding("not-checked", "the run tests everything that the scenario names", 1, "scenario")
     }));
+}
+
+/// States the limit of each invariant that holds as far as clients can tell.
+pub(super) fn note_limits(results: &mut [InvariantResult]) {
+    for result in results.iter_mut().filter(|it| it.verdict == InvariantVerdict::Holds && !it.is_warning()) {
+        let Some(limit) = Invariant::from_name(&result.name).and_then(limit_without_internal_events) else { continue };
+        let remark = result.explanation.take().map(|remark| remark + "; ").unwrap_or_default();
+        result.explanation = Some(format!("{remark}partly checked, {limit}"));
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_events::{ClientId, History, Victim};
+use ferret_events::{ClientId, History, Victim, conditions::Reach};
 use ferret_model::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
@@ -23,6 +23,34 @@ pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &H
             BTreeSet::new()
         }
         action => target_nodes(action).into_iter().map(Victim::Node).collect(),
+    }
+}
+
+/// Returns whose consumers `action` can disconnect from their queues.
+pub(super) fn reach(action: &Action<ResolvedTargets>) -> Reach {
+    match action {
+        Action::Kill { .. }
+        | Action::PowerLoss { .. }
+        | Action::Wipe { .. }
+        | Action::Restart { .. }
+        | Action::RollingRestart { .. }
+        | Action::DiskStall { .. }
+        | Action::DiskSlow { .. }
+        | Action::Operate { .. }
+        | Action::Heal
+        | Action::Client { .. }
+        | Action::Process(_)
+        | Action::Trouble { trouble: MachineFault::AimedPowerLoss, .. } => Reach::Targets,
+        // A node that was paused or slow, or whose clock jumped, may consider the others lost.
+        Action::Partition(_)
+        | Action::OneWay { .. }
+        | Action::Reset(_)
+        | Action::Pause { .. }
+        | Action::Weather { .. }
+        | Action::FrameLoss { .. }
+        | Action::BlackHole { .. }
+        | Action::Flap { .. }
+        | Action::Trouble { .. } => Reach::Links,
     }
 }
 

@@ -86,6 +86,7 @@ impl History {
             consumer_timeout_ms: self.consumer_timeout_ms,
             body_max: self.body_max,
             bodies: self.bodies.clone(),
+            conditions: crate::conditions::Conditions::default(),
             stored_at_end: self.stored_at_end.clone(),
             faults: self.faults.clone(),
             samples: self.samples.clone(),

@@ -400,6 +400,7 @@ fn try_write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
         "consumer_timeout_ms": history.consumer_timeout_ms,
         "body_max": history.body_max,
         "bodies": history.bodies,
+        "conditions": history.conditions,
         "stored_at_end": history.stored_at_end,
         "faults": history.faults,
         "trace_hash": record.trace_hash,

@@ -185,6 +185,8 @@ struct HistoryHeader {
     bodies: Vec<[u64; 2]>,
     #[serde(default)]
     stored_at_end: Vec<ferret_events::Stored>,
+    #[serde(default)]
+    conditions: ferret_events::conditions::Conditions,
     /// The run's trace hash. Files from older versions lack this field and the event count.
     trace_hash: Option<String>,
     events: Option<usize>,
@@ -199,8 +201,28 @@ impl HistoryHeader {
     fn into_history(self) -> History {
         let Self { clients, queues, nodes, faults, locks, exchanges, .. } = self;
         let history = History { clients, queues, nodes, faults, locks, exchanges, ..History::default() };
-        let Self { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, bodies, stored_at_end, .. } = self;
-        History { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, bodies, stored_at_end, ..history }
+        let Self {
+            rules,
+            publishing,
+            skewed_clocks,
+            consumer_timeout_ms,
+            body_max,
+            bodies,
+            stored_at_end,
+            conditions,
+            ..
+        } = self;
+        History {
+            rules,
+            publishing,
+            skewed_clocks,
+            consumer_timeout_ms,
+            body_max,
+            bodies,
+            stored_at_end,
+            conditions,
+            ..history
+        }
     }
 }
 

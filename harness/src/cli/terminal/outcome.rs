@@ -6,7 +6,7 @@ use std::{
     fmt::Write,
 };
 
-use ferret_check::Invariant;
+use ferret_check::{Invariant, internal::limit_without_internal_events};
 use ferret_model::findings::BROKER_CRASHES;
 use ferret_reports::{
     InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, internal::simulated_brokers,
@@ -65,6 +65,7 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
     let passed =
         record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
     passed
+        .filter(|it| !it.is_warning() || it.name != Invariant::DeadLetter.name())
         .filter(move |it| counting.contains(&&*it.name) || ["app-patience", BROKER_CRASHES].contains(&&*it.name))
         .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
 }
@@ -147,9 +148,31 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             }
         }
     }
-    text + &chaos(records, style)
+    text + &partly_checked(records, verbose, style)
+        + &chaos(records, style)
         + &assertions::coverage(records, style)
         + &warnings(records.iter().copied(), false, style)
+}
+
+/// Names the invariants that hold only as far as the built-in clients can tell. `verbose` adds the limit of each.
+fn partly_checked(records: &[&RunRecord], verbose: bool, style: Style) -> String {
+    let limits: BTreeMap<&str, &str> = records
+        .iter()
+        .filter(|record| record.broker.is_some() || record.simulated_rabbitmq().is_some())
+        .flat_map(|record| &record.invariants)
+        .filter(|result| result.verdict == InvariantVerdict::Holds && result.explanation.is_some())
+        .filter_map(|result| Some((&*result.name, limit_without_internal_events(Invariant::from_name(&result.name)?)?)))
+        .collect();
+    if limits.is_empty() {
+        return String::new();
+    }
+
+    let lines = if verbose {
+        limits.iter().map(|(name, limit)| format!("{name}, {limit}")).collect()
+    } else {
+        vec![limits.into_keys().collect::<Vec<_>>().join(", ")]
+    };
+    lines.iter().map(|line| wrapped("  partly checked  ", line, style.width) + "\n").collect()
 }
 
 /// Formats each warning with its explanation, once per scenario. `named` adds the scenario's name.

@@ -277,9 +277,10 @@ fn consumer_number(tag: &str) -> usize {
     number.and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-/// Returns the delivery count from the `x-acquired-count` header.
+/// Returns how often the message has returned to its queue. Before 4.3, RabbitMQ sends that as `x-delivery-count`.
 pub(super) fn delivery_count(headers: &FieldTable) -> Option<u32> {
-    match headers.inner().get("x-acquired-count")? {
+    let headers = headers.inner();
+    match headers.get("x-acquired-count").or_else(|| headers.get("x-delivery-count"))? {
         AMQPValue::LongLongInt(count) => u32::try_from(*count).ok(),
         AMQPValue::LongInt(count) => u32::try_from(*count).ok(),
         AMQPValue::LongUInt(count) => Some(*count),

@@ -1,0 +1,248 @@
+//! Decides whether a queue's TTL or limits can have removed a message.
+//!
+//! A rule excuses a missing message only if the run can have reached it while the message was in the queue. The message
+//! had left once the queue was seen empty, or had served a message that was behind it.
+
+use std::collections::BTreeMap;
+
+use ferret_events::{PublishOutcome, QueueId};
+use warren_platform::Reason;
+
+use super::{
+    Evidence, LATENCY_MAX_NS,
+    spans::{Span, Spans},
+};
+use crate::analysis::ledger::{Attempt, Ledger};
+
+/// The bytes of a message's properties that a broker may count towards a limit, at most.
+const PROPERTIES_BYTES_MAX: u64 = 1024;
+
+/// How far the clocks of the nodes may differ without a clock fault.
+const CLOCK_OFFSET_MAX_NS: u64 = 100_000_000;
+
+/// The delivery limit that a quorum queue may have if the scenario sets none.
+const DEFAULT_DELIVERY_LIMIT: u32 = 20;
+
+#[derive(Default)]
+pub(super) struct QueueUsage {
+    /// For each message, the period in which it may have been in the queue.
+    stays: Spans,
+    /// Dead letters and delayed messages arrive at unknown times, and again after a fault.
+    gets_forwards: bool,
+    /// A purge, a delete or a client without acks can remove a message without a trace.
+    may_be_emptied: bool,
+    /// The queue had no ready message at some time in each period.
+    emptied: Departures,
+    /// The publish and the receipt of each fresh delivery.
+    passed: Departures,
+}
+
+/// Periods such that a message which was ready at the start has left by the end.
+#[derive(Default)]
+struct Departures(Vec<Span>);
+
+impl Departures {
+    fn index(&mut self) {
+        self.0.sort_unstable();
+        let mut earliest = u64::MAX;
+        for span in self.0.iter_mut().rev() {
+            earliest = earliest.min(span.to);
+            span.to = earliest;
+        }
+    }
+
+    fn left_by(&self, ready: u64) -> u64 {
+        self.0.get(self.0.partition_point(|span| span.from <= ready)).map_or(u64::MAX, |span| span.to)
+    }
+}
+
+impl Evidence {
+    pub(crate) fn may_be_emptied(&self, queue: QueueId) -> bool {
+        self.usage.get(&queue).is_some_and(|usage| usage.may_be_emptied)
+    }
+
+    pub(crate) fn may_be_full(&self, ledger: &Ledger<'_>, queue: QueueId) -> bool {
+        exceeds_limit(ledger, queue, self.length_max(queue, Span { from: 0, to: u64::MAX }))
+    }
+
+    /// Returns an upper bound on the number of messages that the queue had in `span`.
+    pub(crate) fn length_max(&self, queue: QueueId, span: Span) -> u64 {
+        let Some(usage) = self.usage.get(&queue) else { return 0 };
+        let messages = usage.stays.count_overlapping(span);
+        if !usage.gets_forwards {
+            return messages;
+        }
+        messages * (2 + self.disturbances.count_node_faults(Span { from: 0, to: span.to }))
+    }
+
+    /// Returns whether the queue may have dropped or dead-lettered the message without a client's request.
+    pub(crate) fn may_drop(&self, ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
+        let reasons = [Reason::Expired, Reason::Length, Reason::DeliveryLimit];
+        reasons.into_iter().any(|reason| self.may_remove(ledger, attempt, reason, ledger.end().0))
+    }
+
+    /// Returns whether the queue may have removed the message for `reason`, up to the time `until`.
+    pub(crate) fn may_remove(&self, ledger: &Ledger<'_>, attempt: &Attempt, reason: Reason, until: u64) -> bool {
+        let rules = ledger.rules(attempt.queue);
+        let stay = Span { from: ledger.time(attempt.published).0, to: until.min(self.left_by(ledger, attempt)) };
+
+        match reason {
+            Reason::Rejected => self.deliveries_of(ledger, attempt).any(|seen| seen.hold.is_discarded()),
+            Reason::Expired => ttl_ns(ledger, attempt)
+                .is_some_and(|ttl| ledger.history.skewed_clocks || stay.length() + CLOCK_OFFSET_MAX_NS >= ttl),
+            Reason::Length => {
+                let was_accepted = attempt.confirmed().is_some() && !self.usage[&attempt.queue].gets_forwards;
+                if rules.refuses && (was_accepted || !rules.forwards_refused) {
+                    return false;
+                }
+                let is_pruned = ledger.in_pruned_prefix(attempt.published);
+                let messages = if is_pruned { u64::MAX } else { self.length_max(attempt.queue, stay) };
+                exceeds_limit(ledger, attempt.queue, messages)
+            }
+            Reason::DeliveryLimit => {
+                let returns = self.returns_max(ledger, attempt, stay);
+                match rules.delivery_limit {
+                    Some(limit) => returns > u64::from(limit),
+                    None => attempt.receipts.len() > 1 && returns > u64::from(DEFAULT_DELIVERY_LIMIT),
+                }
+            }
+        }
+    }
+
+    /// Returns how often the message can have returned to its queue in `stay`.
+    fn returns_max(&self, ledger: &Ledger<'_>, attempt: &Attempt, stay: Span) -> u64 {
+        let last = self.deliveries_of(ledger, attempt).max_by_key(|seen| seen.count(ledger));
+        if let Some(last) = last
+            && let Some(count) = last.count(ledger)
+            && attempt.receipts.len() <= count as usize + 1
+        {
+            // The header has counted the earlier returns.
+            let from = ledger.time(last.hold.dispatched_after).0.min(stay.to);
+            return u64::from(count) + 1 + self.disturbances.unseen_returns(attempt.queue, Span { from, ..stay });
+        }
+        attempt.receipts.len() as u64 + self.disturbances.unseen_returns(attempt.queue, stay)
+    }
+
+    /// Returns the time by which the message had left its queue, or `u64::MAX` if nothing shows that.
+    fn left_by(&self, ledger: &Ledger<'_>, attempt: &Attempt) -> u64 {
+        let usage = &self.usage[&attempt.queue];
+        if usage.gets_forwards || self.declining.contains(&attempt.queue) {
+            return u64::MAX;
+        }
+        if let Some(last) = self.deliveries_of(ledger, attempt).next_back() {
+            return usage.emptied.left_by(self.released_by(ledger, last));
+        }
+
+        let Some(confirmed) = attempt.confirmed() else { return u64::MAX };
+        let enqueued = ledger.span(attempt.published, confirmed);
+        let emptied = usage.emptied.left_by(enqueued.to);
+        let passed = usage.passed.left_by(enqueued.to);
+        let until_passed = Span { to: passed, ..enqueued }.widened(0, LATENCY_MAX_NS);
+        if self.disturbances.unseen_returns(attempt.queue, until_passed) > 0 {
+            return emptied;
+        }
+        emptied.min(passed)
+    }
+
+    /// Returns the time by which the queue has applied the settle of a delivery, or has taken the message back.
+    pub(crate) fn released_by(&self, ledger: &Ledger<'_>, seen: super::Seen<'_>) -> u64 {
+        let channel = seen.receipt.channel;
+        if let Some(settled) = seen.hold.settled()
+            && !self.disturbances.publishes(channel)
+        {
+            let applied = self.disturbances.applied_by(ledger.time(settled).0);
+            if applied <= self.disturbances.open_until(ledger, channel) {
+                return applied;
+            }
+        }
+        self.disturbances.released_by(channel)
+    }
+}
+
+/// Returns the shorter of the message's own TTL and its queue's. A dead letter loses its own.
+pub(crate) fn ttl_ns(ledger: &Ledger<'_>, attempt: &Attempt) -> Option<u64> {
+    let own = if attempt.via_dead_letter { None } else { attempt.ttl };
+    let ttl_ms = ledger.rules(attempt.queue).ttl_ms.into_iter().chain(own).min()?;
+    Some(ttl_ms.saturating_mul(1_000_000))
+}
+
+/// Returns whether this many messages can exceed the queue's limit on length or bytes.
+pub(crate) fn exceeds_limit(ledger: &Ledger<'_>, queue: QueueId, messages: u64) -> bool {
+    let rules = ledger.rules(queue);
+    let body_max = ledger.history.bodies.get(queue.0 as usize).map_or(u64::MAX, |[_, largest]| *largest);
+    let bytes = messages.saturating_mul(body_max.saturating_add(PROPERTIES_BYTES_MAX));
+    rules.length_max.is_some_and(|limit| messages > limit) || rules.bytes_max.is_some_and(|limit| bytes > limit)
+}
+
+pub(super) fn usage_by_queue(ledger: &Ledger<'_>, evidence: &Evidence) -> BTreeMap<QueueId, QueueUsage> {
+    let mut queues: BTreeMap<QueueId, QueueUsage> = BTreeMap::new();
+    for queue in ledger.history.rules.iter().flat_map(|rules| rules.letter_queues()) {
+        queues.entry(queue).or_default().gets_forwards = true;
+    }
+
+    let mut stays: BTreeMap<QueueId, Vec<Span>> = BTreeMap::new();
+    for attempt in &ledger.attempts {
+        let usage = queues.entry(attempt.queue).or_default();
+        usage.gets_forwards |= attempt.delay.is_some();
+        let to = if usage.gets_forwards { u64::MAX } else { gone_by(ledger, evidence, attempt) };
+        stays.entry(attempt.queue).or_default().push(Span { from: ledger.time(attempt.published).0, to });
+    }
+
+    for seen in evidence.direct(ledger).filter(|seen| seen.receipt.is_fresh()) {
+        let span = ledger.span(seen.attempt.published, seen.receipt.received);
+        queues.entry(seen.receipt.queue).or_default().passed.0.push(span);
+    }
+    for get in &ledger.gets {
+        let usage = queues.entry(get.queue).or_default();
+        usage.may_be_emptied |= get.no_ack && get.reply.is_none();
+        if let Some((replied, true)) = get.reply {
+            usage.emptied.0.push(ledger.span(get.sent, replied));
+        }
+    }
+    for (consumer, credit) in evidence.consumers.iter().zip(&evidence.credit) {
+        let usage = queues.entry(consumer.queue).or_default();
+        usage.may_be_emptied |= consumer.no_ack;
+        if evidence.disturbances.publishes(consumer.channel) {
+            continue;
+        }
+        for idle in &credit.idle {
+            let starts = (idle.from..=idle.to - LATENCY_MAX_NS).step_by(LATENCY_MAX_NS as usize / 2);
+            usage.emptied.0.extend(starts.map(|from| Span { from, to: from + LATENCY_MAX_NS }));
+        }
+    }
+
+    let disturbances = &evidence.disturbances;
+    for (&queue, usage) in &mut queues {
+        usage.stays = Spans::new(&stays.remove(&queue).unwrap_or_default());
+        usage.may_be_emptied |= ledger.topology.first_removal(queue).is_some();
+
+        // A queue also looks empty while the message is on its way to a consumer that will never receive it.
+        usage.emptied.0.retain(|span| {
+            disturbances.is_calm(*span) && disturbances.unseen_returns(queue, span.widened(0, LATENCY_MAX_NS)) == 0
+        });
+        if ledger.is_ordered_by_priority(queue) || ledger.has_mixed_levels(queue) {
+            usage.passed.0.clear();
+        }
+        usage.emptied.index();
+        usage.passed.index();
+    }
+    queues
+}
+
+/// Returns the time after which the message no longer counts towards the length of its queue.
+fn gone_by(ledger: &Ledger<'_>, evidence: &Evidence, attempt: &Attempt) -> u64 {
+    if let Some(last) = evidence.deliveries_of(ledger, attempt).next_back() {
+        let held = Span { from: ledger.time(last.receipt.received).0, to: evidence.released_by(ledger, last) };
+        let is_final = last.hold.is_acked() && evidence.disturbances.unseen_returns(attempt.queue, held) == 0;
+        let is_final = is_final && held.to <= evidence.disturbances.open_until(ledger, last.receipt.channel);
+        return if is_final { held.from } else { u64::MAX };
+    }
+
+    match attempt.outcome {
+        Some((PublishOutcome::Nacked | PublishOutcome::Returned, at)) if attempt.single_target => {
+            let refused = ledger.span(attempt.published, at);
+            if evidence.disturbances.is_calm(refused) { refused.to } else { u64::MAX }
+        }
+        _ => u64::MAX,
+    }
+}

@@ -1,0 +1,162 @@
+//! The clients' parts of `ttl` and `max-length`: a queue keeps no message too long, and not too many.
+//!
+//! A removal that comes too early shows as a lost message or as a dead letter without a cause.
+
+use std::collections::BTreeMap;
+
+use ferret_events::{PublishOutcome, QueueId};
+
+use super::evidence::{Evidence, LATENCY_MAX_NS, exceeds_limit, ttl_ns};
+use crate::analysis::{
+    ledger::{Ledger, Position},
+    verdict::{Tally, Witness, seconds},
+};
+
+/// A queue reads the clock when its leader appends a command, and the clocks of two leaders differ.
+const TTL_TOLERANCE_NS: u64 = 1_000_000_000;
+
+/// Checks that no message is dispatched after its TTL, which a requeue does not restart.
+pub(crate) fn check_expiry(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    if ledger.history.skewed_clocks {
+        return Tally::NOTHING_CHECKED;
+    }
+
+    let mut checked = 0;
+    for seen in evidence.direct(ledger) {
+        let Some((ttl, confirmed)) = ttl_ns(ledger, seen.attempt).zip(seen.attempt.confirmed()) else { continue };
+        checked += 1;
+
+        let mut dispatched_after = seen.hold.dispatched_after;
+        if let Some(before) = evidence.previous(ledger, seen)
+            && let Some(requeued) = before.hold.settled().filter(|settled| *settled < seen.receipt.received)
+        {
+            let between = ledger.span(before.receipt.received, seen.receipt.received);
+            let is_calm = evidence.disturbances.is_calm(between);
+            if is_calm && evidence.disturbances.unseen_returns(seen.receipt.queue, between) == 0 {
+                dispatched_after = dispatched_after.max(requeued);
+            }
+        }
+
+        if ledger.span(confirmed, dispatched_after).length() > ttl.saturating_add(TTL_TOLERANCE_NS) {
+            let explanation = format!(
+                "{}; it was confirmed at {} with a TTL of {}, and cannot have left the queue before {}",
+                seen.describe(ledger),
+                ledger.clock(confirmed),
+                seconds(ttl),
+                ledger.clock(dispatched_after)
+            );
+            let events = vec![confirmed, dispatched_after, seen.receipt.received];
+            return Tally::violated(checked, Witness { explanation, events });
+        }
+    }
+    Tally::holds(checked)
+}
+
+/// A change in the number of messages that were certainly ready.
+enum Change {
+    Confirmed { published: Position },
+    MayBeDispatched,
+}
+
+/// Checks that the messages which were certainly ready fit into the queue's limit.
+pub(crate) fn check_length(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    let mut queues: BTreeMap<(QueueId, u64), Vec<(Position, Change)>> = BTreeMap::new();
+    let mut checked = 0;
+    for seen in evidence.direct(ledger).filter(|seen| seen.receipt.is_fresh()) {
+        let queue = seen.receipt.queue;
+        let Some((capacity, confirmed)) = capacity(ledger, queue).zip(seen.attempt.confirmed()) else { continue };
+        if evidence.declining.contains(&queue) {
+            continue;
+        }
+        checked += 1;
+
+        if confirmed < seen.hold.dispatched_after {
+            let changes = queues.entry((queue, capacity)).or_default();
+            changes.push((confirmed, Change::Confirmed { published: seen.attempt.published }));
+            changes.push((seen.hold.dispatched_after, Change::MayBeDispatched));
+        }
+    }
+
+    let violation = queues
+        .into_iter()
+        .find_map(|((queue, capacity), changes)| find_excess(ledger, evidence, queue, capacity, changes));
+    Tally { checked, violation }
+}
+
+fn find_excess(
+    ledger: &Ledger<'_>,
+    evidence: &Evidence,
+    queue: QueueId,
+    capacity: u64,
+    mut changes: Vec<(Position, Change)>,
+) -> Option<Witness> {
+    changes.sort_by_key(|(at, _)| *at);
+    let may_overshoot = ledger.rules(queue).refuses && !ledger.promises(queue).refuses_at_once;
+
+    let mut ready = 0;
+    let mut over_since = 0;
+    for (at, change) in changes {
+        let Change::Confirmed { published } = change else {
+            ready -= 1;
+            continue;
+        };
+        ready += 1;
+        if ready <= capacity {
+            continue;
+        }
+        if ready == capacity + 1 {
+            over_since = at;
+        }
+
+        let over = ledger.span(over_since, published);
+        if !may_overshoot || over.length() > LATENCY_MAX_NS && evidence.disturbances.is_calm(over) {
+            let explanation = format!(
+                "{} had at least {ready} ready messages at {}, although its limit allows {capacity}; all of them were \
+                 delivered later",
+                ledger.queue(queue),
+                ledger.clock(at)
+            );
+            return Some(Witness { explanation, events: vec![over_since, published, at] });
+        }
+    }
+    None
+}
+
+/// Returns the largest number of messages that the queue's limits allow.
+fn capacity(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
+    let rules = ledger.rules(queue);
+    let smallest = ledger.history.bodies.get(queue.0 as usize).map_or(1, |[smallest, _]| (*smallest).max(1));
+    rules.bytes_max.map(|bytes| bytes.div_ceil(smallest)).into_iter().chain(rules.length_max).min()
+}
+
+/// Part of `confirm-protocol`: without a fault, only a queue that may be full nacks a publish.
+pub(crate) fn check_nacks(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    for attempt in ledger.attempts.iter().filter(|attempt| attempt.single_target && !attempt.via_dead_letter) {
+        let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { continue };
+        let span = ledger.span(attempt.published, nacked).widened(LATENCY_MAX_NS, 0);
+        if !evidence.disturbances.is_calm(span)
+            || span.from < ledger.history.forgotten.until.0
+            || ledger.topology.first_removal(attempt.queue).is_some()
+            || super::overtaking::may_skip_entries(ledger, evidence, span)
+        {
+            continue;
+        }
+
+        // A quorum queue of RabbitMQ that was full accepts publishes again only well below its limit.
+        let length = evidence.length_max(attempt.queue, span);
+        if ledger.rules(attempt.queue).refuses && exceeds_limit(ledger, attempt.queue, 2 * length) {
+            continue;
+        }
+
+        let explanation = format!(
+            "{} was nacked at {}, although no fault was active and {} cannot have been full",
+            ledger.message(attempt.id),
+            ledger.clock(nacked),
+            ledger.queue(attempt.queue)
+        );
+        return Tally::violated(0, Witness { explanation, events: vec![attempt.published, nacked] });
+    }
+
+    // The other parts of the invariant have counted the publishes.
+    Tally::NOTHING_CHECKED
+}

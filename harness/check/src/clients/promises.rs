@@ -1,0 +1,126 @@
+//! What each broker and version promises for a queue.
+//!
+//! For RabbitMQ, see its manual's pages "Quorum Queues" and "Negative Acknowledgements", and the module `rabbit_fifo`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_events::{
+    QueueId,
+    conditions::{Broker, QueueTraits},
+};
+
+use crate::analysis::ledger::{Attempt, Ledger};
+
+/// The highest priority that a quorum queue with two levels treats as normal.
+pub(crate) const NORMAL_PRIORITY_MAX: u8 = 4;
+
+/// The default promises nothing.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Promises {
+    /// The queue keeps its consumers and its applied acks if a node fails.
+    pub(crate) is_replicated: bool,
+    /// A redelivery has a count, and every return raises it and counts towards the delivery limit.
+    pub(crate) counts_every_return: bool,
+    /// A message that a client requeues is served before the messages that were never delivered.
+    pub(crate) requeues_to_front: bool,
+    /// The settles of a channel are applied in order, and before the reply to a later close.
+    pub(crate) settles_in_order: bool,
+    /// A delivery that the queue takes back from a disconnected node no longer counts towards the prefetch.
+    pub(crate) frees_revoked_credit: bool,
+    /// No fault loses a dead letter.
+    pub(crate) dead_letters_at_least_once: bool,
+    /// A dead letter that a full target refuses is sent again soon. RabbitMQ drops it, or waits for minutes.
+    pub(crate) retries_dead_letters: bool,
+    /// With `reject-publish`, the queue itself refuses. Otherwise it tells the channels to, and overshoots meanwhile.
+    pub(crate) refuses_at_once: bool,
+    levels: Levels,
+}
+
+/// How a queue without `x-max-priority` treats priorities.
+#[derive(Clone, Copy, Default)]
+enum Levels {
+    #[default]
+    One,
+    Two,
+    Strict,
+}
+
+impl Ledger<'_> {
+    pub(crate) fn promises(&self, queue: QueueId) -> Promises {
+        let conditions = &self.history.conditions;
+        let QueueTraits { is_quorum, dead_letters_at_least_once } =
+            conditions.queues.get(queue.0 as usize).copied().unwrap_or_default();
+
+        match conditions.broker {
+            Broker::Unknown => Promises::default(),
+            Broker::Warren => Promises {
+                is_replicated: true,
+                counts_every_return: true,
+                requeues_to_front: true,
+                settles_in_order: true,
+                frees_revoked_credit: false,
+                dead_letters_at_least_once: true,
+                retries_dead_letters: true,
+                refuses_at_once: true,
+                levels: if is_quorum { Levels::Two } else { Levels::One },
+            },
+            Broker::RabbitMq(version) if is_quorum => Promises {
+                is_replicated: true,
+                // From 4.3 on, `basic.reject` counts and `basic.nack` does not.
+                counts_every_return: version.is_some_and(|version| version < (4, 3)),
+                // Without a limit, the queue appends the message again, so that it can truncate its log.
+                requeues_to_front: self.rules(queue).delivery_limit.is_some(),
+                settles_in_order: false,
+                frees_revoked_credit: true,
+                dead_letters_at_least_once,
+                retries_dead_letters: false,
+                refuses_at_once: false,
+                levels: match version {
+                    Some(version) if version < (4, 0) => Levels::One,
+                    Some(version) if version >= (4, 3) => Levels::Strict,
+                    _ => Levels::Two,
+                },
+            },
+            Broker::RabbitMq(_) => Promises {
+                requeues_to_front: true,
+                frees_revoked_credit: true,
+                refuses_at_once: true,
+                ..Promises::default()
+            },
+        }
+    }
+
+    /// Returns whether messages of different priority levels were sent to the queue.
+    pub(crate) fn has_mixed_levels(&self, queue: QueueId) -> bool {
+        self.memoize(queues_with_mixed_levels).contains(&queue)
+    }
+
+    /// Returns the message's priority level in its queue. Messages of one level are served in order.
+    pub(crate) fn level(&self, attempt: &Attempt) -> u8 {
+        let priority = self.history.conditions.priority(attempt.id);
+        let declared = self.rules(attempt.queue).priorities;
+        if declared > 0 {
+            return priority.min(declared);
+        }
+
+        match self.promises(attempt.queue).levels {
+            Levels::One => 0,
+            Levels::Two => u8::from(priority > NORMAL_PRIORITY_MAX),
+            // The built-in clients omit a priority of 0, and the queue then assumes the normal one.
+            Levels::Strict if self.history.conditions.omits_priority(attempt.id) => NORMAL_PRIORITY_MAX,
+            Levels::Strict => priority,
+        }
+    }
+}
+
+fn queues_with_mixed_levels(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
+    let mut first_levels = BTreeMap::new();
+    let mut mixed = BTreeSet::new();
+    for attempt in &ledger.attempts {
+        let level = ledger.level(attempt);
+        if *first_levels.entry(attempt.queue).or_insert(level) != level {
+            mixed.insert(attempt.queue);
+        }
+    }
+    mixed
+}

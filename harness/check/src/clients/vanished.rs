@@ -1,0 +1,205 @@
+//! Follows each message that no client acked, to find those that left their queue and arrived nowhere.
+//!
+//! A message that was requeued or left unacked must be delivered again (`settle-applied`). One that was rejected must
+//! reach the dead-letter queue (`dead-letter`). `no-confirmed-loss` covers the messages that were never delivered.
+
+use ferret_events::QueueId;
+use warren_platform::Reason;
+
+use super::evidence::{Evidence, LATENCY_MAX_NS, Seen, Span, ttl_ns};
+use crate::{
+    analysis::{
+        ledger::{Attempt, Ledger, Position},
+        queue_rules::dead_letter_targets,
+        verdict::{Tally, Witness},
+    },
+    queues::confirmed_loss::conclusive_drain,
+};
+
+/// Whether a message that left its queue as a dead letter had to reach a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Onward {
+    /// It had to, after waiting at most this long for TTLs on its way.
+    Owed { wait_ns: u64 },
+    /// A fault may have lost it, because this queue forwards at most once.
+    AtMostOnce(QueueId),
+    /// A full target may have refused it.
+    MayBeRefused,
+    /// It has no target, or the target may have removed it.
+    MayEnd,
+}
+
+/// Checks that a message which returned to its queue is delivered again, unless a rule can have removed it.
+pub(crate) fn check_returned_messages(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    let Some(drain) = FinalDrain::of(ledger) else { return Tally::NOTHING_CHECKED };
+    let checked = evidence.holds.iter().filter(|hold| hold.settle.is_some()).count() as u64;
+
+    for last in last_deliveries(ledger, evidence) {
+        let attempt = last.attempt;
+        if evidence.may_remove(ledger, attempt, Reason::Rejected, u64::MAX)
+            || evidence.may_drop(ledger, attempt)
+            || !drain.must_find(ledger, evidence, last, 0)
+        {
+            continue;
+        }
+
+        let explanation = format!(
+            "{} and {}; it was never delivered again, although no client acked it and the final drain found every \
+             queue empty",
+            last.describe(ledger),
+            last.describe_release(ledger)
+        );
+        return Tally::violated(checked, drain.witness(ledger, last, explanation));
+    }
+    Tally::holds(checked)
+}
+
+/// Checks that a delivered message which its queue then gave up reaches the dead-letter queue.
+pub(crate) fn check_dead_letters_arrive(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    let Some(drain) = FinalDrain::of(ledger) else { return Tally::NOTHING_CHECKED };
+    let mut missing = given_up(ledger, evidence).filter(|last| match onward(ledger, evidence, last.attempt) {
+        Onward::Owed { wait_ns } => drain.must_find(ledger, evidence, *last, wait_ns),
+        Onward::AtMostOnce(_) | Onward::MayBeRefused | Onward::MayEnd => false,
+    });
+
+    // The check of the headers counts the dead letters that arrived.
+    let Some(first) = missing.next() else { return Tally::NOTHING_CHECKED };
+    let count = 1 + missing.count() as u64;
+    let explanation = format!(
+        "{} and {}; it never reached the dead-letter queue {}, although the final drain found every queue empty \
+         ({count} missing in total)",
+        first.describe(ledger),
+        first.describe_release(ledger),
+        target_name(ledger, first.receipt.queue)
+    );
+    Tally::violated(count, drain.witness(ledger, first, explanation))
+}
+
+/// Returns the number of dead letters that at-most-once forwarding lost, and a witness for the first.
+pub(crate) fn find_permitted_losses(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    let Some(drain) = FinalDrain::of(ledger) else { return Tally::NOTHING_CHECKED };
+    let undelivered = ledger.attempts.iter().filter(|attempt| {
+        attempt.confirmed().is_some()
+            && attempt.receipts.is_empty()
+            && !ledger.received_as_dead_letter(attempt)
+            && may_expire_or_overflow(ledger, evidence, attempt)
+    });
+    let attempts = given_up(ledger, evidence).map(|last| last.attempt).chain(undelivered);
+    let mut lost = attempts.filter_map(|attempt| match onward(ledger, evidence, attempt) {
+        Onward::AtMostOnce(queue) => Some((attempt, queue)),
+        Onward::Owed { .. } | Onward::MayBeRefused | Onward::MayEnd => None,
+    });
+
+    let Some((first, queue)) = lost.next() else { return Tally::NOTHING_CHECKED };
+    let explanation = format!(
+        "The first is {}, which left `{}` and never reached `{}`. The queue dead-letters at most once, so RabbitMQ may \
+         lose dead letters in a fault. To keep them, use a quorum queue with `dead-letter-strategy = \
+         \"at-least-once\"` and `overflow = \"reject-publish\"`.",
+        ledger.message(first.id),
+        ledger.queue(queue),
+        target_name(ledger, queue)
+    );
+    let released = evidence.deliveries_of(ledger, first).next_back().and_then(|last| last.released(ledger));
+    let events = vec![released.unwrap_or(first.published), drain.ended];
+    Tally::violated(1 + lost.count() as u64, Witness { explanation, events })
+}
+
+pub(crate) fn may_expire_or_overflow(ledger: &Ledger<'_>, evidence: &Evidence, attempt: &Attempt) -> bool {
+    [Reason::Expired, Reason::Length].into_iter().any(|it| evidence.may_remove(ledger, attempt, it, ledger.end().0))
+}
+
+/// Follows the dead-letter route of a message that has left the queue of `source`.
+pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt) -> Onward {
+    let mut under_way = Span { from: ledger.time(source.published).0, to: u64::MAX };
+    if let Some(last) = evidence.deliveries_of(ledger, source).next_back() {
+        under_way.from = ledger.time(last.receipt.received).0;
+        if last.hold.is_discarded() {
+            under_way.to = evidence.released_by(ledger, last).saturating_add(LATENCY_MAX_NS);
+        }
+    }
+
+    let mut at_most_once = None;
+    let mut wait_ns: u64 = 0;
+    let mut from = source.queue;
+    for _ in 0..ledger.history.queues.len() {
+        let Some(copy) = ledger.rules(from).dead_letters.and_then(|to| ledger.copy_in(source.id, to)) else { break };
+        let may_refuse = ledger.rules(copy.queue).refuses && evidence.may_be_full(ledger, copy.queue);
+        if may_refuse && !ledger.promises(from).retries_dead_letters {
+            return Onward::MayBeRefused;
+        }
+        if evidence.may_be_emptied(copy.queue) {
+            break;
+        }
+
+        // A classic queue may lose a message that it has not synced, and nothing waits for that sync.
+        if !ledger.promises(copy.queue).is_replicated {
+            under_way.to = u64::MAX;
+        }
+        if !ledger.promises(from).dead_letters_at_least_once && evidence.disturbances.has_node_fault(under_way) {
+            at_most_once.get_or_insert(from);
+        }
+        if !evidence.may_drop(ledger, copy) {
+            return at_most_once.map_or(Onward::Owed { wait_ns }, Onward::AtMostOnce);
+        }
+
+        wait_ns = wait_ns.saturating_add(ttl_ns(ledger, copy).unwrap_or(0));
+        under_way.to = u64::MAX;
+        from = copy.queue;
+    }
+    Onward::MayEnd
+}
+
+/// Returns the last delivery of each message that was not acked in that queue, and not seen later as a dead letter.
+fn last_deliveries<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence) -> impl Iterator<Item = Seen<'a>> {
+    ledger.attempts.iter().filter_map(|attempt| {
+        let mut deliveries = evidence.deliveries_of(ledger, attempt);
+        if deliveries.any(|seen| seen.hold.is_acked()) || evidence.may_be_emptied(attempt.queue) {
+            return None;
+        }
+
+        let targets = dead_letter_targets(ledger.history, &[attempt.queue]);
+        let copies = targets.iter().filter(|to| **to != attempt.queue).filter_map(|to| ledger.copy_in(attempt.id, *to));
+        if copies.flat_map(|copy| ledger.receipts_of(copy)).any(|receipt| receipt.dead_lettered) {
+            return None;
+        }
+        evidence.deliveries_of(ledger, attempt).next_back()
+    })
+}
+
+/// Returns those last deliveries after which the queue may have dead-lettered the message.
+fn given_up<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence) -> impl Iterator<Item = Seen<'a>> {
+    last_deliveries(ledger, evidence).filter(|last| {
+        evidence.may_remove(ledger, last.attempt, Reason::Rejected, u64::MAX) || evidence.may_drop(ledger, last.attempt)
+    })
+}
+
+fn target_name(ledger: &Ledger<'_>, queue: QueueId) -> String {
+    ledger.rules(queue).dead_letters.map(|to| ledger.queue(to)).unwrap_or_default()
+}
+
+/// A final drain that found every queue empty.
+struct FinalDrain {
+    began_ns: u64,
+    ended: Position,
+}
+
+impl FinalDrain {
+    fn of(ledger: &Ledger<'_>) -> Option<Self> {
+        let ended = conclusive_drain(ledger).ok()?.at;
+        Some(Self { began_ns: ledger.time(ledger.drain_round?).0, ended })
+    }
+
+    /// Returns whether the message was back in a queue before the drain's last round.
+    fn must_find(&self, ledger: &Ledger<'_>, evidence: &Evidence, last: Seen<'_>, wait_ns: u64) -> bool {
+        let Some(released) = last.released(ledger) else { return false };
+        let arrived = ledger.time(released).0.saturating_add(wait_ns).saturating_add(LATENCY_MAX_NS);
+        let is_hidden = |queue| evidence.disturbances.has_ghost(queue, Span::at(self.began_ns));
+        let targets = dead_letter_targets(ledger.history, &[last.receipt.queue]);
+        arrived < self.began_ns && !is_hidden(last.receipt.queue) && !targets.into_iter().any(is_hidden)
+    }
+
+    fn witness(&self, ledger: &Ledger<'_>, last: Seen<'_>, explanation: String) -> Witness {
+        let events = [last.receipt.received, self.ended].into_iter().chain(last.released(ledger)).collect();
+        Witness { explanation, events }
+    }
+}

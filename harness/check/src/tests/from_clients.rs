@@ -1,0 +1,294 @@
+//! The checks that use only the clients' events.
+
+use ferret_events::{
+    QueueRules,
+    conditions::{Broker, Priorities, QueueTraits, Reach},
+};
+use warren_platform::Reason;
+
+use super::{Invariant::*, *};
+
+const DRAIN: ChannelId = ChannelId(9);
+
+/// Starts a history on RabbitMQ 4.2 with two quorum queues. `orders` has `rules`.
+fn rabbitmq_with(rules: QueueRules) -> Story {
+    let mut story = story();
+    story.history.conditions.broker = Broker::RabbitMq(Some((4, 2)));
+    story.history.conditions.queues = vec![QueueTraits { is_quorum: true, dead_letters_at_least_once: false }; 2];
+    story.history.rules = vec![rules, QueueRules::default()];
+    story.history.body_max = Some(100);
+    story
+}
+
+fn rabbitmq() -> Story {
+    rabbitmq_with(QueueRules::default())
+}
+
+fn dead_lettering() -> QueueRules {
+    QueueRules { dead_letters: Some(OTHER), ..QueueRules::default() }
+}
+
+fn limit(deliveries: u32) -> QueueRules {
+    QueueRules { delivery_limit: Some(deliveries), ..QueueRules::default() }
+}
+
+impl Story {
+    /// Lets con-1, which is on n1, subscribe with a prefetch of 1 and receive message 1.
+    fn holding_one(self) -> Self {
+        self.subscribe(CON, 1).put(m(1)).deliver(CON, m(1))
+    }
+
+    fn fault_of_n2(mut self, reach: Reach) -> Self {
+        self.history.conditions.reach.insert(0, reach);
+        self.begin_fault(&[Victim::Node(N2)]).wait(1).end_fault()
+    }
+
+    fn reject_tag(self, tag: u64, requeue: bool) -> Self {
+        self.event(EventKind::Settle { channel: CON, tag, settle: Settle::Reject { requeue } })
+    }
+
+    fn parked(mut self, message: MessageId, reason: Reason) -> Self {
+        let delivery = self.delivery(CON_2, Some(message), false);
+        self.event(EventKind::Deliver { channel: CON_2, queue: OTHER, delivery })
+            .event(EventKind::CameDead { channel: CON_2, from: ORDERS, reason, count: 1 })
+            .ack(CON_2, delivery.tag)
+    }
+
+    fn until_the_drain(self) -> Self {
+        let closed = self.healed().wait(30).lost_with(CON, "done consuming");
+        closed.event(EventKind::DrainBegan).opened(3, DRAIN, N2)
+    }
+
+    fn to_the_end(self) -> Self {
+        self.until_the_drain().drained()
+    }
+}
+
+#[test]
+fn an_acked_message_returns_only_if_the_ack_may_have_been_lost() {
+    let acked = || {
+        rabbitmq().subscribe(CON_2, 1).put(m(9)).deliver(CON_2, m(9)).ack(CON_2, 1).wait(3).holding_one().ack(CON, 1)
+    };
+    let returns = |story: Story| story.wait(30).redeliver_with_count(CON_2, m(1), 1);
+
+    returns(acked()).rejected(NoAckResurrection, "acked it");
+    returns(acked().fault_of_n2(Reach::Targets)).rejected(NoAckResurrection, "acked it");
+    returns(acked().fault_of_n2(Reach::Links)).accepted(NoAckResurrection);
+    returns(acked().lost(CON)).accepted(NoAckResurrection);
+}
+
+#[test]
+fn a_held_message_moves_only_if_its_holder_may_be_disconnected() {
+    for invariant in [SingleOwner, Lock] {
+        let moves = |mut story: Story| {
+            story.history.locks = vec![ORDERS];
+            story.subscribe(CON_2, 1).redeliver_with_count(CON_2, m(1), 1).to_the_end()
+        };
+        moves(rabbitmq().holding_one()).rejected(invariant, "had not settled it");
+        moves(rabbitmq().holding_one().requeue(CON, 1)).accepted(invariant);
+        moves(rabbitmq().holding_one().fault_of_n2(Reach::Links)).accepted(invariant);
+    }
+}
+
+#[test]
+fn a_requeued_message_is_delivered_again_unless_it_reached_the_limit() {
+    let requeued = |rules| rabbitmq_with(rules).holding_one().requeue(CON, 1).to_the_end();
+    requeued(limit(1)).rejected(SettleApplied, "never delivered again");
+    requeued(limit(0)).accepted(SettleApplied);
+}
+
+#[test]
+fn the_messages_of_a_lost_consumer_keep_their_order_on_the_next_channel() {
+    let lost = || {
+        rabbitmq()
+            .subscribe(CON, 2)
+            .put(m(1))
+            .put(m(2))
+            .deliver(CON, m(1))
+            .deliver(CON, m(2))
+            .lost(CON)
+            .subscribe(CON_2, 2)
+    };
+    let reversed = |count| lost().redeliver_with_count(CON_2, m(2), 1).redeliver_with_count(CON_2, m(1), count);
+
+    reversed(1).rejected(RequeueOrder, "opposite order");
+    // Another consumer has held message 1 in between.
+    reversed(2).accepted(RequeueOrder);
+    lost().redeliver_with_count(CON_2, m(1), 1).redeliver_with_count(CON_2, m(2), 1).accepted(RequeueOrder);
+}
+
+#[test]
+fn a_nacked_message_goes_last_only_without_a_delivery_limit() {
+    let overtaken = |rules| {
+        let requeued = rabbitmq_with(rules).holding_one().requeue(CON, 1).wait(3);
+        requeued.put(m(2)).deliver(CON, m(2)).ack(CON, 2).redeliver_with_count(CON, m(1), 1)
+    };
+    overtaken(limit(5)).rejected(RequeueOrder, "which was ready");
+    overtaken(QueueRules::default()).accepted(RequeueOrder);
+}
+
+#[test]
+fn a_flag_and_a_count_need_a_cause() {
+    let first = |story: Story| story.put(m(1)).subscribe(CON, 1).redeliver_with_count(CON, m(1), 1);
+    first(rabbitmq()).rejected(DeliveryCount, "cannot have been delivered before");
+    first(rabbitmq().subscribe(CON_2, 1).lost(CON_2)).accepted(DeliveryCount);
+
+    let requeued = || rabbitmq().holding_one().requeue(CON, 1);
+    requeued().redeliver_with_count(CON, m(1), 2).rejected(DeliveryCount, "can have returned only");
+    requeued().redeliver(CON, m(1)).rejected(DeliveryCount, "without a delivery count");
+    requeued().redeliver_with_count(CON, m(1), 1).accepted(DeliveryCount);
+}
+
+#[test]
+fn from_4_3_on_only_a_reject_counts_towards_the_limit() {
+    let on = |version| {
+        let mut story = rabbitmq_with(limit(1));
+        story.history.conditions.broker = Broker::RabbitMq(Some(version));
+        story.holding_one().reject_tag(1, true).redeliver_with_count(CON, m(1), 1)
+    };
+    on((4, 2)).requeue(CON, 2).redeliver_with_count(CON, m(1), 2).rejected(DeliveryCount, "limit is 1");
+    on((4, 3)).requeue(CON, 2).redeliver_with_count(CON, m(1), 1).accepted(DeliveryCount);
+    on((4, 3)).reject_tag(2, true).redeliver_with_count(CON, m(1), 2).rejected(DeliveryCount, "limit is 1");
+}
+
+#[test]
+fn a_lost_dead_letter_is_a_warning_only_at_most_once_and_in_a_fault() {
+    let rejected = || rabbitmq_with(dead_lettering()).holding_one().reject_tag(1, false);
+    rejected().parked(m(1), Reason::Rejected).to_the_end().accepted(DeadLetter);
+    rejected().to_the_end().rejected(DeadLetter, "never reached");
+
+    let mut in_fault = rejected().fault_of_n2(Reach::Links).to_the_end();
+    assert!(in_fault.result(DeadLetter).is_warning());
+    in_fault.history.conditions.queues[0].dead_letters_at_least_once = true;
+    in_fault.rejected(DeadLetter, "never reached");
+}
+
+#[test]
+fn a_dead_letter_needs_the_cause_that_it_states() {
+    let rules = || QueueRules { ttl_ms: Some(2_000), delivery_limit: Some(1), ..dead_lettering() };
+    let requeued = || rabbitmq_with(rules()).holding_one().requeue(CON, 1);
+    requeued().parked(m(1), Reason::Rejected).rejected(DeadLetter, "no client had rejected it");
+    requeued().parked(m(1), Reason::Length).rejected(DeadLetter, "cannot have been full");
+    requeued().parked(m(1), Reason::Expired).rejected(DeadLetter, "length of a TTL");
+    requeued().wait(2).parked(m(1), Reason::Expired).accepted(DeadLetter);
+    requeued().parked(m(1), Reason::DeliveryLimit).rejected(DeadLetter, "that often");
+    requeued()
+        .redeliver_with_count(CON, m(1), 1)
+        .requeue(CON, 2)
+        .parked(m(1), Reason::DeliveryLimit)
+        .accepted(DeadLetter);
+}
+
+#[test]
+fn the_limit_of_a_dead_letter_queue_excuses_a_loss_only_if_the_run_can_reach_it() {
+    let missing = |length_max| {
+        let mut story = rabbitmq_with(QueueRules { ttl_ms: Some(1_000), ..dead_lettering() });
+        story.history.rules[1].length_max = Some(length_max);
+        story.put(m(1)).put(m(2)).parked(m(2), Reason::Expired).to_the_end()
+    };
+    missing(1_000_000).rejected(NoConfirmedLoss, "pub-1/1");
+    missing(1).accepted(NoConfirmedLoss);
+}
+
+#[test]
+fn a_ttl_excuses_no_message_that_a_later_one_passed_in_time() {
+    let passed_after = |seconds| {
+        let story = rabbitmq_with(QueueRules { ttl_ms: Some(3_000), ..QueueRules::default() }).put(m(1)).wait(seconds);
+        story.put(m(2)).subscribe(CON, 1).deliver(CON, m(2)).ack(CON, 1).to_the_end()
+    };
+    passed_after(1).rejected(NoConfirmedLoss, "pub-1/1");
+    passed_after(4).accepted(NoConfirmedLoss);
+}
+
+#[test]
+fn the_active_consumer_changes_only_for_a_reason() {
+    let active = || rabbitmq_with(QueueRules { single_active: true, ..QueueRules::default() }).holding_one();
+    let changes = |story: Story| story.subscribe(CON_2, 1).put(m(2)).deliver(CON_2, m(2)).to_the_end();
+    changes(active()).rejected(SingleActiveConsumer, "both stayed subscribed");
+    changes(active().lost(CON)).accepted(SingleActiveConsumer);
+    changes(active().fault_of_n2(Reach::Links)).accepted(SingleActiveConsumer);
+}
+
+#[test]
+fn the_drain_exposes_a_starved_consumer() {
+    let drained = |story: Story| story.put(m(2)).until_the_drain().get(DRAIN).get_ok(DRAIN, m(2)).drained();
+    drained(rabbitmq().holding_one().ack(CON, 1)).rejected(Liveness, "[liveness/starved-consumer]");
+    drained(rabbitmq().holding_one()).accepted(Liveness);
+}
+
+#[test]
+fn a_partition_does_not_excuse_an_ack_that_never_takes_effect() {
+    let acked = || rabbitmq().holding_one().ack(CON, 1).fault_of_n2(Reach::Links);
+    let at_drain = acked().until_the_drain().subscribe(DRAIN, 1).redeliver_with_count(DRAIN, m(1), 1).drained();
+    at_drain.rejected(Liveness, "[liveness/ignored-settle]");
+    acked().redeliver_with_count(CON, m(1), 1).ack(CON, 2).to_the_end().accepted(Liveness);
+}
+
+#[test]
+fn a_consumer_is_passed_over_only_for_a_higher_priority() {
+    let passed_over = |priority| {
+        let mut story = rabbitmq().event(EventKind::ConsumerPriority { channel: CON_2, priority });
+        story = story.subscribe(CON, 1).subscribe(CON_2, 1).wait(3);
+        for number in 1..=3 {
+            story = story.put(m(number)).deliver(CON_2, m(number)).ack(CON_2, number);
+        }
+        story.to_the_end()
+    };
+    passed_over(0).rejected(Liveness, "[liveness/unfair-dispatch]");
+    passed_over(1).accepted(Liveness);
+    passed_over(-1).rejected(ConsumerPriority, "had unused credit");
+    passed_over(1).accepted(ConsumerPriority);
+}
+
+#[test]
+fn a_delivery_that_rabbitmq_took_back_does_not_count_towards_the_prefetch() {
+    let after = |reach| rabbitmq().holding_one().fault_of_n2(reach);
+    after(Reach::Links).redeliver_with_count(CON, m(1), 1).to_the_end().accepted(Prefetch);
+    after(Reach::Targets).redeliver_with_count(CON, m(1), 1).to_the_end().rejected(Prefetch, "held 2");
+    after(Reach::Links).put(m(2)).deliver(CON, m(2)).to_the_end().rejected(Prefetch, "held 2");
+}
+
+#[test]
+fn a_message_is_not_dispatched_after_its_ttl() {
+    let served_after = |seconds| {
+        let story = rabbitmq_with(QueueRules { ttl_ms: Some(2_000), ..QueueRules::default() }).holding_one();
+        story.put(m(2)).wait(seconds).ack(CON, 1).deliver(CON, m(2))
+    };
+    served_after(4).rejected(Ttl, "cannot have left the queue before");
+    served_after(1).accepted(Ttl);
+}
+
+#[test]
+fn only_a_refusing_quorum_queue_overshoots_its_limit_and_only_briefly() {
+    let three_ready = |refuses, seconds| {
+        let story = rabbitmq_with(QueueRules { length_max: Some(1), refuses, ..QueueRules::default() });
+        let story = story.put(m(1)).put(m(2)).wait(seconds).put(m(3)).subscribe(CON, 0);
+        story.deliver(CON, m(1)).deliver(CON, m(2)).deliver(CON, m(3))
+    };
+    three_ready(false, 0).rejected(MaxLength, "at least 2 ready");
+    three_ready(true, 0).accepted(MaxLength);
+    three_ready(true, 3).rejected(MaxLength, "at least 3 ready");
+}
+
+#[test]
+fn a_nack_needs_a_queue_that_can_be_full() {
+    let nacked = |length_max| {
+        let story = rabbitmq_with(QueueRules { length_max: Some(length_max), refuses: true, ..QueueRules::default() });
+        story.put(m(1)).publish(m(2)).outcome(m(2), PublishOutcome::Nacked)
+    };
+    nacked(100).rejected(ConfirmProtocol, "cannot have been full");
+    nacked(1).accepted(ConfirmProtocol);
+}
+
+#[test]
+fn a_ready_message_of_a_higher_priority_comes_first() {
+    for (priorities, invariant) in [(9, Priority), (0, QuorumPriority)] {
+        let ready = || {
+            let mut story = rabbitmq_with(QueueRules { priorities, ..QueueRules::default() });
+            story.history.conditions.priorities = vec![Priorities::Fixed(0), Priorities::Fixed(9)];
+            story.put(m2(1)).put(m(1)).subscribe(CON, 0)
+        };
+        ready().deliver(CON, m(1)).deliver(CON, m2(1)).rejected(invariant, "higher priority");
+        ready().deliver(CON, m2(1)).deliver(CON, m(1)).accepted(invariant);
+    }
+}

@@ -1,0 +1,102 @@
+//! What the checkers must know to judge a run from its clients' events: the broker, the kinds of its queues, the
+//! priorities of messages, and how far each fault can reach.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::MessageId;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Conditions {
+    pub broker: Broker,
+    /// In the order of [`History::queues`](crate::History::queues).
+    pub queues: Vec<QueueTraits>,
+    /// The priorities with which each client publishes, by client id.
+    pub priorities: Vec<Priorities>,
+    /// The reach of each fault that has begun. A fault without an entry has [`Reach::Links`].
+    pub reach: BTreeMap<u32, Reach>,
+}
+
+/// The broker whose documented behaviour applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Broker {
+    /// Another product, or a history that does not name its broker.
+    #[default]
+    Unknown,
+    Warren,
+    /// The major and minor version, once a client has learnt it in a handshake.
+    RabbitMq(Option<(u32, u32)>),
+}
+
+/// The properties of a queue that [`QueueRules`](crate::QueueRules) does not have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueTraits {
+    pub is_quorum: bool,
+    /// Whether `dead-letter-strategy` is `at-least-once`, and the queue meets RabbitMQ's conditions for it.
+    pub dead_letters_at_least_once: bool,
+}
+
+/// How a client chooses the priority of its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Priorities {
+    Fixed(u8),
+    /// From 0 to 4 in turn. A quorum queue would reorder messages with a higher priority.
+    Rotating,
+}
+
+/// The consumers whose nodes a fault can disconnect from their queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reach {
+    /// Only those on the nodes that it targets, as in a crash.
+    Targets,
+    /// Those on any node, because both ends of a broken link consider the other end lost.
+    Links,
+}
+
+impl Conditions {
+    /// Returns whether the message has no `priority` property.
+    pub fn omits_priority(&self, message: MessageId) -> bool {
+        self.priorities.get(message.publisher.0 as usize) == Some(&Priorities::Fixed(0))
+    }
+
+    pub fn priority(&self, message: MessageId) -> u8 {
+        self.priorities.get(message.publisher.0 as usize).map_or(0, |priorities| priorities.of(message))
+    }
+}
+
+impl Priorities {
+    pub fn of(self, message: MessageId) -> u8 {
+        match self {
+            Self::Fixed(priority) => priority,
+            Self::Rotating => (message.sequence % 5) as u8,
+        }
+    }
+}
+
+impl Broker {
+    /// Identifies a broker by the product and version of its `connection.start`, such as `RabbitMQ 4.2.5`.
+    pub fn from_product(product: &str) -> Self {
+        let (name, version) = product.split_once(' ').unwrap_or((product, ""));
+        let mut numbers = version.split('.').map_while(|number| number.parse().ok());
+        match name {
+            "Warren" => Self::Warren,
+            "RabbitMQ" => Self::RabbitMq(numbers.next().zip(numbers.next())),
+            _ => Self::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_product_gives_the_broker_and_its_version() {
+        assert_eq!(Broker::from_product("RabbitMQ 4.3.0-rc.1"), Broker::RabbitMq(Some((4, 3))));
+        assert_eq!(Broker::from_product("RabbitMQ"), Broker::RabbitMq(None));
+        assert_eq!(Broker::from_product("Warren 0.1.0"), Broker::Warren);
+        assert_eq!(Broker::from_product("LavinMQ 2.0.0"), Broker::Unknown);
+    }
+}
