@@ -10,6 +10,7 @@ pub enum KnownBug {
     ReadAfterSnapshot,
     LostRegistration,
     UnsyncedAck,
+    StalledBoot,
 }
 
 struct Descriptor {
@@ -20,12 +21,13 @@ struct Descriptor {
 }
 
 impl KnownBug {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::StaleWrittenIndex,
         Self::TruncationToSnapshot,
         Self::ReadAfterSnapshot,
         Self::LostRegistration,
         Self::UnsyncedAck,
+        Self::StalledBoot,
     ];
 
     fn descriptor(self) -> Descriptor {
@@ -52,6 +54,12 @@ impl KnownBug {
             Self::UnsyncedAck => Descriptor {
                 name: "ra-unsynced-ack",
                 effect: "a follower acknowledged entries that it had not synced, when the leader sent them again",
+                link: None,
+                fixed_in: None,
+            },
+            Self::StalledBoot => Descriptor {
+                name: "rabbitmq-stalled-boot",
+                effect: "a node did not finish its boot after it had lost the leader of the metadata store",
                 link: None,
                 fixed_in: None,
             },

@@ -17,12 +17,13 @@ use ferret_rabbitmq::{
     features::is_at_least_4,
     policies::{default_limit_note, with_default_limit},
 };
-use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
+use ferret_record::{InvariantResult, InvariantVerdict};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
 
 use super::{
     BOOT_SEED, Cluster, Installation, Remains, add_logs, add_replicas,
+    findings::add_unfinished_boot,
     search::{self, Guide, GuidedClients},
 };
 use crate::{
@@ -134,14 +135,13 @@ fn execute(
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
     output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
+    if is_complete {
+        booting.into_iter().for_each(|(node, lasted)| add_unfinished_boot(&mut output, node, lasted, scenario));
+    }
     let record = &mut output.record;
     let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
     record.invariants.extend(untested_limit.map(untested_limit_warning));
     record.invariants.extend(left_out_warning(scenario, installation));
-    for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
-        record.verdict = record.verdict.max(Verdict::Undecided);
-        record.reasons.push(format!("{node} was still booting {} s after its start: see its log", lasted.as_secs()));
-    }
     if !programs.outside.is_empty() {
         abandon(
             record,

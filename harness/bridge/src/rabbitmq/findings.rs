@@ -1,8 +1,11 @@
 //! Adds what the nodes have left to the results of a run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use ferret_engine::RawRun;
+use ferret_engine::{RawRun, RunOutput};
 use ferret_events::{EventKind, Nanos};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_rabbitmq::{
@@ -10,7 +13,7 @@ use ferret_rabbitmq::{
     log::{Crash, crashes},
     ra::{RaftResults, Replicas},
 };
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
 
@@ -60,6 +63,26 @@ fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>
             return;
         }
     }
+}
+
+/// Reports a node that has been booting for `lasted` at the end of a run with built-in clients.
+pub(super) fn add_unfinished_boot(output: &mut RunOutput, node: NodeId, lasted: Duration, scenario: &Scenario) {
+    const BUG: KnownBug = KnownBug::StalledBoot;
+    let RunOutput { record, log, machines, .. } = output;
+    let reason = format!("{node} was still booting {} s after its start: see its log", lasted.as_secs());
+
+    let began = record.virtual_seconds - lasted.as_secs_f64();
+    let name = node.to_string();
+    let mut of_boot = log.iter().filter(|line| line.at.seconds() >= began && machines[line.machine.0 as usize] == name);
+    if of_boot.any(|line| line.text.contains("metadata store: Leader monitor down")) {
+        let is_accepted = scenario.expect.accepted.contains(&BUG);
+        record.invariants.push(known_bugs::warning(BUG, &reason, is_accepted));
+        if is_accepted {
+            return;
+        }
+    }
+    record.verdict = record.verdict.max(Verdict::Undecided);
+    record.reasons.push(reason);
 }
 
 /// Returns a note if a node has forgotten a replica of a quorum queue, which can look like a bug of the application.

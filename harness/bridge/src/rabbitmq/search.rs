@@ -1,6 +1,6 @@
 //! Searches for a failing timeline with one seed of a swarm.
 //!
-//! The first run gets its faults from a [`FaultChain`]. If it passes and has reached a new combination of rare states,
+//! The first run gets its faults from a [`FaultChain`]. If it has reached a new combination of rare states,
 //! a *branch* continues from a snapshot of that moment with other faults. Only the runs of the same seed decide what is
 //! new. So a seed gives the same result in any sweep, and with any number of jobs.
 
@@ -12,7 +12,7 @@ use ferret_model::{
     chain::{Combination, FaultChain, Fork, ReplicaState},
     skews_clocks,
 };
-use ferret_record::Verdict;
+use ferret_record::{REPLICATION_INVARIANTS, RunRecord, Verdict};
 use ferret_run::internal::SimBackend;
 use ferret_sim::SimError;
 
@@ -22,7 +22,7 @@ use crate::error::Error;
 /// The number of runs of one seed, with the first.
 const RUNS_MAX: u64 = 3;
 
-/// Makes the runs of a seed with `run`. Returns the first that does not pass, or else the one with the most warnings.
+/// Makes the runs of a seed with `run`. Returns the one that shows the most damage.
 pub(super) fn run_seed(
     scenario: &Scenario,
     seed: u64,
@@ -36,17 +36,39 @@ pub(super) fn run_seed(
         search = guide.expect("a run returns its guide").search;
         cpu = cpu.zip(output.cpu).map(|(before, own)| before + own);
 
-        if output.record.verdict != Verdict::Pass {
-            return Ok(RunOutput { cpu, ..output });
-        }
-        if reported.as_ref().is_none_or(|it| it.record.warnings().count() < output.record.warnings().count()) {
+        let damage = Damage::of(&output.record);
+        if reported.as_ref().is_none_or(|it| Damage::of(&it.record) < damage) {
             reported = Some(output);
+        }
+        // A branch may turn a violation inside the replicas into one that clients see.
+        if damage.reaches_clients || !matches!(damage.verdict, Verdict::Pass | Verdict::Violated) {
+            break;
         }
     }
 
     match reported {
         Some(output) => Ok(RunOutput { cpu, ..output }),
         None => run(&scenario.clone().drawn_by_swarm(seed), None).map(|(output, _)| output),
+    }
+}
+
+/// How much a run shows, with the most important field first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Damage {
+    verdict: Verdict,
+    reaches_clients: bool,
+    violations: usize,
+    warnings: usize,
+}
+
+impl Damage {
+    fn of(record: &RunRecord) -> Self {
+        Self {
+            verdict: record.verdict,
+            reaches_clients: record.violated().any(|result| !REPLICATION_INVARIANTS.contains(&&*result.name)),
+            violations: record.violated().count(),
+            warnings: record.warnings().count(),
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::moves::{Mover, Reaction};
 use super::{
-    Swarm,
+    Kind, Swarm,
     draw::{DrawnStep, GeneratedTimeline, millis, time},
     sampling::Sampling,
     text,
@@ -120,9 +120,15 @@ impl FaultChain {
         if !scenario.chains_faults(seed) {
             return None;
         }
-        let swarm = scenario.swarm.clone()?;
+        let mut swarm = scenario.swarm.clone()?;
         let mut rng = Pcg64::new(xxh3_64_with_seed(scenario.name.as_bytes(), seed).into(), STREAM);
         let base = with_drawn_load(scenario, &swarm, &mut rng);
+
+        // A restart erases the state in memory that earlier faults have built up, so half of the seeds have none.
+        if rng.coin() && swarm.faults.contains(&Kind::Partition) && Kind::Partition.applies_to(scenario, &swarm) {
+            swarm.faults.retain(|kind| !matches!(kind, Kind::Kill | Kind::PowerLoss | Kind::RollingRestart));
+        }
+
         let load = millis(base.run.duration);
         let next_opening = rng.random_range(load / 25..=load / 8);
         let forks = forks.to_vec();

@@ -212,7 +212,7 @@ impl<'a> Mover<'a> {
                 _ => ELECTING_SILENCES,
             },
             // TCP can take seconds to resume after a partition.
-            Kind::DiskSlow | Kind::DiskStall | Kind::Latency => 3_000..=8_000,
+            Kind::DiskSlow | Kind::DiskStall | Kind::Latency => 4_000..=9_000,
             Kind::ClientCrash => 1_000..=10_000,
             _ => 200..=3_000,
         };
