@@ -47,6 +47,18 @@ one of several consumers, keep publishing for more than half of the liveness bou
 
 The clients learn RabbitMQ's version in the handshake. On another product, these checks do not run.
 
+## Checks of RabbitMQ's replicas
+
+In virtual time, each node of RabbitMQ 3.13, 4.1 or 4.2 reports the elections, appends, fsyncs, acknowledgements,
+snapshots and applied entries of its quorum queues. On another version, and in a live run, the invariants of Raft are
+vacuous.
+
+- The Raft groups of Khepri and of streams are not checked.
+- `quorum` also requires that a follower has synced each uncommitted entry that it acknowledges. It does not check that
+  voters change one at a time, because no step changes them.
+- `replica-agreement` compares states of up to 2,000 messages. It is vacuous on 3.13, where the state of a correct
+  replica depends on its snapshots.
+
 ## Excuses
 
 No broker can recover if a majority loses fsynced data, or if a voter with undetected data loss decides an election.
@@ -118,6 +130,7 @@ fn rabbitmq_cell(from_outside: FromOutside) -> String {
     match from_outside {
         FromOutside::Yes => "yes".to_owned(),
         FromOutside::Partly(limit) => format!("yes, {limit}"),
+        FromOutside::Probe => "yes, [in virtual time](#checks-of-rabbitmqs-replicas)".to_owned(),
         FromOutside::No(reason) => format!("no: {reason}"),
     }
 }

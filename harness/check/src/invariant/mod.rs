@@ -59,6 +59,8 @@ pub(crate) enum FromOutside {
     Yes,
     /// With the limit of the check.
     Partly(&'static str),
+    /// No, but RabbitMQ in virtual time reports its replicas.
+    Probe,
     /// With the reason.
     No(#[cfg_attr(not(test), expect(dead_code, reason = "only the manual uses it"))] &'static str),
 }
@@ -72,7 +74,7 @@ pub fn needs_only_client_events(invariant: Invariant) -> bool {
 pub fn limit_without_internal_events(invariant: Invariant) -> Option<&'static str> {
     match invariant.descriptor().from_outside {
         FromOutside::Partly(limit) => Some(limit),
-        FromOutside::Yes | FromOutside::No(_) => None,
+        FromOutside::Yes | FromOutside::Probe | FromOutside::No(_) => None,
     }
 }
 
@@ -92,7 +94,7 @@ impl Descriptor {
             excuses: "",
             data_loss: DataLoss::Excuses,
             needs_message_history: false,
-            from_outside: FromOutside::No("clients cannot see the replicas' logs"),
+            from_outside: FromOutside::Probe,
         }
     }
 }
