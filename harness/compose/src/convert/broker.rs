@@ -95,8 +95,8 @@ fn read(broker: &Container<'_>, draft: &mut Draft) -> Cluster {
         settings.retain(|key, value| carried.get(key) != Some(value));
     }
     if conf_file.or(plugins_file).is_some() {
-        let text = "Its settings and plugins apply only with `--broker rabbitmq`. `ferret check --broker rabbitmq` names \
-                    those that are left out.";
+        let text = "Its settings and plugins apply only with `--broker rabbitmq`. `ferret check --broker rabbitmq` \
+                    names those that are left out.";
         draft.note(&broker.service.name, text);
     }
     note_other_settings(broker, &settings, &files, draft);
