@@ -86,7 +86,22 @@ fn conditions(scenario: &Scenario) -> Conditions {
     priorities.extend(scenario.consumers.iter().flat_map(|group| (0..group.count).map(|_| Priorities::Rotating)));
 
     let broker = if scenario.uses_rabbitmq() { Broker::RabbitMq(None) } else { Broker::Warren };
-    Conditions { broker, queues: queues.collect(), priorities, ..Conditions::default() }
+    Conditions {
+        broker,
+        queues: queues.collect(),
+        priorities,
+        is_always_disturbed: is_always_disturbed(scenario),
+        ..Conditions::default()
+    }
+}
+
+fn is_always_disturbed(scenario: &Scenario) -> bool {
+    // Beyond these, a few round trips with retransmissions can take seconds.
+    const LOSS_MAX: f64 = 0.02;
+    const DELAY_MAX: Duration = Duration::from_millis(200);
+
+    let run = &scenario.run;
+    run.chaos > 0.0 || run.net.loss > LOSS_MAX || run.net.latency.max > DELAY_MAX || run.disk.sync.max > DELAY_MAX
 }
 
 /// Returns the minimum and maximum body size for each queue. Empty if no queue has a limit in bytes.

@@ -17,6 +17,8 @@ pub struct Conditions {
     pub priorities: Vec<Priorities>,
     /// The reach of each fault that has begun. A fault without an entry has [`Reach::Links`].
     pub reach: BTreeMap<u32, Reach>,
+    /// Whether delays and disconnects can happen at any time, because of chaos points or a bad network or disk.
+    pub is_always_disturbed: bool,
 }
 
 /// The broker whose documented behaviour applies.

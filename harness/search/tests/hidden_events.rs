@@ -13,69 +13,129 @@ use warren_platform::Sabotage;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// A bug, a load that shows it to clients without a fault, and the invariant that must catch it.
+/// A bug, a load that shows it to clients, and the invariant that must catch it.
 struct Case {
     bug: &'static str,
+    cluster: &'static str,
     queue: &'static str,
+    steps: &'static str,
     consumers: &'static [&'static str],
     caught_by: &'static str,
 }
 
+const PLAIN: Case = Case { bug: "", cluster: "nodes = 1", queue: "", steps: "", consumers: &[], caught_by: "" };
 const SLOW: &str = "prefetch = 2, work = '300ms'";
 const SLOW_AND_REQUEUES: &str = "prefetch = 2, work = '300ms', requeue = 0.5";
 
 const CASES: &[Case] = &[
-    Case { bug: "drop-ack", queue: "", consumers: &["prefetch = 20"], caught_by: "no-ack-resurrection" },
+    Case {
+        bug: "settle-next-channel",
+        consumers: &["prefetch = 20, until = '8s'"],
+        caught_by: "no-ack-resurrection",
+        ..PLAIN
+    },
+    Case {
+        bug: "close-forgets-held",
+        consumers: &["prefetch = 5, work = '1s', until = '3s'"],
+        caught_by: "settle-applied",
+        ..PLAIN
+    },
+    Case {
+        bug: "letters-unsent",
+        queue: "dead-letters = 'parked'",
+        consumers: &["reject = 0.05"],
+        caught_by: "dead-letter",
+        ..PLAIN
+    },
+    Case {
+        bug: "hung-worker-stays",
+        cluster: "nodes = 1, consumer-timeout = '2s'",
+        consumers: &["prefetch = 1, work = '10s'"],
+        caught_by: "liveness",
+        ..PLAIN
+    },
+    Case {
+        bug: "expired-served",
+        queue: "ttl = '1s'",
+        consumers: &["work = '3s', requeue = 1.0"],
+        caught_by: "ttl",
+        ..PLAIN
+    },
+    Case {
+        bug: "revoke-unheard",
+        cluster: "nodes = 3",
+        steps: "{ at = '500ms', partition = { isolate = 'n3' }, for = '7s' }",
+        consumers: &["node = 'n3'"],
+        caught_by: "liveness",
+        ..PLAIN
+    },
+    Case { bug: "drop-ack", consumers: &["prefetch = 20"], caught_by: "no-ack-resurrection", ..PLAIN },
     Case {
         bug: "ack-names-one",
-        queue: "",
         consumers: &["prefetch = 20, ack-every = 2, until = '8s'"],
         caught_by: "no-ack-resurrection",
+        ..PLAIN
     },
-    Case { bug: "nack-drops", queue: "", consumers: &["requeue = 0.2"], caught_by: "settle-applied" },
+    Case { bug: "nack-drops", consumers: &["requeue = 0.2"], caught_by: "settle-applied", ..PLAIN },
     Case {
         bug: "cancel-closes",
-        queue: "",
         consumers: &["work = '1s', cancel-every = '2s', prefetch = 30", "prefetch = 30"],
         caught_by: "single-owner",
+        ..PLAIN
     },
-    Case { bug: "requeue-at-end", queue: "", consumers: &[SLOW_AND_REQUEUES], caught_by: "requeue-order" },
+    Case { bug: "requeue-at-end", consumers: &[SLOW_AND_REQUEUES], caught_by: "requeue-order", ..PLAIN },
     Case {
         bug: "one-more-try",
         queue: "delivery-limit = 2",
         consumers: &["poison = 0.2"],
         caught_by: "delivery-count",
+        ..PLAIN
     },
     Case {
         bug: "refused-letter-dropped",
         queue: "dead-letters = 'parked'",
         consumers: &["reject = 0.05"],
         caught_by: "dead-letter",
+        ..PLAIN
     },
-    Case { bug: "life-begins-anew", queue: "ttl = '1s'", consumers: &["work = '3s', requeue = 1.0"], caught_by: "ttl" },
+    Case {
+        bug: "life-begins-anew",
+        queue: "ttl = '1s'",
+        consumers: &["work = '3s', requeue = 1.0"],
+        caught_by: "ttl",
+        ..PLAIN
+    },
     Case {
         bug: "one-more-fits",
-        queue: "max-length = 5, overflow = 'reject-publish'",
+        queue: "max-length = 5\noverflow = 'reject-publish'",
         consumers: &[],
         caught_by: "max-length",
+        ..PLAIN
     },
-    Case { bug: "priority-forgotten", queue: "priorities = 4", consumers: &[SLOW_AND_REQUEUES], caught_by: "priority" },
+    Case {
+        bug: "priority-forgotten",
+        queue: "priorities = 4",
+        consumers: &[SLOW_AND_REQUEUES],
+        caught_by: "priority",
+        ..PLAIN
+    },
     Case {
         bug: "active-passed-over",
         queue: "single-active = true",
         consumers: &[SLOW, SLOW],
         caught_by: "single-active-consumer",
+        ..PLAIN
     },
     Case {
         bug: "consumer-rank-ignored",
-        queue: "",
         consumers: &["prefetch = 30, priority = 5", "prefetch = 30"],
         caught_by: "consumer-priority",
+        ..PLAIN
     },
-    Case { bug: "credit-leaks", queue: "", consumers: &["prefetch = 1"], caught_by: "liveness" },
-    Case { bug: "turn-forgotten", queue: "", consumers: &["prefetch = 20", "prefetch = 20"], caught_by: "liveness" },
-    Case { bug: "delivery-lost", queue: "", consumers: &["prefetch = 20"], caught_by: "liveness" },
-    Case { bug: "delivery-unwritten", queue: "", consumers: &["prefetch = 20"], caught_by: "liveness" },
+    Case { bug: "credit-leaks", consumers: &["prefetch = 1"], caught_by: "liveness", ..PLAIN },
+    Case { bug: "turn-forgotten", consumers: &["prefetch = 20", "prefetch = 20"], caught_by: "liveness", ..PLAIN },
+    Case { bug: "delivery-lost", consumers: &["prefetch = 20"], caught_by: "liveness", ..PLAIN },
+    Case { bug: "delivery-unwritten", consumers: &["prefetch = 20"], caught_by: "liveness", ..PLAIN },
 ];
 
 #[test]
@@ -107,14 +167,23 @@ impl Case {
             .zip(self.consumers)
             .map(|(index, keys)| format!("{{ name = 'c{index}', queue = 'q', {keys} }}"))
             .collect();
-        let separator = if self.queue.is_empty() { "" } else { ", " };
+        let Self { cluster, queue, steps, .. } = self;
         let text = format!(
-            "version = 1\nname = 'hidden'\nrun = {{ duration = '12s', liveness = '6s', tick = '5ms' }}\n\
-             cluster.nodes = 1\nconsumers = [{}]\n\
-             publishers = [{{ name = 'pub', queue = 'q', rate = 15, properties = true }}]\n\
-             queues = [{{ name = 'q'{separator}{} }}, {{ name = 'parked', max-length = 5, overflow = 'reject-publish' }}]",
+            "version = 1
+             name = 'hidden'
+             run = {{ duration = '12s', liveness = '6s', tick = '5ms' }}
+             cluster = {{ {cluster} }}
+             consumers = [{}]
+             publishers = [{{ name = 'pub', queue = 'q', rate = 15, properties = true }}]
+             timeline.steps = [{steps}]
+             [[queues]]
+             name = 'q'
+             {queue}
+             [[queues]]
+             name = 'parked'
+             max-length = 5
+             overflow = 'reject-publish'",
             consumers.join(", "),
-            self.queue
         );
         Scenario::parse("hidden.toml", &text).expect("the scenario is valid")
     }

@@ -1,5 +1,5 @@
 //! No message overtakes a ready one that the queue must serve first. These are the clients' parts of `requeue-order`,
-//! `priority` and `quorum-priority`.
+//! `queue-linearizable`, `priority` and `quorum-priority`.
 //!
 //! A channel receives a queue's messages in dispatch order. Each check walks the deliveries backwards, and compares a
 //! delivery with the later ones of its channel.
@@ -17,23 +17,32 @@ use crate::analysis::{
 
 /// Checks that a returned message is served before the messages of its level that were never delivered.
 pub(crate) fn check_returned_first(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
-    check(ledger, evidence, Rule::ReturnedFirst)
+    check(ledger, evidence, Rule::Returned)
+}
+
+/// Checks that a channel receives no message before one that was confirmed before its publish. The intervals of
+/// `queue-linearizable` allow that order, because the two deliveries overlap.
+pub(crate) fn check_older_first(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
+    // The invariant has already counted these deliveries.
+    Tally { checked: 0, ..check(ledger, evidence, Rule::Older) }
 }
 
 pub(crate) fn check_priorities(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
-    check(ledger, evidence, Rule::HigherFirst)
+    check(ledger, evidence, Rule::Higher)
 }
 
 /// Checks that no message of a quorum queue overtakes an older one of a higher level.
 pub(crate) fn check_quorum_levels(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
-    check(ledger, evidence, Rule::OlderHigherFirst)
+    check(ledger, evidence, Rule::OlderAndHigher)
 }
 
+/// Which message must be served first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
-    ReturnedFirst,
-    HigherFirst,
-    OlderHigherFirst,
+    Older,
+    Returned,
+    Higher,
+    OlderAndHigher,
 }
 
 /// The event after which a message was ready.
@@ -55,9 +64,10 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
     for seen in evidence.direct(ledger).rev() {
         let queue = seen.receipt.queue;
         let applies = match rule {
-            Rule::ReturnedFirst => true,
-            Rule::HigherFirst => ledger.rules(queue).priorities > 0,
-            Rule::OlderHigherFirst => {
+            Rule::Returned => true,
+            Rule::Older => seen.receipt.is_fresh(),
+            Rule::Higher => ledger.rules(queue).priorities > 0,
+            Rule::OlderAndHigher => {
                 ledger.rules(queue).priorities == 0 && seen.receipt.is_fresh() && ledger.has_mixed_levels(queue)
             }
         };
@@ -69,9 +79,10 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
         let rivals = channels.entry((seen.receipt.channel, queue)).or_default();
         for (&(rival_level, clock), &(ready, rival)) in rivals.iter() {
             let must_wait = match rule {
-                Rule::ReturnedFirst => rival_level == level && seen.receipt.is_fresh(),
-                Rule::HigherFirst => rival_level > level,
-                Rule::OlderHigherFirst => rival_level > level && ready < seen.attempt.published,
+                Rule::Returned => rival_level == level && seen.receipt.is_fresh(),
+                Rule::Higher => rival_level > level,
+                Rule::Older => rival_level == level && ready < seen.attempt.published,
+                Rule::OlderAndHigher => rival_level > level && ready < seen.attempt.published,
             };
             let was_ready = match clock {
                 Clock::History => ready < seen.hold.dispatched_after,
@@ -86,7 +97,7 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
             }
         }
 
-        if rule == Rule::ReturnedFirst && seen.receipt.is_fresh() {
+        if rule == Rule::Returned && seen.receipt.is_fresh() {
             continue;
         }
         if let Some((clock, ready)) = ready_after(ledger, evidence, seen) {

@@ -3,6 +3,8 @@
 //!
 //! If a fault may have disconnected the holder, the message must still return in time, which [`super::progress`] checks.
 
+use std::collections::BTreeMap;
+
 use super::evidence::{Evidence, Seen, Span};
 use crate::{
     analysis::{
@@ -37,6 +39,26 @@ pub(crate) fn check_single_holder(ledger: &Ledger<'_>, evidence: &Evidence) -> T
 pub(crate) fn check_lock_holder(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
     let of_locks = evidence.direct(ledger).filter(|seen| ledger.history.locks.contains(&seen.receipt.queue));
     check_holders(ledger, evidence, of_locks)
+}
+
+/// Part of `settle-applied`: a channel uses no delivery tag twice, because a settle could then hit the wrong message.
+pub(crate) fn check_unique_tags(ledger: &Ledger<'_>, _: &Evidence) -> Tally {
+    let mut used = BTreeMap::new();
+    for receipt in &ledger.receipts {
+        let Some(first) = used.insert((receipt.channel, receipt.delivery.tag), receipt.received) else { continue };
+        let explanation = format!(
+            "{} received delivery tag {} twice on channel {}, at {} and at {}",
+            ledger.client(receipt.channel),
+            receipt.delivery.tag,
+            receipt.channel.0,
+            ledger.clock(first),
+            ledger.clock(receipt.received)
+        );
+        return Tally::violated(0, Witness { explanation, events: vec![first, receipt.received] });
+    }
+
+    // The invariant counts settles.
+    Tally::NOTHING_CHECKED
 }
 
 fn check_holders<'a>(ledger: &Ledger<'_>, evidence: &Evidence, deliveries: impl Iterator<Item = Seen<'a>>) -> Tally {

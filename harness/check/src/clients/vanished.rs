@@ -36,7 +36,13 @@ pub(crate) fn check_returned_messages(ledger: &Ledger<'_>, evidence: &Evidence) 
 
     for last in last_deliveries(ledger, evidence) {
         let attempt = last.attempt;
-        if evidence.may_remove(ledger, attempt, Reason::Rejected, u64::MAX)
+
+        // A classic queue can lose any message with its node. `no-confirmed-loss` and `app-durability` report that risk.
+        let stay = ledger.span(attempt.published, drain.ended);
+        let may_be_destroyed =
+            !ledger.promises(attempt.queue).is_replicated && evidence.disturbances.has_node_fault(stay);
+        if may_be_destroyed
+            || evidence.may_remove(ledger, attempt, Reason::Rejected, u64::MAX)
             || evidence.may_drop(ledger, attempt)
             || !drain.must_find(ledger, evidence, last, 0)
         {
@@ -94,7 +100,7 @@ pub(crate) fn find_permitted_losses(ledger: &Ledger<'_>, evidence: &Evidence) ->
     let explanation = format!(
         "The first is {}, which left `{}` and never reached `{}`. The queue dead-letters at most once, so RabbitMQ may \
          lose dead letters in a fault. To keep them, use a quorum queue with `dead-letter-strategy = \
-         \"at-least-once\"` and `overflow = \"reject-publish\"`.",
+         \"at-least-once\"`. In RabbitMQ's definitions, it also needs the overflow `reject-publish`.",
         ledger.message(first.id),
         ledger.queue(queue),
         target_name(ledger, queue)

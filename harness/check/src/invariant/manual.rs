@@ -40,7 +40,8 @@ These checks run on both brokers. A client cannot see when a queue applies an ac
 
 A queue may take back a delivery from an open channel only if a fault can have disconnected the channel's node. A crash
 or a slow disk can disconnect only its own node. A network fault or a pause can disconnect any node. For a classic
-queue of RabbitMQ, every fault of a node counts.
+queue of RabbitMQ, every fault of a node counts. Chaos points, a packet loss above 2%, and a latency or fsync time above
+200 ms in `[run]` count as a network fault that lasts for the whole run.
 
 A delivery to the final drain proves that the message was waiting, so the drain exposes a starved consumer. To expose
 one of several consumers, keep publishing for more than half of the liveness bound after the last fault.

@@ -170,7 +170,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             clean close.",
         needs_message_history: true,
         from_outside: FromOutside::Partly("only by whether the message is delivered again"),
-        client_checks: &[vanished::check_returned_messages],
+        client_checks: &[ownership::check_unique_tags, vanished::check_returned_messages],
         ..Descriptor::new(Invariant::SettleApplied, |ledger, _| queues::settles::settle_applied(ledger))
     },
     Descriptor {
@@ -203,6 +203,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "An unconfirmed publish may have had no effect. Queues with priorities may reorder messages.",
         needs_message_history: true,
         from_outside: FromOutside::Yes,
+        client_checks: &[overtaking::check_older_first],
         ..Descriptor::new(Invariant::QueueLinearizable, |ledger, _| queues::linearizable::queue_linearizable(ledger))
     },
     Descriptor {

@@ -192,7 +192,9 @@ pub(crate) const CHECKS: &[CheckDescriptor] = &[
         name: "liveness/consumer-timeout",
         guarantee: "A channel that holds a delivery beyond the consumer timeout is closed.",
         during_faults: false,
-        from_outside: FromOutside::No("clients cannot see whether the queue has already taken the delivery back"),
+        from_outside: FromOutside::No(
+            "the interval of RabbitMQ's checks and their effect depend on its settings and version",
+        ),
     },
     CheckDescriptor {
         check: LivenessCheck::RefusedClient,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::{ChannelId, CloseReason, EventKind, nanos};
+use ferret_events::{ChannelId, CloseReason, EventKind, conditions::Broker, nanos};
 use warren_platform::{defaults::CONSUMER_TIMEOUT, reply::ReplyCause};
 
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
         pairing,
         verdict::{Tally, Witness, seconds},
     },
+    clients::evidence::Span,
     queues::settles::{assignment_ends, client_settles},
 };
 
@@ -73,7 +74,8 @@ pub(crate) fn consumer_timeout_possible(ledger: &Ledger<'_>) -> bool {
 /// Returns the number of deliveries that required an ack, and a witness for the first that stayed unsettled past the
 /// consumer timeout on an open channel.
 pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> Tally {
-    if !consumer_timeout_possible(ledger) || ledger.applied_log().queues.is_empty() {
+    let is_warren = !ledger.applied_log().queues.is_empty() || ledger.history.conditions.broker == Broker::Warren;
+    if !consumer_timeout_possible(ledger) || !is_warren {
         return Tally::NOTHING_CHECKED;
     }
     let timeout = consumer_timeout_ns(ledger);
@@ -90,6 +92,12 @@ pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> Tally {
         for (at, since, until) in unacked {
             checked += 1;
             let until = until.min(end).min(revoked_at.get(&at).copied().unwrap_or(u64::MAX));
+            // Without the logs, any fault of a node may have revoked the delivery.
+            if ledger.applied_log().queues.is_empty()
+                && ledger.evidence().disturbances.has_node_fault(Span { from: since, to: until })
+            {
+                continue;
+            }
             let is_overdue = |since: u64| {
                 let due = since.saturating_add(allowed);
                 let overlap = |(from, to): &(u64, u64)| until.min(*to).saturating_sub(since.max(*from));

@@ -292,3 +292,21 @@ fn a_ready_message_of_a_higher_priority_comes_first() {
         ready().deliver(CON, m2(1)).deliver(CON, m(1)).accepted(invariant);
     }
 }
+
+#[test]
+fn a_channel_uses_each_delivery_tag_once() {
+    let acked = || rabbitmq().holding_one().ack(CON, 1).put(m(2));
+    acked().deliver(CON, m(2)).ack(CON, 2).to_the_end().accepted(SettleApplied);
+
+    let mut restarted = acked();
+    restarted.tags.clear();
+    restarted.deliver(CON, m(2)).ack(CON, 1).to_the_end().rejected(SettleApplied, "tag 1 twice");
+}
+
+#[test]
+fn one_channel_receives_the_messages_of_two_publishers_in_the_order_of_the_queue() {
+    let swapped = |story: Story| story.deliver(CON, m2(1)).deliver(CON, m(1));
+    let published = || rabbitmq().subscribe(CON, 0).publish(m(1));
+    swapped(published().confirm(m(1)).put(m2(1))).rejected(QueueLinearizable, "before pub-1/1");
+    swapped(published().put(m2(1)).confirm(m(1))).accepted(QueueLinearizable);
+}

@@ -170,7 +170,13 @@ impl Disturbances {
             disconnects.entry(node).or_default().push(span.widened(0, AFTERMATH_NS));
         }
 
-        // A chaos point or a lossy network can make Warren declare a node lost without a fault.
+        if ledger.history.conditions.is_always_disturbed {
+            let always = Span { from: 0, to: u64::MAX };
+            node_faults.push(always);
+            disconnects.values_mut().for_each(|spans| spans.push(always));
+        }
+
+        // Warren reports each time that it declares a node lost, which can be many times in one fault.
         for (at, _, observation) in ledger.observations() {
             if let Observation::Revoked { owner, .. } = *observation {
                 let span = ledger.span(at, at).widened(LATENCY_MAX_NS, LATENCY_MAX_NS);
