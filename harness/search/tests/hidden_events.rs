@@ -9,7 +9,7 @@ use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::EventKind;
 use ferret_model::Scenario;
 use ferret_record::violated;
-use warren_platform::Sabotage;
+use warren_platform::{GroupId, Observation, Sabotage};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -28,6 +28,12 @@ const SLOW: &str = "prefetch = 2, work = '300ms'";
 const SLOW_AND_REQUEUES: &str = "prefetch = 2, work = '300ms', requeue = 0.5";
 
 const CASES: &[Case] = &[
+    Case {
+        bug: "goodbye-forgets",
+        consumers: &["work = '500ms', leave-every = '3s', leave = 'close'"],
+        caught_by: "no-ack-resurrection",
+        ..PLAIN
+    },
     Case {
         bug: "settle-next-channel",
         consumers: &["prefetch = 20, until = '8s'"],
@@ -195,7 +201,13 @@ fn seen_by_clients(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) -
     let output = ferret_run::internal::run(scenario, seed, &options, &AtomicBool::new(false), &Progress::default());
 
     let mut history = output.history;
-    history.retain(|event| !matches!(event, EventKind::Observed { .. }));
+    history.retain(|event| match event {
+        // An operator knows which nodes it has added and removed.
+        EventKind::Observed { observation, .. } => {
+            matches!(observation, Observation::Members { group: GroupId::META, .. })
+        }
+        _ => true,
+    });
     history.stored_at_end.clear();
     let config = CheckConfig { liveness_bound: options.scenario_for_seed(scenario, seed).run.liveness };
     let mut results = ferret_check::internal::check(&history, &config, &Invariant::ALL);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ferret_events::conditions::Broker;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{
@@ -25,6 +26,13 @@ pub(crate) enum Decliner {
 
 /// Returns the receipts of previously declined messages, keyed by index into [`Ledger::receipts`].
 pub(crate) fn declined_receipts(ledger: &Ledger<'_>) -> BTreeMap<usize, Decliner> {
+    if !ledger.has_logs() && ledger.history.conditions.broker == Broker::Warren {
+        // Clients cannot see a decline, so any message of a queue with such a consumer may have had one.
+        let evidence = ledger.evidence();
+        let receipts = ledger.receipts.iter().enumerate().filter(|(_, it)| evidence.declining.contains(&it.queue));
+        return receipts.map(|(index, _)| (index, Decliner::Another)).collect();
+    }
+
     let mut declined: BTreeMap<(GroupId, u64), Vec<Decline>> = BTreeMap::new();
     for (at, _, observation) in ledger.observations() {
         if let Observation::Unseen { group, message, owner, channel } = *observation {
