@@ -6,10 +6,10 @@ use std::{fs, path::Path, sync::atomic::AtomicBool};
 
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_events::EventKind;
+use ferret_events::{EventKind, History};
 use ferret_model::Scenario;
 use ferret_record::violated;
-use warren_platform::{GroupId, Observation, Sabotage};
+use warren_platform::{GroupId, NodeId, Observation, Sabotage};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -201,13 +201,8 @@ fn seen_by_clients(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) -
     let output = ferret_run::internal::run(scenario, seed, &options, &AtomicBool::new(false), &Progress::default());
 
     let mut history = output.history;
-    history.retain(|event| match event {
-        // An operator knows which nodes it has added and removed.
-        EventKind::Observed { observation, .. } => {
-            matches!(observation, Observation::Members { group: GroupId::META, .. })
-        }
-        _ => true,
-    });
+    history.nodes = final_members(&history);
+    history.retain(|event| !matches!(event, EventKind::Observed { .. }));
     history.stored_at_end.clear();
     let config = CheckConfig { liveness_bound: options.scenario_for_seed(scenario, seed).run.liveness };
     let mut results = ferret_check::internal::check(&history, &config, &Invariant::ALL);
@@ -216,6 +211,18 @@ fn seen_by_clients(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) -
     let of_clients = [Invariant::AmqpModel.name(), Invariant::TenantIsolation.name()];
     results.extend(output.record.invariants.into_iter().filter(|result| of_clients.contains(&&*result.name)));
     violated(&results).map(|result| result.name.clone()).collect()
+}
+
+/// Returns the nodes that must run at the end. An operator knows which nodes it has added and removed.
+fn final_members(history: &History) -> Vec<NodeId> {
+    let memberships = history.events.iter().filter_map(|event| match &event.kind {
+        EventKind::Observed {
+            observation: Observation::Members { group: GroupId::META, index, voters, learners },
+            ..
+        } => Some((index.0, [voters.to_vec(), learners.to_vec()].concat())),
+        _ => None,
+    });
+    memberships.max().map_or_else(|| history.nodes.clone(), |(_, members)| members)
 }
 
 /// Repeats for each bug the run in which `ferret hunt` catches it, and each such run without a bug.
