@@ -1,7 +1,7 @@
 //! A message is delivered again only if its holder gave it back or may have lost it. These are the clients' parts of
 //! `no-ack-resurrection`, `single-owner` and `lock`.
 //!
-//! If a fault may have disconnected the holder, the message must still return in time, which [`super::progress`] checks.
+//! If a fault may have disconnected the holder, the message must still return in time: see [`super::progress`].
 
 use std::collections::BTreeMap;
 

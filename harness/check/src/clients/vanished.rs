@@ -37,7 +37,7 @@ pub(crate) fn check_returned_messages(ledger: &Ledger<'_>, evidence: &Evidence) 
     for last in last_deliveries(ledger, evidence) {
         let attempt = last.attempt;
 
-        // A classic queue can lose any message with its node. `no-confirmed-loss` and `app-durability` report that risk.
+        // A classic queue can lose any message with its node. `app-durability` reports that risk.
         let stay = ledger.span(attempt.published, drain.ended);
         let may_be_destroyed =
             !ledger.promises(attempt.queue).is_replicated && evidence.disturbances.has_node_fault(stay);

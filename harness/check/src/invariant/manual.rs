@@ -35,7 +35,7 @@ These checks run on both brokers. A client cannot see when a queue applies an ac
 | bound | value |
 |---|---|
 | A settle takes effect, and a delivery arrives, if no fault is recent. | 2 s |
-| A fault can still break a connection after its end. A broker notices a client that is gone. | 15 s |
+| A fault can still break a connection after its end. A broker detects a client that is gone. | 15 s |
 | A ready message reaches a consumer with credit, once no fault is active. | `[run] liveness`, at least 5 s |
 
 A queue may take back a delivery from an open channel only if a fault can have disconnected the channel's node. A crash
