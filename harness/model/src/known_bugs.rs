@@ -59,7 +59,7 @@ impl KnownBug {
             },
             Self::StalledBoot => Descriptor {
                 name: "rabbitmq-stalled-boot",
-                effect: "a node did not finish its boot after it had lost the leader of the metadata store",
+                effect: "a node did not finish its boot after it had lost its connection to another node",
                 link: None,
                 fixed_in: None,
             },

@@ -68,13 +68,14 @@ fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>
 /// Reports a node that has been booting for `lasted` at the end of a run with built-in clients.
 pub(super) fn add_unfinished_boot(output: &mut RunOutput, node: NodeId, lasted: Duration, scenario: &Scenario) {
     const BUG: KnownBug = KnownBug::StalledBoot;
+    const LOST_PEER: [&str; 2] = ["metadata store: Leader monitor down", "not responding **"];
     let RunOutput { record, log, machines, .. } = output;
     let reason = format!("{node} was still booting {} s after its start: see its log", lasted.as_secs());
 
     let began = record.virtual_seconds - lasted.as_secs_f64();
     let name = node.to_string();
     let mut of_boot = log.iter().filter(|line| line.at.seconds() >= began && machines[line.machine.0 as usize] == name);
-    if of_boot.any(|line| line.text.contains("metadata store: Leader monitor down")) {
+    if of_boot.any(|line| LOST_PEER.iter().any(|sign| line.text.contains(sign))) {
         let is_accepted = scenario.expect.accepted.contains(&BUG);
         record.invariants.push(known_bugs::warning(BUG, &reason, is_accepted));
         if is_accepted {
