@@ -3,6 +3,8 @@
 //! A message that was requeued or left unacked must be delivered again (`settle-applied`). One that was rejected must
 //! reach the dead-letter queue (`dead-letter`). `no-confirmed-loss` covers the messages that were never delivered.
 
+use std::collections::BTreeMap;
+
 use ferret_events::QueueId;
 use warren_platform::Reason;
 
@@ -15,6 +17,9 @@ use crate::{
     },
     queues::confirmed_loss::conclusive_drain,
 };
+
+/// RabbitMQ looks at its unconfirmed dead letters every 180 s, and sends those again that have waited for that long.
+const SLOW_RETRY_NS: u64 = 370_000_000_000;
 
 /// Whether a message that left its queue as a dead letter had to reach a client.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,7 +135,7 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
     for _ in 0..ledger.history.queues.len() {
         let Some(copy) = ledger.rules(from).dead_letters.and_then(|to| ledger.copy_in(source.id, to)) else { break };
         let may_refuse = ledger.rules(copy.queue).refuses && evidence.may_be_full(ledger, copy.queue);
-        if may_refuse && !ledger.promises(from).retries_dead_letters {
+        if may_refuse && !has_retried(ledger, from, copy.queue) {
             return Onward::MayBeRefused;
         }
         if evidence.may_be_emptied(copy.queue) {
@@ -153,6 +158,25 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
         from = copy.queue;
     }
     Onward::MayEnd
+}
+
+/// Returns whether `source` must have sent its refused dead letters again, at a time when `target` had room.
+fn has_retried(ledger: &Ledger<'_>, source: QueueId, target: QueueId) -> bool {
+    let promises = ledger.promises(source);
+    if promises.retries_dead_letters {
+        return true;
+    }
+    let Some((healed, drain)) = ledger.healed.zip(ledger.drain_round) else { return false };
+
+    // The drain takes what is left, so the target has been empty since its last delivery.
+    let last_deliveries = ledger.memoize(last_delivery_by_queue);
+    let idle_from =
+        [source, target].iter().filter_map(|queue| last_deliveries.get(queue).copied()).fold(healed, Ord::max);
+    promises.dead_letters_at_least_once && ledger.time(drain).since(ledger.time(idle_from)).0 > SLOW_RETRY_NS
+}
+
+fn last_delivery_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Position> {
+    ledger.receipts.iter().map(|receipt| (receipt.queue, receipt.received)).collect()
 }
 
 /// Returns the last delivery of each message that was not acked in that queue, and not seen later as a dead letter.

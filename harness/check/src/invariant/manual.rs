@@ -36,6 +36,7 @@ These checks run on both brokers. A client cannot see when a queue applies an ac
 |---|---|
 | A settle takes effect, and a delivery arrives, if no fault is recent. | 2 s |
 | A fault can still break a connection after its end. A broker detects a client that is gone. | 15 s |
+| RabbitMQ sends a dead letter again that a full queue has refused. Set `[run] liveness` above this to check it. | 370 s |
 | A ready message reaches a consumer with credit, once no fault is active. | `[run] liveness`, at least 5 s |
 
 A queue may take back a delivery from an open channel only if a fault can have disconnected the channel's node. A crash

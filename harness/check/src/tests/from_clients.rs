@@ -310,3 +310,16 @@ fn one_channel_receives_the_messages_of_two_publishers_in_the_order_of_the_queue
     swapped(published().confirm(m(1)).put(m2(1))).rejected(QueueLinearizable, "before pub-1/1");
     swapped(published().put(m2(1)).confirm(m(1))).accepted(QueueLinearizable);
 }
+
+#[test]
+fn a_refused_dead_letter_is_owed_once_rabbitmq_has_had_time_to_send_it_again() {
+    let drained_after = |seconds| {
+        let mut story = rabbitmq_with(dead_lettering());
+        story.history.conditions.queues[0].dead_letters_at_least_once = true;
+        story.history.rules[1] = QueueRules { length_max: Some(1), refuses: true, ..QueueRules::default() };
+        let both_rejected = story.holding_one().reject_tag(1, false).put(m(2)).deliver(CON, m(2)).reject_tag(2, false);
+        both_rejected.parked(m(1), Reason::Rejected).healed().wait(seconds).event(EventKind::DrainBegan).drained()
+    };
+    drained_after(300).accepted(DeadLetter);
+    drained_after(400).rejected(DeadLetter, "never reached");
+}
