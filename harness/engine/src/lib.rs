@@ -35,7 +35,7 @@ pub use self::{
     initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},
     measure::{Meter, RunMetrics},
     options::RunOptions,
-    output::{ClientRole, RawRun, RunOutput, rebase_fault_times},
+    output::{ClientRole, Excuse, RawRun, RunOutput, rebase_fault_times},
     phases::{Backend, Faults, Halt, PhaseResult, Workload, completed, run_phases},
     scheduler::{
         BegunStep, DueStep, Leaders, Roster, Scheduler,

@@ -40,8 +40,7 @@ pub struct RawRun {
     pub has_supervised_nodes: bool,
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
-    /// An accepted bug that has destroyed data of the broker. It excuses the violations of the run.
-    pub destroyed_by: Option<KnownBug>,
+    pub excuses: Vec<Excuse>,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
@@ -54,6 +53,28 @@ impl RawRun {
     pub fn with_log(self, mut log: Vec<LogLine>) -> Self {
         log.iter_mut().for_each(|line| line.at = line.at.since(self.load_began));
         Self { log, ..self }
+    }
+}
+
+/// The effects of an accepted bug, which do not fail the run.
+pub enum Excuse {
+    /// The bug has destroyed data of the broker. Any invariant can fail after that.
+    LostData(KnownBug),
+    /// The bug has left the client with this name without deliveries.
+    StarvedClient(KnownBug, String),
+}
+
+impl Excuse {
+    pub(crate) fn apply(&self, result: &mut InvariantResult) {
+        let Some(invariant) = Invariant::from_name(&result.name) else { return };
+        match self {
+            Self::LostData(bug) => bug.excuse(result),
+            Self::StarvedClient(bug, client) => {
+                if invariant == Invariant::Liveness && result.witness.iter().any(|event| event.who == *client) {
+                    bug.excuse(result);
+                }
+            }
+        }
     }
 }
 

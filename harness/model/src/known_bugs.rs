@@ -11,6 +11,7 @@ pub enum KnownBug {
     LostRegistration,
     UnsyncedAck,
     StalledBoot,
+    IgnoredSnapshot,
 }
 
 struct Descriptor {
@@ -21,13 +22,14 @@ struct Descriptor {
 }
 
 impl KnownBug {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::StaleWrittenIndex,
         Self::TruncationToSnapshot,
         Self::ReadAfterSnapshot,
         Self::LostRegistration,
         Self::UnsyncedAck,
         Self::StalledBoot,
+        Self::IgnoredSnapshot,
     ];
 
     fn descriptor(self) -> Descriptor {
@@ -60,6 +62,12 @@ impl KnownBug {
             Self::StalledBoot => Descriptor {
                 name: "rabbitmq-stalled-boot",
                 effect: "a node did not finish its boot after it had lost its connection to another node",
+                link: None,
+                fixed_in: None,
+            },
+            Self::IgnoredSnapshot => Descriptor {
+                name: "ra-ignored-snapshot",
+                effect: "a follower ignored its leader's snapshot, which stops its node's deliveries for 30 s",
                 link: None,
                 fixed_in: None,
             },

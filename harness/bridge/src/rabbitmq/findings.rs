@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use ferret_engine::{RawRun, RunOutput};
+use ferret_engine::{Excuse, RawRun, RunOutput};
 use ferret_events::{EventKind, Nanos};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_rabbitmq::{
     known_bugs,
     log::{Crash, crashes},
-    ra::{RaftResults, Replicas},
+    ra::{RaftResults, Replicas, SnapshotWait},
 };
 use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
 use ferret_sim::LogLine;
@@ -47,7 +47,32 @@ pub(crate) fn add_replicas(raw: &mut RawRun, replicas: &Replicas, scenario: &Sce
 
     let RaftResults { results, destroyed_by } = replicas.check(&raw.history, raw.load_began, tolerated);
     raw.found.extend(results);
-    raw.destroyed_by = raw.destroyed_by.or(destroyed_by.filter(|bug| accepted.contains(bug)));
+    raw.excuses.extend(destroyed_by.filter(|bug| accepted.contains(bug)).map(Excuse::LostData));
+    add_ignored_snapshots(raw, &replicas.snapshot_waits(), scenario);
+}
+
+fn add_ignored_snapshots(raw: &mut RawRun, waits: &[SnapshotWait], scenario: &Scenario) {
+    const BUG: KnownBug = KnownBug::IgnoredSnapshot;
+    let Some(SnapshotWait { node, began, .. }) = waits.first() else { return };
+    let is_accepted = scenario.expect.accepted.contains(&BUG);
+    let evidence = format!("{node} began to wait at {:.3} s", began.since(raw.load_began).seconds());
+    raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
+    if !is_accepted || scenario.has_processes() {
+        return;
+    }
+
+    let mut clients_of_nodes = BTreeMap::new();
+    let mut consumers = BTreeSet::new();
+    for event in raw.history.events.iter().take_while(|event| event.kind != EventKind::DrainBegan) {
+        match event.kind {
+            EventKind::ChannelOpened { client, channel, node, .. } if waits.iter().any(|wait| wait.node == node) => {
+                clients_of_nodes.insert(channel, &raw.history.clients[client.0 as usize]);
+            }
+            EventKind::Subscribe { channel, .. } => consumers.extend(clients_of_nodes.get(&channel).copied()),
+            _ => {}
+        }
+    }
+    raw.excuses.extend(consumers.into_iter().map(|name| Excuse::StarvedClient(BUG, name.clone())));
 }
 
 fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>>, scenario: &Scenario) {
@@ -59,7 +84,7 @@ fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>
             let is_accepted = scenario.expect.accepted.contains(&BUG);
             let evidence = format!("{node} ended at {:.3} s, and then logged `{NOT_REGISTERED}`", event.at.seconds());
             raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
-            raw.destroyed_by = is_accepted.then_some(BUG);
+            raw.excuses.extend(is_accepted.then_some(Excuse::LostData(BUG)));
             return;
         }
     }

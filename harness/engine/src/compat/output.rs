@@ -71,7 +71,7 @@ impl From<RawRun> for crate::RawRun {
             from_outside: raw.from_outside,
             has_supervised_nodes: false,
             sampled_leaders: Vec::new(),
-            destroyed_by: None,
+            excuses: Vec::new(),
             stopped: raw.stopped,
             failure: raw.failure,
         }

@@ -177,9 +177,8 @@ impl Evaluator<'_> {
             let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
             unchecked::excuse(scenario, self.has_application, unplanted, &mut results);
         }
-        if let Some(bug) = self.raw.destroyed_by {
-            let of_broker = results.iter_mut().filter(|result| Invariant::from_name(&result.name).is_some());
-            of_broker.for_each(|result| bug.excuse(result));
+        for excuse in &self.raw.excuses {
+            results.iter_mut().for_each(|result| excuse.apply(result));
         }
         if self.raw.from_outside && !self.has_application {
             unchecked::note_limits(&mut results);

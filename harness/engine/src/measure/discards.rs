@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::internal::queue_rules::dead_letter_targets;
 use ferret_events::{
-    Change, ChannelId, Delivery, EventKind, ExchangeId, History, MessageId, PublishOutcome, Publishing, QueueId, Settle,
+    Change, ChannelId, Delivery, EventKind, ExchangeId, History, MessageId, PublishOutcome, Publishing, QueueId,
+    Settle, conditions::Broker,
 };
 
 /// The delivery limit of a quorum queue that sets none, in RabbitMQ 4 and in Warren.
@@ -61,6 +62,9 @@ pub(super) struct DiscardCounter {
     setup: History,
     unacked: BTreeMap<Key, State>,
     by_tag: BTreeMap<(ChannelId, u64), Key>,
+    redelivered: BTreeSet<Key>,
+    /// An earlier delivery of these can still arrive from a node that was isolated. Its reject discards nothing.
+    acked_redeliveries: BTreeSet<Key>,
     /// The latest delivery, which an [`EventKind::CameDead`] refers to.
     received: Option<Key>,
     /// The exchange of the next publish.
@@ -176,7 +180,11 @@ impl DiscardCounter {
         let Some(key) = self.received else { return };
         if draining || self.auto_acking.contains(&(channel, queue)) {
             self.unacked.remove(&key);
-        } else {
+        } else if !self.acked_redeliveries.contains(&key) {
+            // A long run on Warren must keep its memory bounded.
+            if delivery.redelivered && self.setup.conditions.broker != Broker::Warren {
+                self.redelivered.insert(key);
+            }
             self.unacked.insert(key, State::Delivered(delivery.delivery_count.unwrap_or(0)));
             self.by_tag.insert((channel, delivery.tag), key);
         }
@@ -203,7 +211,10 @@ impl DiscardCounter {
         while let Some((&delivery, &key)) = self.by_tag.range((channel, first)..=(channel, last)).next() {
             self.by_tag.remove(&delivery);
             match settle {
-                Settle::Ack { .. } => drop(self.unacked.remove(&key)),
+                Settle::Ack { .. } => {
+                    self.unacked.remove(&key);
+                    self.acked_redeliveries.extend(self.redelivered.take(&key));
+                }
                 Settle::Reject { requeue: false } | Settle::Nack { requeue: false, .. } => {
                     self.unacked.entry(key).and_modify(|state| *state = State::Rejected);
                 }
@@ -230,5 +241,31 @@ impl DiscardCounter {
 
     fn copies(&self, message: MessageId) -> Vec<Key> {
         self.unacked.range((message, QueueId(0))..=(message, QueueId(u32::MAX))).map(|(key, _)| *key).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_events::ClientId;
+
+    use super::*;
+
+    #[test]
+    fn a_late_reject_discards_nothing_if_another_consumer_has_acked_the_message() {
+        let discarded_after = |first_settle| {
+            let mut counter = DiscardCounter::new(&History::default());
+            let message = Some(MessageId { publisher: ClientId(0), sequence: 1, attempt: 1 });
+            for (channel, redelivered, settle) in
+                [(1, true, first_settle), (2, false, Settle::Reject { requeue: false })]
+            {
+                let channel = ChannelId(channel);
+                let delivery = Delivery { message, redelivered, delivery_count: None, tag: 1 };
+                counter.observe(&EventKind::Deliver { channel, queue: QueueId(0), delivery }, false);
+                counter.observe(&EventKind::Settle { channel, tag: 1, settle }, false);
+            }
+            counter.finish().counted.len()
+        };
+        assert_eq!(discarded_after(Settle::Ack { multiple: false }), 0);
+        assert_eq!(discarded_after(Settle::Reject { requeue: true }), 1);
     }
 }

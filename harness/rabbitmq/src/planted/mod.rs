@@ -40,5 +40,5 @@ pub const PATCHES: &[Patch] = patches! {
     "multiple-confirm-overreach": "a confirm with `multiple` covers an unconfirmed publish",
     "gap-enqueued-early": "a publish after a gap is stored before the missing ones",
     "dlx-reject-settles": "a dead letter that its target refuses counts as delivered",
-    "two-active-after-heal": "a former single active consumer resumes beside its successor",
+    "two-active-after-heal": "an earlier single active consumer resumes beside its successor",
 };

@@ -5,6 +5,7 @@
 //! sign that they also see assignments and settles. The Raft groups of Khepri and of streams are not observed.
 
 mod check;
+mod ignored_snapshots;
 mod known_acks;
 mod replica;
 mod report;
@@ -17,8 +18,9 @@ use std::collections::BTreeMap;
 use ferret_events::{Event, EventKind, Nanos};
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
-pub use self::check::RaftResults;
+pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait};
 use self::{
+    ignored_snapshots::IgnoredSnapshots,
     known_acks::KnownAcks,
     replica::Replica,
     report::{Report, Started, Step},
@@ -72,6 +74,7 @@ pub struct Replicas {
     /// Each replica's last vote for another node.
     votes: BTreeMap<(NodeId, GroupId), (Term, NodeId)>,
     known_acks: KnownAcks,
+    ignored_snapshots: IgnoredSnapshots,
     /// The first report that was not understood. The observations are incomplete after it.
     error: Option<ProbeError>,
 }
@@ -132,6 +135,7 @@ impl Replicas {
         let Some(replica) = self.running.get_mut(&(node, id)) else { return };
         self.known_acks.observe(replica, &step, self.events.len());
         let observations = replica.step(step, now);
+        self.ignored_snapshots.observe(replica, now);
         self.record(node, observations, now);
     }
 

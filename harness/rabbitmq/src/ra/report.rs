@@ -84,6 +84,8 @@ pub(super) enum Role {
     Leader,
     Candidate,
     ReceiveSnapshot,
+    /// A follower waits for entries that fit its log.
+    AwaitCondition,
     #[serde(other)]
     Other,
 }

@@ -231,3 +231,18 @@ fn the_situations_show_an_uncommitted_tail_and_its_truncation() {
     assert!(!has(&queue, ReplicaState::Truncated));
     assert!(has(&Queue::with_overwritten_tail(), ReplicaState::Truncated));
 }
+
+#[test]
+fn a_wait_is_attributed_to_a_snapshot_only_if_that_ends_within_the_followers_tail() {
+    let waits = |snapshot: u64| {
+        let mut queue = Queue::new();
+        queue.append_and_sync(1, 2..=9, 1);
+        queue.elect(2, 2);
+        queue.set(2, &json!({ "snapshot": [snapshot, 2] }));
+        queue.set(1, &json!({ "role": "await_condition" }));
+        queue.replicas.snapshot_waits().len()
+    };
+    assert_eq!(waits(1), 0);
+    assert_eq!(waits(9), 1);
+    assert_eq!(waits(10), 0);
+}
