@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_check::Invariant;
+use ferret_check::{Invariant, LivenessCheck};
 use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
@@ -60,20 +60,21 @@ impl RawRun {
 pub enum Excuse {
     /// The bug has destroyed data of the broker. Any invariant can fail after that.
     LostData(KnownBug),
-    /// The bug has left the client with this name without deliveries.
-    StarvedClient(KnownBug, String),
+    /// The bug has held back the deliveries of a node.
+    StalledDeliveries(KnownBug),
 }
 
 impl Excuse {
     pub(crate) fn apply(&self, result: &mut InvariantResult) {
-        let Some(invariant) = Invariant::from_name(&result.name) else { return };
+        use LivenessCheck::{DetachedConsumer, IgnoredSettle, StarvedConsumer, UnsentDelivery};
+        let is_stall = matches!(
+            LivenessCheck::violated_in(result),
+            Some(DetachedConsumer | IgnoredSettle | StarvedConsumer | UnsentDelivery)
+        );
         match self {
-            Self::LostData(bug) => bug.excuse(result),
-            Self::StarvedClient(bug, client) => {
-                if invariant == Invariant::Liveness && result.witness.iter().any(|event| event.who == *client) {
-                    bug.excuse(result);
-                }
-            }
+            Self::LostData(bug) if Invariant::from_name(&result.name).is_some() => bug.excuse(result),
+            Self::StalledDeliveries(bug) if is_stall => bug.excuse(result),
+            Self::LostData(_) | Self::StalledDeliveries(_) => {}
         }
     }
 }
@@ -108,5 +109,27 @@ pub struct RunOutput {
 pub fn rebase_fault_times(fault: &mut FaultRecord, zero: Nanos) {
     for time in [&mut fault.began_ns, &mut fault.ended_ns].into_iter().flatten() {
         *time = time.saturating_sub(zero.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_record::InvariantVerdict;
+
+    use super::*;
+
+    #[test]
+    fn stalled_deliveries_excuse_a_waiting_consumer_and_no_waiting_publisher() {
+        let verdict = |check: LivenessCheck| {
+            let mut result =
+                ferret_check::internal::check(&History::default(), &Default::default(), &[Invariant::Liveness])
+                    .remove(0);
+            result.verdict = InvariantVerdict::Violated;
+            result.explanation = Some(check.tag("a client waited"));
+            Excuse::StalledDeliveries(KnownBug::IgnoredSnapshot).apply(&mut result);
+            result.verdict
+        };
+        assert_eq!(verdict(LivenessCheck::UnsentDelivery), InvariantVerdict::NotRecoverable);
+        assert_eq!(verdict(LivenessCheck::UnansweredPublish), InvariantVerdict::Violated);
     }
 }

@@ -57,22 +57,7 @@ fn add_ignored_snapshots(raw: &mut RawRun, waits: &[SnapshotWait], scenario: &Sc
     let is_accepted = scenario.expect.accepted.contains(&BUG);
     let evidence = format!("{node} began to wait at {:.3} s", began.since(raw.load_began).seconds());
     raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
-    if !is_accepted || scenario.has_processes() {
-        return;
-    }
-
-    let mut clients_of_nodes = BTreeMap::new();
-    let mut consumers = BTreeSet::new();
-    for event in raw.history.events.iter().take_while(|event| event.kind != EventKind::DrainBegan) {
-        match event.kind {
-            EventKind::ChannelOpened { client, channel, node, .. } if waits.iter().any(|wait| wait.node == node) => {
-                clients_of_nodes.insert(channel, &raw.history.clients[client.0 as usize]);
-            }
-            EventKind::Subscribe { channel, .. } => consumers.extend(clients_of_nodes.get(&channel).copied()),
-            _ => {}
-        }
-    }
-    raw.excuses.extend(consumers.into_iter().map(|name| Excuse::StarvedClient(BUG, name.clone())));
+    raw.excuses.extend(is_accepted.then_some(Excuse::StalledDeliveries(BUG)));
 }
 
 fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, Vec<LogLine>>, scenario: &Scenario) {

@@ -27,7 +27,7 @@ impl Replicas {
         if let Some(reason) = self.why_unobserved() {
             let mut results = check_replicas(&history.without_events());
             for result in &mut results {
-                result.explanation = Some(reason.clone());
+                result.explanation = Some(format!("no invariant of Raft was checked, because {reason}"));
             }
             return RaftResults { results, destroyed_by: None };
         }
@@ -60,9 +60,7 @@ impl Replicas {
 
     fn why_unobserved(&self) -> Option<String> {
         if self.visibility == Visibility::Nothing {
-            return Some(
-                "Ferret sees the replicas of RabbitMQ 3.13, 4.1 and 4.2, and not those of this one".to_owned(),
-            );
+            return Some("Ferret sees the replicas only in RabbitMQ 3.13, 4.1 and 4.2".to_owned());
         }
         if let Some(error) = &self.error {
             return Some(error.to_string());
@@ -80,7 +78,8 @@ impl Replicas {
         if self.visibility == Visibility::Logs {
             agreement.verdict = InvariantVerdict::Vacuous;
             agreement.checked = 0;
-            agreement.explanation = Some("correct replicas of RabbitMQ 3.13 can have different states".to_owned());
+            agreement.explanation =
+                Some("not checked, because correct replicas of RabbitMQ 3.13 can differ".to_owned());
         } else if self.events.iter().any(lacks_state) {
             let note = format!("states with more than {COMPARED_MESSAGES_MAX} messages were not compared");
             agreement.explanation.get_or_insert(note);

@@ -1,7 +1,7 @@
 //! Recognizes the false acknowledgements that known bugs of Ra cause.
 //!
-//! The checkers find the violations without this. It only tells the known bugs from others, so that a scenario can
-//! accept them.
+//! The checkers find the violations without this. It only separates the known bugs from others, so that a scenario
+//! can accept them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

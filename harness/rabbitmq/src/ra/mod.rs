@@ -31,7 +31,7 @@ pub const PROBE_SOURCE: &str = include_str!("probe.erl");
 /// The probe copies a queue's state after each entry. Above this length it does not, so that its cost stays linear.
 pub const COMPARED_MESSAGES_MAX: i64 = 2_000;
 
-/// What the probe can read in a version of RabbitMQ. It depends on functions that are not a public interface.
+/// The parts of a replica that the probe can read. It traces private functions, so this depends on the version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Visibility {
     #[default]

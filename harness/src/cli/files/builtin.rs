@@ -19,7 +19,7 @@ const PREFIX: &str = "builtin:";
 
 /// The path (relative to `scenarios/`) and text of each built-in scenario, sorted by path.
 static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
-/// The same for the built-in policies.
+/// The path and text of each built-in policy.
 static POLICIES: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
 /// Registers the built-in scenarios, each as a path relative to `scenarios/` and its text. Call this once before

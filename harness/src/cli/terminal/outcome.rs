@@ -60,6 +60,7 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
         Invariant::GracefulStop,
         Invariant::GracefulDrain,
         Invariant::AmqpModel,
+        Invariant::ReplicaAgreement,
     ]
     .map(Invariant::name);
     let passed =
