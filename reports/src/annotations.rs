@@ -120,6 +120,8 @@ fn error(file: &str, line: u32, title: &str, message: &str) -> String {
 }
 
 fn annotation(level: &str, file: &str, line: u32, title: &str, message: &str) -> String {
+    // A built-in scenario with the settings of a policy is no file, so the policy gets its annotations.
+    let (file, line) = file.split_once("#builtin:").map_or((file, line), |(policy, _)| (policy, 1));
     let message = escape_message(&clip(message, MESSAGE_CHARACTERS_MAX));
     format!("::{level} file={},line={line},title={}::{message}", escape_property(file), escape_property(title))
 }

@@ -66,10 +66,10 @@ pub enum Excuse {
 
 impl Excuse {
     pub(crate) fn apply(&self, result: &mut InvariantResult) {
-        use LivenessCheck::{DetachedConsumer, IgnoredSettle, StarvedConsumer, UnsentDelivery};
+        use LivenessCheck::{IgnoredSettle, StarvedConsumer, UnreleasedChannel, UnsentDelivery};
         let is_stall = matches!(
             LivenessCheck::violated_in(result),
-            Some(DetachedConsumer | IgnoredSettle | StarvedConsumer | UnsentDelivery)
+            Some(UnreleasedChannel | IgnoredSettle | StarvedConsumer | UnsentDelivery)
         );
         match self {
             Self::LostData(bug) if Invariant::from_name(&result.name).is_some() => bug.excuse(result),

@@ -24,6 +24,7 @@ use std::{
 use broker::{Mentions, VhostDefinitions};
 pub use source::DefinitionsSource;
 pub use starter::scenario_for;
+pub(crate) use starter::{CoverageError, scenario_covering};
 use tables::{Table, Tables};
 use toml::{
     Spanned,

@@ -8,9 +8,9 @@ use std::{collections::BTreeSet, io, path::Path};
 use toml_edit::{Array, DocumentMut, Item, Value};
 
 use crate::{
-    KnownBug, QueueKind, Scenario, expand_definitions,
+    KnownBug, QueueKind, Scenario, SimulatedBroker,
+    definitions::{CoverageError, scenario_covering},
     rabbitmq::{CONF_FILE_KEY, PLUGINS_FILE_KEY},
-    scenario_for,
 };
 
 const WORKLOAD_TABLES: [&str; 8] =
@@ -23,6 +23,7 @@ const TOTAL_RATE: i64 = 16;
 pub struct Overrides {
     pub definitions: Option<String>,
     pub vhost: Option<String>,
+    pub queues: Option<Vec<String>>,
     pub conf_file: Option<String>,
     pub plugins_file: Option<String>,
     pub accepted: Option<BTreeSet<KnownBug>>,
@@ -33,16 +34,20 @@ pub enum OverrideError {
     #[error("cannot read the definitions {file}: {error}")]
     Unreadable { file: String, error: io::Error },
     #[error("cannot use the definitions {file}: {reason}")]
-    Unusable { file: String, reason: String },
+    Unusable { file: String, reason: CoverageError },
 }
 
 impl Overrides {
     /// Returns a scenario without `extends` with these settings. `read` loads a file of the policy's folder.
     ///
     /// # Errors
-    /// If the definitions have no queue that the built-in clients can use.
+    /// If the definitions have a queue that the scenario would not test.
     pub fn apply(&self, text: &str, read: impl Fn(&Path) -> io::Result<String>) -> Result<String, OverrideError> {
         let mut file: DocumentMut = text.parse().expect("the text has been parsed before");
+        // Warren would ignore these files.
+        if self.conf_file.is_some() || self.plugins_file.is_some() {
+            file["cluster"]["broker"] = SimulatedBroker::RABBITMQ.into();
+        }
         if let Some(path) = &self.conf_file {
             file["cluster"]["rabbitmq-conf"] = Item::None;
             file["cluster"][CONF_FILE_KEY] = path.into();
@@ -56,14 +61,11 @@ impl Overrides {
         let Some(path) = &self.definitions else { return Ok(file.to_string()) };
 
         let json = read(Path::new(path)).map_err(|error| OverrideError::Unreadable { file: path.clone(), error })?;
-        let unusable = |reason| OverrideError::Unusable { file: path.clone(), reason };
-        let starter = scenario_for("starter", path, &json, self.vhost.as_deref()).map_err(|(why, _)| unusable(why))?;
-        let parsed = expand_definitions("", starter.text.clone(), |_| Ok(json.clone()))
-            .and_then(|text| Scenario::parse("", &text))
-            .map_err(|problems| unusable(problems[0].message.clone()))?;
+        let (starter, parsed) = scenario_covering(path, &json, self.vhost.as_deref(), self.queues.as_deref())
+            .map_err(|reason| OverrideError::Unusable { file: path.clone(), reason })?;
 
         retarget_steps(&mut file, &parsed);
-        Ok(with_workload(file, starter.text.parse().expect("it has just been parsed")))
+        Ok(with_workload(file, starter.parse().expect("it has just been parsed")))
     }
 }
 
@@ -188,6 +190,22 @@ expect.accept = ["ra-637"]
     fn without_a_quorum_queue_a_role_becomes_any_node() {
         let scenario = with_queue_of_type("classic");
         assert!(matches!(&scenario.steps[0].action, Action::Kill { node } if node[..] == [Target::Any]));
+    }
+
+    #[test]
+    fn a_queue_is_left_out_only_if_the_policy_lists_others() {
+        let queue = |name: String, kind| serde_json::json!({ "vhost": "/", "name": name, "durable": true, "arguments": { "x-queue-type": kind } });
+        let too_many: Vec<_> = (0..13).map(|number| queue(format!("q{number}"), "quorum")).collect();
+        let misspelt = vec![queue("q0".into(), "quorum"), queue("q1".into(), "qourum")];
+
+        for queues in [too_many, misspelt] {
+            let read = |_: &Path| Ok(serde_json::json!({ "vhosts": [{ "name": "/" }], "queues": queues }).to_string());
+            let mut overrides = Overrides { definitions: Some("definitions.json".into()), ..Overrides::default() };
+            assert!(overrides.apply(SCENARIO, read).unwrap_err().to_string().contains("`queues`"));
+
+            overrides.queues = Some(vec!["q0".into()]);
+            assert!(overrides.apply(SCENARIO, read).is_ok());
+        }
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Story {
         closed.event(EventKind::DrainBegan).opened(3, DRAIN, N2)
     }
 
-    fn to_the_end(self) -> Self {
+    fn finished(self) -> Self {
         self.until_the_drain().drained()
     }
 }
@@ -82,7 +82,7 @@ fn a_held_message_moves_only_if_its_holder_may_be_disconnected() {
     for invariant in [SingleOwner, Lock] {
         let moves = |mut story: Story| {
             story.history.locks = vec![ORDERS];
-            story.subscribe(CON_2, 1).redeliver_with_count(CON_2, m(1), 1).to_the_end()
+            story.subscribe(CON_2, 1).redeliver_with_count(CON_2, m(1), 1).finished()
         };
         moves(rabbitmq().holding_one()).rejected(invariant, "had not settled it");
         moves(rabbitmq().holding_one().requeue(CON, 1)).accepted(invariant);
@@ -92,7 +92,7 @@ fn a_held_message_moves_only_if_its_holder_may_be_disconnected() {
 
 #[test]
 fn a_requeued_message_is_delivered_again_unless_it_reached_the_limit() {
-    let requeued = |rules| rabbitmq_with(rules).holding_one().requeue(CON, 1).to_the_end();
+    let requeued = |rules| rabbitmq_with(rules).holding_one().requeue(CON, 1).finished();
     requeued(limit(1)).rejected(SettleApplied, "never delivered again");
     requeued(limit(0)).accepted(SettleApplied);
 }
@@ -154,10 +154,10 @@ fn from_4_3_on_only_a_reject_counts_towards_the_limit() {
 #[test]
 fn a_lost_dead_letter_is_a_warning_only_at_most_once_and_in_a_fault() {
     let rejected = || rabbitmq_with(dead_lettering()).holding_one().reject_tag(1, false);
-    rejected().parked(m(1), Reason::Rejected).to_the_end().accepted(DeadLetter);
-    rejected().to_the_end().rejected(DeadLetter, "never reached");
+    rejected().parked(m(1), Reason::Rejected).finished().accepted(DeadLetter);
+    rejected().finished().rejected(DeadLetter, "never reached");
 
-    let mut in_fault = rejected().fault_of_n2(Reach::Links).to_the_end();
+    let mut in_fault = rejected().fault_of_n2(Reach::Links).finished();
     assert!(in_fault.result(DeadLetter).is_warning());
     in_fault.history.conditions.queues[0].dead_letters_at_least_once = true;
     in_fault.rejected(DeadLetter, "never reached");
@@ -184,7 +184,7 @@ fn the_limit_of_a_dead_letter_queue_excuses_a_loss_only_if_the_run_can_reach_it(
     let missing = |length_max| {
         let mut story = rabbitmq_with(QueueRules { ttl_ms: Some(1_000), ..dead_lettering() });
         story.history.rules[1].length_max = Some(length_max);
-        story.put(m(1)).put(m(2)).parked(m(2), Reason::Expired).to_the_end()
+        story.put(m(1)).put(m(2)).parked(m(2), Reason::Expired).finished()
     };
     missing(1_000_000).rejected(NoConfirmedLoss, "pub-1/1");
     missing(1).accepted(NoConfirmedLoss);
@@ -194,7 +194,7 @@ fn the_limit_of_a_dead_letter_queue_excuses_a_loss_only_if_the_run_can_reach_it(
 fn a_ttl_excuses_no_message_that_a_later_one_passed_in_time() {
     let passed_after = |seconds| {
         let story = rabbitmq_with(QueueRules { ttl_ms: Some(3_000), ..QueueRules::default() }).put(m(1)).wait(seconds);
-        story.put(m(2)).subscribe(CON, 1).deliver(CON, m(2)).ack(CON, 1).to_the_end()
+        story.put(m(2)).subscribe(CON, 1).deliver(CON, m(2)).ack(CON, 1).finished()
     };
     passed_after(1).rejected(NoConfirmedLoss, "pub-1/1");
     passed_after(4).accepted(NoConfirmedLoss);
@@ -203,7 +203,7 @@ fn a_ttl_excuses_no_message_that_a_later_one_passed_in_time() {
 #[test]
 fn the_active_consumer_changes_only_for_a_reason() {
     let active = || rabbitmq_with(QueueRules { single_active: true, ..QueueRules::default() }).holding_one();
-    let changes = |story: Story| story.subscribe(CON_2, 1).put(m(2)).deliver(CON_2, m(2)).to_the_end();
+    let changes = |story: Story| story.subscribe(CON_2, 1).put(m(2)).deliver(CON_2, m(2)).finished();
     changes(active()).rejected(SingleActiveConsumer, "both stayed subscribed");
     changes(active().lost(CON)).accepted(SingleActiveConsumer);
     changes(active().fault_of_n2(Reach::Links)).accepted(SingleActiveConsumer);
@@ -221,7 +221,7 @@ fn a_partition_does_not_excuse_an_ack_that_never_takes_effect() {
     let acked = || rabbitmq().holding_one().ack(CON, 1).fault_of_n2(Reach::Links);
     let at_drain = acked().until_the_drain().subscribe(DRAIN, 1).redeliver_with_count(DRAIN, m(1), 1).drained();
     at_drain.rejected(Liveness, "[liveness/ignored-settle]");
-    acked().redeliver_with_count(CON, m(1), 1).ack(CON, 2).to_the_end().accepted(Liveness);
+    acked().redeliver_with_count(CON, m(1), 1).ack(CON, 2).finished().accepted(Liveness);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_consumer_is_passed_over_only_for_a_higher_priority() {
         for number in 1..=3 {
             story = story.put(m(number)).deliver(CON_2, m(number)).ack(CON_2, number);
         }
-        story.to_the_end()
+        story.finished()
     };
     passed_over(0).rejected(Liveness, "[liveness/unfair-dispatch]");
     passed_over(1).accepted(Liveness);
@@ -243,9 +243,9 @@ fn a_consumer_is_passed_over_only_for_a_higher_priority() {
 #[test]
 fn a_delivery_that_rabbitmq_took_back_does_not_count_towards_the_prefetch() {
     let after = |reach| rabbitmq().holding_one().fault_of_n2(reach);
-    after(Reach::Links).redeliver_with_count(CON, m(1), 1).to_the_end().accepted(Prefetch);
-    after(Reach::Targets).redeliver_with_count(CON, m(1), 1).to_the_end().rejected(Prefetch, "held 2");
-    after(Reach::Links).put(m(2)).deliver(CON, m(2)).to_the_end().rejected(Prefetch, "held 2");
+    after(Reach::Links).redeliver_with_count(CON, m(1), 1).finished().accepted(Prefetch);
+    after(Reach::Targets).redeliver_with_count(CON, m(1), 1).finished().rejected(Prefetch, "held 2");
+    after(Reach::Links).put(m(2)).deliver(CON, m(2)).finished().rejected(Prefetch, "held 2");
 }
 
 #[test]
@@ -296,11 +296,11 @@ fn a_ready_message_of_a_higher_priority_comes_first() {
 #[test]
 fn a_channel_uses_each_delivery_tag_once() {
     let acked = || rabbitmq().holding_one().ack(CON, 1).put(m(2));
-    acked().deliver(CON, m(2)).ack(CON, 2).to_the_end().accepted(SettleApplied);
+    acked().deliver(CON, m(2)).ack(CON, 2).finished().accepted(SettleApplied);
 
     let mut restarted = acked();
     restarted.tags.clear();
-    restarted.deliver(CON, m(2)).ack(CON, 1).to_the_end().rejected(SettleApplied, "tag 1 twice");
+    restarted.deliver(CON, m(2)).ack(CON, 1).finished().rejected(SettleApplied, "tag 1 twice");
 }
 
 #[test]

@@ -66,15 +66,11 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
         outline.partition_supported(next, json, &mut used, &mut left_out);
         candidates = others;
     }
-    let reason = |(queue, problems): &(&str, Vec<Problem>)| {
-        let reason = problems.first().map(|problem| format!("{} ({})", problem.message, problem.label()));
-        format!("`{}` is left out: {}", queue.replace(char::is_control, " "), reason.unwrap_or_default())
-    };
     if used.is_empty() {
-        let reason = left_out.first().map_or_else(|| "there are no queues in it".to_owned(), reason);
+        let reason = left_out.first().map_or_else(|| "there are no queues in it".to_owned(), why_left_out);
         return Err((reason, Some("write a scenario with queues of its own: `ferret new NAME`")));
     }
-    let mut notes: Vec<String> = left_out.iter().map(reason).collect();
+    let mut notes: Vec<String> = left_out.iter().map(why_left_out).collect();
     if !broker.other_vhosts.is_empty() && vhost.is_none() {
         let others = broker.other_vhosts.join(", ");
         notes.push(format!("using virtual host {}; select another with --vhost: {others}", broker.vhost));
@@ -96,6 +92,57 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
         let _ = writeln!(text, "# Note: {note}.");
     }
     Ok(StarterScenario { text: text + &outline.text(&used), notes })
+}
+
+/// Why a scenario cannot have clients for all the wanted queues.
+#[derive(Debug, thiserror::Error)]
+pub enum CoverageError {
+    #[error("{}{}", .0.0, .0.1.map(|help| format!("; {help}")).unwrap_or_default())]
+    Import(ImportError),
+    #[error("it has several virtual hosts ({}); choose one with `vhost` under `[cluster]`", .0.join(", "))]
+    SeveralVhosts(Vec<String>),
+    #[error("it has no queue `{0}`")]
+    UnknownQueue(String),
+    #[error("one run can test 1 to {QUEUES_MAX} queues, and there are {0}; list some as `queues` under `[cluster]`")]
+    QueueCount(usize),
+    #[error("{0}; correct it, or list the other queues as `queues` under `[cluster]`")]
+    Unsupported(String),
+}
+
+/// Returns a scenario with clients for each queue of `wanted`, or for every queue. It leaves none out.
+pub(crate) fn scenario_covering(
+    file: &str,
+    json: &str,
+    vhost: Option<&str>,
+    wanted: Option<&[String]>,
+) -> Result<(String, Scenario), CoverageError> {
+    let broker = VhostDefinitions::read(json, vhost, &Mentions::default()).map_err(CoverageError::Import)?;
+    if vhost.is_none() && !broker.other_vhosts.is_empty() {
+        return Err(CoverageError::SeveralVhosts([vec![broker.vhost], broker.other_vhosts].concat()));
+    }
+    if let Some(unknown) = wanted.into_iter().flatten().find(|queue| !broker.queues.contains_key(*queue)) {
+        return Err(CoverageError::UnknownQueue(unknown.clone()));
+    }
+    let queues = broker.queues.keys().filter(|queue| wanted.is_none_or(|wanted| wanted.contains(queue)));
+    let queues: Vec<&str> = queues.map(String::as_str).collect();
+    if !(1..=QUEUES_MAX).contains(&queues.len()) {
+        return Err(CoverageError::QueueCount(queues.len()));
+    }
+
+    let dead_letter_queues = broker.dead_letter_queues();
+    let outline = StarterBuilder { name: "starter", file, vhost, broker: &broker, dead_letter_queues };
+    match outline.scenario(&queues, json) {
+        Ok(scenario) => Ok((outline.text(&queues), scenario)),
+        Err(problems) => Err(CoverageError::Unsupported(first_problem(&problems))),
+    }
+}
+
+fn why_left_out((queue, problems): &(&str, Vec<Problem>)) -> String {
+    format!("`{}` is left out: {}", queue.replace(char::is_control, " "), first_problem(problems))
+}
+
+fn first_problem(problems: &[Problem]) -> String {
+    problems.first().map(|problem| format!("{} ({})", problem.message, problem.label())).unwrap_or_default()
 }
 
 impl StarterBuilder<'_> {

@@ -2,7 +2,11 @@
 
 use std::{fmt, path::Path};
 
-use ferret_model::{Scenario, application::GUEST, rabbitmq::conf::Setting};
+use ferret_model::{
+    Scenario,
+    application::GUEST,
+    rabbitmq::conf::{self, Setting},
+};
 
 use super::Usage;
 
@@ -66,7 +70,7 @@ impl Omission {
             }
 
             ["load_definitions"] | ["definitions", "local", "path"] if can_load(value, scenario) => None,
-            ["definitions", "import_backend"] if value == "local_filesystem" => None,
+            ["definitions", "import_backend"] if value == "local_filesystem" && keeps_local_path(scenario) => None,
             [.., "load_definitions"] | ["definitions", ..] => Some(Self::Definitions),
             ["default_policies", ..] if !usage.has_application => Some(Self::DefaultPolicy),
 
@@ -97,6 +101,11 @@ pub(super) fn is_provided(setting: Setting<'_>, scenario: &Scenario, usage: Usag
         "log.console" => value == "true",
         key => key.starts_with("listeners.tcp.") && value.rsplit(':').next() == Some("5672"),
     }
+}
+
+/// A node that has the backend without its path does not boot.
+fn keeps_local_path(scenario: &Scenario) -> bool {
+    conf::find(&scenario.rabbitmq_conf, "definitions.local.path").is_some_and(|path| can_load(path.value(), scenario))
 }
 
 impl fmt::Display for Omission {

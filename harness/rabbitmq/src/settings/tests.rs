@@ -78,3 +78,10 @@ fn unknown_keys_and_plugins_are_refused() {
     assert_eq!(settings("hartbeat = 5", &[], SIMULATED).unwrap_err(), SettingsError::UnknownKey("hartbeat".into()));
     assert_eq!(settings("", &["other"], SIMULATED).unwrap_err(), SettingsError::MissingPlugin("other".into()));
 }
+
+#[test]
+fn the_backend_of_definitions_is_left_out_with_their_path() {
+    let lines = "definitions.import_backend = local_filesystem\ndefinitions.local.path = /missing/definitions.json";
+    let settings = settings(lines, &[], SIMULATED).unwrap();
+    assert_eq!(settings.text, "");
+}

@@ -1,10 +1,12 @@
 //! Evaluates runs against a policy. Each requirement becomes one check, and the worst check is the gate's verdict.
 
+use std::collections::BTreeSet;
+
 use std::time::Duration;
 
 use ferret_engine::{Measured, measured};
-use ferret_model::{Limit, Metric, Sometimes, Threshold};
-use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, RunRecord, Stopped, Verdict};
+use ferret_model::{KnownBug, Limit, Metric, Sometimes, Threshold};
+use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, RunRecord, Stopped, Verdict};
 use warren_platform::Sabotage;
 
 use super::{
@@ -60,6 +62,7 @@ pub fn judge(
 ) -> GateRecord {
     let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
     checks.extend(unit::checks(units));
+    checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, records)));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
     checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records, lacks_runs)));
@@ -122,6 +125,31 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
         line: policy.scenarios_line,
         replay: worst.map(|worst| worst.replay.clone()),
     }
+}
+
+/// Names a known bug that occurred in passing runs, so that a passing gate does not hide it.
+fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[RunRecord]) -> Option<GateCheck> {
+    let has_bug = |run: &&RunRecord| run.verdict == Verdict::Pass && run.warnings().any(|it| it.name == bug.name());
+    let runs: Vec<&RunRecord> = records.iter().filter(has_bug).collect();
+    let first = runs.first()?;
+
+    let mut finding = format!("in {}, {}", pluralize(runs.len(), "passing run"), bug.effect());
+    finding.extend(bug.link().map(|link| format!(" ({link})")));
+    let results = runs.iter().flat_map(|run| &run.invariants);
+    let excused = results.filter(|result| result.verdict == InvariantVerdict::NotRecoverable);
+    let excused: BTreeSet<&str> = excused.map(|result| result.name.as_str()).collect();
+    if !excused.is_empty() {
+        finding += &format!("; violated and excused there: {}", Vec::from_iter(excused).join(", "));
+    }
+
+    let name = format!("known bug {}", bug.name());
+    Some(GateCheck {
+        name,
+        verdict: Verdict::Pass,
+        finding,
+        line: policy.scenarios_line,
+        replay: Some(first.replay.clone()),
+    })
 }
 
 /// Names a failed run and its first reason, as a suffix for a finding.

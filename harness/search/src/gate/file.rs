@@ -50,6 +50,8 @@ pub(super) struct ClusterTable {
     pub(super) definitions: Field<String>,
     /// The virtual host of `definitions` to use.
     pub(super) vhost: Field<String>,
+    /// The queues of `definitions` that get clients, at most 12. Default: all.
+    pub(super) queues: Field<Vec<String>>,
     /// Your rabbitmq.conf. It replaces the `rabbitmq-conf` of each scenario.
     pub(super) rabbitmq_conf_file: Field<String>,
     /// Your enabled_plugins file.

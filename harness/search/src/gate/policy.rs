@@ -202,14 +202,15 @@ impl Validator<'_> {
             let help = "add `builtin:rabbitmq/gate` to `scenarios`, or move these keys into your scenarios".to_owned();
             self.problems.add(span, "`[cluster]` has no effect", "it applies only to built-in scenarios", Some(help));
         }
-        if let (Field(Some(vhost)), Field(None)) = (&cluster.vhost, &cluster.definitions) {
+        if cluster.definitions.0.is_none() && (cluster.vhost.0.is_some() || cluster.queues.0.is_some()) {
             let help = Some("add `definitions`".to_owned());
-            self.problems.add(&vhost.span, "`vhost` has no effect", "it selects a part of the definitions", help);
+            self.problems.add(span, "`vhost` and `queues` have no effect", "they select from the definitions", help);
         }
 
         Overrides {
             definitions: self.existing_file(&cluster.definitions),
             vhost: cluster.vhost.0.as_ref().map(|at| at.value.clone()),
+            queues: cluster.queues.0.as_ref().map(|at| at.value.clone()),
             conf_file: self.existing_file(&cluster.rabbitmq_conf_file),
             plugins_file: self.existing_file(&cluster.enabled_plugins_file),
             accepted,

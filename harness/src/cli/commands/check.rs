@@ -1,6 +1,9 @@
 //! `ferret check`: validates scenario and policy files without running them.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use ferret_app::internal::check_programs;
@@ -14,12 +17,11 @@ use warren_types::text::quoted;
 use crate::cli::{
     commands::gate::{
         entries,
-        inputs::{ErrorOutput, read_policy, select_all},
+        inputs::{ErrorOutput, read_policy, select},
     },
     error::{CommandError, CommandResult},
     exit_status::Exit,
-    files::builtin,
-    files::paths::Selection,
+    files::{builtin, paths::Selection, reading::read_text},
     runner::{
         broker::{self, BrokerOption, Refusal},
         simulate::Simulate,
@@ -57,8 +59,7 @@ pub(crate) struct CheckArgs {
 }
 
 pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut Streams<'_>) -> CommandResult {
-    let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) =
-        args.paths.iter().cloned().partition(|path| path.is_file() && gate::is_policy(path));
+    let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) = args.paths.iter().cloned().partition(|path| is_policy(path));
     let mut valid = true;
     for path in &policies {
         valid &= check_policy(path, simulate, streams)?;
@@ -119,6 +120,12 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
     Ok(if valid && selection.is_valid() { exit } else { Exit::InvalidInput })
 }
 
+/// Recognizes a policy by its name, or by a key that no scenario has.
+fn is_policy(path: &Path) -> bool {
+    let has_policy_key = |text: String| text.parse::<toml::Table>().is_ok_and(|file| file.contains_key("scenarios"));
+    path.is_file() && (gate::is_policy(path) || read_text(path).is_ok_and(has_policy_key))
+}
+
 /// Returns whether the policy is valid, and its live runs and explorations can start on this machine.
 fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<bool, CommandError> {
     match validate_policy(path, simulate, streams) {
@@ -136,9 +143,15 @@ fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>
 fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
     let ParsedPolicy { policy, entries, .. } = read_policy(path, ErrorOutput::PLAIN, streams)?;
     // The parser has looked for the files, but it does not know the built-in scenarios.
-    let built_in: Vec<_> = policy.scenarios.iter().filter(|path| builtin::is_builtin(path)).cloned().collect();
-    if !built_in.is_empty() {
-        select_all(&built_in, ErrorOutput::PLAIN, streams)?;
+    if policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
+        let mut notes = BTreeSet::new();
+        for mut scenario in select(&policy, ErrorOutput::PLAIN, streams)?.scenarios {
+            BrokerOption::default().prepare(&mut scenario, simulate)?;
+            notes.extend(left_out(&scenario));
+        }
+        for note in notes {
+            writeln!(streams.out, "note: left out: {}", visible::escape_line(&note))?;
+        }
     }
     let mut tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
     entries::brokers(&policy, &mut tasks, simulate, ErrorOutput::PLAIN, streams).map(drop)

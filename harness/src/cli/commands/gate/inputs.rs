@@ -135,7 +135,12 @@ pub(crate) fn select_all(
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> Result<Selection, CommandError> {
-    validate(Selection::read(paths), error_output, streams)
+    let mut selection = Selection::read(paths);
+    // An error in a file of the policy's `[cluster]` is the same for each built-in scenario.
+    selection.unreadable.dedup_by(|(path, error), (_, earlier)| {
+        overridden::is_overridden(path) && error.to_string() == earlier.to_string()
+    });
+    validate(selection, error_output, streams)
 }
 
 /// Fails if the selection is empty or invalid, and prints the errors of invalid files.
