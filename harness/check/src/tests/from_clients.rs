@@ -323,3 +323,21 @@ fn a_refused_dead_letter_is_owed_once_rabbitmq_has_had_time_to_send_it_again() {
     drained_after(300).accepted(DeadLetter);
     drained_after(400).rejected(DeadLetter, "never reached");
 }
+
+#[test]
+fn subscriptions_that_received_nothing_excuse_a_loss_only_below_a_low_limit() {
+    let missing = |deliveries, reason: &str| {
+        let mut story = rabbitmq_with(limit(deliveries)).put(m(1));
+        for channel in (20..50).map(ChannelId) {
+            let connection = ferret_events::Connection::New;
+            story = story
+                .event(EventKind::ChannelOpened { client: ClientId(0), channel, node: NodeId(1), connection })
+                .subscribe(channel, 1)
+                .event(EventKind::ChannelLost { channel, reason: reason.to_owned() });
+        }
+        story.finished()
+    };
+    missing(3, "connection reset").accepted(NoConfirmedLoss);
+    missing(20, "connection reset").rejected(NoConfirmedLoss, "never seen again");
+    missing(3, &ferret_events::CloseReason::FoundEmpty.to_string()).rejected(NoConfirmedLoss, "never seen again");
+}

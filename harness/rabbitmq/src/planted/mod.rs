@@ -41,4 +41,5 @@ pub const PATCHES: &[Patch] = patches! {
     "gap-enqueued-early": "a publish after a gap is stored before the missing ones",
     "dlx-reject-settles": "a dead letter that its target refuses counts as delivered",
     "two-active-after-heal": "an earlier single active consumer resumes beside its successor",
+    "replica-diverges": "one replica applies a requeue as an ack",
 };

@@ -131,16 +131,16 @@ position(undefined) -> [0, 0].
 node_number({_, Node}) -> element(1, string:to_integer(tl(atom_to_list(Node))));
 node_number(undefined) -> null.
 
-%% A new queue may begin with an older version of the state machine, whose record is another.
+%% The state is a record that begins with the configuration, the messages and their number.
 queue_state(State) ->
-    try
-        #{num_messages := Messages, num_checked_out := Unacked} = Overview = rabbit_fifo:overview(State),
-        true = Messages =< get(messages_max),
-        DeadLetters = maps:get(num_discarded, Overview, 0) + maps:get(num_discard_checked_out, Overview, 0),
-        %% A snapshot has this part of the state. The rest is caches and indexes.
-        #{hash => hash(rabbit_fifo:dehydrate_state(State)), unacked => Unacked, dead_letters => DeadLetters}
-    catch
-        error:_ -> null
+    case element(4, State) =< get(messages_max) of
+        true ->
+            #{num_checked_out := Unacked, num_discarded := Waiting, num_discard_checked_out := Forwarded} =
+                rabbit_fifo:overview(State),
+            %% Each node makes the first configuration of its replica itself, with its own time of creation.
+            #{hash => hash(setelement(2, State, none)), unacked => Unacked, dead_letters => Waiting + Forwarded};
+        false ->
+            null
     end.
 
 hash(Term) ->

@@ -39,6 +39,8 @@ struct ChannelEnd {
     is_clean: bool,
     /// Whether the broker may not have learnt of the end before a heartbeat timeout.
     is_silent: bool,
+    /// Whether the final drain closed the channel because nothing had arrived.
+    found_empty: bool,
     /// The client expected deliveries until this time.
     served_until: u64,
 }
@@ -216,7 +218,11 @@ impl Disturbances {
             let is_silent = !is_clean && !has_hung_up;
             let to = self.applied_by(now).max(if is_silent { now + AFTERMATH_NS } else { now });
             let served_until = if reason.is_voluntary() && is_prompt { now } else { from };
-            self.ends.insert(channel, ChannelEnd { span: Span { from, to }, is_clean, is_silent, served_until });
+            let found_empty = reason == CloseReason::FoundEmpty;
+            self.ends.insert(
+                channel,
+                ChannelEnd { span: Span { from, to }, is_clean, is_silent, found_empty, served_until },
+            );
         }
     }
 
@@ -224,7 +230,16 @@ impl Disturbances {
         let mut unseen: BTreeMap<QueueId, Vec<Span>> = BTreeMap::new();
         let mut ghosts: BTreeMap<QueueId, Vec<Span>> = BTreeMap::new();
 
+        // The drain subscribes again while a message is missing. A message that reached one subscription too late would
+        // reach the next one at once, so they are one chance together.
+        let mut idle_drains: BTreeMap<QueueId, Span> = BTreeMap::new();
+
         for consumer in &consumption.consumers {
+            if let Some(end) = self.ends.get(&consumer.channel).filter(|end| end.found_empty) {
+                idle_drains.entry(consumer.queue).or_insert(end.span).to = end.span.to;
+                continue;
+            }
+
             let spans = unseen.entry(consumer.queue).or_default();
             let mut life = open_ended(ledger, consumer.subscribed, consumer.ended);
             if consumer.is_cancelled {
@@ -239,6 +254,9 @@ impl Disturbances {
             let disconnects =
                 if is_replicated { self.disconnects_of(ledger, consumer.channel) } else { Some(&self.node_faults) };
             spans.extend(disconnects.into_iter().flat_map(|disconnects| disconnects.within(life)));
+        }
+        for (queue, span) in idle_drains {
+            unseen.entry(queue).or_default().push(span);
         }
         for get in ledger.gets.iter().filter(|get| get.reply.is_none()) {
             let span = Span { from: ledger.time(get.sent).0, to: self.released_by(get.channel) };

@@ -101,10 +101,11 @@ impl Evidence {
             }
             Reason::DeliveryLimit => {
                 let returns = self.returns_max(ledger, attempt, stay);
-                match rules.delivery_limit {
-                    Some(limit) => returns > u64::from(limit),
-                    None => attempt.receipts.len() > 1 && returns > u64::from(DEFAULT_DELIVERY_LIMIT),
-                }
+                let limit = rules.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
+
+                // Few deliveries are lost on their way, so a high limit is reached only with some that arrive.
+                let is_plausible = limit < DEFAULT_DELIVERY_LIMIT || attempt.receipts.len() > 1;
+                is_plausible && returns > u64::from(limit)
             }
         }
     }
