@@ -42,11 +42,16 @@ pub struct Crash {
     pub initial_call: String,
     /// The exception, with the beginning of its stack.
     pub reason: String,
-    pub known_bug: Option<KnownBug>,
 }
 
 /// Finds the crash reports in the texts of one node's lines.
 pub fn crashes(texts: &[&str]) -> Vec<Crash> {
+    recognized_crashes(texts).into_iter().map(|(crash, _)| crash).collect()
+}
+
+/// Finds the crash reports, each with the known bug that its stack shows.
+#[doc(hidden)]
+pub fn recognized_crashes(texts: &[&str]) -> Vec<(Crash, Option<KnownBug>)> {
     let crash_at = |line: usize| {
         let (process, _) = split_process(texts[line]).filter(|(_, message)| *message == "crasher:")?;
         let following = texts[line + 1..].iter().map_while(|text| split_process(text));
@@ -59,7 +64,7 @@ pub fn crashes(texts: &[&str]) -> Vec<Crash> {
         if let Some((end, _)) = reason.char_indices().nth(REASON_CHARACTERS_MAX) {
             reason.replace_range(end.., "…");
         }
-        Some(Crash { line, initial_call: initial_call.to_owned(), reason, known_bug })
+        Some((Crash { line, initial_call: initial_call.to_owned(), reason }, known_bug))
     };
     (0..texts.len()).filter_map(crash_at).collect()
 }
@@ -106,10 +111,7 @@ mod tests {
             "<0.9.0>     ancestors: [<0.8.0>]",
         ];
         let reason = "exception error: no match of right hand side value 3 in function  ra_log:write/2".to_owned();
-        assert_eq!(
-            crashes(&texts),
-            [Crash { line: 1, initial_call: "ra_server_proc:init/1".to_owned(), reason, known_bug: None }]
-        );
+        assert_eq!(crashes(&texts), [Crash { line: 1, initial_call: "ra_server_proc:init/1".to_owned(), reason }]);
         assert_eq!(crashes(&texts[..1]), []);
     }
 }

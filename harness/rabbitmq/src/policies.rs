@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use ferret_events::{EventKind, History};
 use ferret_model::{Queue, QueueKind, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT};
-use ferret_workload::{
-    internal::{policies, policy_definitions},
-    policies::MIRRORED,
-};
+pub use ferret_workload::internal::policy_definitions;
+use ferret_workload::{internal::policies, policies::MIRRORED};
 use serde_json::{Value, json};
 use warren_platform::NodeId;
 
@@ -16,6 +14,7 @@ use crate::features::is_at_least_4;
 /// Returns the policies and operator policies of the scenario's queues as a definitions file, if there are any.
 ///
 /// With `lift_default_limit`, a queue without `delivery-limit` has no limit.
+#[doc(hidden)]
 pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Value> {
     let mut parameters = Vec::new();
     for queue in &scenario.queues {
@@ -36,7 +35,7 @@ pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Valu
 }
 
 /// The policies by name. Only one policy applies to a queue, so each queue has at most one.
-fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
+pub fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
     let mut policies = BTreeMap::from_iter(policies(scenario, NodeId(1)));
     for queue in &scenario.queues {
         let mut keys = scenario.exported(queue).map(|exported| exported.policy.clone()).unwrap_or_default();
@@ -64,6 +63,7 @@ fn empty_policy(queue: &Queue) -> Value {
 
 /// With `rabbitmq-defaults`, returns the scenario with the default delivery limit of `version` in its queues' rules.
 /// The checkers then know the limit, and it is not lifted.
+#[doc(hidden)]
 pub fn with_default_limit(scenario: &Scenario, version: &str) -> Scenario {
     let mut limited = scenario.clone();
     if scenario.rabbitmq.keeps_defaults && is_at_least_4(version) {

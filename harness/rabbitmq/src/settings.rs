@@ -25,8 +25,15 @@ pub fn node_name(node: NodeId) -> String {
     format!("{node}@localhost")
 }
 
+/// Returns a node's `rabbitmq.conf` with all lines of the scenario, including those that a test cluster cannot have.
+pub fn configuration(scenario: &Scenario, of_backend: &[String]) -> String {
+    let text = scenario.rabbitmq_conf.trim_end().to_owned();
+    NodeSettings { text, ..NodeSettings::default() }.configuration(scenario, of_backend)
+}
+
 /// How the nodes are run.
 #[derive(Clone, Copy)]
+#[doc(hidden)]
 pub struct Usage {
     /// Live nodes share the ports of one machine, and always have the management plugin.
     pub is_live: bool,
@@ -35,6 +42,7 @@ pub struct Usage {
 
 /// The user's settings and plugins, as far as a test cluster can have them.
 #[derive(Clone, Debug, Default)]
+#[doc(hidden)]
 pub struct NodeSettings {
     /// The lines for `rabbitmq.conf`.
     text: String,
@@ -49,6 +57,7 @@ pub struct NodeSettings {
 
 /// Why the nodes would not work with the user's settings.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[doc(hidden)]
 pub enum SettingsError {
     #[error("the installed RabbitMQ has no plugin `{0}`. Put it into its folder `plugins`, or remove it from the list")]
     MissingPlugin(String),

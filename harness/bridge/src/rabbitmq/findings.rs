@@ -10,7 +10,7 @@ use ferret_events::{EventKind, Nanos};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_rabbitmq::{
     known_bugs,
-    log::{Crash, crashes},
+    log::{Crash, recognized_crashes},
     ra::{RaftResults, Replicas, SnapshotWait},
 };
 use ferret_record::{InvariantResult, InvariantVerdict, Verdict};
@@ -110,11 +110,12 @@ struct NodeCrash {
     at: Nanos,
     node: NodeId,
     crash: Crash,
+    known_bug: Option<KnownBug>,
 }
 
 impl NodeCrash {
     fn describe(&self) -> String {
-        let Self { at, node, crash } = self;
+        let Self { at, node, crash, .. } = self;
         format!("At {:.3} s on {node}, `{}` ended with: {}", at.seconds(), crash.initial_call, crash.reason)
     }
 }
@@ -128,12 +129,12 @@ fn crash_findings(
     let mut found = all_crashes(logs, zero);
     let mut results = Vec::new();
     for bug in KnownBug::ALL {
-        if let Some(first) = found.iter().find(|it| it.crash.known_bug == Some(bug)) {
+        if let Some(first) = found.iter().find(|it| it.known_bug == Some(bug)) {
             results.push(known_bugs::warning(bug, &first.describe(), accepted.contains(&bug)));
         }
     }
 
-    found.retain(|it| it.crash.known_bug.is_none_or(|bug| !accepted.contains(&bug)));
+    found.retain(|it| it.known_bug.is_none_or(|bug| !accepted.contains(&bug)));
     results.insert(0, crash_finding(logs, found));
     results
 }
@@ -144,10 +145,12 @@ fn all_crashes(logs: &BTreeMap<NodeId, Vec<LogLine>>, zero: Nanos) -> Vec<NodeCr
         let texts: Vec<&str> = log.iter().map(|line| line.text.as_str()).collect();
         let exit = |(line, text): (usize, &&str)| {
             let reason = text.strip_prefix(EXIT_LINE)?.to_owned();
-            Some(Crash { line, initial_call: "beam.smp".to_owned(), reason, known_bug: None })
+            Some((Crash { line, initial_call: "beam.smp".to_owned(), reason }, None))
         };
-        let of_node = crashes(&texts).into_iter().chain(texts.iter().enumerate().filter_map(exit));
-        found.extend(of_node.map(|crash| NodeCrash { at: log[crash.line].at.since(zero), node, crash }));
+        let of_node = recognized_crashes(&texts).into_iter().chain(texts.iter().enumerate().filter_map(exit));
+        for (crash, known_bug) in of_node {
+            found.push(NodeCrash { at: log[crash.line].at.since(zero), node, crash, known_bug });
+        }
     }
     found.sort_by_key(|crash| crash.at);
     found
