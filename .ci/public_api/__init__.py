@@ -5,6 +5,7 @@ reads rustdoc's JSON of the release, generates Rust code that uses each item by 
 that code against the working tree. Hidden items count as released.
 
 It does not check:
+- items that only an internal crate or a module named `internal` exports, for which the release promises nothing;
 - the values of constants, enum discriminants, the order of fields and variants, or any behaviour;
 - the arguments of macros, and new bounds on the associated types of a trait;
 - whether the result of an `async fn` or an `impl Trait` is `Send`, unless the signature says so;

@@ -38,12 +38,17 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def release_documentation(cargo: str, cache: Path) -> Path:
+def internal_crates(workspace: Path) -> set[str]:
+    packages = compiler.published_packages(workspace)
+    return {package["name"].replace("-", "_") for package in packages if INTERNAL in package["description"].lower()}
+
+
+def released_interface(cargo: str, cache: Path) -> Interface:
     folder = cache / "json"
     if not folder.exists():
         compiler.extract(RELEASE, cache / "source")
         compiler.document(cargo, cache / "source", folder)
-    return folder
+    return Interface(folder, internal_crates(cache / "source"))
 
 
 def generated(cargo: str, cache: Path) -> Json:
@@ -51,20 +56,18 @@ def generated(cargo: str, cache: Path) -> Json:
     sources = b"".join(file.read_bytes() for file in sorted(Path(__file__).parent.glob("*.py")))
     file = cache / f"checks-{hashlib.sha256(sources).hexdigest()[:16]}.json"
     if not file.exists():
-        generator = Generator(Interface(release_documentation(cargo, cache)))
+        generator = Generator(released_interface(cargo, cache))
         checks = {name: [asdict(check) for check in generator.checks(name)] for name in generator.interface.crates}
         file.write_text(json.dumps({"checks": checks, "skipped": sorted(generator.skipped)}))
     return json.loads(file.read_text())
 
 
 def list_additions(cargo: str, cache: Path) -> None:
-    released = Interface(release_documentation(cargo, cache))
-    packages = compiler.published_packages(Path.cwd())
-    internal = {package["name"].replace("-", "_") for package in packages if INTERNAL in package["description"].lower()}
+    released = released_interface(cargo, cache)
     with tempfile.TemporaryDirectory(dir=cache) as scratch:
         compiler.document(cargo, Path.cwd(), Path(scratch, "json"))
-        current = Interface(Path(scratch, "json"))
-    for path in additions(released, current, internal):
+        current = Interface(Path(scratch, "json"), internal_crates(Path.cwd()))
+    for path in additions(released, current):
         print(path)
 
 

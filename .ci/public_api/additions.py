@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from .interface import Export, Interface, Item, tagged
 
 
-def additions(released: Interface, current: Interface, internal_crates: set[str]) -> list[str]:
-    """Returns the new paths and methods that are not hidden, not in an internal crate and not `#[non_exhaustive]`."""
+def additions(released: Interface, current: Interface) -> list[str]:
+    """Returns the new paths and methods that are not hidden and not `#[non_exhaustive]`."""
     known = {path for export in released.exports for path, _ in with_members(export)}
     added: dict[Item | str, str] = {}
     for export in sorted(current.exports, key=lambda export: export.path.count("::")):
-        if export.is_hidden or export.crate_name in internal_crates:
+        if export.is_hidden:
             continue
         for path, item in with_members(export):
             if path not in known and not (item and (item.is_hidden or can_grow(item))):

@@ -92,6 +92,8 @@ class Generator:
             return
         syntax = Syntax(self.interface, block.crate, elided="'any")
         owner = syntax.type(block.inner["for"])
+        if self.interface.is_internal(owner):
+            return
         syntax = replace(syntax, self_type=owner)
         generics = syntax.generics(block.inner["generics"])
         if block.inner["is_synthetic"]:

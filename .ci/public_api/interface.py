@@ -88,20 +88,31 @@ class Export:
 
 
 class Interface:
-    """The public paths of all crates whose JSON files are in a folder."""
+    """The stable paths of all crates whose JSON files are in a folder.
 
-    def __init__(self, folder: Path) -> None:
+    A path in an internal crate, or through a module named `internal`, is not stable. An item that is defined there
+    still belongs to the interface if a stable path re-exports it.
+    """
+
+    def __init__(self, folder: Path, internal_crates: set[str]) -> None:
         self.crates = {file.stem: Crate(file) for file in sorted(folder.glob("*.json"))}
-        self.exports = [
+        self.internal_crates = internal_crates
+        exports = [
             export
             for crate in self.crates.values()
             for export in self._walk(Export(crate.name, Item(crate, crate.root), is_hidden=False), ())
         ]
-        # The main path of an item is its shortest one, in its own crate if there is one.
+        self.exports = [export for export in exports if not self.is_internal(export.path)]
+        # The main path of an item is its shortest stable one, in its own crate if there is one.
+        # An internal item has a main path too, because a stable signature may name it.
         self.main_paths: dict[Item, str] = {}
-        for export in sorted(self.exports, key=_preference):
+        for export in sorted(self.exports, key=_preference) + sorted(exports, key=_preference):
             if export.item:
                 self.main_paths.setdefault(export.item, export.path)
+
+    def is_internal(self, path: str) -> bool:
+        crate_name, *rest = path.split("<")[0].split("::")
+        return crate_name in self.internal_crates or "internal" in rest
 
     def resolve(self, crate: Crate, item_id: int | None) -> Item | None:
         """Finds the definition of an item that `crate` mentions, if it is in the workspace."""
