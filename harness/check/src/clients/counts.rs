@@ -47,7 +47,8 @@ fn find_miscount(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>, earli
     let is_counted = ledger.promises(queue).counts_every_return;
     let header = if is_counted { seen.receipt.delivery.delivery_count.unwrap_or(0) } else { 0 };
     if seen.receipt.is_fresh() {
-        return (header > 0).then(|| format!("with a delivery count of {header}, but not flagged as redelivered"));
+        // `no-fresh-duplicate` reports a missing flag.
+        return None;
     }
     if header == 0 && is_counted {
         return Some("flagged as redelivered, but without a delivery count".to_owned());

@@ -113,10 +113,28 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
             on_channel.entry((receipt.channel, receipt.queue)).or_insert(receipt);
         }
     }
-    Judgement::from_witness(
-        checked,
-        ledger.receipts.iter().find_map(|receipt| find_duplicate_of_pruned(ledger, receipt)),
-    )
+
+    let of_pruned = ledger.receipts.iter().find_map(|receipt| find_duplicate_of_pruned(ledger, receipt));
+    Judgement::from_witness(checked, of_pruned.or_else(|| find_count_without_flag(ledger)))
+}
+
+/// Finds an unflagged delivery whose count shows an earlier delivery, which no client need have received.
+fn find_count_without_flag(ledger: &Ledger<'_>) -> Option<Witness> {
+    for attempt in &ledger.attempts {
+        for receipt in ledger.receipts_of(attempt).filter(|receipt| receipt.is_direct() && receipt.is_fresh()) {
+            let count = receipt.delivery.delivery_count.unwrap_or(0);
+            if count > 0 && ledger.promises(receipt.queue).counts_every_return {
+                let explanation = format!(
+                    "{} was delivered to {} at {} with a delivery count of {count}, but not flagged as redelivered",
+                    ledger.message(attempt.id),
+                    ledger.client(receipt.channel),
+                    ledger.clock(receipt.received)
+                );
+                return Some(Witness { explanation, events: vec![attempt.published, receipt.received] });
+            }
+        }
+    }
+    None
 }
 
 /// Returns a witness if a pruned message is delivered without the `redelivered` flag. A message is pruned from the

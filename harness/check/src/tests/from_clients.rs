@@ -341,3 +341,14 @@ fn subscriptions_that_received_nothing_excuse_a_loss_only_below_a_low_limit() {
     missing(20, "connection reset").rejected(NoConfirmedLoss, "never seen again");
     missing(3, &ferret_events::CloseReason::FoundEmpty.to_string()).rejected(NoConfirmedLoss, "never seen again");
 }
+
+#[test]
+fn a_delivery_with_a_count_needs_the_flag() {
+    let counted = |is_flagged| {
+        let mut story = rabbitmq().subscribe(CON_2, 1).put(m(1)).lost(CON_2).subscribe(CON, 1);
+        let delivery = Delivery { delivery_count: Some(1), ..story.delivery(CON, Some(m(1)), is_flagged) };
+        story.event(EventKind::Deliver { channel: CON, queue: ORDERS, delivery })
+    };
+    counted(false).rejected(NoFreshDuplicate, "a delivery count of 1, but not flagged");
+    counted(true).accepted(NoFreshDuplicate);
+}
