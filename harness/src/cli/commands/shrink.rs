@@ -354,8 +354,8 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
     scenario.repro = None;
     // Naming these invariants changes the clients.
     let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
-    let Expect { invariants, severities, fates, .. } = scenario.expect;
-    scenario.expect = Expect { invariants: &invariants & &named, severities, fates, ..Expect::default() };
+    let Expect { invariants, severities, fates, accepted, .. } = scenario.expect;
+    scenario.expect = Expect { invariants: &invariants & &named, severities, fates, accepted, ..Expect::default() };
     scenario.expect.invariants.extend(Invariant::from_name(goal));
     scenario
 }
@@ -383,4 +383,18 @@ pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
         }
     }
     firsts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reproducer_keeps_the_accepted_bugs() {
+        let text = include_str!("../../../../scenarios/rabbitmq/search/quorum.toml");
+        let mut scenario = Scenario::parse("quorum.toml", text).expect("the scenario is valid");
+        scenario.accept(&[ferret_model::KnownBug::UnsyncedAck].into());
+
+        assert!(prepare_reproducer(scenario, "quorum").to_toml().contains(r#"accept = ["ra-unsynced-ack"]"#));
+    }
 }

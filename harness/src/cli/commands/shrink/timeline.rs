@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferret_app::internal::{mask_copy, programs_hash, unmask_copy};
-use ferret_model::{Repro, Scenario};
+use ferret_model::{Invariant, KnownBug, Repro, Scenario};
 use ferret_reports::Verdict;
 use ferret_search::internal::{
     ShrunkScenario, ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline, shrink_with_few_runs,
@@ -101,7 +101,7 @@ impl Search<'_> {
     }
 
     /// `first` has failed.
-    fn search<S: Simulate>(&self, first: TimelineRun, runner: &mut Runner<'_, S>) -> io::Result<ShrunkScenario> {
+    fn search<S: Simulate>(&self, mut first: TimelineRun, runner: &mut Runner<'_, S>) -> io::Result<ShrunkScenario> {
         let invalid = |problems| io::Error::other(format!("a shrunk scenario is not valid: {problems:?}"));
         if self.scenario.has_processes() {
             let ShrunkTimeline { steps, failure } =
@@ -113,7 +113,10 @@ impl Search<'_> {
         }
         // The search edits the text, which must therefore have the options of the command line.
         let text = prepare_reproducer(self.scenario.clone(), runner.goal).to_toml();
-        let start = Scenario::parse(&self.scenario.path, &text).map_err(invalid)?;
+        let mut start = Scenario::parse(&self.scenario.path, &text).map_err(invalid)?;
+        if runner.goal == Invariant::Quorum.name() {
+            accept_other_bugs(&mut start, &mut first, runner);
+        }
         shrink_with_few_runs(&start, self.seed, first, runner)
             .ok_or_else(|| io::Error::other("a shrunk timeline is not valid"))
     }
@@ -134,6 +137,26 @@ impl Search<'_> {
         let loaded = unmask_copy(text.clone(), out, crate::cli::files::paths::read_source);
         let hash = Repro::hash_of(loaded.as_deref().unwrap_or(&text));
         write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
+    }
+}
+
+/// Accepts each known violation of `quorum` without which `run` still fails.
+///
+/// These bugs are easy to trigger, so the search would otherwise replace a rarer failure with one of them.
+fn accept_other_bugs(scenario: &mut Scenario, run: &mut TimelineRun, runner: &mut impl TimelineRunner) {
+    for bug in [KnownBug::UnsyncedAck, KnownBug::StaleWrittenIndex] {
+        let mut accepted = scenario.expect.accepted.clone();
+        if !accepted.insert(bug) {
+            continue;
+        }
+
+        let mut candidate = scenario.clone();
+        candidate.accept(&accepted);
+        let runs = runner.run(std::slice::from_ref(&candidate)).unwrap_or_default();
+        if let Some(failed) = runs.into_iter().find(|run| run.failure.is_some()) {
+            *scenario = candidate;
+            *run = failed;
+        }
     }
 }
 
