@@ -391,8 +391,9 @@ mod tests {
 
     #[test]
     fn a_reproducer_keeps_the_accepted_bugs() {
-        let text = include_str!("../../../../scenarios/rabbitmq/search/quorum.toml");
-        let mut scenario = Scenario::parse("quorum.toml", text).expect("the scenario is valid");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/rabbitmq/search/quorum.toml");
+        let text = std::fs::read_to_string(path).expect("the scenario is in the tree");
+        let mut scenario = Scenario::parse(path, &text).expect("the scenario is valid");
         scenario.accept(&[ferret_model::KnownBug::UnsyncedAck].into());
 
         assert!(prepare_reproducer(scenario, "quorum").to_toml().contains(r#"accept = ["ra-unsynced-ack"]"#));
