@@ -1,4 +1,4 @@
-//! What each broker and version promises for a queue.
+//! The guarantees of a queue on each broker and version.
 //!
 //! For RabbitMQ, see its manual's pages "Quorum Queues" and "Negative Acknowledgements", and the module `rabbit_fifo`.
 

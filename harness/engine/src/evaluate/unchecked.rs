@@ -50,7 +50,7 @@ pub(super) fn excuse(
     }));
 }
 
-/// States the limit of each invariant that holds as far as clients can tell.
+/// States the limit of each invariant that was checked only from client events.
 pub(super) fn note_limits(results: &mut [InvariantResult]) {
     for result in results.iter_mut().filter(|it| it.verdict == InvariantVerdict::Holds && !it.is_warning()) {
         let Some(limit) = Invariant::from_name(&result.name).and_then(limit_without_internal_events) else { continue };

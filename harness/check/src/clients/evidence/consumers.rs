@@ -60,7 +60,7 @@ impl Hold {
     }
 }
 
-/// What a client did on one channel.
+/// The actions of a client on one channel.
 #[derive(Default)]
 pub(super) struct ChannelUse {
     /// The last delivery or settle. The client had not begun to close the channel by then.
