@@ -1,4 +1,4 @@
-//! The plugins of an installation: what each depends on, and which keys of `rabbitmq.conf` it defines.
+//! The plugins of an installation, with their dependencies and their keys of `rabbitmq.conf`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

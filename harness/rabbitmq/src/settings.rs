@@ -68,7 +68,7 @@ pub enum SettingsError {
 }
 
 impl NodeSettings {
-    /// With an empty `catalog`, only the nodes can tell that a key or a plugin is unknown.
+    /// With an empty `catalog`, an unknown key or plugin is detected only when the nodes boot.
     ///
     /// # Errors
     /// If the nodes would not boot, or would lack a plugin.

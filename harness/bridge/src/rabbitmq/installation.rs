@@ -19,7 +19,7 @@ pub(crate) struct Installation {
     /// The folder with `erl`.
     pub erlang: PathBuf,
     pub version: String,
-    /// Those of the scenario for which the installation was found.
+    /// The settings of the scenario for which the installation was found.
     pub settings: NodeSettings,
 }
 

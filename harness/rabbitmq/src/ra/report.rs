@@ -46,7 +46,7 @@ pub(super) enum Step {
     Status(Status),
     /// The replica sends the vote that its status has. The status alone does not show that, as it has pre-votes too.
     Vote(Term),
-    /// A follower tells the leader of `term` that it has the log up to `entry`.
+    /// A follower reports to the leader of `term` that it has the log up to `entry`.
     Acknowledge {
         term: Term,
         entry: Position,
