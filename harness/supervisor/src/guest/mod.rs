@@ -10,6 +10,7 @@ pub(crate) mod exports;
 mod filter;
 pub(crate) mod launch;
 pub(crate) mod memory;
+pub(crate) mod spin_loop;
 pub(crate) mod sys;
 pub(crate) mod tracee;
 pub(crate) mod vdso;

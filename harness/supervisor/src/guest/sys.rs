@@ -22,6 +22,7 @@ pub(crate) type Pid = i32;
 #[derive(Clone, Copy)]
 pub(crate) enum Request {
     Continue = 7,
+    SingleStep = 9,
     UntilCallExit = 24,
     Seize = 0x4206,
     Interrupt = 0x4207,

@@ -73,6 +73,11 @@ impl Watchdog {
         self.0.running.store((pid as u64) << 32 | tid as u64, SeqCst);
     }
 
+    /// Like [`Self::take_preemption`], without resetting the answer.
+    pub fn is_preempting(&self) -> bool {
+        self.0.preempting.load(SeqCst)
+    }
+
     /// Returns whether the watchdog has sent `SIGSTOP` since the last call.
     pub fn take_preemption(&self) -> bool {
         self.0.preempting.swap(false, SeqCst)

@@ -8,7 +8,7 @@ use crate::{
     clock::{Expiry, MILLISECOND, Nanos},
     files::SyncEnd,
     guest::{
-        Caller, Tracee,
+        Caller, Tracee, spin_loop,
         sys::Request,
         tracee::{Stop, proc_field},
         watchdog::{BUSY_MAX, Limit, SLICE, Verdict},
@@ -210,10 +210,21 @@ impl Supervisor {
             }
             self.log.leave_call(thread, Registers::load(tracee.tid)?.result());
         }
-        tracee.resume(Request::Continue, signal)
+
+        let stop = tracee.resume(Request::Continue, signal)?;
+        let watchdog = &tracee.tracer.watchdog;
+        if stop == Stop::Signal(libc::SIGSTOP)
+            && watchdog.is_preempting()
+            && let Some(own_stop) = spin_loop::align(tracee)?
+        {
+            // The thread has reached its next call after all.
+            watchdog.take_preemption();
+            return Ok(own_stop);
+        }
+        Ok(stop)
     }
 
-    /// Suspends a thread that has used its slice. The instruction at which it stopped differs between runs.
+    /// Suspends a thread that has used its slice. The number of iterations of its loop differs between runs.
     fn preempt(&mut self) -> io::Result<Flow> {
         let name = self.programs.command(self.scheduler.current().command()).name();
         let seconds = SLICE.as_secs_f32();
