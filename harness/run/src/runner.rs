@@ -15,6 +15,7 @@ use ferret_engine::{
     progress::{Phase, Progress},
 };
 use ferret_model::Scenario;
+use ferret_record::Verdict;
 use ferret_sim::SimError;
 
 use crate::{
@@ -31,6 +32,18 @@ const TICK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `scenario` with `seed` on a dedicated thread, until it finishes or `stop` is set.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
+    let output = run_once(scenario, seed, options, stop, progress);
+
+    // Every fault of a swarm can hit an idle target. Only such a seed is drawn again, so stored seeds keep their steps.
+    let record = &output.record;
+    let has_tested_nothing = record.verdict == Verdict::Vacuous && record.faults.iter().all(|fault| !fault.bit);
+    if has_tested_nothing && let Some(scenario) = scenario.with_certain_faults() {
+        return run_once(&scenario, seed, options, stop, progress);
+    }
+    output
+}
+
+fn run_once(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported; it does not affect the simulation")]
     let began = Instant::now();
     let scenario = options.scenario_for_seed(scenario, seed);

@@ -450,3 +450,14 @@ fn an_admin_that_redeclares_a_queue_also_rebinds_it() {
     }
     assert!(own > 0 && drawn > 0, "{own} of their own, {drawn} drawn");
 }
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_seed_with_idle_targets_or_idle_tenants_still_tests_something() {
+    for (name, seed) in [("hunt-quiet-queues", 8_800_013), ("hunt-virtual-hosts", 8_800_009)] {
+        let mut scenario = all_scenarios().into_iter().find(|scenario| scenario.name == name).unwrap();
+        scenario.enable_swarm();
+        let record = run(&scenario, seed).record;
+        assert_eq!(record.verdict, Verdict::Pass, "{name}: {:?}", record.reasons);
+    }
+}

@@ -1,7 +1,7 @@
 //! The tenant client: four users make random requests, permitted or not, to queues that have the same names in two
 //! virtual hosts. A refusal closes the channel, so each request has its own connection, to a random node.
 
-use std::{rc::Rc, time::Duration};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use amq_protocol::{
     frame::AMQPFrame,
@@ -42,6 +42,8 @@ const QUEUES: [&str; 2] = ["tenant.pay", "bank\0tenant.pay"];
 const EXCHANGE: &str = "amq.direct";
 const TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(10);
+/// How often the client tries to pass one message after the load, if it has received none.
+const CLOSING_ATTEMPTS_MAX: u64 = 5;
 /// The client sends no heartbeats, so this is far above [`TIMEOUT`].
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
@@ -65,12 +67,29 @@ pub async fn run_client<P: Platform>(
     on_reply: impl Fn(Request, Reply),
 ) {
     let _busy = BusyGuard::new(&workload);
-    for number in (1..).take_while(|_| workload.phase.get() == Phase::Load) {
-        let request = draw(&platform, number);
+    let has_received = Cell::new(false);
+    let send = async |request| {
         if let Some(reply) = call(&platform, pick::<String>(&platform, &addresses), request).await {
+            has_received.set(has_received.get() || matches!(reply, Reply::Message(_)));
             on_reply(request, reply);
         }
         platform.sleep(PAUSE).await;
+    };
+
+    let mut number = 1;
+    while workload.phase.get() == Phase::Load {
+        send(draw(&platform, number)).await;
+        number += 1;
+    }
+
+    // On a slow network, the few random requests may never get a message. The checker needs one.
+    for number in number..number + CLOSING_ATTEMPTS_MAX {
+        if has_received.get() {
+            break;
+        }
+        for operation in [Operation::Declare, Operation::Publish(number), Operation::Get] {
+            send(Request { user: TELLER, vhost: BANK, queue: QUEUES[0], operation }).await;
+        }
     }
 }
 

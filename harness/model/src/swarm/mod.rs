@@ -151,6 +151,17 @@ impl Scenario {
         concrete
     }
 
+    /// Returns the scenario with a swarm of only those faults that always have an effect, if its swarm has any.
+    pub fn with_certain_faults(&self) -> Option<Self> {
+        let original = self.swarm.as_ref()?;
+        let mut swarm = original.clone();
+        swarm.faults.retain(|kind| kind.is_always_effective() && kind.applies_to(self, original));
+        if swarm.faults.is_empty() {
+            return None;
+        }
+        Some(Self { swarm: Some(swarm), ..self.clone() })
+    }
+
     /// Enables random fault generation with default settings, unless the file has a `[swarm]` table.
     pub fn enable_swarm(&mut self) {
         self.swarm.get_or_insert_default();
