@@ -11,19 +11,19 @@ use crate::style::workspace_root;
 #[test]
 #[ignore = "second tier: runs many seeds"]
 fn the_scenario_tutorial_works_as_written() {
-    assert!(follow("first-scenario.md") >= 6);
+    assert!(follow("4-simulated-cluster.md") >= 6);
 }
 
 #[test]
 #[ignore = "second tier: starts real nodes, and installs pika"]
 fn the_application_tutorial_works_as_written() {
-    assert!(follow("your-application.md") >= 4);
+    assert!(follow("3-live-cluster.md") >= 4);
 }
 
 #[test]
 #[ignore = "second tier: makes many runs, and installs pika"]
 fn the_services_tutorial_works_as_written() {
-    assert!(follow("your-services.md") >= 4);
+    assert!(follow("2-crash-services.md") >= 4);
 }
 
 /// Returns the number of commands that were run.
