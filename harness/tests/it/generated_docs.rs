@@ -15,12 +15,34 @@ use serde_json::Value;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p ferret --test it generated_docs";
 
-const FAULTS_INTRO: &str = r#"A fault is the action of a step in a scenario's timeline. `ferret faults` prints a short form of this reference.
+const FAULTS_INTRO: &str = r#"A scenario's *timeline* injects faults during the [load phase](phases.md). This page says when a fault begins, which
+nodes it hits, and which backends support it. The [fault reference](fault-reference.md) has the fields of each fault,
+and `ferret faults` prints a short form of it. The [faults of the application](faults-application.md) have a separate page.
 
-A step also has [keys for its start and duration](scenario-keys.md#timelinesteps). A step fails the run if it had no
-effect or its trigger never fired, unless it has `may-miss = true`.
+## The timeline
 
-The [faults of the application](faults-application.md) work on every backend, unless their table says otherwise.
+Each *step* has one fault, and [keys for its start and duration](scenario-keys.md#timelinesteps).
+
+```toml
+[timeline]
+steps = [
+  { at = "2s..4s", partition = { isolate = "leader:orders" }, for = "4s" },
+  { when = "leader-changed:orders", delay = "200ms", pause = { node = "leader:orders" }, for = "1s" },
+  { at = "10s", every = "3s", count = 2, kill = { node = "any" }, for = "1s" },
+]
+```
+
+A [trigger](#triggers-by-backend) starts the step. `when` waits for the first such event of the load, and `after` counts
+the messages of all clients and queues. With an application, `before` and `after` can also name a
+[protocol event](applications.md#faults-at-protocol-events) or a [request between processes](links.md#steps).
+
+Most faults of nodes accept one [target](#targets-by-backend) or a list. Targets are resolved when the step starts. If
+the queue has no leader then, the step waits up to 10 s. In `add-member`, `spare` means the next unused spare.
+
+### Steps without effect
+
+A step that has no effect, or whose trigger never fires, fails the run with exit code 104. `may-miss = true` allows this
+for one step. `effective-faults` under `[expect]` sets a minimum over all steps. A run without any messages also fails.
 
 ## Backends
 
@@ -39,8 +61,8 @@ them out. `ferret run --broker rabbitmq` refuses unsupported steps too. The tabl
 - *built-in clients*: not available when [your application](applications.md) replaces the scenario's clients.
 "#;
 
-const GROUP_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
-                           and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
+const REFERENCE_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
+                               and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
 
 const LINKS_INTRO: &str = "
 ## Between two processes
@@ -97,18 +119,13 @@ const TARGETS: [(&str, &str); 10] = [
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "the page assumes the preload library")]
 fn the_page_of_faults_is_current() {
     let schema = Schema::new();
-    let mut overview = faults_page();
+    let mut reference = REFERENCE_INTRO.to_owned();
     for (group, faults) in GROUPS {
         let sections: String = faults.iter().map(|fault| fault_section(&schema, fault)).collect();
-        match page_of_group(group) {
-            Some(file) => {
-                let title = format!("{}{} faults", group[..1].to_uppercase(), &group[1..]);
-                assert_current(&file, &title, &(GROUP_INTRO.to_owned() + &sections));
-            }
-            None => overview += &sections,
-        }
+        reference += &format!("\n## {}{} faults\n{sections}", group[..1].to_uppercase(), &group[1..]);
     }
-    assert_current("faults.md", "Faults", &overview);
+    assert_current("fault-reference.md", "Fault reference", &reference);
+    assert_current("faults.md", "Faults", &faults_page());
 }
 
 #[test]
@@ -135,11 +152,6 @@ fn assert_current(file: &str, title: &str, body: &str) {
     assert!(fs::read_to_string(&path).is_ok_and(|found| found == page), "{file} is out of date: run `{UPDATE}`");
 }
 
-/// Returns the file that describes a group's faults. The group `timeline` has only `heal`, which `faults.md` describes.
-fn page_of_group(group: &str) -> Option<String> {
-    (group != "timeline").then(|| format!("faults-{group}.md"))
-}
-
 fn faults_page() -> String {
     let head = |title: &str, columns: &str| {
         let names = backends(true, false).map(|(name, _)| name).join(" | ");
@@ -147,10 +159,9 @@ fn faults_page() -> String {
     };
     let mut page = FAULTS_INTRO.to_owned() + &head("Faults", "fault | group");
     for (group, faults) in GROUPS {
-        let file = page_of_group(group).unwrap_or_default();
         for Fault { key, needs, option, .. } in *faults {
             let mut needs = Vec::from_iter(*needs);
-            page += &support_row(&format!("[`{key}`]({file}#{key})"), group, &needs);
+            page += &support_row(&format!("[`{key}`](fault-reference.md#{key})"), group, &needs);
             if let Some(option) = option {
                 needs.push(option.needs);
                 page += &support_row(&format!("`{key}` with `{}`", option.text), group, &needs);
@@ -219,7 +230,7 @@ fn support_row(name: &str, what: &str, needs: &[Capability]) -> String {
 
 fn fault_section(schema: &Schema, fault: &Fault) -> String {
     let property = &schema.0["$defs"]["StepTable"]["properties"][fault.key];
-    let mut text = format!("\n## {}\n", fault.key) + &paragraph(&format!("{} {}", description(property), fault.notes));
+    let mut text = format!("\n### {}\n", fault.key) + &paragraph(&format!("{} {}", description(property), fault.notes));
     if let Some(table) = schema.table(property) {
         text += &(paragraph(&description(table)) + &schema.keys(fault.key, table));
     }
