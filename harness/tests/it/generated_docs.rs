@@ -48,10 +48,10 @@ for one step. `effective-faults` under `[expect]` sets a minimum over all steps.
 
 | backend | command |
 |---|---|
-| simulation | `ferret run` |
+| simulated Warren | `ferret run` |
 | simulated RabbitMQ | `ferret run --broker rabbitmq` |
-| Warren | `ferret live` |
-| RabbitMQ | `ferret live --broker rabbitmq` |
+| live Warren | `ferret live` |
+| live RabbitMQ | `ferret live --broker rabbitmq` |
 | existing cluster | `ferret live --broker amqp://HOST1,amqp://HOST2,amqp://HOST3` |
 
 `ferret live` lists the unsupported steps, each with the reason, before it starts anything. `--skip-impossible` leaves
@@ -202,10 +202,10 @@ fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 5] {
     let command = || has_commands.then(String::new);
     let commands = Commands { kill: command(), start: command(), pause: command(), resume: command() };
     [
-        ("simulation", Support::SIMULATION),
+        ("simulated Warren", Support::SIMULATION),
         ("simulated RabbitMQ", Support::simulated_rabbitmq()),
-        ("Warren", Broker::Warren(Program::new("ferret".into())).support(has_app)),
-        ("RabbitMQ", Broker::RabbitMq(Program::new("rabbitmq-server".into())).support(has_app)),
+        ("live Warren", Broker::Warren(Program::new("ferret".into())).support(has_app)),
+        ("live RabbitMQ", Broker::RabbitMq(Program::new("rabbitmq-server".into())).support(has_app)),
         ("existing cluster", Broker::Existing(Vec::new(), commands).support(has_app)),
     ]
 }
