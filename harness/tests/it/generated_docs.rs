@@ -80,7 +80,7 @@ nodes or built-in clients can omit `process`. It then targets the whole applicat
 
 - After `kill`, `power-loss` or `stop` with `for`, the process is started when the step ends. Without `for`, its
   `restart` policy applies.
-- [Power loss of a process](process-power-loss.md) describes which writes are lost.
+- [Power loss of a process](power-loss.md#in-virtual-time) describes which writes are lost.
 - After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`. Checks get that port, but
   running clients do not. In virtual time, it takes over the old one's [address](hosts.md#ports).
 - In a live run, TCP keep-alive does not detect `forget`.

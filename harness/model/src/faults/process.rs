@@ -41,7 +41,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     )],
     notes: "In the simulation, a sector that is being written may be lost entirely, including its synced data. A \
             live run sends SIGKILL, hides the closed connections from peers, and [undoes unsynced \
-            writes](power-loss.md).",
+            writes](power-loss.md#live-nodes).",
     needs: Some(Capability::Machine),
     may_stop_node: true,
     no_effect: "nothing: the node was not running",
