@@ -61,8 +61,8 @@ them out. `ferret run --broker rabbitmq` refuses unsupported steps too. The tabl
 - *built-in clients*: not available when [your application](applications.md) replaces the scenario's clients.
 "#;
 
-const REFERENCE_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
-                               and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
+const REFERENCE_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, \
+                               sizes and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
 
 const LINKS_INTRO: &str = "
 ## Between two processes
