@@ -5,7 +5,7 @@ pub(crate) mod cli {
 
     use ferret_app::Observations;
     use ferret_history::{History, Spool};
-    use ferret_reports::RunRecord;
+    use ferret_record::compat::RunRecord;
     use ferret_run::{Bare, RunOptions, progress::Progress};
     use ferret_scenario::Scenario;
     use ferret_sim::{LogLine, Packet, TraceEvent};
@@ -167,7 +167,7 @@ pub(crate) mod cli {
             let (simulated, observations) = self.0.observe(&scenario, request.seed, &request.options, stop, progress);
             let Simulated { record, trace, packets, machines, history, spool, log, cpu } = simulated;
             internal::Simulated {
-                record,
+                record: record.into(),
                 trace,
                 packets,
                 machines,
@@ -192,7 +192,7 @@ pub(crate) mod cli {
         let internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations } =
             simulated;
         (
-            Simulated { record, trace, packets, machines, history: history.into(), spool, log, cpu },
+            Simulated { record: record.into(), trace, packets, machines, history: history.into(), spool, log, cpu },
             observations.map(Observations::from),
         )
     }

@@ -3,9 +3,11 @@
 //! They use the syntax of workflow commands. Line breaks and `%` are escaped everywhere, and `,` and `:` in property
 //! values. This is not URL encoding: the runner decodes only these sequences, so non-ASCII text must stay as it is.
 
-use std::{fmt::Write, slice};
+use std::fmt::Write;
 
-use crate::{GateRecord, RunRecord, ScenarioWarning, Verdict, escape::clip, finding, quoted};
+use ferret_record::{Passage, RunRecord, ScenarioWarning, compat::parse_passage};
+
+use crate::{GateRecord, Verdict, escape::clip, finding};
 
 /// GitHub shows ten errors per step and silently drops the rest.
 const ANNOTATIONS_MAX: usize = 10;
@@ -20,18 +22,18 @@ const MESSAGE_CHARACTERS_MAX: usize = 1_000;
 pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> String {
     let mut lines = Vec::new();
     let mut seen: Vec<(&str, Verdict, u32)> = Vec::new();
-    for run in runs.iter().filter(|run| run.verdict != Verdict::Pass) {
+    for run in runs.iter().filter(|run| run.verdict() != Verdict::Pass) {
         let line = line_of(run);
-        let key = (run.scenario.path.as_str(), run.verdict, line);
+        let key = (run.scenario.path.as_str(), run.verdict(), line);
         if seen.contains(&key) {
             continue;
         }
         seen.push(key);
-        let matching = runs
-            .iter()
-            .filter(|other| (other.scenario.path.as_str(), other.verdict) == (key.0, key.1) && line_of(other) == line);
+        let matching = runs.iter().filter(|other| {
+            (other.scenario.path.as_str(), other.verdict()) == (key.0, key.1) && line_of(other) == line
+        });
         let matching = matching.count();
-        let word = run.verdict.word();
+        let word = run.verdict().word();
         let more = if matching > 1 { format!(" (and {} more seeds)", matching - 1) } else { String::new() };
         let title = format!("{word}: {} seed {}{more}", run.scenario.name, run.seed);
         let message = with_replay(&finding::reasons(run), &format!("\nReplay: {}", run.replay));
@@ -41,7 +43,12 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
         for check in gate.checks.iter().filter(|check| check.verdict != Verdict::Pass) {
             let replay = check.replay.as_ref().map(|replay| format!("\nReplay: {replay}")).unwrap_or_default();
             let title = format!("{}: {}", check.verdict.word(), check.name);
-            lines.push(error(&gate.policy, check.line, &title, &with_replay(slice::from_ref(&check.finding), &replay)));
+            lines.push(error(
+                &gate.policy,
+                check.line,
+                &title,
+                &with_replay(&[parse_passage(&check.finding)], &replay),
+            ));
         }
     }
     let warnings = ScenarioWarning::all(runs).iter().map(warning).collect();
@@ -50,10 +57,10 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
 }
 
 /// Joins `reasons`, and shortens them so that `replay` fits in the message.
-fn with_replay(reasons: &[String], replay: &str) -> String {
+fn with_replay(reasons: &[Passage], replay: &str) -> String {
     // One character is for the ellipsis.
     let room = MESSAGE_CHARACTERS_MAX.saturating_sub(replay.chars().count() + 1).max(MESSAGE_CHARACTERS_MAX / 2);
-    let reasons: Vec<String> = reasons.iter().map(|reason| quoted::shorten(reason, room)).collect();
+    let reasons: Vec<String> = reasons.iter().map(|reason| reason.clone().shortened(room).to_string()).collect();
     clip(&reasons.join("\n"), room) + replay
 }
 
@@ -61,7 +68,7 @@ fn warning(warning: &ScenarioWarning<'_>) -> String {
     let scenario = &warning.run.scenario;
     let line = line_with(&scenario.text, |line| line.trim_start().starts_with("name")).unwrap_or(1);
     let title = format!("{}: {}", scenario.name, warning.title());
-    annotation("warning", &scenario.path, line, &title, &warning.result.warning_text())
+    annotation("warning", &scenario.path, line, &title, &warning.result.warning_text().to_string())
 }
 
 /// Applies GitHub's limit. If there are too many lines, the last one gives the number of omitted lines.
@@ -101,7 +108,7 @@ fn line_of(run: &RunRecord) -> u32 {
         let threshold = run.thresholds.iter().find(|threshold| !threshold.held)?;
         line_with(&run.scenario.text, |line| line.contains(&format!("\"{}\"", threshold.name)))
     };
-    let specific = match run.verdict {
+    let specific = match run.verdict() {
         Verdict::Vacuous => missed(),
         Verdict::Threshold => crossed(),
         _ => None,

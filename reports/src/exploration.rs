@@ -1,9 +1,12 @@
 //! The result of `ferret explore`: the contents of `exploration.json`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_record::Remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Verdict;
+use crate::{Verdict, quantity::plural};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -23,10 +26,19 @@ pub struct ExplorationRecord {
     /// The rows of all planned runs, in the order of their events in the run without faults.
     #[serde(default)]
     pub planned_rows: Vec<String>,
+    /// The columns of each planned row, and the parts of its text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub row_details: Vec<RowDetails>,
     pub causes: Vec<FailureCause>,
     /// Where the processes were in the first run of each cause. That run's record has the whole stacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<CauseStacks>,
+    /// The remedy and the observations of the first run of each cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cause_details: Vec<CauseDetails>,
+    /// For each finding that asks for no change, the number of points that had it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub notes: BTreeMap<String, u64>,
     /// The warnings of the run without faults, and then those that faults added.
     #[serde(default)]
     pub warnings: Vec<ExplorationWarning>,
@@ -39,7 +51,7 @@ pub struct ExplorationRecord {
 pub struct FailurePoint {
     /// The row, such as "billing acks a message from orders".
     pub event: String,
-    /// The column, such as "crash after".
+    /// The alias of the column, such as "crash after" for "kill after".
     pub fault: String,
     /// The run's timeline. The last step is this point. Another step precedes it at depth 2.
     pub steps: Vec<String>,
@@ -47,6 +59,28 @@ pub struct FailurePoint {
     pub verdict: Verdict,
     /// The run's folder, relative to the folder of the results.
     pub folder: String,
+}
+
+/// A row of the matrix.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RowDetails {
+    /// The `event` of the row's points.
+    pub event: String,
+    /// The names of the row's faults, such as "kill after".
+    pub columns: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RequestRow>,
+}
+
+/// The parts of the row of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RequestRow {
+    /// The process and its work, such as "api in POST /orders".
+    pub work: String,
+    /// The request and its server, such as "COMMIT to postgres".
+    pub label: String,
 }
 
 /// The failures that have the same process, kind of fault and consequence.
@@ -73,6 +107,18 @@ pub struct CauseStacks {
     pub lines: Vec<String>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CauseDetails {
+    /// An index into [`ExplorationRecord::points`].
+    pub point: usize,
+    /// The name of the cause's remedy.
+    #[doc(hidden)]
+    pub remedy: Option<Remedy>,
+    /// One sentence each, such as a refusal by the broker or the last error of a process.
+    pub observations: Vec<String>,
+}
+
 /// A planned run that was not made, or was interrupted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -91,6 +137,9 @@ pub struct ExplorationWarning {
     pub sentence: String,
     /// The finding's explanation in the first run that has it. It can end with the output of a process.
     pub explanation: String,
+    /// The usual fix, which the explanation also has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
     /// Whether the run without faults has the warning. `points` is then empty, although other runs may repeat it.
     pub without_faults: bool,
     /// Indexes into [`ExplorationRecord::points`]. The sentence is about the first.
@@ -106,18 +155,25 @@ impl ExplorationRecord {
         self.stacks.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.lines)
     }
 
+    #[doc(hidden)]
+    pub fn observations(&self, cause: &FailureCause) -> &[String] {
+        self.cause_details.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.observations)
+    }
+
+    /// Returns "app-crashes at 12 points, app-repeats at 1 point; normal under faults".
+    #[doc(hidden)]
+    pub fn describe_notes(&self) -> Option<String> {
+        if self.notes.is_empty() {
+            return None;
+        }
+        let counts = self.notes.iter().map(|(name, points)| format!("{name} at {}", plural(*points as usize, "point")));
+        Some(format!("{}; normal under faults", Vec::from_iter(counts).join(", ")))
+    }
+
     /// Returns the events, in the order of their first points.
     pub fn rows(&self) -> Vec<&str> {
         let skipped = self.skipped_points.iter().map(|point| point.event.as_str());
         distinct(self.points.iter().map(|point| point.event.as_str()).chain(skipped))
-    }
-
-    /// Returns the faults. Crashes come first.
-    pub fn columns(&self) -> Vec<&str> {
-        let skipped = self.skipped_points.iter().map(|point| point.fault.as_str());
-        let mut faults = distinct(self.points.iter().map(|point| point.fault.as_str()).chain(skipped));
-        faults.sort_by_key(|fault| !fault.starts_with("crash"));
-        faults
     }
 
     /// Returns the run that stands for a cell of the matrix: the worst failure, or else a pass, or else any.
@@ -127,7 +183,7 @@ impl ExplorationRecord {
     }
 }
 
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    let mut seen = std::collections::BTreeSet::new();
+pub(crate) fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
     names.filter(|name| seen.insert(*name)).collect()
 }

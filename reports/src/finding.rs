@@ -1,9 +1,10 @@
 //! The headline and the reasons of a run's verdict, which all report formats share.
 
+use ferret_record::{InvariantResult, Passage, RunRecord, violated};
+
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, SkippedRuns, Verdict,
+    InvariantVerdict, SkippedRuns, Verdict,
     quantity::{count, list, plural},
-    quoted, violated,
 };
 
 /// The summary that follows the verdict: "13 invariants hold under 3 faults".
@@ -48,7 +49,7 @@ pub fn lock_overlaps(run: &RunRecord) -> Option<String> {
 }
 
 fn summary(run: &RunRecord) -> String {
-    match run.verdict {
+    match run.verdict() {
         Verdict::Pass => {
             let violated = names_with(run, InvariantVerdict::Violated);
             if violated.is_empty() {
@@ -93,11 +94,13 @@ fn summary(run: &RunRecord) -> String {
 }
 
 /// The reasons for the verdict, the most important first. Never empty.
-pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
-    if !run.reasons.is_empty() {
-        return run.reasons.clone();
+pub(crate) fn reasons(run: &RunRecord) -> Vec<Passage> {
+    let stated = run.reason_passages();
+    if !stated.is_empty() {
+        return stated;
     }
-    let witnesses: Vec<String> = run.violated().filter_map(explanation).collect();
+
+    let witnesses: Vec<Passage> = run.violated().filter_map(explanation).collect();
     if !witnesses.is_empty() {
         return witnesses;
     }
@@ -106,26 +109,24 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
         0 => "none with an unknown outcome".to_owned(),
         n => format!("{} with an unknown outcome", count(n)),
     };
-    let checked = match run.verdict {
+    let checked = match run.verdict() {
         Verdict::Pass => ", and every required check had data to check",
         _ => "",
     };
-    vec![format!(
-        "{} of {} publishes were confirmed, {unknown}; {} messages were delivered{checked}.",
-        count(messages.confirmed),
-        count(messages.published),
-        count(messages.delivered)
-    )]
+    vec![
+        format!(
+            "{} of {} publishes were confirmed, {unknown}; {} messages were delivered{checked}.",
+            count(messages.confirmed),
+            count(messages.published),
+            count(messages.delivered)
+        )
+        .into(),
+    ]
 }
 
 /// The reasons for a format that also lists the explanations. Output that an explanation quotes is left out.
 pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
-    let explanations = || run.invariants.iter().filter_map(|result| result.explanation.as_ref());
-    let brief = |reason: String| match explanations().any(|explanation| reason.ends_with(explanation)) {
-        true => quoted::without_output(&reason).to_owned(),
-        false => reason,
-    };
-    reasons(run).into_iter().map(brief).collect()
+    reasons(run).into_iter().map(|reason| reason.prose).collect()
 }
 
 /// Sorts invariants for display, the most severe result first.
@@ -146,22 +147,26 @@ pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResul
     violated(invariants).chain(others).collect()
 }
 
-/// The headline of a sweep, such as "Pass: all 12 runs". Any text before a colon is the label of `verdict`.
+/// The headline of a sweep, such as "Pass: all 12 runs".
 pub(crate) fn overall(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
-    let passed = runs.iter().filter(|run| run.verdict == Verdict::Pass).count();
-    let word = verdict.word();
+    tally(runs, unmade, verdict, &format!("{}: ", verdict.word()))
+}
+
+/// Counts the runs that pass. `label` precedes a count that would not show the verdict.
+pub(crate) fn tally(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict, label: &str) -> String {
+    let passed = runs.iter().filter(|run| run.verdict() == Verdict::Pass).count();
     match (passed, runs.len()) {
         (passed, executed) if !unmade.runs.is_empty() => {
             let missing = unmade.runs.len();
-            format!("{word}: {passed} of {} pass, {} skipped", plural(executed + missing, "run"), count(missing as u64))
+            format!("{label}{passed} of {} pass, {} skipped", plural(executed + missing, "run"), count(missing as u64))
         }
         (_, 0) => "Nothing was run".to_owned(),
         (passed, total) if passed == total && verdict != Verdict::Pass => {
-            format!("{word}: {} finished, none failed", plural(total, "run"))
+            format!("{label}{} finished, none failed", plural(total, "run"))
         }
         (1, 1) => "The run passes".to_owned(),
         (0, 1) => "The run does not pass".to_owned(),
-        (passed, total) if passed == total => format!("{word}: all {total} runs"),
+        (passed, total) if passed == total => format!("{label}all {total} runs"),
         (passed, total) => {
             let failed = total - passed;
             format!("{failed} of {total} runs {} not pass", verb(failed, "does", "do"))
@@ -199,8 +204,8 @@ fn fault_clause(run: &RunRecord) -> String {
     }
 }
 
-fn explanation(invariant: &InvariantResult) -> Option<String> {
-    invariant.explanation.as_ref().map(|explanation| format!("{}: {explanation}", invariant.name))
+fn explanation(invariant: &InvariantResult) -> Option<Passage> {
+    Some(invariant.details()?.after(&format!("{}: ", invariant.name)))
 }
 
 fn names_with(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {

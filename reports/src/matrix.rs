@@ -1,5 +1,7 @@
 //! The outcomes of an exploration's points and cells, its legend and its headline, which all formats share.
 
+pub(crate) mod layout;
+
 use crate::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, Verdict, quantity::plural};
 
 /// A cell shows the last of these outcomes that one of its points has.
@@ -64,74 +66,6 @@ impl MatrixCell<'_> {
 pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A fraction counts the runs that had \
                                     this result. In an empty cell, the fault does not apply.";
 
-/// Describes a column of the matrix. `None` for a fault of a later version.
-pub fn describe_fault(fault: &str) -> Option<&'static str> {
-    Some(match fault {
-        "crash before" => "the process is killed before its frame or request is forwarded",
-        "crash after" => "the process is killed just after the event",
-        "crash later" => "the process is killed during the work that follows the event",
-        "cut" => "the connection breaks; a publish, a confirm or an ack is lost with it",
-        "nack" => "the broker refuses the message",
-        "block" => "the broker blocks the connection for a second",
-        "cancel" => "the broker cancels the consumer",
-        "stop" => "the process gets SIGTERM during the work",
-        "node" => "the node of the connection is killed for a second",
-        "outage" => "the connections break, and new ones are refused for 30 s",
-        "long outage" => "the connections break, and new ones are refused for 5 min",
-        "silence" => "no data passes for 4 min, so heartbeats time out",
-        "balancer" => "the connections break, and for 12 s each new one is accepted and closed",
-        "no DNS" => "the connections break, and for 12 s no host name resolves",
-        "second cut" => "the connection breaks, and again during or just after the reconnect",
-        "idle cut" => "the network forgets the idle connection, without a sign to the process",
-        "long nack" => "the broker refuses every message for 3 s",
-        "long block" => "the broker blocks the connection for 30 s",
-        "blocked cut" => "the connection breaks while the broker blocks it",
-        "slow queue" => "a later publish to another queue is confirmed first, with and without a cut",
-        "slow job" => "the work on a message outlasts a reconnect, the consumer timeout or three heartbeats",
-        "deploy" => "a new process starts, and the old one gets SIGTERM at once or after 2 s",
-        "power loss" => "the process, or a server, loses power and its unsynced writes just after an ack or a publish",
-        "lose request" => "the connection breaks before the request arrives",
-        "lose reply" => "the connection breaks after the request took effect, before its reply",
-        "late reply" => "the reply comes after the client's timeout, or after 35 s",
-        "error" => "the server answers with an error such as 503, a deadlock or LOADING",
-        "hold" => "the request waits while other work goes on",
-        "restart" => "the server is killed and restarts at once",
-        "down" => "the server is down for 5 s",
-        _ => return None,
-    })
-}
-
-/// The faults that only a request to a server other than the broker has, in the order of their columns.
-const REQUEST_FAULTS: [&str; 7] = ["lose request", "lose reply", "late reply", "error", "hold", "restart", "down"];
-
-/// The faults that each process gets once in each role, in the order of their columns.
-const SITUATIONS: [&str; 14] = [
-    "outage",
-    "long outage",
-    "silence",
-    "balancer",
-    "no DNS",
-    "second cut",
-    "idle cut",
-    "slow job",
-    "deploy",
-    "power loss",
-    "long nack",
-    "long block",
-    "blocked cut",
-    "slow queue",
-];
-
-/// Some rows of the matrix, and the columns that apply to them.
-#[doc(hidden)]
-#[non_exhaustive]
-pub struct MatrixTable<'a> {
-    /// The heading of the first column.
-    pub heading: &'static str,
-    pub events: Vec<&'a str>,
-    pub faults: Vec<&'a str>,
-}
-
 /// The number of points with each outcome.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
@@ -174,13 +108,14 @@ impl ExplorationRecord {
         points.all(|point| point.verdict == Verdict::Undecided)
     }
 
-    /// Counts the points of a cause, and names their faults: "3 points (cut, crash before)".
+    /// Counts the points of a cause, and names their faults: "3 points (reset, kill before)".
     #[doc(hidden)]
     pub fn describe_points(&self, cause: &FailureCause) -> String {
         let mut faults = Vec::new();
         for point in cause.points.iter().filter_map(|index| self.points.get(*index)) {
-            if !faults.contains(&point.fault.as_str()) {
-                faults.push(point.fault.as_str());
+            let name = self.column(&point.event, &point.fault).name();
+            if !faults.contains(&name) {
+                faults.push(name);
             }
         }
         format!("{} ({})", plural(cause.points.len(), "point"), faults.join(", "))
@@ -221,40 +156,6 @@ impl ExplorationRecord {
             runs.iter().rev().max_by_key(|(outcome, point)| (*outcome, point.map(|point| point.verdict)))?;
         let matching = runs.iter().filter(|(other, _)| *other == outcome).count();
         Some(MatrixCell { outcome, point, matching, planned: runs.len() })
-    }
-
-    /// Splits the matrix into events, situations and requests. They share few faults, so one table would be too wide.
-    #[doc(hidden)]
-    pub fn tables(&self) -> Vec<MatrixTable<'_>> {
-        let applies = |event: &str, fault: &str| self.summarize_cell(event, fault).is_some();
-        let is_request = |event: &&str| REQUEST_FAULTS.iter().any(|fault| applies(event, fault));
-        let (mut requests, others): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(is_request);
-        let is_situation = |event: &&str| SITUATIONS.iter().any(|fault| applies(event, fault));
-        let (mut situations, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_situation);
-        for rows in [&mut situations, &mut requests] {
-            rows.sort_by_key(|event| self.planned_rows.iter().position(|row| row == event));
-        }
-        let mut tables = Vec::new();
-        for (heading, events) in [("Event", others), ("Process", situations), ("Request", requests)] {
-            let mut faults = self.columns();
-            faults.retain(|fault| events.iter().any(|event| applies(event, fault)));
-            faults.sort_by_key(|fault| REQUEST_FAULTS.iter().chain(&SITUATIONS).position(|other| other == fault));
-            if !events.is_empty() {
-                tables.push(MatrixTable { heading, events, faults });
-            }
-        }
-        tables
-    }
-
-    /// Returns the outcomes that the cells show, for a legend. The worst comes first.
-    pub(crate) fn shown_outcomes(&self) -> Vec<PointOutcome> {
-        let faults = self.columns();
-        let mut outcomes = std::collections::BTreeSet::new();
-        for event in self.rows() {
-            let cells = faults.iter().filter_map(|fault| self.summarize_cell(event, fault));
-            outcomes.extend(cells.map(|cell| cell.outcome));
-        }
-        outcomes.into_iter().rev().collect()
     }
 
     #[doc(hidden)]

@@ -1,11 +1,8 @@
 //! Summarises the stacks of a failed run in a few lines, for the terminal and for the first screen of a page.
 
-use ferret_record::{FrameOrigin, ProcessStacks, Stack, StackFrame};
+use ferret_record::{FrameOrigin, ProcessStacks, RunRecord, Stack, StackFrame};
 
-use crate::{
-    RunRecord,
-    quantity::{instant, plural},
-};
+use crate::quantity::{instant, plural};
 
 /// The summary has the first process of this many faults.
 const FAULTS_SHOWN: usize = 2;
@@ -74,6 +71,8 @@ fn describe(stack: &Stack) -> Vec<String> {
     };
     // Go's compiler inserts calls of the runtime for `select` and for channels.
     let callee = stack.frames[..position].last().filter(|frame| !frame.function.starts_with("runtime."));
+    // The name of a Python decorator's inner function says nothing about the call.
+    let callee = callee.filter(|frame| !frame.function.contains("<locals>"));
     let callee = callee.map(|frame| format!(", calling {}", frame.function));
     let own = format!("  {}{} ({owners})", stack.frames[position], callee.unwrap_or_default());
     let wait = stack.library_frame().filter(|_| !stack.is_writing).map(|frame| format!("    waits at {frame}"));

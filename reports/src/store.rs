@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use crate::run_failure::RunFailure;
+
 #[doc(hidden)]
 pub use crate::compat::store::*;
-use crate::{GateCheck, InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent, is_reason};
+use crate::{GateCheck, InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent};
 
 /// One invocation of `ferret run`, `ferret gate` or `ferret merge`, read from its output folder.
 #[derive(Clone, Debug)]
@@ -40,6 +42,9 @@ pub struct StoreDetails {
     pub checks: BTreeMap<String, Vec<GateCheck>>,
     /// The folders that were not searched for results, each with the reason.
     pub unsearched: Vec<String>,
+    /// Why each run failed, by [`StoredRun::folder`].
+    #[doc(hidden)]
+    pub failures: BTreeMap<String, RunFailure>,
 }
 
 /// How a live run was made.
@@ -52,6 +57,10 @@ pub struct StoredLiveRun {
 }
 
 impl StoreDetails {
+    pub(crate) fn failure(&self, run: &StoredRun) -> RunFailure {
+        self.failures.get(&run.folder).cloned().unwrap_or_else(|| run.failure_from_sentences())
+    }
+
     pub(crate) fn live_run(&self, run: &StoredRun) -> Option<&StoredLiveRun> {
         self.live.get(&run.folder)
     }
@@ -114,17 +123,6 @@ impl StoredLatency {
     }
 }
 
-impl StoredRun {
-    /// The names of the violated invariants, starting with the one in the verdict's first reason.
-    pub fn violated(&self) -> impl Iterator<Item = &str> {
-        let violated = self.invariants.iter().filter(|invariant| invariant.verdict == InvariantVerdict::Violated);
-        let mut names: Vec<&str> = violated.map(|invariant| invariant.name.as_str()).collect();
-        let reason = self.reasons.first().map_or("", String::as_str);
-        names.sort_by_key(|name| !is_reason(reason, name));
-        names.into_iter()
-    }
-}
-
 /// A filter for the list of invocations. An empty or `None` field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreFilter {
@@ -157,7 +155,7 @@ fn mentions(call: &StoredInvocation, details: &StoreDetails, word: &str) -> bool
             has(&run.scenario.name)
                 || run.scenario.tags.iter().any(|tag| has(tag))
                 || run.sabotage.as_deref().is_some_and(has)
-                || run.violated().any(has)
+                || run.invariants.iter().any(|it| it.verdict == InvariantVerdict::Violated && has(&it.name))
                 || details.broker(run).is_some_and(has)
                 || details.live_run(run).is_some_and(|live| has(&live.command))
         })

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{RunRecord, SkippedRuns};
+use ferret_record::RunRecord;
+
+use crate::SkippedRuns;
 
 /// The scenario names that several files share. Their titles include the path.
 pub(crate) struct Titles<'a>(BTreeSet<&'a str>);

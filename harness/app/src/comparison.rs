@@ -1,7 +1,12 @@
 //! Compares a judged run with the run without faults. That adds the finding `app-effects`, and the report's story.
 
+use std::slice;
+
+use ferret_engine::apply_severities;
+use ferret_findings::{counted, holds};
 use ferret_flow::{
-    Flow, Protocol,
+    Flow,
+    advice::Runs,
     effects::{Comparison, Difference, compare},
     story::Evidence,
 };
@@ -10,22 +15,17 @@ use ferret_model::{
     application::{LinkFault, ProcessFault, Role},
     findings::{EFFECTS, Severity},
 };
-use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Verdict, WitnessEvent, WitnessKind};
-
-use crate::{
-    findings::{counted, holds},
-    run::Observations,
+use ferret_record::{
+    Finding, InvariantResult, InvariantVerdict, Reason, RunRecord, Source, Verdict, WitnessEvent, WitnessKind,
 };
 
+use crate::run::Observations;
+
 const PROMISE: &str = "handling a message makes each of its writes once";
-const REPEATED_CALL_REMEDY: &str = "Send the same idempotency key with every attempt";
-const REPEATED_WRITE_REMEDY: &str = "Store the message's id in the transaction of the write, and skip ids that are stored, \
-                                     also when you repeat a transaction whose commit failed";
-const OMITTED_REMEDY: &str = "After an error, retry or requeue the message instead of acking it. Mark it as handled only \
-                              with or after the write. Publish it only after the commit of the data that its handler \
-                              reads";
 /// The explanation describes at most this many differences.
 const SHOWN: usize = 3;
+/// The remedy for a check is chosen from at most this many differences.
+const ADVISED_MAX: usize = 20;
 
 /// Returns whether [`compare_runs`] has a use for a run without faults.
 pub fn needs_reference(record: &RunRecord, observations: &Observations, scenario: &Scenario) -> bool {
@@ -49,8 +49,8 @@ pub fn compare_runs(
     scenario: &Scenario,
     reference: Option<&Flow>,
 ) {
-    let is_judged = !record.invariants.is_empty() && record.verdict != Verdict::Incomplete;
-    let severity = scenario.expect.severities.get(EFFECTS);
+    let is_judged = !record.invariants.is_empty() && record.verdict() != Verdict::Incomplete;
+    let severity = scenario.expect.severities.get(EFFECTS).filter(|severity| **severity != Severity::Off);
     let must_hold = severity == Some(&Severity::Fail);
     let has_faults = record.faults.iter().any(|fault| fault.bit);
     let is_unobserved = severity.is_some() && !observations.flow.has_links;
@@ -62,8 +62,12 @@ pub fn compare_runs(
     let reference = reference.filter(|_| has_faults);
     let comparable = reference.filter(|reference| !reference.is_truncated && !flow.is_truncated);
     let comparison = comparable.map(|reference| compare(flow, reference, blocked_until(record)));
-    match &comparison {
-        Some(comparison) => add_result(record, result(comparison, flow), must_hold),
+    match comparison.as_ref().zip(comparable) {
+        Some((comparison, reference)) => {
+            let runs = Runs::new(flow, reference);
+            advise_failed_checks(record, comparison, &runs, flow);
+            add_result(record, result(comparison, &runs, flow), scenario);
+        }
         None if has_faults => {
             let why = match reference {
                 _ if is_unobserved && scenario.application.links == Some(false) => {
@@ -79,13 +83,17 @@ pub fn compare_runs(
                 add_result(
                     record,
                     InvariantResult { verdict, explanation, ..holds(EFFECTS, PROMISE, 0, "messages") },
-                    true,
+                    scenario,
                 );
             }
         }
-        None => {}
+        None => {
+            for check in failed_checks(record) {
+                check.finding.advice = Runs::new(flow, flow).advice_without_faults();
+            }
+        }
     }
-    if !is_unobserved && (has_faults || record.verdict != Verdict::Pass) {
+    if !is_unobserved && (has_faults || record.verdict() != Verdict::Pass) {
         let has_failed = |name: &String| record.violated().any(|result| result.name == *name);
         let failed = application.checks.iter().filter(|check| has_failed(&check.name));
         let check_lines: Vec<&str> = failed.flat_map(|check| &check.output).map(String::as_str).collect();
@@ -96,26 +104,43 @@ pub fn compare_runs(
     }
 }
 
-fn add_result(record: &mut RunRecord, mut result: InvariantResult, must_hold: bool) {
+fn failed_checks(record: &mut RunRecord) -> impl Iterator<Item = &mut InvariantResult> {
+    let violated = record.invariants.iter_mut().filter(|result| result.verdict == InvariantVerdict::Violated);
+    violated.filter(|result| result.finding.source != Source::Ferret)
+}
+
+fn add_result(record: &mut RunRecord, mut result: InvariantResult, scenario: &Scenario) {
+    apply_severities(scenario, true, slice::from_mut(&mut result));
+    let invariant = result.name.clone();
     match result.verdict {
-        InvariantVerdict::Violated if !must_hold => result.make_warning(),
-        InvariantVerdict::Violated => {
-            record.verdict = record.verdict.max(Verdict::Violated);
-            record.reasons.push(result.reason());
-        }
-        InvariantVerdict::Undecided => {
-            record.verdict = record.verdict.max(Verdict::Undecided);
-            record
-                .reasons
-                .push(format!("{EFFECTS} is undecided: {}", result.explanation.as_deref().unwrap_or_default()));
-        }
+        InvariantVerdict::Violated => record.reasons.push(Reason::Violated { invariant }),
+        InvariantVerdict::Undecided => record.reasons.push(Reason::Undecided { invariant }),
         _ => {}
     }
-    result.required = must_hold && result.verdict != InvariantVerdict::Vacuous;
     record.invariants.push(result);
 }
 
-fn result(Comparison { compared, differences }: &Comparison, flow: &Flow) -> InvariantResult {
+/// Gives each failed check the remedy that fits all differences in the handling of its messages.
+fn advise_failed_checks(record: &mut RunRecord, comparison: &Comparison, runs: &Runs<'_>, flow: &Flow) {
+    for result in failed_checks(record) {
+        // A check that names no message may be about any.
+        let named = &result.finding.subjects.messages;
+        let is_concerned = |difference: &&Difference| {
+            let id = flow.message_of(&flow.works[difference.works[0]]).and_then(|message| message.id_text.as_ref());
+            named.is_empty() || id.is_none_or(|id| named.contains(id))
+        };
+        let differences: Vec<_> = comparison.differences.iter().filter(is_concerned).take(ADVISED_MAX).collect();
+        if differences.is_empty() {
+            result.finding.advice = runs.advice_without_difference();
+            continue;
+        }
+
+        let mut advice = differences.iter().filter_map(|difference| runs.advice_for(difference));
+        result.finding.advice = advice.next().filter(|first| advice.all(|it| it.remedy.is_related_to(&first.remedy)));
+    }
+}
+
+fn result(Comparison { compared, differences }: &Comparison, runs: &Runs<'_>, flow: &Flow) -> InvariantResult {
     let result = holds(EFFECTS, PROMISE, *compared, "messages");
     let Some(first) = differences.first() else { return result };
     let message = |difference: &Difference| flow.message_of(&flow.works[difference.works[0]]).map(|it| &it.description);
@@ -127,17 +152,16 @@ fn result(Comparison { compared, differences }: &Comparison, flow: &Flow) -> Inv
     if differences.len() > SHOWN {
         sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
     }
-    let remedy = match first.calls.first().map(|call| flow.calls[*call].protocol) {
-        None => OMITTED_REMEDY,
-        Some(Protocol::Http) => REPEATED_CALL_REMEDY,
-        Some(_) => REPEATED_WRITE_REMEDY,
-    };
-    sentences.push(remedy.to_owned());
+
+    let mut finding = Finding { cases: differences.len() as u64, advice: runs.advice_for(first), ..Finding::default() };
+    finding.kind = format!("{}/{}", if first.calls.is_empty() { "omitted" } else { "repeated" }, first.statement.name);
+    finding.subjects.clients.insert(flow.works[first.works[0]].peer.process.clone());
     InvariantResult {
         verdict: InvariantVerdict::Violated,
         lost: Some(first.describe(flow)),
         explanation: Some(sentences.join(". ")),
         witness: witness(first, flow),
+        finding,
         ..result
     }
 }

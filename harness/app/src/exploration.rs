@@ -1,13 +1,12 @@
 //! Summarizes the connections and the messages of the scenario's processes, for an exploration.
 
 use ferret_events::ChannelId;
-use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
-
-use crate::{
-    findings::OrphanedTags,
+use ferret_findings::OrphanedTags;
+use ferret_ledger::{
     message::Properties,
     recording::{ExitCause, Publish, Recording},
 };
+use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
 
 /// A run with more publishes lists none, because an incomplete list would suggest that messages are missing.
 const MESSAGES_MAX: usize = 10_000;

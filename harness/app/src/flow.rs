@@ -2,21 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::{ChannelId, EventKind};
-use ferret_flow::{Flow, Instant, Message, Origin, Peer, ProcessChange, Word, Work};
+use ferret_events::{ChannelId, EventKind, Settle};
+use ferret_findings::quoted;
+use ferret_flow::{Answer, Flow, Instant, Message, Origin, Peer, ProcessChange, Transit, Word, Work};
+use ferret_ledger::{
+    message::Properties,
+    recording::{Delivery, ExitCause, FLOW_MESSAGES_MAX, Publish, Recording, Seen, Settlement, Time},
+};
 use ferret_model::application::name_pattern;
+use ferret_proxy::links::CallLog;
 use serde_json::Value;
 
-use crate::{
-    findings::quoted,
-    links::CallLog,
-    message::Properties,
-    recording::{Delivery, ExitCause, Publish, Recording, Seen, Settlement},
-    services::instance::Instance,
-};
+use crate::processes::instance::Instance;
 
-/// The flow has the first this many messages of a run.
-pub const MESSAGES_MAX: usize = 10_000;
 const WORDS_MAX: usize = 96;
 const NAME_BYTES_MAX: usize = 80;
 /// The headers in which Celery and Spring AMQP name a message.
@@ -27,58 +25,116 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
     let mut flow = Flow {
         calls: log.calls.clone(),
         triggered: log.triggered.clone(),
+        process_faults: log.process_faults.clone(),
         changes: changes(recording, instances),
-        is_truncated: log.is_truncated() || recording.publishes.len() > MESSAGES_MAX,
+        is_truncated: log.is_truncated() || recording.publishes.len() > FLOW_MESSAGES_MAX,
         ..Flow::default()
     };
-    // The positions of the settlements of each channel, with their times and tags.
-    let mut settlements: BTreeMap<ChannelId, Vec<(Instant, u64)>> = BTreeMap::new();
+
+    let mut settlements: BTreeMap<ChannelId, Settlements> = BTreeMap::new();
     let mut deliveries = Vec::new();
-    for (position, (at, seen)) in recording.seen.iter().enumerate() {
-        let at = Instant { at_ns: at.0, amqp_events: position, ..Instant::NEVER };
+    for (position, (forwarded, seen)) in recording.seen.iter().enumerate() {
+        let passage = recording.passage(position);
+        let at = Instant { at_ns: passage.sent, amqp_events: position, ..Instant::NEVER };
+        let transit = Transit { held_ns: forwarded.0 - passage.sent, is_lost: passage.is_lost };
         match *seen {
-            Seen::Published { index, .. } if index >= MESSAGES_MAX => break,
-            Seen::Published { index, .. } => flow.messages.push(message(recording, index, at)),
+            Seen::Published { index, .. } if index >= FLOW_MESSAGES_MAX => break,
+            Seen::Published { index, .. } => flow.messages.push(message(recording, index, at, transit)),
             Seen::Delivered { index, .. } => deliveries.push((at, &recording.deliveries[index])),
-            Seen::Event(EventKind::Settle { channel, tag, .. }) => {
-                settlements.entry(channel).or_default().push((at, tag))
+            Seen::Event(EventKind::Settle { channel, tag, settle }) => {
+                let answer = Answer { sent: at, is_ack: matches!(settle, Settle::Ack { .. }), transit };
+                settlements.entry(channel).or_default().add(SettleFrame { forwarded: forwarded.0, tag, answer });
             }
             Seen::Event(_) | Seen::Outcome { .. } => {}
         }
     }
+
+    let by_publish = recording.deliveries_by_publish();
     let groups: BTreeMap<&str, &str> = instances.iter().map(|it| (&*it.owner.name, &*it.owner.group)).collect();
     for (began, delivery) in deliveries {
         let process = recording.connection(delivery.channel).service();
         let Some((process, group)) = process.and_then(|name| groups.get_key_value(name)) else { continue };
-        let settled = settlement(delivery, settlements.get(&delivery.channel).map_or(&[], Vec::as_slice));
+
+        let frame = settlements.get(&delivery.channel).and_then(|settlements| settlements.of(delivery));
+        let without_frame =
+            delivery.settled.map(|(at_ns, _)| if delivery.no_ack { began } else { Instant::end_of(at_ns) });
+        let ended = frame.map(|answer| answer.sent).or(without_frame);
+
         let is_acked = matches!(delivery.settled, Some((_, Settlement::Acked)));
+        let mut answer = frame;
+        if is_acked && let Some(sent) = ended {
+            // An automatic ack has no frame, and an ack in a transaction counts from its commit.
+            let ack = answer.get_or_insert(Answer { sent, is_ack: true, transit: Transit::default() });
+            // The proxy does not see a loss in the network or in a node. The redelivery proves it.
+            ack.transit.is_lost |= delivery.publish.is_some_and(|index| is_redelivered(delivery, &by_publish[index]));
+        }
+
         let origin = Origin::Delivery {
             message: delivery.publish.filter(|index| *index < flow.messages.len()),
             queue: name_pattern(&recording.queue(delivery.queue).name),
             is_redelivery: delivery.redelivered,
             is_acked,
-            is_rejected: !is_acked && settled.is_some(),
+            transit: Transit { held_ns: delivery.at - delivery.sent, is_lost: recording.came_too_late(delivery) },
+            answer,
         };
-        let without_frame =
-            delivery.settled.map(|(at_ns, _)| if delivery.no_ack { began } else { Instant::end_of(at_ns) });
-        let ended = settled.or(without_frame);
         let peer = Peer { process: (*process).to_owned(), group: (*group).to_owned() };
         flow.works.push(Work { peer, origin, began, ended });
+    }
+
+    for index in recording.deliveries.iter().filter_map(|delivery| delivery.publish) {
+        if let Some(message) = flow.messages.get_mut(index) {
+            message.is_enqueued = true;
+        }
     }
     flow
 }
 
-/// Returns when the consumer sent the frame that settled a delivery. `settlements` are those of its channel.
-fn settlement(delivery: &Delivery, settlements: &[(Instant, u64)]) -> Option<Instant> {
-    let (at_ns, _) = delivery.settled.filter(|_| !delivery.no_ack)?;
-    let from = &settlements[settlements.partition_point(|(at, _)| at.at_ns < at_ns)..];
-    let at_once = || from.iter().take_while(|(at, _)| at.at_ns == at_ns);
-    let own =
-        at_once().find(|(_, tag)| *tag == delivery.tag).or_else(|| at_once().find(|(_, tag)| *tag > delivery.tag));
-    own.map(|(at, _)| *at)
+/// The acks, nacks and rejects of one channel.
+#[derive(Default)]
+struct Settlements {
+    frames: Vec<SettleFrame>,
+    lost_by_tag: BTreeMap<u64, Answer>,
 }
 
-fn message(recording: &Recording, index: usize, published: Instant) -> Message {
+struct SettleFrame {
+    forwarded: Time,
+    tag: u64,
+    answer: Answer,
+}
+
+impl Settlements {
+    fn add(&mut self, frame: SettleFrame) {
+        if frame.answer.transit.is_lost {
+            self.lost_by_tag.entry(frame.tag).or_insert(frame.answer);
+        }
+        self.frames.push(frame);
+    }
+
+    /// Returns the frame with which the consumer settled a delivery, or tried to.
+    fn of(&self, delivery: &Delivery) -> Option<Answer> {
+        if delivery.no_ack {
+            return None;
+        }
+
+        let (settled, how) = delivery.settled?;
+        let from = &self.frames[self.frames.partition_point(|frame| frame.forwarded < settled)..];
+        let mut at_once = from.iter().take_while(|frame| frame.forwarded == settled);
+        let own = at_once.clone().find(|frame| frame.tag == delivery.tag);
+        let is_ack = how == Settlement::Acked;
+        let covering = own.or_else(|| at_once.find(|frame| frame.tag > delivery.tag && frame.answer.is_ack == is_ack));
+        covering.map(|frame| frame.answer).or_else(|| self.lost_by_tag.get(&delivery.tag).copied())
+    }
+}
+
+/// Returns whether the queue's next delivery of the message is flagged. `all` are in the broker's order.
+fn is_redelivered(delivery: &Delivery, all: &[&Delivery]) -> bool {
+    let mut later = all.iter().skip_while(|other| !std::ptr::eq(**other, delivery)).skip(1);
+    later
+        .find(|next| next.queue == delivery.queue && next.deaths == delivery.deaths)
+        .is_some_and(|next| next.redelivered)
+}
+
+fn message(recording: &Recording, index: usize, published: Instant, transit: Transit) -> Message {
     let publish = &recording.publishes[index];
     let properties = Properties::decode(&publish.properties);
     let task_id = properties.headers.get("id").and_then(Value::as_str);
@@ -89,6 +145,8 @@ fn message(recording: &Recording, index: usize, published: Instant) -> Message {
         name: name(publish, &properties),
         publisher: recording.client_name(publish.channel).to_owned(),
         published,
+        is_enqueued: false,
+        transit,
         words: id.into_iter().chain([&*body]).flat_map(ferret_wire::words).map(Word::of).take(WORDS_MAX).collect(),
         body_hash: publish.body.hash,
         id: id.map(Word::of),
@@ -118,11 +176,15 @@ fn changes(recording: &Recording, instances: &[Instance]) -> Vec<ProcessChange> 
     let mut changes = Vec::new();
     for instance in instances {
         let process = &instance.owner.name;
-        let change = |at_ns, end| ProcessChange { process: process.clone(), at_ns, end };
+        let change = |at_ns, end| ProcessChange { process: process.clone(), at_ns, end, is_injected: false };
         changes.extend(instance.lives.iter().skip(1).map(|life| change(life.from_ns, None)));
         let exits = instance.lives.iter().zip(recording.exits.get(process).into_iter().flatten());
         let abnormal = exits.filter(|(_, exit)| !matches!(exit.cause, ExitCause::Finished | ExitCause::Retired));
-        changes.extend(abnormal.map(|(life, exit)| change(exit.at, life.end.clone())));
+        for (life, exit) in abnormal {
+            // A replaced process ends some time after its `deploy` has begun.
+            let is_injected = matches!(exit.cause, ExitCause::Killed | ExitCause::Stopped) && !instance.is_replaced();
+            changes.push(ProcessChange { is_injected, ..change(exit.at, life.end.clone()) });
+        }
     }
     changes.sort_by_key(|change| change.at_ns);
     changes

@@ -1,31 +1,28 @@
 //! The interface between an application's run and its backend.
 
 use std::{
-    collections::BTreeMap,
     ffi::OsString,
     io,
     path::{Path, PathBuf},
-    process::ExitStatus,
     rc::Rc,
     time::Duration,
 };
 
-use ferret_engine::{Backend, Faults, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
+use ferret_engine::{Backend, Faults, PhaseResult, Scheduler, WorkloadState};
+use ferret_environment::Variables;
 use ferret_events::History;
-use ferret_record::FaultRecord;
-use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use warren_platform::NodeId;
-
-use crate::{
-    hosts::Resolver,
+use ferret_ledger::topology::PolicyWatch;
+use ferret_proxy::machine::{Child, Network};
+use ferret_proxy::{
     links::{Link, Links},
     proxy::Proxy,
-    topology::PolicyWatch,
 };
+use ferret_record::FaultRecord;
+pub use ferret_record::LostWrites;
+use serde_json::Value;
+use warren_platform::NodeId;
 
-/// Environment variables by name.
-pub type Variables = BTreeMap<String, String>;
+use crate::hosts::Resolver;
 
 /// A backend that can run an application.
 #[expect(async_fn_in_trait, reason = "a run is single-threaded, so its futures need not be Send")]
@@ -118,102 +115,6 @@ pub struct Launch {
 }
 
 pub type OutputSink = Rc<dyn Fn(&[u8])>;
-
-/// A started command with its descendants. Dropping it kills them.
-pub trait Child {
-    fn signal(&self, signal: Signal);
-
-    /// Returns the exit status once the command has exited and its output has been passed on.
-    fn status(&self) -> Option<ExitStatus>;
-
-    /// Returns the timeouts that the command's threads wait for, if they are known.
-    #[doc(hidden)]
-    fn sleeps(&self) -> Vec<Sleep> {
-        Vec::new()
-    }
-
-    /// Marks the command as a process of the scenario, whose connections to the others pass through their links.
-    #[doc(hidden)]
-    fn join_links(&self) {}
-
-    /// Begins or ends a stall of the command's disk. Meanwhile, each thread that changes or syncs a regular file or a
-    /// folder waits. Returns false if the host cannot do that.
-    #[doc(hidden)]
-    fn set_disk_stalled(&self, _is_stalled: bool) -> bool {
-        false
-    }
-
-    /// Returns the number of calls that have had to wait for the disk since this start of the command.
-    #[doc(hidden)]
-    fn stalled_calls(&self) -> u64 {
-        0
-    }
-
-    /// Undoes the unsynced writes of the killed processes with these names, which include this command's. They count as
-    /// one machine.
-    #[doc(hidden)]
-    fn lose_unsynced(&self, _processes: &[String]) -> LostWrites {
-        LostWrites::default()
-    }
-
-    /// Notes that an event of the command has just fired the trigger of a fault. A replay can stop here for its stacks.
-    #[doc(hidden)]
-    fn note_trigger(&self, _fault: u32) {}
-
-    /// Returns whether the command is computing or waiting for a CPU.
-    fn is_busy(&self) -> bool {
-        false
-    }
-}
-
-/// The changes that a power loss has undone.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LostWrites {
-    pub bytes: u64,
-    /// The number of creations, renames, removals and truncations.
-    pub changes: u64,
-}
-
-/// A thread's blocking call with a timeout.
-#[derive(Clone, Copy, Debug)]
-pub struct Sleep {
-    pub remaining: Duration,
-    /// The call also ends at input, as in an event loop. Its timeout is then often only that of a heartbeat.
-    pub waits_for_io: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
-    Terminate,
-    Kill,
-    Pause,
-    Resume,
-}
-
-pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
-
-/// The machine on which a proxy runs.
-pub trait Network {
-    /// Connects to the node's AMQP port, through the faults of the network.
-    fn connect(&self, node: NodeId) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
-
-    fn spawn(&self, task: LocalBoxFuture<'static, ()>);
-
-    /// Waits on the machine's clock. A simulation must know every timer, or it would skip the tick in which it fires.
-    #[doc(hidden)]
-    #[expect(clippy::disallowed_methods, reason = "this is the timer of a live run")]
-    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(duration))
-    }
-
-    /// Returns the idle time after which the client's socket sends a TCP keep-alive, if it is known to do so.
-    #[doc(hidden)]
-    fn client_keep_alive(&self) -> Option<Duration> {
-        None
-    }
-}
 
 /// Returns the variables for a cluster with these URLs. The first node listens on `port` of 127.0.0.1.
 pub fn amqp_variables(urls: &[String], port: u16) -> Variables {

@@ -37,7 +37,7 @@ pub struct StackPoint {
 
 /// Selects the instants that can explain a failed run, and the processes at each, most relevant first.
 pub fn points_of_failure(record: &RunRecord, scenario: &Scenario, points: &[StackPoint]) -> Vec<StackPoint> {
-    if !matches!(record.verdict, Verdict::Violated | Verdict::Threshold | Verdict::Undecided) {
+    if !matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::Undecided) {
         return Vec::new();
     }
     // The programs that Ferret supplies, such as a load or a ready-made server, have none of the user's code.

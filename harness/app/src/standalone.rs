@@ -4,21 +4,17 @@
 
 use std::rc::Rc;
 
-use ferret_record::{Fate, InvariantResult, MessageLedger};
-use warren_platform::NodeId;
-
-use crate::{
-    Ending, Network,
-    client::{Client, ClientError, Login},
+use ferret_findings::{Conclusion, Ending, findings};
+use ferret_ledger::{Evidence, Ledger, intervals::Disturbances, login::Login, recording::Recorder, topology::Exports};
+use ferret_proxy::{
+    client::{Client, ClientError},
     drain::Drain,
-    findings::{Conclusion, findings},
-    intervals::Disturbances,
-    ledger::{Evidence, Ledger},
+    machine::Network,
     proxy,
-    recording::Recorder,
-    topology::Exports,
     tracker::{Origin, Tracker},
 };
+use ferret_record::{Fate, InvariantResult, MessageLedger};
+use warren_platform::NodeId;
 
 const NODE: NodeId = NodeId(1);
 

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
+use ferret_environment::{Environment, Variables};
 use ferret_model::application::{Application, Command};
-
-use crate::{Variables, services::environment::Environment};
 
 /// Returns whether the commands get the variables for TLS in virtual time. A new variable changes the trace of a run,
 /// so only an application that asks for them does.

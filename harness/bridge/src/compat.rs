@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use ferret_app::{Judged, Observations};
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_record::RunRecord;
+use ferret_record::compat::RunRecord;
 use ferret_scenario::Scenario;
 
 use crate::internal;
@@ -23,7 +23,11 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
 /// Marks a run as not replayable, with a warning that gives the reason.
 pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
     let mut converted = std::mem::take(observations).into();
-    internal::mark_unreplayable(record, &mut converted, why);
+    let mut marked = record.to_model();
+    internal::mark_unreplayable(&mut marked, &mut converted, why);
+
+    let added = marked.invariants.into_iter().skip(record.invariants.len());
+    record.invariants.extend(added.map(Into::into));
     *observations = converted.into();
 }
 

@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use ferret_engine::Halt;
+use ferret_rabbitmq_nodes::Error as NodeError;
 use ferret_run::internal::ReleaseError;
 use ferret_sim::SimError;
 use warren_platform::NodeId;
@@ -35,17 +36,17 @@ pub(crate) enum Error {
     Definitions { reason: String },
     #[error("{node} did not accept clients within {timeout:?}, so the application cannot be judged")]
     NodeNotReady { node: NodeId, timeout: Duration },
-    #[error("RabbitMQ did not start on {node}.{} From its log:\n{}", configuration_hint(log), log.join("\n"))]
-    NodeFailed { node: NodeId, log: Vec<String> },
-    #[error("the RabbitMQ nodes did not form one cluster. From the last node's log:\n{}", log.join("\n"))]
-    NoCluster { log: Vec<String> },
-    #[error("RabbitMQ refused the policies for the scenario's queues: {reason}")]
-    Policies { reason: String },
+    #[error(transparent)]
+    RabbitMq(NodeError),
 }
 
-fn configuration_hint(log: &[String]) -> &'static str {
-    let names_configuration = |line: &String| line.contains("prepare_configuration") || line.contains("rabbitmq.conf");
-    if log.iter().any(names_configuration) { " Check `rabbitmq-conf` under `[cluster]`." } else { "" }
+impl From<NodeError> for Error {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::Simulation(error) => Self::Simulation(error),
+            other => Self::RabbitMq(other),
+        }
+    }
 }
 
 pub(crate) fn simulation_error(halt: Halt<SimError>) -> Halt<Error> {
@@ -55,14 +56,9 @@ pub(crate) fn simulation_error(halt: Halt<SimError>) -> Halt<Error> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_boot_that_fails_at_its_configuration_names_the_key() {
-        let message = |line: &str| Error::NodeFailed { node: NodeId(1), log: vec![line.to_owned()] }.to_string();
-        assert!(message("Error during startup: {error,failed_to_prepare_configuration}").contains("`rabbitmq-conf`"));
-        assert!(!message("Error during startup: {error,eio}").contains("`rabbitmq-conf`"));
+pub(crate) fn node_error(halt: Halt<NodeError>) -> Halt<Error> {
+    match halt {
+        Halt::Interrupted => Halt::Interrupted,
+        Halt::Failed(error) => Halt::Failed(error.into()),
     }
 }

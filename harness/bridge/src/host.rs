@@ -14,22 +14,22 @@ use ferret_app::{
     internal::{ClusterLogin, DeclaredDefinitions, Host, Links, Resolver, TestDefinitions, skipped_entries},
     proxy::Proxy,
 };
+use ferret_driver::Machine;
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
+use ferret_rabbitmq_nodes::Cluster;
 use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
 use ferret_supervisor::internal::{ASSERTION_FILE, Session, Setup};
+use ferret_tls::Tls;
 use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
-    error::{Error, simulation_error},
-    machine::Machine,
+    error::{Error, node_error, simulation_error},
     programs::{Ports, Programs, Route},
-    rabbitmq::Cluster,
-    tls::Tls,
 };
 
 /// The time for the nodes to start, and for a request to their API.
@@ -92,7 +92,9 @@ impl<'a> SimHost<'a> {
     pub async fn start_cluster(&mut self) -> PhaseResult<Error> {
         self.wait_for_nodes().await?;
         let skipped = match &self.rabbitmq {
-            Some(cluster) => cluster.set_up(&mut self.backend, self.scenario, &self.setup.stop).await?,
+            Some(cluster) => {
+                cluster.set_up(&mut self.backend, self.scenario, &self.setup.stop).await.map_err(node_error)?
+            }
             None => self.load_definitions().await?,
         };
         self.notes.extend(skipped.iter().map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
@@ -250,7 +252,7 @@ impl Host for SimHost<'_> {
     async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
         for node in self.backend.members() {
             if let Some(cluster) = &self.rabbitmq {
-                cluster.wait_for_boot(&mut self.backend, node, &self.setup.stop).await?;
+                cluster.wait_for_boot(&mut self.backend, node, &self.setup.stop).await.map_err(node_error)?;
             }
             let management = self.backend.management(CLUSTER_TIMEOUT);
             let probe = async move |platform| management.wait_for_node(&platform, node).await;
@@ -274,7 +276,7 @@ impl Host for SimHost<'_> {
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {
-        self.backend.results_so_far()
+        self.backend.history_and_faults()
     }
 }
 

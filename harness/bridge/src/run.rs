@@ -20,16 +20,19 @@ use ferret_engine::{
 };
 use ferret_events::{EventKind, Victim};
 use ferret_model::Scenario;
-use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
+use ferret_rabbitmq_nodes::{
+    BOOT_SEED, Cluster, Clusters, Error as NodeError, Installation, Remains, add_logs, add_replicas,
+    forgotten_replica_note,
+};
+use ferret_record::{InvariantResult, REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
+use ferret_stacks::stacks_at;
 use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots, Summary};
 
 use crate::{
     error::Error,
     host::SimHost,
-    rabbitmq::{BOOT_SEED, Cluster, Clusters, Installation, Remains, add_logs, add_replicas, forgotten_replica_note},
     reference::{Reference, References},
-    stacks::stacks_at,
     start_seed::{first_of_block, start_seed},
     support::{check_support, rabbitmq_for},
 };
@@ -69,7 +72,7 @@ pub fn run(
         let reference =
             run_once(scenario, reference_seed, &RunOptions::default(), sharing, None, stop, &Progress::default());
         reference_cpu.set(reference.output.cpu);
-        let is_complete = !matches!(reference.output.record.verdict, Verdict::Incomplete | Verdict::Internal);
+        let is_complete = !matches!(reference.output.record.verdict(), Verdict::Incomplete | Verdict::Internal);
         (is_complete && !reference.output.record.invariants.is_empty()).then(|| Reference::of(reference.observations))
     };
     let reference_of = |scenario: &Scenario| sharing.references.get(scenario, reference_seed, run_reference);
@@ -156,20 +159,14 @@ fn run_once(
     })
 }
 
+/// The name of the warning that a run is not replayable.
+pub const REPLAYABLE: &str = "replayable";
+
 /// Marks a run as not replayable, with a warning that gives the reason.
 pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
     observations.application.replayable = Some(false);
-    record.invariants.push(InvariantResult {
-        name: "replayable".to_owned(),
-        promise: "the same seed gives the same run".to_owned(),
-        verdict: InvariantVerdict::Holds,
-        required: false,
-        checked: 1,
-        unit: "run".to_owned(),
-        lost: Some("this run is not replayable".to_owned()),
-        explanation: Some(why),
-        witness: Vec::new(),
-    });
+    let lost = "this run is not replayable".to_owned();
+    record.invariants.push(InvariantResult::warning(REPLAYABLE, "the same seed gives the same run", lost, why));
 }
 
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
@@ -192,7 +189,9 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let setup =
         Setup { start_seed: seeds.start, run_seed: seed, epoch: ferret_sim::entropy::EPOCH, stop: Arc::clone(stop) };
     let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
-    let cluster = rabbitmq.clone().map(|installation| Cluster::new(scenario, installation, seed, sharing, stop));
+    let cluster = rabbitmq
+        .clone()
+        .map(|installation| Cluster::new(scenario, installation, seed, &sharing.clusters, sharing.reuse, stop));
     let backend = match &cluster {
         Some(cluster) => boot_rabbitmq(trial, cluster, stop, progress)?,
         None => SimBackend::build_with_start_seed(scenario, seeds, options, progress),
@@ -257,6 +256,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
     observations.application.notes.extend(notes);
     observations.file_writers = programs.file_writers;
+    observations.used_files.read = programs.file_usage.read;
+    observations.used_files.changed = programs.file_usage.changed;
     observations.caveats = programs.caveats;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };
@@ -277,9 +278,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     match result {
         Ok(_) | Err(Error::Simulation(_)) => {}
         // The faults may have caused this, so the results so far stay valid.
-        Err(error @ Error::NodeFailed { .. }) => {
-            output.record.verdict = output.record.verdict.max(Verdict::Undecided);
-            output.record.reasons.push(error.to_string());
+        Err(error @ Error::RabbitMq(NodeError::NodeFailed { .. })) => {
+            output.record.reasons.push(Reason::Abandoned { error: error.to_string() });
         }
         Err(error) => abandon(&mut output.record, error),
     }
@@ -300,7 +300,7 @@ fn boot_rabbitmq<'a>(
     progress.enter(Phase::Starting);
     // An interruption also ends the next wait.
     if let (Err(Halt::Failed(error)), _) = ferret_run::drive(options, cluster.boot(&mut backend, scenario, stop)) {
-        return Err(if combined(cluster.finish().summaries).must_repeat { Error::Diverged } else { error });
+        return Err(if combined(cluster.finish().summaries).must_repeat { Error::Diverged } else { error.into() });
     }
     backend.reseed(seeds.start);
     Ok(backend)
@@ -332,18 +332,19 @@ pub(crate) fn report_late_wakeups(record: &mut RunRecord, late_wakeups: Vec<Stri
         .into_iter()
         .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
         .collect();
-    if record.verdict == Verdict::Pass || reasons.is_empty() {
+    if record.verdict() == Verdict::Pass || reasons.is_empty() {
         return reasons;
     }
     record.invariants.clear();
-    record.verdict = Verdict::Internal;
-    record.reasons = reasons;
+    record.reasons = reasons.into_iter().map(|error| Reason::Internal { error }).collect();
     Vec::new()
 }
 
 /// Replaces the verdict of a run that ended for a reason other than its faults.
 pub(crate) fn abandon(record: &mut RunRecord, error: Error) {
     record.invariants.clear();
-    record.verdict = if matches!(error, Error::Simulation(_)) { Verdict::Internal } else { Verdict::Undecided };
-    record.reasons = vec![error.to_string()];
+    record.reasons = vec![match error {
+        Error::Simulation(_) => Reason::Internal { error: error.to_string() },
+        _ => Reason::Abandoned { error: error.to_string() },
+    }];
 }

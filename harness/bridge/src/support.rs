@@ -3,9 +3,8 @@
 use ferret_app::internal::{DeclaredDefinitions, ProgramError, check_programs};
 use ferret_engine::Support;
 use ferret_model::Scenario;
+use ferret_rabbitmq_nodes::{Installation, InstallationError};
 use ferret_supervisor::internal::Unsupported;
-
-use crate::rabbitmq::{Installation, InstallationError};
 
 /// Why a scenario's processes or nodes cannot run in virtual time.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ use crate::{
 pub fn check_exercises(Exercises { passed, excused, first_failure }: Exercises) -> InvariantResult {
     let (judgement, requests) = match first_failure {
         Some(Failure { explanation, requests }) => {
-            (Judgement::violated(passed + 1, Witness { explanation, events: Vec::new() }), requests)
+            (Judgement::violated(passed + 1, Witness::new(explanation, Vec::new())), requests)
         }
         None => (Judgement::holds_except(passed, excused, "exercises"), Vec::new()),
     };

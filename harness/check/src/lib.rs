@@ -27,12 +27,11 @@ mod tests;
 
 pub use checker::CheckConfig;
 pub use compat::{
-    IncrementalChecker, applicable_invariants, check, check_drains, evidence, lock_overlaps, pruned_history,
+    IncrementalChecker, applicable_invariants, check, check_drains, check_exercises, check_tenants, evidence,
+    lock_overlaps, pruned_history,
 };
-pub use exercises::check_exercises;
 pub use invariant::Invariant;
 pub use liveness::checks::LivenessCheck;
-pub use tenants::check_tenants;
 
 #[doc(hidden)]
 pub use crate::compat::root::*;
@@ -43,11 +42,14 @@ pub mod internal {
     pub use crate::{
         analysis::{ledger, pairing, participants, queue_rules, verdict},
         checker::{applicable_invariants, check, lock_overlaps},
+        exercises::check_exercises,
         incremental::{IncrementalChecker, pruned_history},
         invariant::{limit_without_internal_events, needs_only_client_events},
+        liveness::checks::violated_check,
         queues::{
             confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
         },
         raft::external::{check_acknowledgements, check_replicas},
+        tenants::check_tenants,
     };
 }

@@ -37,7 +37,7 @@ pub fn check_tenants(calls: &[Call], may_lose_data: bool) -> InvariantResult {
         Some((why, shown)) => {
             let (request, reply, at) = calls[shown[shown.len() - 1]];
             let explanation = format!("at {}, {} {}, {why}", seconds(at.0), request.user.name, request.describe(reply));
-            (Judgement::violated(checked, Witness { explanation, events: Vec::new() }), shown)
+            (Judgement::violated(checked, Witness::new(explanation, Vec::new())), shown)
         }
         None => (Judgement::holds(checked), Vec::new()),
     };

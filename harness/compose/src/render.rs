@@ -3,7 +3,10 @@
 use std::{fmt::Write, path::PathBuf};
 
 use ferret_text::{
-    internal::variables::{Part, Template},
+    internal::{
+        toml_writer::{array, entry, inline, key, string},
+        variables::{Part, Template},
+    },
     visible::escape_line,
 };
 use indexmap::IndexMap;
@@ -177,7 +180,7 @@ impl Writer<'_> {
 
     fn entry(&mut self, name: &str, value: impl Into<Option<String>>) {
         if let Some(value) = value.into() {
-            self.line(&format!("{} = {value}", key(name)));
+            self.line(&entry(name, value));
         }
     }
 
@@ -245,7 +248,7 @@ impl Writer<'_> {
             ];
             let entries: Vec<String> =
                 fields.into_iter().filter_map(|(name, value)| Some(format!("{name} = {}", value?))).collect();
-            let line = format!("{} = {}", key(&server.name), inline(&entries));
+            let line = entry(&server.name, inline(&entries));
             if line.len() <= WIDTH {
                 self.line(&line);
             } else {
@@ -326,20 +329,6 @@ impl Writer<'_> {
     }
 }
 
-/// Returns a TOML string on one line. JSON's escapes are valid in TOML, which also forbids a bare DEL.
-fn string(text: &str) -> String {
-    let is_better_literal = text.contains(['"', '\\']) && !text.contains(|c: char| c == '\'' || c.is_control());
-    if is_better_literal {
-        return format!("'{text}'");
-    }
-    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
-}
-
-pub(crate) fn key(name: &str) -> String {
-    let is_bare = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    if is_bare { name.to_owned() } else { string(name) }
-}
-
 fn value(template: &Template) -> String {
     string(&template.to_string())
 }
@@ -347,7 +336,7 @@ fn value(template: &Template) -> String {
 /// Returns `None` for an empty list.
 fn list(items: impl Iterator<Item = String>) -> Option<String> {
     let items: Vec<String> = items.map(|item| string(&item)).collect();
-    (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
+    (!items.is_empty()).then(|| array(items))
 }
 
 /// A command has no escape for `$`.
@@ -360,11 +349,7 @@ fn command(words: &[Template]) -> Option<String> {
 }
 
 fn env_entries(env: &Env) -> Vec<String> {
-    env.iter().map(|(name, template)| format!("{} = {}", key(name), value(template))).collect()
-}
-
-fn inline(entries: &[String]) -> String {
-    format!("{{ {} }}", entries.join(", "))
+    env.iter().map(|(name, template)| entry(name, value(template))).collect()
 }
 
 fn env_file(secrets: &IndexMap<String, String>) -> String {

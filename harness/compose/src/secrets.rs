@@ -5,7 +5,12 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use ferret_text::internal::variables::{Part, Template};
+use ferret_text::internal::{
+    secret_names::{
+        header_credentials, is_always_masked, is_flag, is_scheme_of, is_secret_name, is_secret_variable, name_before,
+    },
+    variables::{Part, Template},
+};
 use indexmap::IndexMap;
 
 use crate::{
@@ -79,11 +84,7 @@ pub(crate) fn masked(command: &str) -> String {
 impl Secrets {
     fn hide_in_env(&mut self, service: &str, env: &mut Env) {
         for (name, value) in env {
-            let is_flag = value.as_literal().is_some_and(is_flag);
-            // Such a URL has a token in its path or as its user.
-            let is_secret_url = ["WEBHOOK", "DSN"].iter().any(|part| name.to_uppercase().contains(part))
-                && Flat::new(value).text.starts_with("https://");
-            let is_secret = is_secret_name(name) && !is_flag || is_secret_url;
+            let is_secret = is_secret_variable(name, &Flat::new(value).text);
             *value = if is_secret { self.hide(name, value) } else { self.hide_in(service, value) };
         }
     }
@@ -114,7 +115,7 @@ impl Secrets {
         }
         let mut hidden = flat.edited(edits);
         change_defaults(&mut hidden, |name, default| {
-            let is_secret = is_secret_name(name) && !default.as_literal().is_some_and(is_flag);
+            let is_secret = is_secret_variable(name, &Flat::new(default).text);
             if is_secret { self.hide(&format!("DEFAULT_{name}"), default) } else { self.hide_in(service, default) }
         });
         hidden
@@ -136,9 +137,8 @@ impl Secrets {
 
     /// Returns the name of a variable with `value`. Ferret masks a value in reports by the name of its variable.
     fn store(&mut self, wanted: &str, value: &str) -> String {
-        const MASKED: [&str; 6] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "API_KEY"];
         let mut base = variable_name(wanted);
-        if !MASKED.iter().any(|word| base.contains(word)) {
+        if !is_always_masked(&base) {
             base.push_str(if base.ends_with("PASS") { "WORD" } else { "_SECRET" });
         }
         let mut name = base.clone();
@@ -175,28 +175,6 @@ pub(crate) fn variable_name(text: &str) -> String {
         text.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }).collect();
     let name = name.trim_matches('_');
     if name.starts_with(|first: char| first.is_ascii_alphabetic()) { name.to_owned() } else { format!("APP_{name}") }
-}
-
-fn is_flag(value: &str) -> bool {
-    ["true", "false", "yes", "no", "on", "off", "0", "1"].iter().any(|flag| value.eq_ignore_ascii_case(flag))
-}
-
-/// Returns whether a variable, an option or a field with this name holds a secret.
-fn is_secret_name(name: &str) -> bool {
-    const PARTS: [&str; 8] =
-        ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "CREDENTIAL", "REQUIREPASS", "MASTERAUTH"];
-    const WORDS: [&str; 6] = ["PASS", "PWD", "PSW", "PW", "SALT", "PEPPER"];
-    /// Names that end like these are about a secret, but do not hold one.
-    const ABOUT: &str = "FILE PATH DIR URL URI ENDPOINT HOST PORT QUEUE EXCHANGE TTL MINUTES SECONDS HOURS DAYS \
-                         LIFETIME EXPIRY EXPIRATION TIMEOUT LENGTH ALGORITHM PLUGIN";
-    const PUBLIC_KEYS: [&str; 7] = ["ROUTING", "ROUTE", "BINDING", "PARTITION", "CACHE", "PUBLIC", "QUEUE"];
-    let name = variable_name(name);
-    let is_about = name.rsplit('_').next().is_some_and(|last| ABOUT.split(' ').any(|word| word == last));
-    let is_key = name.ends_with("KEY") && name != "KEY" && !PUBLIC_KEYS.iter().any(|word| name.contains(word));
-    let has_word =
-        name.split('_').any(|word| WORDS.contains(&word)) || name.ends_with("PASS") && !name.ends_with("BYPASS");
-    let has_ending = ["ERLANG_COOKIE", "_AUTH"].iter().any(|ending| name.ends_with(ending));
-    !is_about && (is_key || has_word || has_ending || PARTS.iter().any(|part| name.contains(part)))
 }
 
 /// Returns for each word of a command the offset at which a secret begins.
@@ -244,6 +222,7 @@ fn find(text: &str) -> Vec<Found> {
         found.extend(colon.map(|colon| Found { range: start + colon + 1..at_sign, name: String::new() }));
     }
     found.extend(assignments(text));
+    found.extend(header_credentials(text).into_iter().map(|range| Found { range, name: String::new() }));
     let tokens = tokens(text);
     let starts = secret_arguments(&Vec::from_iter(tokens.iter().map(|token| &text[token.clone()])));
     for (token, start) in tokens.into_iter().zip(starts) {
@@ -268,12 +247,14 @@ fn assignments(text: &str) -> Vec<Found> {
             continue;
         }
         let before = if is_json { &before[..sign - 1] } else { before };
-        let name = &before[before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || "_-.".contains(c)).len()..];
+        let name = name_before(before);
         if is_secret_name(name) {
             let blanks = if is_json { text[sign + 1..].len() - text[sign + 1..].trim_start().len() } else { 0 };
             let range = value_at(text, sign + 1 + blanks, ";&|,");
             done = range.end;
-            found.push(Found { range, name: name.to_owned() });
+            if !is_scheme_of(name, &text[range.clone()]) {
+                found.push(Found { range, name: name.to_owned() });
+            }
         }
     }
     found

@@ -28,7 +28,8 @@ pub use self::{
     clients::WorkloadState,
     evaluate::{
         Clients, Evaluation, Stall, evaluate, evaluate_measured,
-        record::{blank_record, replay_command, sample_record},
+        findings::apply_severities,
+        record::{blank_record, replay_command, replay_command_with, sample_record},
         verdict::{Measured, measured, time as metric_time},
     },
     event_log::event_log,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_check::{Invariant, LivenessCheck};
+use ferret_check::{Invariant, LivenessCheck, internal::violated_check};
 use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
@@ -68,7 +68,7 @@ impl Excuse {
     pub(crate) fn apply(&self, result: &mut InvariantResult) {
         use LivenessCheck::{IgnoredSettle, StarvedConsumer, UnreleasedChannel, UnsentDelivery};
         let is_stall = matches!(
-            LivenessCheck::violated_in(result),
+            violated_check(result),
             Some(UnreleasedChannel | IgnoredSettle | StarvedConsumer | UnsentDelivery)
         );
         match self {
@@ -125,7 +125,7 @@ mod tests {
                 ferret_check::internal::check(&History::default(), &Default::default(), &[Invariant::Liveness])
                     .remove(0);
             result.verdict = InvariantVerdict::Violated;
-            result.explanation = Some(check.tag("a client waited"));
+            result.finding.kind = check.name().to_owned();
             Excuse::StalledDeliveries(KnownBug::IgnoredSnapshot).apply(&mut result);
             result.verdict
         };

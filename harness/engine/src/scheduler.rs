@@ -21,11 +21,14 @@ use ferret_model::{
     faults::{ResolvedTargets, format_duration},
     resolve,
 };
-use ferret_record::FaultRecord;
+use ferret_record::{FaultRecord, LostWrites};
 use warren_platform::NodeId;
 
 use self::{triggers::TriggerTracker, victims::victims};
-use crate::targets::{resolve_targets, target_nodes};
+use crate::{
+    compat::FaultRecords,
+    targets::{resolve_targets, target_nodes},
+};
 
 /// The longest time for which a step waits for the queue of its target to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +48,7 @@ pub struct Scheduler {
     /// Steps whose trigger has not fired.
     awaiting: Vec<(u32, DrawnStep)>,
     triggers: TriggerTracker,
-    records: Vec<FaultRecord>,
+    pub(crate) records: FaultRecords,
     /// The faults that have begun and not ended, and whether each has a duration.
     active: BTreeMap<u32, bool>,
     /// When each fault of a step with `outlasts-load` ends.
@@ -110,7 +113,7 @@ impl Scheduler {
             pending: Vec::new(),
             awaiting: Vec::new(),
             triggers: TriggerTracker::default(),
-            records: Vec::new(),
+            records: FaultRecords::default(),
             active: BTreeMap::new(),
             outlasting: BTreeMap::new(),
             due_for_processes: Vec::new(),
@@ -181,7 +184,7 @@ impl Scheduler {
     #[doc(hidden)]
     pub fn start_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
         assert!(self.origin.is_some(), "a step began before the timeline");
-        assert!(self.record(fault).began_ns.is_none(), "fault {fault} has already begun");
+        assert!(self.fault_record(fault).began_ns.is_none(), "fault {fault} has already begun");
         assert!(step.action.of_process().is_none(), "fault {fault} is for the workload to inject, not the backend");
         let began = self.recorder.now();
         let written = &self.scenario.steps[step.step];
@@ -207,6 +210,13 @@ impl Scheduler {
         record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
         self.recorder.update_conditions(|conditions| _ = conditions.reach.insert(fault, victims::reach(&action)));
+        if let Action::Operate { admin_action, .. } = &action
+            && let Some(queue) = admin_action.queue()
+        {
+            let name = self.scenario.queues[queue].name.clone();
+            self.recorder.update_conditions(|conditions| _ = conditions.operated_queues.insert(fault, name));
+        }
+
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.read(|history| victims(&action, &roster.members, history)) {
             self.recorder.record(EventKind::FaultHits { fault, victim });
@@ -233,6 +243,15 @@ impl Scheduler {
             record.bit = had_effect;
             record.effect = description;
         }
+    }
+
+    /// Records the processes that a fault has hit, and the writes that they lost.
+    #[doc(hidden)]
+    pub fn set_process_damage(&mut self, fault: u32, processes: Vec<String>, lost_writes: LostWrites) {
+        self.assert_scheduled(fault);
+        let record = &mut self.records[fault as usize];
+        record.processes = processes;
+        record.lost_writes = lost_writes;
     }
 
     /// Adds a step that is in no file, and returns its fault number. The time of `drawn` counts from now.
@@ -275,14 +294,16 @@ impl Scheduler {
         batch
     }
 
-    pub fn record(&self, fault: u32) -> &FaultRecord {
+    #[doc(hidden)]
+    pub fn fault_record(&self, fault: u32) -> &FaultRecord {
         self.assert_scheduled(fault);
         &self.records[fault as usize]
     }
 
     /// Returns the records as if the run ended now. A step that has not begun has the reason as its effect.
-    pub fn records(&self) -> Vec<FaultRecord> {
-        let mut records = self.records.clone();
+    #[doc(hidden)]
+    pub fn fault_records(&self) -> Vec<FaultRecord> {
+        let mut records = self.records.to_vec();
         for (fault, step) in &self.pending {
             let effect = &mut records[*fault as usize].effect;
             if self.leaders == Leaders::Polled && self.leaderless_queue(step).is_some() {
@@ -291,7 +312,7 @@ impl Scheduler {
                 NEVER_BEGAN.clone_into(effect);
             }
         }
-        for (fault, step) in self.awaiting.iter().filter(|(fault, _)| self.record(*fault).effect.is_empty()) {
+        for (fault, step) in self.awaiting.iter().filter(|(fault, _)| self.fault_record(*fault).effect.is_empty()) {
             let trigger = self.scenario.steps[step.step].trigger.as_ref().expect("an awaiting step has a trigger");
             records[*fault as usize].effect =
                 triggers::describe_unfired(trigger, &self.triggers, |queue| self.queue_name(queue));
@@ -315,12 +336,8 @@ impl Scheduler {
             line: written.line,
             kind: kind.into(),
             description: kind.into(),
-            began_ns: None,
-            ended_ns: None,
-            nodes: Vec::new(),
-            effect: String::new(),
-            bit: false,
             may_miss: written.may_miss,
+            ..FaultRecord::default()
         });
         if written.trigger.is_some() {
             self.awaiting.push((fault, step));

@@ -17,6 +17,9 @@ pub struct Conditions {
     pub priorities: Vec<Priorities>,
     /// The reach of each fault that has begun. A fault without an entry has [`Reach::Links`].
     pub reach: BTreeMap<u32, Reach>,
+    /// For each operator's step on a single queue: the name of that queue, by fault number.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub operated_queues: BTreeMap<u32, String>,
     /// Whether delays and disconnects can happen at any time, because of chaos points or a bad network or disk.
     pub is_always_disturbed: bool,
 }

@@ -2,7 +2,7 @@
 
 use ferret_check::internal::{ledger::Position, pairing};
 use ferret_events::EventKind;
-use ferret_record::{InvariantResult, WitnessEvent};
+use ferret_record::{Release, Released};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::narrator::Narrator;
@@ -12,22 +12,26 @@ use crate::narrator::Narrator;
 const DISCONNECT_DETECTION_NS: u64 = 15_000_000_000;
 
 impl Narrator<'_> {
-    /// Returns one sentence for each witness event whose cause is known.
-    pub(super) fn causes(&self, result: &InvariantResult) -> Vec<String> {
+    /// Returns one sentence for each release whose cause is known.
+    pub(super) fn causes(&self, releases: &[Release]) -> Vec<String> {
         let mut causes: Vec<String> = Vec::new();
-        for at in result.witness.iter().filter_map(|event| self.position(event)) {
-            let EventKind::Observed { observation, .. } = &self.ledger.history.events[at].kind else { continue };
-            let cause = match *observation {
-                Observation::ConsumerDetached { group, owner, channel, .. } => {
+        for release in releases {
+            let mut positions = self.positions_at(release.at_ns);
+            let Some(at) = positions.find(|at| self.ledger.release_at(*at).as_ref() == Some(release)) else { continue };
+
+            let group = GroupId(release.group);
+            let cause = match release.released {
+                Released::Consumer { owner, channel } => {
+                    let owner = NodeId(owner);
                     let what = format!("{} stopped serving channel {channel} of {owner}", self.ledger.group(group));
                     Some((what, self.release_reason(at, group, owner, channel)))
                 }
-                Observation::Requeued { group, message } => self.holder(at, group, message).map(|(owner, channel)| {
+                Released::Message { number: message } => self.holder(at, group, message).map(|(owner, channel)| {
                     let what = format!("{} requeued message {message}", self.ledger.group(group));
                     (what, self.release_reason(at, group, owner, channel))
                 }),
-                _ => None,
             };
+
             let Some((what, why)) = cause else { continue };
             let sentence = format!("At {} {what}: {why}.", self.ledger.clock(at));
             if !causes.contains(&sentence) {
@@ -35,14 +39,6 @@ impl Narrator<'_> {
             }
         }
         causes
-    }
-
-    /// Returns the position of a witness event in the history.
-    fn position(&self, witness_event: &WitnessEvent) -> Option<Position> {
-        let events = &self.ledger.history.events;
-        let first = events.partition_point(|event| event.at.0 < witness_event.at_ns);
-        let same_time = events[first..].iter().take_while(|event| event.at.0 == witness_event.at_ns).count();
-        (first..first + same_time).find(|at| self.ledger.format_event(*at) == *witness_event)
     }
 
     /// Returns the node and channel to which `message` was last assigned before `at`.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ferret_check::{CheckConfig, internal::IncrementalChecker};
 use ferret_events::{ClientId, Event, EventKind, History};
 use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::{InvariantResult, MessageReference, RunRecord};
 use warren_platform::Observation;
 
 /// Maximum number of events passed to the incremental checker in one batch.
@@ -17,38 +17,33 @@ pub struct Excerpt {
     checker: IncrementalChecker,
     batch: Vec<Event>,
     batch_max: usize,
-    /// The messages to keep, by publisher and sequence number. `numbers` identifies further messages by their number in
-    /// a queue.
-    names: BTreeSet<(ClientId, u64)>,
-    numbers: BTreeSet<u64>,
+    kept: KeptMessages,
 }
 
 impl Excerpt {
     /// Creates an empty excerpt. `history` must have no events yet. `message` names a message to keep, such as
     /// `pub-1/417`.
     pub fn new(history: History, record: &RunRecord, message: Option<&str>, hold: usize) -> Self {
-        let sentences = record.violated().filter_map(|result| result.explanation.as_deref()).chain(message);
-        let words: Vec<&str> = sentences.flat_map(|text| text.split([' ', ',', ';', ':'])).collect();
-        let name = |word: &&str| {
-            let (client, sequence) = word.rsplit_once('/')?;
-            let (client, _) = (0..).map(ClientId).zip(&history.clients).find(|(_, known)| *known == client)?;
-            Some((client, sequence.parse().ok()?))
-        };
-        let names = words.iter().filter_map(name).collect();
-        let numbers = words.windows(2).filter(|pair| pair[0] == "message").filter_map(|pair| pair[1].parse().ok());
-        let numbers = numbers.collect();
+        let mut kept = KeptMessages::default();
+        for result in record.violated() {
+            kept.add_subjects(&history, result);
+        }
+        if let Some(name) = message {
+            kept.add_name(&history, name);
+        }
+
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text);
         let config = scenario.map(|scenario| CheckConfig { liveness_bound: scenario.run.liveness }).unwrap_or_default();
         let mut checker = IncrementalChecker::new(history, config, hold);
         record.invariants.iter().for_each(|result| checker.keep_witness(&result.witness));
-        Self { checker, batch: Vec::new(), batch_max: hold.min(BATCH), names, numbers }
+        Self { checker, batch: Vec::new(), batch_max: hold.min(BATCH), kept }
     }
 
     pub fn push(&mut self, event: Event) {
         let is_named = match event.kind {
-            EventKind::Publish { message, .. } => self.names.contains(&(message.publisher, message.sequence)),
+            EventKind::Publish { message, .. } => self.kept.names.contains(&(message.publisher, message.sequence)),
             EventKind::Observed { observation: Observation::Settled { message, .. }, .. } => {
-                self.numbers.contains(&message)
+                self.kept.numbers.contains(&message)
             }
             _ => false,
         };
@@ -63,5 +58,48 @@ impl Excerpt {
 
     pub fn finish(self) -> History {
         self.checker.finish(self.batch)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct KeptMessages {
+    /// By publisher and sequence number.
+    names: BTreeSet<(ClientId, u64)>,
+    /// By their number in a queue.
+    pub(crate) numbers: BTreeSet<u64>,
+}
+
+impl KeptMessages {
+    fn add_subjects(&mut self, history: &History, result: &InvariantResult) {
+        let subjects = &result.finding.subjects;
+        if subjects.are_in_sentences {
+            self.add_from_sentences(history, result);
+        }
+
+        for id in &subjects.messages {
+            self.add_name(history, id);
+        }
+        for reference in &subjects.references {
+            match reference {
+                MessageReference::Published { publisher, sequence } => self.add(history, publisher, *sequence),
+                MessageReference::Numbered { number, .. } => _ = self.numbers.insert(*number),
+                MessageReference::Entry { .. } => {}
+            }
+        }
+    }
+
+    /// Adds the message with a name such as `pub-1/417`. Any other text is ignored.
+    pub(crate) fn add_name(&mut self, history: &History, name: &str) {
+        if let Some((publisher, sequence)) = name.rsplit_once('/')
+            && let Ok(sequence) = sequence.parse()
+        {
+            self.add(history, publisher, sequence);
+        }
+    }
+
+    fn add(&mut self, history: &History, publisher: &str, sequence: u64) {
+        if let Some((client, _)) = (0..).map(ClientId).zip(&history.clients).find(|(_, name)| *name == publisher) {
+            self.names.insert((client, sequence));
+        }
     }
 }

@@ -7,20 +7,21 @@
 mod cause;
 mod compat;
 mod excerpt;
+mod explanation;
 mod formats;
 pub mod life;
 mod narrator;
 mod replicas;
 mod settles;
-pub mod story;
 
-pub use self::{compat::root::*, life::Lifecycle, narrator::MessageName, replicas::Replica, story::Story};
+pub use self::{compat::root::*, life::Lifecycle, narrator::MessageName, replicas::Replica};
 
 /// Items for Ferret's own crates. This is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
         excerpt::Excerpt,
+        explanation::Story,
         formats::{history, openmetrics, perfetto},
         narrator::{MessageError, Narrator},
     };

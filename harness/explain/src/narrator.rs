@@ -1,9 +1,10 @@
-//! Describes single events, and finds the messages that a text names.
+//! Describes single events, and finds the messages of a finding.
 
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     fmt,
+    ops::Range,
     rc::Rc,
 };
 
@@ -12,7 +13,7 @@ use ferret_check::internal::{
     pairing::BrokerChannel,
 };
 use ferret_events::{ChannelId, ClientId, History, MessageId};
-use ferret_record::WitnessEvent;
+use ferret_record::{MessageReference, Subjects, WitnessEvent};
 use warren_platform::{GroupId, Observation};
 
 /// Maps a queue's group and a message number to the messages (publisher and sequence number) received under that
@@ -41,55 +42,35 @@ impl<'h> Narrator<'h> {
         (0..self.ledger.history.events.len()).map(|position| self.ledger.format_event(position))
     }
 
-    /// Returns the messages that `text` mentions, without duplicates. Messages mentioned by name or as `message 7 of
-    /// orders` come first, in text order. The messages of entries mentioned as `entry 12 of orders` follow.
-    pub fn messages_in(&self, text: &str) -> Vec<MessageName> {
-        let separates = |c: char| c.is_whitespace() || ",;:()".contains(c);
-        let words: Vec<&str> =
-            text.split(separates).map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()).collect();
-        let places = 0..words.len();
-        // Direct mentions come first, because the mention of an entry may refer to any of its messages, or to none.
-        let named = places.clone().flat_map(|place| self.parse_message_reference(&words[place..]));
-        let in_entries = places.flat_map(|place| self.parse_entry_reference(&words[place..]));
-        let mut found: Vec<MessageName> = Vec::new();
-        for name in named.chain(in_entries) {
-            if !found.contains(&name) {
-                found.push(name);
+    /// Returns the messages among `subjects` that the history has, without duplicates. The most relevant is first.
+    pub(crate) fn messages_of(&self, subjects: &Subjects) -> impl Iterator<Item = MessageName> {
+        let referenced = subjects.references.iter().flat_map(|reference| self.resolve(reference));
+        let of_check = subjects.messages.iter().filter_map(|id| self.message(id).ok());
+
+        let mut seen = BTreeSet::new();
+        referenced.chain(of_check).filter(move |name| seen.insert((name.publisher, name.sequence)))
+    }
+
+    fn resolve(&self, reference: &MessageReference) -> Vec<MessageName> {
+        match *reference {
+            MessageReference::Published { ref publisher, sequence } => {
+                let mut ids = self.ledger.attempts.iter().map(|attempt| attempt.id);
+                let clients = &self.ledger.history.clients;
+                let id =
+                    ids.find(|id| id.sequence == sequence && clients.get(id.publisher.0 as usize) == Some(publisher));
+                Vec::from_iter(id.map(|id| self.name(id)))
             }
+            MessageReference::Numbered { group, number } => {
+                Vec::from_iter(self.message_by_number(GroupId(group), number))
+            }
+            MessageReference::Entry { group, index, term } => self.messages_in_entry(GroupId(group), index, term),
         }
-        found
     }
 
-    /// Parses a message reference at the start of `words`: a name, or `message N of QUEUE`.
-    fn parse_message_reference(&self, words: &[&str]) -> Option<MessageName> {
-        if let ["message", number, "of", queue, rest @ ..] = words
-            && let Some((group, number)) = self.resolve_in_queue(number, queue, rest)
-        {
-            return self.message_by_number(group, number);
-        }
-        self.message(words.first()?).ok()
-    }
-
-    /// If `words` starts with `entry N of QUEUE`, returns the messages that this entry enqueued.
-    fn parse_entry_reference(&self, words: &[&str]) -> Vec<MessageName> {
-        let ["entry", index, "of", queue, rest @ ..] = words else { return Vec::new() };
-        let term = match rest {
-            ["term", term, ..] => term.parse().ok(),
-            _ => None,
-        };
-        self.resolve_in_queue(index, queue, rest)
-            .map(|(group, index)| self.messages_in_entry(group, index, term))
-            .unwrap_or_default()
-    }
-
-    /// Resolves `number` and `queue` to a group and an integer. A redeclared queue restarts its numbering, so the first
-    /// timestamp in `rest` selects the incarnation of the queue.
-    fn resolve_in_queue(&self, number: &str, queue: &str, rest: &[&str]) -> Option<(GroupId, u64)> {
-        let seconds = rest.windows(2).find_map(|pair| pair[0].parse::<f64>().ok().filter(|_| pair[1] == "s"));
+    /// Returns the positions of the events with the time `at_ns`.
+    pub(crate) fn positions_at(&self, at_ns: u64) -> Range<Position> {
         let events = &self.ledger.history.events;
-        // Times are written in whole milliseconds.
-        let until = seconds.map(|seconds| events.partition_point(|event| event.at.seconds() < seconds + 0.001));
-        Some((self.group_of(queue, until)?, number.parse().ok()?))
+        events.partition_point(|event| event.at.0 < at_ns)..events.partition_point(|event| event.at.0 <= at_ns)
     }
 
     /// Returns the Raft group of `queue`. If several groups have had that name, returns the last group opened before

@@ -9,7 +9,9 @@
 //! - `jobs` groups the work that handles one message again.
 //! - [`effects`] compares the writes of each job with those of a run without faults.
 //! - [`story`] chooses the work that a report shows.
+//! - [`advice`] chooses a remedy.
 
+pub mod advice;
 mod attribution;
 pub mod classes;
 pub mod effects;
@@ -22,5 +24,6 @@ mod tests;
 pub use ferret_wire::{Protocol, RequestKind, ServerError, Transaction, Word};
 
 pub use self::model::{
-    Call, Flow, Instant, Message, Origin, Outcome, Peer, ProcessChange, TriggeredFault, Work, scenario_error,
+    Answer, Call, Flow, InjectedFault, Instant, Message, Origin, Outcome, Peer, ProcessChange, Transit, TriggeredFault,
+    Work, scenario_error,
 };

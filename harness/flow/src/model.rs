@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use ferret_model::application::{RequestError, RequestLabels};
+use ferret_model::application::{ProcessFault, RequestError, RequestLabels};
 use ferret_wire::{Protocol, Reply, Request, RequestKind, ServerError, Transaction, Word};
 
 #[derive(Clone, Debug, Default)]
 pub struct Flow {
     /// In the order in which the clients made them.
     pub calls: Vec<Call>,
-    /// In the order of their publishes.
+    /// In the order in which the proxy forwarded their publishes.
     pub messages: Vec<Message>,
     /// In the order of their beginnings.
     pub works: Vec<Work>,
     /// The restarts and exits of processes, before Ferret stopped them.
     pub changes: Vec<ProcessChange>,
     pub triggered: Vec<TriggeredFault>,
+    /// By fault number: the faults of processes, of their connections and of links.
+    pub process_faults: BTreeMap<u32, InjectedFault>,
     /// For each of the run's protocol events, the index of its message.
     pub event_messages: Vec<Option<usize>>,
     /// Whether Ferret relayed the connections between the processes.
@@ -85,7 +87,11 @@ pub struct Message {
     /// The task, actor or type that it names.
     pub name: Option<String>,
     pub publisher: String,
+    /// When the publisher sent it.
     pub published: Instant,
+    /// Whether a consumer or the final drain received it.
+    pub is_enqueued: bool,
+    pub transit: Transit,
     /// The words of its body and its ids.
     pub words: Vec<Word>,
     pub body_hash: u64,
@@ -115,11 +121,27 @@ pub enum Origin {
         queue: String,
         is_redelivery: bool,
         is_acked: bool,
-        /// Whether the consumer sent a reject or a nack.
-        is_rejected: bool,
+        /// The work begins at the end of this.
+        transit: Transit,
+        answer: Option<Answer>,
     },
     /// The index of the HTTP call that the process serves.
     Request(usize),
+}
+
+/// A consumer's ack, nack or reject.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    pub sent: Instant,
+    pub is_ack: bool,
+    pub transit: Transit,
+}
+
+/// The delay or loss of a frame between its sender and its receiver.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Transit {
+    pub held_ns: u64,
+    pub is_lost: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -128,6 +150,15 @@ pub struct ProcessChange {
     pub at_ns: u64,
     /// How the process ended, such as "exited with status 1". `None` for a restart.
     pub end: Option<String>,
+    /// Whether a fault killed or stopped the process.
+    pub is_injected: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct InjectedFault {
+    pub kind: ProcessFault,
+    /// The processes that it targets. For a fault of links, those at the end that its step names first.
+    pub processes: Vec<String>,
 }
 
 /// A fault that began at an event of a process.

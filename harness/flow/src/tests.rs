@@ -1,5 +1,9 @@
 //! Scripted runs of one worker, with the classes and the differences that they must give.
 
+mod advice;
+
+use ferret_model::application::ProcessFault;
+use ferret_record::{Arrow, ArrowOperation, FaultRecord};
 use ferret_wire::{Reply, Request, RequestId, words};
 
 use super::*;
@@ -41,7 +45,8 @@ impl Script {
             queue: "orders".to_owned(),
             is_redelivery: false,
             is_acked: false,
-            is_rejected: false,
+            transit: Transit::default(),
+            answer: None,
         };
         self.flow.works.push(Work { peer: peer("worker"), origin, began, ended: None });
         self
@@ -52,8 +57,9 @@ impl Script {
         let now = self.now();
         let work = self.flow.works.iter_mut().find(|work| work.ended.is_none()).unwrap();
         work.ended = Some(now);
-        if let Origin::Delivery { is_acked, .. } = &mut work.origin {
+        if let Origin::Delivery { is_acked, answer, .. } = &mut work.origin {
             *is_acked = acks;
+            *answer = Some(Answer { sent: now, is_ack: acks, transit: Transit::default() });
         }
         self
     }
@@ -259,4 +265,53 @@ fn a_timer_that_fires_again_in_a_longer_run_makes_no_duplicate() {
     let once = || script().handle("tick", "INSERT a");
     assert_eq!(differences(once().wait(30_000).handle("tick", "INSERT a"), once()), NONE);
     assert_eq!(differences(once().wait(3_000).handle("tick", "INSERT a"), once()), [2]);
+}
+
+/// Returns the arrows of one operation, in the story of a run whose worker is killed. No text says so.
+fn arrows_of(mut flow: Flow, operation: ArrowOperation) -> Vec<Arrow> {
+    let faults = &[FaultRecord {
+        step: 1,
+        line: 1,
+        kind: String::new(),
+        description: String::new(),
+        began_ns: Some(0),
+        ended_ns: Some(0),
+        nodes: Vec::new(),
+        effect: String::new(),
+        bit: true,
+        ..FaultRecord::default()
+    }];
+    flow.process_faults.insert(0, InjectedFault { kind: ProcessFault::Kill, processes: vec!["worker".to_owned()] });
+
+    let evidence = story::Evidence { flow: &flow, without_faults: None, faults, check_lines: &[], differences: &[] };
+    evidence.story().unwrap().arrows.into_iter().filter(|arrow| arrow.operation == Some(operation)).collect()
+}
+
+#[test]
+fn a_fault_is_drawn_on_its_target_and_replaces_only_the_exit_that_it_injects() {
+    for (is_injected, exits) in [(true, 0), (false, 1)] {
+        let mut flow = script().handle("order-1", "INSERT a").finish();
+        flow.changes.push(ProcessChange {
+            process: "worker".to_owned(),
+            at_ns: 0,
+            end: Some(String::new()),
+            is_injected,
+        });
+
+        assert_eq!(arrows_of(flow.clone(), ArrowOperation::Fault)[0].from, "worker");
+        assert_eq!(arrows_of(flow, ArrowOperation::Exit).len(), exits);
+    }
+}
+
+#[test]
+fn a_held_ack_is_drawn_as_late_or_as_lost() {
+    for is_lost in [true, false] {
+        let mut flow = script().handle("order-1", "INSERT a").finish();
+        let Origin::Delivery { answer: Some(answer), .. } = &mut flow.works[0].origin else { panic!("no ack") };
+        answer.transit = Transit { held_ns: story::HELD_NS_MIN, is_lost };
+
+        let ack = &arrows_of(flow, ArrowOperation::Ack)[0];
+        assert_eq!(ack.is_lost, is_lost);
+        assert_eq!(ack.arrived_ns.is_none(), is_lost);
+    }
 }

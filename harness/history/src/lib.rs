@@ -7,12 +7,12 @@
 
 #[deprecated = "renamed"]
 #[doc(hidden)]
-pub use ferret_events::PrunedEvents as Forgotten;
+pub use ferret_events::compat::PrunedEvents as Forgotten;
 pub use ferret_events::{
     Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, CloseScope, ClusterView, Connection, Delivery,
-    ExchangeId, MessageId, Nanos, NodeDown, Overview, PrunedEvents, PublishOutcome, Publishing, QueueId, QueueRules,
-    Samples, Settle, Spool, Stored, Stray, ToleratedCounts, Victim,
-    compat::{Event, EventKind, History},
+    ExchangeId, MessageId, Nanos, NodeDown, Overview, PublishOutcome, Publishing, QueueId, QueueRules, Samples, Settle,
+    Spool, Stored, Stray, ToleratedCounts, Victim,
+    compat::{Event, EventKind, History, PrunedEvents},
     nanos, recorder, spool, temporary, tenant,
 };
 

@@ -208,7 +208,7 @@ impl LiveBackend {
 
     /// Returns a copy of the current history and fault records.
     pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
-        let faults = self.injector.scheduler.records();
+        let faults = self.injector.scheduler.fault_records();
         let mut history = self.recorder.read(|history| history.clone());
         history.events.push(Event { at: self.recorder.now(), kind: EventKind::Ended });
         history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
@@ -218,7 +218,7 @@ impl LiveBackend {
     /// Stops the nodes and returns the history and the fault records.
     pub fn finish(self) -> (History, Vec<FaultRecord>) {
         self.recorder.record(EventKind::Ended);
-        let mut faults = self.injector.scheduler.records();
+        let mut faults = self.injector.scheduler.fault_records();
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, self.zero));
         let mut history = self.recorder.close();
         history.samples = self.growth.finish();

@@ -7,7 +7,7 @@ use ferret_engine::{
     progress::Progress, run_phases,
 };
 use ferret_model::Scenario;
-use ferret_record::Verdict;
+use ferret_record::Reason;
 use ferret_run::internal::{add_patient_clients, declare_quorum_queues};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
@@ -47,9 +47,7 @@ pub async fn execute(
     let RunOutput { mut record, history, .. } =
         evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
     for (node, lasted) in booting {
-        record.verdict = record.verdict.max(Verdict::Undecided);
-        let seconds = lasted.as_secs();
-        record.reasons.push(format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log"));
+        record.reasons.push(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
     }
     if let Some(text) = ferret_rabbitmq::policies::default_limit_note(scenario, &history) {
         note(&text);

@@ -158,7 +158,7 @@ impl FaultInjector {
     pub fn has_begun(&self, number: u32) -> bool {
         let active = self.active.iter().find(|active| active.fault == number);
         let is_done = |began: u64| active.is_none_or(|active| active.due.iter().all(|(at, _)| at.0 > began));
-        self.scheduler.record(number).began_ns.is_some_and(is_done)
+        self.scheduler.fault_record(number).began_ns.is_some_and(is_done)
     }
 
     /// Ends a step that can no longer have an effect, for example because its target nodes are down. Returns the reason
@@ -178,11 +178,11 @@ impl FaultInjector {
             }
             self.end(position, cluster)?;
         }
-        let FaultRecord { bit, effect, nodes, .. } = self.scheduler.record(number);
+        let record @ FaultRecord { bit, nodes, .. } = self.scheduler.fault_record(number);
         let is_stopped = |node: &&NodeId| self.is_down(**node) && nodes.contains(&node.to_string());
         Ok((!bit).then(|| match self.down.keys().any(|node| is_stopped(&node)) {
             true => format!("nothing: {} is not running", nodes.join(", ")),
-            false => effect.clone(),
+            false => record.effect_text(),
         }))
     }
 
@@ -411,7 +411,7 @@ impl FaultInjector {
         self.scheduler.end_step(fault);
         let description = if !effects.is_empty() {
             effects.join(", ")
-        } else if self.scheduler.record(fault).nodes.is_empty() && action != Action::Heal {
+        } else if self.scheduler.fault_record(fault).nodes.is_empty() && action != Action::Heal {
             let view = self.view.borrow();
             let queues: Vec<&str> = view.queues().collect();
             match queues.is_empty() {

@@ -6,7 +6,7 @@
 use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 
 use ferret_events::{Nanos, recorder::Recorder};
-use ferret_record::{RunRecord, Verdict};
+use ferret_record::{Reason, RunRecord, Verdict};
 
 use super::{
     LiveError,
@@ -50,17 +50,12 @@ impl HostStalls {
     /// If the run failed a threshold, adds the longest stall to its reasons. `zero` is the origin of the run's times,
     /// and earlier stalls are ignored.
     pub fn explain(&self, record: &mut RunRecord, zero: Nanos) {
-        let since = |at: Nanos| at.0.checked_sub(zero.0).map(|nanos| Duration::from_nanos(nanos).as_secs_f64());
         let found = self.0.borrow();
-        let during = found.iter().filter_map(|(at, lasted)| Some((lasted, since(*at)?)));
-        if let Some((lasted, at)) = during.max_by_key(|(lasted, _)| **lasted)
-            && record.verdict == Verdict::Threshold
+        let during = found.iter().filter_map(|(at, lasted)| Some((lasted, at.0.checked_sub(zero.0)?)));
+        if let Some((lasted, at_ns)) = during.max_by_key(|(lasted, _)| **lasted)
+            && record.verdict() == Verdict::Threshold
         {
-            record.reasons.push(format!(
-                "the host machine stalled for {:.1} s at {at:.1} s, which was not an injected fault: run it again \
-                 while nothing else keeps its disk and processors busy",
-                lasted.as_secs_f64()
-            ));
+            record.reasons.push(Reason::HostStalled { at_ns, lasted_ns: ferret_events::nanos(*lasted) });
         }
     }
 }
@@ -78,13 +73,16 @@ mod tests {
         let found = [(seconds(1), 4000), (seconds(5), 300), (seconds(8), 1600), (seconds(9), 200)];
         let found = found.map(|(at, millis)| (at, Duration::from_millis(millis)));
         let stalls = HostStalls(Rc::new(RefCell::new(found.to_vec())));
-        record.verdict = Verdict::Violated;
+        record.reasons = vec![Reason::Violated { invariant: "liveness".to_owned() }];
         stalls.explain(&mut record, seconds(2));
-        assert_eq!(record.reasons, [""; 0], "a stall does not explain a violation");
-        record.verdict = Verdict::Threshold;
+        assert_eq!(record.reasons.len(), 1, "a stall does not explain a violation");
+        record.reasons = vec![Reason::Threshold { metric: "confirm.p99".to_owned() }];
         HostStalls::default().explain(&mut record, seconds(2));
-        assert_eq!(record.reasons, [""; 0], "there was no stall");
+        assert_eq!(record.reasons.len(), 1, "there was no stall");
         stalls.explain(&mut record, seconds(2));
-        assert!(record.reasons[0].starts_with("the host machine stalled for 1.6 s at 6.0 s"), "{record:?}");
+        assert!(
+            record.state(&record.reasons[1]).starts_with("the host machine stalled for 1.6 s at 6.0 s"),
+            "{record:?}"
+        );
     }
 }

@@ -117,7 +117,7 @@ impl<'a> Runner<'a> {
             .map_err(LiveError::io(format!("write to {}", folder.display())))?;
         let earlier = self.kept.as_ref().map(|kept| kept.folder.clone());
         let mut result = self.execute(run);
-        if !result.as_ref().is_ok_and(|outcome| outcome.record.verdict == Verdict::Pass) {
+        if !result.as_ref().is_ok_and(|outcome| outcome.record.verdict() == Verdict::Pass) {
             result = full_disk::check(folder, self.broker).and(result);
         }
         let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|kept| kept.folder != *folder);

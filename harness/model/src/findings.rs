@@ -1,7 +1,7 @@
 //! The names of findings, and their severities.
 
+pub use ferret_record::Severity;
 use schemars::{Schema, SchemaGenerator, json_schema};
-use serde::Deserialize;
 
 use super::Metric;
 
@@ -37,7 +37,7 @@ const FINDINGS: [(&str, Severity); 28] = [
     ("app-patience", Severity::Fail),
     (POISON, Severity::Fail),
     ("app-publishes", Severity::Fail),
-    ("app-repeats", Severity::Warn),
+    ("app-repeats", Severity::Note),
     ("app-resumes", Severity::Fail),
     ("app-retries", Severity::Fail),
     ("app-returns", Severity::Fail),
@@ -52,40 +52,19 @@ const FINDINGS: [(&str, Severity); 28] = [
     (BROKER_CRASHES, Severity::Warn),
 ];
 
-/// Whether a finding fails the run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Severity {
-    Warn,
-    Fail,
-}
-
-impl Severity {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Warn => "warn",
-            Self::Fail => "fail",
-        }
-    }
-
-    pub(super) fn from_name(name: &str) -> Option<Self> {
-        [Self::Warn, Self::Fail].into_iter().find(|severity| severity.name() == name)
-    }
-
-    /// The default for an application. `None` if `name` is not a finding.
-    pub fn default_of(name: &str) -> Option<Self> {
-        FINDINGS.iter().find(|(known, _)| *known == name).map(|(_, severity)| *severity)
-    }
+/// The default for an application. `None` if `name` is not a finding.
+pub fn default_severity(name: &str) -> Option<Severity> {
+    FINDINGS.iter().find(|(known, _)| *known == name).map(|(_, severity)| *severity)
 }
 
 /// Whether a result of this name has a severity, as opposed to an invariant of the broker.
 pub fn is_finding(name: &str) -> bool {
-    Severity::default_of(name).is_some()
+    default_severity(name).is_some()
 }
 
 /// The schema of `[expect] findings`.
 pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
-    let names = [Severity::Warn, Severity::Fail].map(Severity::name);
+    let names = Severity::ALL.map(Severity::name);
     let severity = serde_json::json!({ "type": "string", "title": "severity", "enum": names });
     let properties: serde_json::Map<_, _> =
         FINDINGS.iter().map(|(name, _)| ((*name).to_owned(), severity.clone())).collect();

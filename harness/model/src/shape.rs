@@ -13,6 +13,8 @@ use toml::{
     de::{DeArray, DeTable, DeValue},
 };
 
+use crate::application::aliases::step_key;
+
 /// Validates `text` against `schema` and deserializes it. `what` names the file type in messages, such as "scenario".
 ///
 /// Adds all errors to `problems`, and returns `None` if the text cannot be deserialized. Only TOML syntax errors
@@ -99,7 +101,7 @@ impl<'s> SchemaValidator<'s> {
             |key: &&Spanned<Cow<'_, str>>| additional.is_none() && !properties.contains_key::<str>(key.get_ref());
         for key in table.keys().filter(unknown) {
             let name: &str = key.get_ref();
-            let help = help_for_amqp_term(name).map_or_else(|| suggestion(name, &known), str::to_owned);
+            let help = help_for_amqp_term(name).map_or_else(|| suggest(name, &known), str::to_owned);
             problems.add(&key.span(), format!("unknown key `{name}`"), format!("not a key of {what}"), Some(help));
         }
         let all = std::mem::take(table);
@@ -238,6 +240,16 @@ impl<'s> SchemaValidator<'s> {
     }
 }
 
+/// Suggests the fault of which `input` is another name, or else a name with a similar spelling.
+fn suggest(input: &str, known: &[&str]) -> String {
+    // "long-refuse" in a list of situations is a misspelling, and not another name of `refuse`.
+    let with_spaces = input.replace(['-', '_'], " ");
+    match step_key(input) {
+        Some(key) if known.contains(&key) && !known.contains(&with_spaces.as_str()) => format!("did you mean `{key}`?"),
+        _ => suggestion(input, known),
+    }
+}
+
 /// Returns a hint with the scenario equivalent of an AMQP or RabbitMQ option name.
 fn help_for_amqp_term(name: &str) -> Option<&'static str> {
     let help = match name.to_lowercase().replace('_', "-").trim_start_matches("x-") {
@@ -288,7 +300,7 @@ fn check_enum(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Pr
         return true;
     }
     let what = schema.get("title").and_then(Value::as_str).unwrap_or("name");
-    let help = suggestion(text, &names);
+    let help = suggest(text, &names);
     problems.add(span, format!("unknown {what} `{text}`"), format!("not {}", article(what)), Some(help));
     false
 }

@@ -282,7 +282,7 @@ pub mod names {
         RoleName, "role", vec!["service", "load", "helper", "job"];
         ServiceKindName, "kind of service", vec!["postgres", "mysql", "mariadb", "redis", "valkey", "http"];
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
-        SituationName, "situation", crate::application::Situation::ALL.map(|it| it.name()).to_vec();
+        SituationName, "situation", crate::application::Situation::accepted_names();
         HealName, "heal target", vec!["all"];
         RingName, "ring", vec!["all"];
         DiskErrorName, "kind of disk error", vec!["sync", "read", "no-space"];

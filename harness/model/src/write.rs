@@ -6,6 +6,8 @@ mod step;
 
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
+use ferret_text::internal::toml_writer::{array, inline, string};
+
 use super::{
     AckMode, AcquireMode, BACKLOG, Binding, BindingPath, CONSUMER_TIMEOUT, ClientKind, DISK_UNLIMITED, ExchangeKind,
     Placement, Publishers, QueueKind, SECTOR, Scenario, Spread, findings::STANDSTILL_MAX, repro::TEXT_HASH,
@@ -129,14 +131,14 @@ impl Scenario {
             }
         }
         if !net.is_empty() {
-            line(out, "net", format!("{{ {} }}", net.join(", ")));
+            line(out, "net", inline(&net));
         }
         let sync = (run.disk.sync != millis(1, 3)).then(|| format!("sync = {}", times(run.disk.sync)));
         let sector = (run.disk.sector != SECTOR).then(|| format!("sector = \"{}B\"", run.disk.sector));
         let size = (run.disk.size != DISK_UNLIMITED).then(|| format!("size = \"{}B\"", run.disk.size));
         let disk: Vec<String> = [sync, sector, size].into_iter().flatten().collect();
         if !disk.is_empty() {
-            line(out, "disk", format!("{{ {} }}", disk.join(", ")));
+            line(out, "disk", inline(&disk));
         }
     }
 
@@ -166,7 +168,7 @@ impl Scenario {
                 let mut bindings: Vec<String> = others.into_iter().map(|binding| self.binding(binding)).collect();
                 // An exchange-to-exchange binding is stored once per reachable queue. Write it only once.
                 bindings.dedup();
-                line(out, "bindings", format!("[{}]", bindings.join(", ")));
+                line(out, "bindings", array(bindings));
             }
         }
     }
@@ -181,7 +183,7 @@ impl Scenario {
             fields.push(format!("headers = {}", table(&binding.wanted.headers)));
         }
         fields.extend(binding.any.then(|| "match = \"any\"".to_owned()));
-        format!("{{ {} }}", fields.join(", "))
+        inline(&fields)
     }
 
     fn write_admins(&self, out: &mut String) {
@@ -303,7 +305,7 @@ impl Scenario {
             }
             if !group.also.is_empty() {
                 let names: Vec<String> = group.also.iter().map(|queue| quoted(&self.queues[*queue].name)).collect();
-                line(out, "also", format!("[{}]", names.join(", ")));
+                line(out, "also", array(names));
             }
             self.write_consumer_behavior(out, &group.habits);
             self.write_placement(out, group.node);
@@ -356,7 +358,7 @@ impl Scenario {
         }
         if !expect.accepted.is_empty() {
             let names: Vec<String> = expect.accepted.iter().map(|bug| quoted(bug.name())).collect();
-            line(out, "accept", format!("[{}]", names.join(", ")));
+            line(out, "accept", array(names));
         }
         if expect.effective_faults > 0 {
             line(out, "effective-faults", expect.effective_faults);
@@ -367,7 +369,7 @@ impl Scenario {
         let findings = expect.severities.iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
         for (key, entries) in [("thresholds", limits), ("findings", findings), ("fates", expect.fates.entries())] {
             if !entries.is_empty() {
-                line(out, key, format!("{{ {} }}", entries.join(", ")));
+                line(out, key, inline(&entries));
             }
         }
     }
@@ -379,18 +381,18 @@ pub(super) fn line(out: &mut String, key: &str, value: impl std::fmt::Display) {
 
 /// Formats `text` as a quoted TOML string. Line breaks become spaces.
 pub(super) fn quoted(text: &str) -> String {
-    toml::Value::String(text.replace(['\n', '\r'], " ")).to_string()
+    string(&text.replace(['\n', '\r'], " "))
 }
 
 pub(super) fn list<T: AsRef<str>>(items: &[T]) -> String {
-    format!("[{}]", items.iter().map(|item| quoted(item.as_ref())).collect::<Vec<_>>().join(", "))
+    array(items.iter().map(|item| quoted(item.as_ref())))
 }
 
 /// Formats a string map as an inline TOML table.
 pub(super) fn table(fields: &BTreeMap<String, String>) -> String {
     let fields: Vec<String> =
         fields.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value))).collect();
-    format!("{{ {} }}", fields.join(", "))
+    inline(&fields)
 }
 
 fn millis(min: u64, max: u64) -> Spread<Duration> {

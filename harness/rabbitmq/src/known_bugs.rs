@@ -1,7 +1,7 @@
 //! Names a known bug of RabbitMQ in the results of a run.
 
 use ferret_model::KnownBug;
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::InvariantResult;
 
 /// Adds the bug and its link to the explanation of a result.
 pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
@@ -11,17 +11,8 @@ pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
 
 /// Returns the warning about a bug that has occurred.
 pub fn warning(bug: KnownBug, evidence: &str, is_accepted: bool) -> InvariantResult {
-    InvariantResult {
-        name: bug.name().to_owned(),
-        promise: "a known bug of RabbitMQ does not occur".to_owned(),
-        verdict: InvariantVerdict::Holds,
-        required: false,
-        checked: 1,
-        unit: "run".to_owned(),
-        lost: Some(bug.effect().to_owned()),
-        explanation: Some(format!("{evidence}. {}", describe(bug, is_accepted))),
-        witness: Vec::new(),
-    }
+    let explanation = format!("{evidence}. {}", describe(bug, is_accepted));
+    InvariantResult::warning(bug.name(), "a known bug of RabbitMQ does not occur", bug.effect().to_owned(), explanation)
 }
 
 fn describe(bug: KnownBug, is_accepted: bool) -> String {

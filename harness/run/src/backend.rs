@@ -303,7 +303,7 @@ impl<'a> SimBackend<'a> {
         self.released.take_if(|released| released.len() + batch.stored_events().count() > EVENTS_MAX);
         self.released.iter_mut().for_each(|released| released.extend(batch.stored_events().cloned()));
         batch.rebase_time(zero);
-        batch.faults = self.nemesis.scheduler.records().into_iter().map(|fault| fault.description).collect();
+        batch.faults = self.nemesis.scheduler.fault_records().into_iter().map(|fault| fault.description).collect();
         handover.send(batch);
         self.world.stop_recording_trace();
     }
@@ -328,7 +328,7 @@ impl<'a> SimBackend<'a> {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let is_external = !self.sees_replicas();
-        let mut faults = self.nemesis.records();
+        let mut faults = self.nemesis.into_records();
         let mut history = self.recorder.close();
         if !is_external {
             history.stored_at_end = self.sampler.stored(&self.world);

@@ -36,7 +36,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
 
     // Every fault of a swarm can hit an idle target. Only such a seed is drawn again, so stored seeds keep their steps.
     let record = &output.record;
-    let has_tested_nothing = record.verdict == Verdict::Vacuous && record.faults.iter().all(|fault| !fault.bit);
+    let has_tested_nothing = record.verdict() == Verdict::Vacuous && record.faults.iter().all(|fault| !fault.bit);
     if has_tested_nothing && let Some(scenario) = scenario.with_certain_faults() {
         return run_once(&scenario, seed, options, stop, progress);
     }

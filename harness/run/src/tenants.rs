@@ -3,7 +3,10 @@
 
 use std::rc::Rc;
 
-use ferret_check::{Invariant, check_exercises, check_tenants};
+use ferret_check::{
+    Invariant,
+    internal::{check_exercises, check_tenants},
+};
 use ferret_engine::RawRun;
 use ferret_events::EventKind;
 use ferret_model::{Action, Scenario};

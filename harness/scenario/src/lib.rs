@@ -39,7 +39,26 @@ pub use self::{
 
 /// The names of findings, and their severities.
 pub mod findings {
-    pub use ferret_model::findings::{ACKS, DROPS, DURABILITY, POISON, STANDSTILL_MAX, Severity, is_finding};
+    pub use ferret_model::findings::{ACKS, DROPS, DURABILITY, POISON, STANDSTILL_MAX, is_finding};
+
+    /// Whether a finding fails the run. The later severities `note` and `off` appear as `Warn`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Severity {
+        Warn,
+        Fail,
+    }
+
+    impl Severity {
+        /// The default for an application. `None` if `name` is not a finding.
+        pub fn default_of(name: &str) -> Option<Self> {
+            ferret_model::findings::default_severity(name).map(Self::from_model)
+        }
+
+        pub(crate) fn from_model(severity: ferret_model::findings::Severity) -> Self {
+            if severity == ferret_model::findings::Severity::Fail { Self::Fail } else { Self::Warn }
+        }
+    }
 }
 
 /// Validates a TOML file against a JSON schema.

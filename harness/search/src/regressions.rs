@@ -10,15 +10,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_reports::{RunRecord, Verdict, is_reason};
-use ferret_text::problem::{Problem, Problems};
+use ferret_text::{
+    internal::toml_writer,
+    problem::{Problem, Problems},
+};
 use serde::Deserialize;
+
+pub use crate::compat::regressions::*;
 
 const FOLDER: &str = "regressions";
 const RABBITMQ_FOLDER: &str = "regressions/rabbitmq";
-
-/// Maximum length of a stored failure reason, in characters.
-const REASON_CHARACTERS_MAX: usize = 160;
 
 /// A seed that once failed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -123,28 +124,11 @@ pub fn render_entries(seeds: &[Entry]) -> String {
     );
     for Entry { seed, invariant, reason, aimed } in sorted {
         let aimed = if *aimed { ", aimed = true" } else { "" };
-        let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
-        let invariant = quoted(invariant);
-        let reason = quoted(reason);
+        let invariant = toml_writer::string(invariant);
+        let reason = toml_writer::string(reason);
         let _ = writeln!(text, "  {{ seed = {seed}, invariant = {invariant}, reason = {reason}{aimed} }},");
     }
     text + "]\n"
-}
-
-/// Returns the entry to store for a run, if it failed in a way that a later build can reproduce or fix.
-pub fn of_run(record: &RunRecord) -> Option<StoredSeed> {
-    if matches!(record.verdict, Verdict::Pass | Verdict::Incomplete | Verdict::Vacuous | Verdict::Regression) {
-        return None;
-    }
-    let reason = record.reasons.first().map_or("", String::as_str);
-    // Prefer the violation named in the failure reason, because the scenario may expect other violations.
-    let named = record.violated().find(|result| is_reason(reason, &result.name));
-    let invariant = match (named.or(record.violated().next()), record.verdict) {
-        (Some(result), Verdict::Violated) => result.name.clone(),
-        (_, verdict) => verdict.name().to_owned(),
-    };
-    let reason: String = reason.lines().next().unwrap_or("").chars().take(REASON_CHARACTERS_MAX).collect();
-    Some(StoredSeed { seed: record.seed, invariant, reason })
 }
 
 #[cfg(test)]

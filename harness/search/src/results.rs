@@ -1,34 +1,10 @@
 //! One hash over the results of many runs.
 
-use ferret_reports::{RunRecord, Timeline};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_64;
+
+pub use crate::compat::results::{results_hash, slim};
 
 /// Returns a hash of `text` as 16 hexadecimal digits.
 pub fn text_hash(text: &str) -> String {
     format!("{:016x}", xxh3_64(text.as_bytes()))
-}
-
-/// Returns a hash of the results of all runs. It ignores the order of the runs and machine-specific data (wall time,
-/// paths), so a sweep has the same hash whether or not it is split into parts. It also ignores chart data, which is
-/// derived from the trace and so covered by the trace hash.
-pub fn results_hash<'a>(records: impl IntoIterator<Item = &'a RunRecord>) -> String {
-    let mut hashes: Vec<u128> = records.into_iter().map(record_hash).collect();
-    hashes.sort_unstable();
-    let bytes: Vec<u8> = hashes.into_iter().flat_map(u128::to_be_bytes).collect();
-    format!("{:032x}", xxh3_128(&bytes))
-}
-
-fn record_hash(record: &RunRecord) -> u128 {
-    let mut record = slim(record.clone());
-    record.wall_seconds = 0.0;
-    record.scenario.path.clear();
-    record.replay.clear();
-    xxh3_128(&serde_json::to_vec(&record).expect("a record is JSON"))
-}
-
-/// Removes the chart data (timeline and latency buckets), which is nearly all of a record's size.
-pub fn slim(mut record: RunRecord) -> RunRecord {
-    record.timeline = Timeline::default();
-    record.latency.buckets.clear();
-    record
 }

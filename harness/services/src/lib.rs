@@ -38,7 +38,6 @@ use self::{error::Error, options::Options};
 pub use self::{
     installation::{Installation, Kind, NotInstalled},
     server::scripts::{ScriptError, find_scripts},
-    stub::calls::is_secret_header,
 };
 
 /// The exit status of a command that could not do its work. For `query`, 1 means that there were rows.

@@ -12,6 +12,7 @@ use crate::cli::{
     },
     exit_status::Exit,
     files::{build_id, paths::DEFAULT_SCENARIO},
+    overview::with_overview,
     runner::{interrupt::Interrupt, simulate::Simulate},
     terminal::{
         escape::Printable,
@@ -22,49 +23,9 @@ use crate::cli::{
 
 const ABOUT: &str = "Tests whether services on RabbitMQ lose messages when nodes, networks, disks or processes fail.";
 
-const EXAMPLES: &str = "\
-Examples:
-  ferret demo --system                       find a double charge in a small system
-  ferret doctor                              what this machine can run, and remedies
-  ferret init                                create ferret.toml from a Compose file or a Procfile
-  ferret new orders                          create a scenario in orders.toml
-  ferret run orders.toml                     one scenario, with the seeds that it names
-  ferret run builtin:smoke                   built-in scenarios
-  ferret run scenarios/smoke                 all scenarios of a folder
-  ferret run my.toml --seed 7                one scenario, one seed: the same run every time
-  ferret run my.toml --seeds 1..100          a hundred seeds, 1 to 100
-  ferret run my.toml --broker rabbitmq       real RabbitMQ nodes, in virtual time
-  ferret explore shop.toml                   try every failure point of your application
-  ferret shrink my.toml --seed 7             reduce a failure to a minimal scenario
-  ferret replay my-7.repro.toml              reproduce a failure, or verify a fix
-  ferret explain target/ferret/latest        what happened to a message, and why
-  ferret diff RUN RUN                        where two runs diverge, and how metrics differ
-  ferret export RUN --format pcap            the packets, for Wireshark
-  ferret serve                               all runs so far, in a browser
-  ferret gate                                run a policy's checks and give one verdict
-  ferret live builtin:live                   run scenarios on real processes
-  ferret load --compare rabbitmq             compare the speed of two brokers
-  ferret hunt                                plant bugs, and see that each is caught
-  ferret check scenarios                     validate files without running them
-  ferret faults                              list the available faults, with examples
-  ferret schema > scenario.schema.json       completion and checks in your editor
-  ferret bench                               measure the simulator's speed
-  ferret completions bash                    shell completions
-  ferret man DIR                             manual pages
-  ferret judge history.edn                   is a recorded history linearizable?
-
-Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
-    0  pass                             99  a threshold was crossed
-    1  internal error                  100  an invariant was violated
-    2  wrong usage                     102  undecided
-    3  invalid scenario or policy      103  not deterministic
-    4  nothing selected                104  vacuous: a fault had no effect, or something
-    5  incomplete                           that must happen never did
-   10  worse than the baseline";
-
 #[derive(Debug, Parser)]
-#[command(name = "ferret", version, about = ABOUT, after_help = EXAMPLES, max_term_width = 100)]
-pub(super) struct Cli {
+#[command(name = "ferret", version, about = ABOUT, max_term_width = 100)]
+struct Cli {
     #[command(subcommand)]
     verb: CliCommand,
 }
@@ -98,6 +59,11 @@ enum CliCommand {
     Man(man::ManArgs),
     #[command(hide = true)]
     Node(live::NodeArgs),
+}
+
+/// Returns the definition of the command line.
+pub(super) fn command() -> Command {
+    with_overview(Cli::command())
 }
 
 /// Runs the command line `args` (the program's name first) and returns the exit code.
@@ -206,8 +172,8 @@ pub fn execute<S: Simulate>(
         CliCommand::Faults(_) => faults::faults(streams),
         CliCommand::Judge(args) => judge::judge(&args, interrupt, streams),
         CliCommand::Schema(args) => schema::schema(&args, streams),
-        CliCommand::Completions(args) => completions::completions(&args, Cli::command(), streams),
-        CliCommand::Man(args) => man::man(&args, Cli::command(), streams),
+        CliCommand::Completions(args) => completions::completions(&args, command(), streams),
+        CliCommand::Man(args) => man::man(&args, command(), streams),
         CliCommand::Bench(args) => bench::bench(&args, simulate, interrupt, streams),
     };
     for note in simulate.end_command() {
@@ -224,7 +190,7 @@ fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
         "path" | "paths" => argument.required(false).default_value(DEFAULT_SCENARIO),
         _ => argument,
     };
-    let mut command = Cli::command();
+    let mut command = command();
     if Path::new(DEFAULT_SCENARIO).is_file() {
         let takes_scenario = |verb: &Command| VERBS.contains(&verb.get_name());
         command =

@@ -8,6 +8,7 @@ pub(crate) mod dispatch;
 mod error;
 pub(crate) mod exit_status;
 mod files;
+mod overview;
 pub(crate) mod runner;
 mod terminal;
 
@@ -16,8 +17,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::CommandFactory;
-use dispatch::{Cli, execute};
+use dispatch::{command, execute};
 use exit_status::Exit;
 /// The old name of `RunOptions`, kept for compatibility.
 pub use ferret_engine::RunOptions as Request;
@@ -58,14 +58,14 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
     execute(std::env::args_os(), &Simulator::default(), &interrupt, &mut streams).into()
 }
 
-/// Returns the names of the subcommands, in the order of `ferret --help`.
+/// Returns the names of the subcommands that `ferret --help` lists.
 pub fn verbs() -> Vec<String> {
-    Cli::command().get_subcommands().filter(|verb| !verb.is_hide_set()).map(|verb| verb.get_name().to_owned()).collect()
+    command().get_subcommands().filter(|verb| !verb.is_hide_set()).map(|verb| verb.get_name().to_owned()).collect()
 }
 
 /// Returns the text of `ferret VERB --help`, or of `ferret --help` for `None`. Used by tests and documentation.
 pub fn help(verb: Option<&str>) -> String {
-    let mut command = Cli::command().term_width(100);
+    let mut command = command().term_width(100);
     command.build();
     let mut command = match verb {
         Some(verb) => command.find_subcommand(verb).expect("a verb of the command line").clone(),

@@ -27,7 +27,7 @@ fn run_with_body(body: &str) -> RunOutput {
 #[test]
 fn the_power_fails_while_a_full_segment_is_rolled() {
     let RunOutput { record, trace, .. } = run_with_body("64KiB");
-    assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
+    assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
     let cut = trace.iter().position(|event| event.kind == TraceKind::PowerLost).expect("the power fails");
     let since_change = trace[..cut].iter().rev().take_while(|event| event.kind != TraceKind::DiskName);
     assert!(since_change.filter(|event| event.kind == TraceKind::DiskSynced).count() <= 3);
@@ -36,6 +36,6 @@ fn the_power_fails_while_a_full_segment_is_rolled() {
 #[test]
 fn without_a_file_change_the_fault_has_no_effect() {
     let RunOutput { record, trace, .. } = run_with_body("100B");
-    assert_eq!(record.verdict, Verdict::Vacuous, "{:?}", record.reasons);
+    assert_eq!(record.verdict(), Verdict::Vacuous, "{:?}", record.reason_texts());
     assert!(trace.iter().all(|event| event.kind != TraceKind::PowerLost));
 }

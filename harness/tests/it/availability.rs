@@ -2,7 +2,10 @@
 
 use ferret_engine::RunOutput;
 use ferret_model::Scenario;
-use ferret_reports::{Verdict, lock_overlaps, render_junit, render_markdown};
+use ferret_reports::{
+    Verdict,
+    internal::{lock_overlaps, render_junit, render_markdown},
+};
 
 use super::fixture;
 
@@ -42,18 +45,18 @@ thresholds = {{ {threshold} }}
     ))
 }
 
-fn crossed_threshold(output: &RunOutput) -> &str {
+fn crossed_threshold(output: &RunOutput) -> String {
     let record = &output.record;
-    assert_eq!(record.verdict, Verdict::Threshold, "{:?}", record.reasons);
-    let [reason] = &record.reasons[..] else { panic!("one limit was crossed: {:?}", record.reasons) };
+    assert_eq!(record.verdict(), Verdict::Threshold, "{:?}", record.reason_texts());
+    let [reason] = &record.reason_texts()[..] else { panic!("one limit was crossed: {:?}", record.reason_texts()) };
     // The Markdown and JUnit reports must name the queue too.
     for rendered in [
-        render_markdown(std::slice::from_ref(record), &Default::default(), record.verdict),
+        render_markdown(std::slice::from_ref(record), &Default::default(), record.verdict()),
         render_junit(std::slice::from_ref(record), &Default::default()),
     ] {
         assert!(rendered.contains("(queue small)") || rendered.contains("\\(queue small\\)"), "{rendered}");
     }
-    reason
+    reason.clone()
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use warren::platform::Chaos;
 
 use crate::{fixture, fixture::TestScenario};
@@ -32,7 +33,7 @@ fn the_seed_determines_which_chaos_points_fire() {
     assert_eq!(first.chaos.len(), Chaos::ALL.len());
     assert!(fired(&first).values().filter(|fired| **fired > 0).count() >= 8, "{:?}", fired(&first));
     assert!(first.chaos.iter().all(|point| point.fired <= point.asked));
-    assert_eq!(first.verdict, Verdict::Pass, "{:?}", first.reasons);
+    assert_eq!(first.verdict(), Verdict::Pass, "{:?}", first.reason_texts());
 }
 
 #[test]
@@ -54,7 +55,7 @@ fn every_chaos_point_fires_in_the_hunt_scenarios_without_a_violation() {
     // Scenarios with the highest chaos level run first, so one run is usually enough.
     for (seed, scenario) in (1..=3).flat_map(|seed| scenarios.iter().map(move |scenario| (seed, scenario))) {
         let record = fixture::run(scenario, seed).record;
-        assert_eq!(record.verdict, Verdict::Pass, "{} seed {seed}: {:?}", scenario.name, record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{} seed {seed}: {:?}", scenario.name, record.reason_texts());
         fired(&record).into_iter().for_each(|(point, fired)| *total.entry(point).or_default() += fired);
         if total.values().all(|fired| *fired > 0) {
             break;

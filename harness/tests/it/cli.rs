@@ -14,7 +14,7 @@ use std::{
 
 use ferret::{
     cli,
-    cli::{Interrupt, Streams, Style, exit},
+    cli::{Interrupt, exit},
     internal::{RunRequest, Simulate, Simulated},
 };
 use ferret_bridge::internal::SupportError;
@@ -24,9 +24,10 @@ use ferret_events::{
     simulation::{LogLine, MachineId},
 };
 use ferret_model::Scenario;
+use ferret_record::{FaultRecord, InvariantResult, RunRecord};
 use ferret_reports::{
-    FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, RunRecord,
-    ScenarioInfo, SometimesResult, Timeline, Verdict, WitnessEvent, WitnessKind,
+    InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, ScenarioInfo, SometimesResult, Timeline,
+    Verdict, WitnessEvent, WitnessKind,
 };
 use ferret_run::Bare;
 use tempfile::TempDir;
@@ -113,7 +114,7 @@ impl Simulate for FakeSimulator {
             && bad == seed
             && (options.sabotage.is_some() || !self.planted)
         {
-            record.verdict = verdict;
+            record.reasons = vec![ferret_record::Reason::Untyped { verdict, text: String::new() }];
             if verdict == Verdict::Violated {
                 violate(&mut record);
             }
@@ -129,7 +130,7 @@ impl Simulate for FakeSimulator {
         if let Some(interrupt) = &self.interrupted {
             interrupt.ask();
             assert!(stop.load(Ordering::SeqCst), "the stop flag is set");
-            record.verdict = Verdict::Incomplete;
+            record.reasons = vec![ferret_record::Reason::Stopped];
         }
         let mut trace = Vec::new();
         if options.record_trace {
@@ -176,6 +177,7 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         unit: unit.to_owned(),
         lost: None,
         explanation: None,
+        finding: Default::default(),
         witness: Vec::new(),
     };
     RunRecord {
@@ -194,7 +196,7 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         trace_hash: format!("{seed:016x}"),
         trace_events: 4,
         replay: format!("ferret run scenario.toml --seed {seed}"),
-        verdict: Verdict::Pass,
+        selected_rabbitmq: ferret_engine::blank_record(scenario, seed, &Default::default()).selected_rabbitmq,
         reasons: Vec::new(),
         invariants: vec![
             invariant("no-confirmed-loss", "confirmed messages", 1200),
@@ -213,7 +215,7 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
             nodes: vec!["n2".to_owned()],
             effect: "dropped 1,204 packets".to_owned(),
             bit: true,
-            may_miss: false,
+            ..FaultRecord::default()
         }],
         sometimes: Vec::new(),
         thresholds: Vec::new(),
@@ -233,7 +235,7 @@ fn violate(record: &mut RunRecord) {
     result.verdict = InvariantVerdict::Violated;
     result.lost = Some("399 confirmed messages were lost".to_owned());
     result.explanation = Some(explanation.to_owned());
-    record.reasons = vec![result.reason()];
+    record.reasons = vec![ferret_record::Reason::Violated { invariant: result.name.clone() }];
     let event =
         |at_ns, who: &str, kind, what: &str| WitnessEvent { at_ns, who: who.to_owned(), kind, what: what.to_owned() };
     result.witness = vec![
@@ -315,7 +317,7 @@ fn a_run_leaves_its_record_its_history_and_its_reports() {
     assert_eq!(call.code, 0);
     let text = |path: &str| fs::read_to_string(call.out_folder.join(path)).expect(path);
     let record: RunRecord = serde_json::from_str(&text("first/seed-9/run.json")).expect("run.json is a record");
-    assert_eq!((record.seed, record.verdict), (9, Verdict::Pass));
+    assert_eq!((record.seed, record.verdict()), (9, Verdict::Pass));
     for (file, holds) in [
         ("report.html", "<html"),
         ("first/seed-9/report.html", "<html"),

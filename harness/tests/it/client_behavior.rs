@@ -12,7 +12,7 @@ use super::fixture::{SECOND, TestScenario, parse, run};
 
 fn play(clients: &'static str) -> RunOutput {
     let output = TestScenario { clients, expect: "invariants = [\"all\"]", ..TestScenario::default() }.run();
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     output
 }
 
@@ -57,7 +57,7 @@ fn high_priorities_reach_a_quorum_queue_only_if_the_scenario_names_the_invariant
                        [[publishers]]\nname = \"high\"\nqueue = \"orders\"\nrate = 30\npriority = 9\n\
                        [[consumers]]\nname = \"con\"\nqueue = \"orders\"\nprefetch = 1\nwork = \"20ms\"";
         let record = TestScenario { run: "duration = \"2s\"", clients, expect, ..TestScenario::default() }.run().record;
-        assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
         record.invariants.iter().find(|result| result.name == "quorum-priority").map_or(0, |result| result.checked)
     };
     assert!(checked("invariants = [\"quorum-priority\"]") > 50);
@@ -83,7 +83,7 @@ fn a_close_is_detected_at_once_and_a_vanished_client_by_heartbeat() {
             &format!("prefetch = 20\nwork = \"20ms\"\nleave-every = \"3s\"\nleave = \"{leave}\""),
         );
         let output = run(&parse(&text), 1);
-        assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+        assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
         output
     };
     let close = leaving("close");
@@ -114,7 +114,7 @@ fn a_forwarded_message_is_published_on_the_channel_that_it_came_on_and_acked_onc
         .replace("name = \"orders\"\n", "name = \"orders\"\n[[queues]]\nname = \"done\"\n");
     let text = text.replace("prefetch = 20", "prefetch = 20\nforward = \"done\"");
     let output = run(&parse(&text), 1);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     let events = &output.history.events;
     let taking: BTreeSet<_> = events
         .iter()
@@ -203,8 +203,8 @@ fn a_consumer_timeout_closes_the_channel_and_is_reported() {
                        [[consumers]]\nname = \"con\"\nqueue = \"orders\"\nwork = \"WORK\"";
         let text = TestScenario { clients, ..TestScenario::default() }.text().replace("WORK", work);
         let output = run(&parse(&text.replace("nodes = 3", "nodes = 3\nconsumer-timeout = \"1s\"")), 1);
-        assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
-        ferret_reports::remarks(&output.record)
+        assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
+        ferret_reports::internal::remarks(&output.record)
     };
     assert!(remarks_for("3s").is_some_and(|remarks| remarks.contains("closed by the consumer timeout")));
     assert_eq!(remarks_for("300ms"), None);
@@ -218,7 +218,7 @@ fn a_node_that_missed_a_redeclare_finds_the_new_queue() {
                     leave = 'vanish' }]";
     let text = text.replace(r#""5s", requests = ["delete"]"#, r#""5s", requests = ["purge"]"#);
     let output = run(&parse(&text.replace("\nadmins =", &format!("\n{consumer}\nadmins ="))), 1);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     assert_eq!(count(&output, |kind| matches!(kind, EventKind::ChangeAsked { change: Change::Purge { .. }, .. })), 1);
     assert_eq!(
         count(&output, |kind| matches!(kind, EventKind::ChangeAnswered { outcome: ChangeOutcome::Refused, .. })),

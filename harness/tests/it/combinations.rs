@@ -131,7 +131,7 @@ consumers = [
     let scenario = parse(text);
     assert_eq!(parse(&scenario.to_toml()).consumers, scenario.consumers);
     let output = run(&scenario, 1);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     let events = || output.history.events.iter().map(|event| &event.kind);
     let settles = || {
         events().filter_map(|kind| match *kind {

@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_engine::RunOutput;
 use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::application::ProcessFault;
-use ferret_reports::{FaultRecord, Verdict};
+use ferret_record::FaultRecord;
+use ferret_reports::Verdict;
 use ferret_run::faults::{CATALOGUE, TRIGGERS};
 use warren::platform::NodeId;
 
-use super::fixture::{SECOND, TestScenario, began, confirms, down_intervals, ended, fault, leader, parse, reconnected};
+use super::fixture::{
+    SECOND, TestScenario, assert_passed, began, confirms, down_intervals, ended, fault, leader, parse, reconnected,
+};
 
 /// Returns the run's only fault, asserting that it had an effect and that its texts start with `description` and
 /// `effect`.
@@ -18,10 +21,6 @@ fn assert_effect<'a>(output: &'a RunOutput, description: &str, effect: &str) -> 
     assert!(fault.description.starts_with(description), "{fault:?}");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
     fault
-}
-
-fn assert_passed(output: &RunOutput) {
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
 fn scenario_of(steps: &str) -> String {
@@ -423,7 +422,7 @@ fn wall_clock_jumps_and_freezes_are_tolerated() {
         let output = TestScenario::with_steps(step).run();
         let (fault, ..) = fault(&output);
         assert!(fault.bit && fault.effect.starts_with("skewed "), "{fault:?}");
-        assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+        assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     }
 }
 

@@ -5,7 +5,8 @@ use std::{sync::atomic::AtomicBool, time::Duration};
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
+use ferret_record::{InvariantResult, RunRecord};
+use ferret_reports::{InvariantVerdict, Verdict};
 
 use super::{fixture, fixture::TestScenario};
 
@@ -38,7 +39,7 @@ fn assert_bug_detected(name: &str) {
     let shorter = text.replace("[run]", "[run]\nliveness = \"5s\"");
     let bad = fixture::parse(&shorter);
     let output = fixture::run(&bad, 1);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     assert_eq!(output.record.sabotage.as_deref(), Some(name));
     for expected in &bad.expect.violated {
         let result = invariant(&output, expected.name());
@@ -50,8 +51,8 @@ fn assert_bug_detected(name: &str) {
     let violated: Vec<&InvariantResult> =
         good.record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
     assert!(violated.is_empty(), "{violated:?}");
-    assert_eq!(good.record.verdict, Verdict::Vacuous, "the expected violation is reported as missing");
-    assert!(good.record.reasons.iter().all(|reason| reason.ends_with("should have been violated, and was not")));
+    assert_eq!(good.record.verdict(), Verdict::Vacuous, "the expected violation is reported as missing");
+    assert!(good.record.reason_texts().iter().all(|reason| reason.ends_with("should have been violated, and was not")));
 }
 
 #[test]
@@ -84,8 +85,8 @@ fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
     let stop = AtomicBool::new(true);
     let progress = Progress::default();
     let output = ferret_run::internal::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
-    assert_eq!(output.record.verdict.exit_code(), 5);
-    assert_eq!(output.record.reasons, ["the run was stopped before its end"]);
+    assert_eq!(output.record.verdict().exit_code(), 5);
+    assert_eq!(output.record.reason_texts(), ["the run was stopped before its end"]);
     let fault = &output.record.faults[0];
     assert_eq!((fault.bit, fault.effect.as_str()), (false, "the run ended before this step began"));
     assert!(matches!(output.history.events.last(), Some(event) if event.kind == EventKind::Ended));
@@ -102,7 +103,7 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     let mut scenario = play.scenario();
     scenario.run.drain = Duration::ZERO;
     let output = fixture::run(&scenario, 1);
-    assert_eq!(output.record.verdict.exit_code(), 102, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict().exit_code(), 102, "{:?}", output.record.reason_texts());
     let liveness = invariant(&output, "liveness");
     assert_eq!(liveness.verdict, InvariantVerdict::Undecided);
     assert!(liveness.explanation.as_deref().is_some_and(|reason| reason.contains("drain")), "{liveness:?}");
@@ -134,7 +135,7 @@ fn a_drain_continues_while_delayed_messages_arrive() {
         ..TestScenario::default()
     };
     let output = play.run();
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -145,10 +146,10 @@ fn a_crossed_threshold_fails_the_run_with_its_measure() {
         ..TestScenario::default()
     };
     let output = play.run();
-    assert_eq!(output.record.verdict.exit_code(), 99);
+    assert_eq!(output.record.verdict().exit_code(), 99);
     let [threshold] = &output.record.thresholds[..] else { panic!("one threshold was asked for") };
     let measured = threshold.measured.as_deref().expect("messages were confirmed");
-    assert_eq!(output.record.reasons, [format!("confirm.p50 is {measured}, not < 1ms")]);
+    assert_eq!(output.record.reason_texts(), [format!("confirm.p50 is {measured}, not < 1ms")]);
 }
 
 #[test]
@@ -157,8 +158,8 @@ fn a_required_invariant_with_nothing_to_check_fails_the_run() {
     let play = TestScenario { expect: "invariants = [\"durability\"]", ..TestScenario::default() };
     let output = play.run();
     assert_eq!(invariant(&output, "durability").verdict, InvariantVerdict::Vacuous);
-    assert_eq!(output.record.verdict.exit_code(), 104);
-    assert_eq!(output.record.reasons, ["durability had nothing to check"]);
+    assert_eq!(output.record.verdict().exit_code(), 104);
+    assert_eq!(output.record.reason_texts(), ["durability had nothing to check"]);
 }
 
 #[test]

@@ -2,18 +2,17 @@
 
 mod exported;
 mod log_entries;
+mod subjects;
 
 use std::{
-    ffi::OsString,
     fs,
     io::{Read as _, Write as _},
-    path::Path,
     sync::{Mutex, atomic::AtomicBool},
 };
 
 use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::{RunRequest, Simulate, Simulated, execute},
+    cli::exit,
+    internal::{RunRequest, Simulate, Simulated},
 };
 use ferret_check::Invariant;
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
@@ -23,7 +22,8 @@ use ferret_events::{
 };
 use ferret_explain::internal::Narrator;
 use ferret_model::Scenario;
-use ferret_reports::{ChaosRecord, FaultRecord, InvariantVerdict, RunRecord, SometimesResult, ThresholdResult};
+use ferret_record::{FaultRecord, RunRecord};
+use ferret_reports::{ChaosRecord, InvariantVerdict, SometimesResult, ThresholdResult};
 use ferret_run::Bare;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use tempfile::TempDir;
@@ -31,6 +31,8 @@ use warren::{
     platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term},
     queue::Reason,
 };
+
+use crate::in_process::{capture, path_str};
 
 const SCENARIO: &str = r#"version = 1
 name = "told"
@@ -79,7 +81,7 @@ fn build_record(scenario: &Scenario, seed: u64, history: &History) -> RunRecord 
         nodes: vec!["n1".into()],
         effect: "n1 lost 212 unsynced bytes".into(),
         bit: true,
-        may_miss: false,
+        ..FaultRecord::default()
     };
     let faults = if history.faults.is_empty() { Vec::new() } else { vec![fault] };
     let raw = RawRun { history: history.clone(), faults, roles: client_roles(&scenario), ..RawRun::default() };
@@ -259,21 +261,8 @@ impl SavedRuns {
 }
 
 fn call(verb: &str, args: &[&str], script: &CannedHistories) -> (u8, String) {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        let verb = ["ferret", verb];
-        let args = verb.iter().chain(args).map(OsString::from);
-        execute(args, script, &Interrupt::default(), &mut streams).code()
-    };
-    (code, String::from_utf8_lossy(&out).into_owned() + &String::from_utf8_lossy(&err))
-}
-
-fn path_str(path: &Path) -> &str {
-    path.to_str().expect("a plain name")
+    let output = capture([verb].iter().chain(args), script);
+    (output.code, output.out_text() + &output.err)
 }
 
 #[test]
@@ -368,6 +357,7 @@ fn a_witness_without_a_message_explains_its_publishers_last_one() {
 fn a_metadata_violation_omits_messages_and_queue_steps() {
     let mut builder = HistoryBuilder::new();
     builder.0.faults = vec!["let n2 vote in orders".into(), "let n3 join the cluster".into()];
+    builder.0.conditions.operated_queues.insert(0, "orders".into());
     let elected = || Observation::BecameLeader { group: GroupId::META, term: Term(1) };
     builder.begin().node(400, 1, Observation::GroupOpened { group: GroupId::META, queue: "meta".into() });
     builder.node(500, 1, elected());
@@ -388,7 +378,12 @@ fn every_crossed_threshold_is_explained() {
     let runs = SavedRuns::of(vec![delivery()]);
     let file = runs.folder.path().join("run-1/told/seed-1/run.json");
     let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
-    record.reasons = vec!["confirm.p99 is 2s, not < 1s".into(), "disk.max is 9 MiB, not < 8MiB".into()];
+    record.reasons = ["confirm.p99 is 2s, not < 1s", "disk.max is 9 MiB, not < 8MiB"]
+        .map(|text| ferret_record::Reason::Untyped {
+            verdict: ferret_record::Verdict::Threshold,
+            text: text.to_owned(),
+        })
+        .into();
     fs::write(&file, serde_json::to_vec(&record).expect("it is JSON")).expect("it is written");
     let (_, output) = runs.call("explain", &["run-1"], &[]);
     assert!(output.contains("confirm.p99 is 2s") && output.contains("Also, disk.max is 9 MiB"), "{output}");

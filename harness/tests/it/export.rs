@@ -5,18 +5,13 @@ mod metrics;
 mod packets;
 mod trace;
 
-use std::{
-    ffi::OsString,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
-use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::{Simulator, execute},
-};
-use ferret_reports::RunRecord;
+use ferret::{cli::exit, internal::Simulator};
+use ferret_record::RunRecord;
 use tempfile::TempDir;
+
+use crate::in_process::{capture, path_str};
 
 /// A two-second scenario with packet loss, packet duplication, a partition and a kill.
 const FAULTY_SCENARIO: &str = r#"
@@ -48,16 +43,8 @@ steps = [
 
 /// Runs `ferret ARGS` in-process and returns the exit code, stdout and stderr.
 fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
-    };
-    (code, out, String::from_utf8_lossy(&err).into_owned())
+    let output = capture(args, &Simulator::default());
+    (output.code, output.out, output.err)
 }
 
 /// A temporary directory with a scenario and the results of running it.
@@ -101,8 +88,4 @@ impl RunFixture {
         assert!(err.starts_with("wrote "), "{err}");
         fs::read(out).expect("it is written")
     }
-}
-
-fn path_str(path: &Path) -> &str {
-    path.to_str().expect("the folder's name is text")
 }

@@ -1,7 +1,8 @@
 //! Tests the recorded and the observable effect of each timeline action, and that a fault without effect is reported.
 
 use ferret_events::EventKind;
-use ferret_reports::{FaultRecord, Verdict};
+use ferret_record::FaultRecord;
+use ferret_reports::Verdict;
 
 use super::fixture::{
     SECOND, TestScenario, began, confirms, connected, down_intervals, ended, fault, leader, reconnected,
@@ -28,7 +29,7 @@ fn an_isolated_leader_loses_the_queue_to_the_others() {
     assert_eq!((&fault.nodes[..], ended - began), (&[old.to_owned()][..], 3 * SECOND));
     assert_effect(fault, "dropped ");
     assert_ne!(leader(&output, ended), old);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -190,7 +191,7 @@ fn a_restart_ends_the_kill_that_it_undoes() {
     assert_eq!(ended(kill), began(restart));
     assert_eq!((restart.description.as_str(), restart.effect.as_str()), ("restart n3", "started 1 node"));
     assert_eq!(down_intervals(&output, "n3"), [(began(kill), began(restart), "killed")]);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -234,14 +235,14 @@ fn a_fault_without_effect_fails_the_run_and_is_named() {
         effects,
         [
             (true, "ended 1 process"),
-            (false, "nothing: no fault was active and no node was down"),
+            (false, "no fault was active and no node was down"),
             (false, "n1 was running already"),
             (false, "n3 was down already"),
             (false, "n3 was down"),
-            (false, "nothing: no disk operation ran during the fault"),
-            (false, "nothing: no connection was established"),
-            (false, "nothing: no packet was sent on the affected links"),
-            (false, "nothing: no packet was sent on the affected links"),
+            (false, "no disk operation ran during the fault"),
+            (false, "no connection was established"),
+            (false, "no packet was sent on the affected links"),
+            (false, "no packet was sent on the affected links"),
         ]
     );
     assert_eq!(
@@ -249,12 +250,12 @@ fn a_fault_without_effect_fails_the_run_and_is_named() {
         [(began(&faults[0]), ended(&faults[0]), "killed")],
         "the other kill is void"
     );
-    assert_eq!(output.record.verdict.exit_code(), 104);
-    assert_eq!(output.record.reasons.len(), 8);
+    assert_eq!(output.record.verdict().exit_code(), 104);
+    assert_eq!(output.record.reason_texts().len(), 8);
     assert!(
         output
             .record
-            .reasons
+            .reason_texts()
             .contains(&format!("step 3 (restart, line {}) had no effect: n1 was running already", faults[2].line))
     );
 }
@@ -265,7 +266,7 @@ fn a_fault_that_may_miss_does_not_fail_the_run() {
     let steps: &'static str = WITHOUT_EFFECT.replace("MISS", "may-miss = true").leak();
     let output = TestScenario::with_steps(steps).run();
     assert_eq!(output.record.faults.iter().filter(|fault| !fault.bit).count(), 8);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -278,10 +279,7 @@ fn a_stall_covered_by_another_has_no_effect() {
     .run();
     let [first, second] = &output.record.faults[..] else { panic!("two steps") };
     assert_effect(first, "held ");
-    assert_eq!(
-        (second.bit, second.effect.as_str()),
-        (false, "nothing: another fault masked it for its whole duration")
-    );
+    assert_eq!((second.bit, second.effect.as_str()), (false, "another fault masked it for its whole duration"));
 }
 
 #[test]
@@ -295,7 +293,7 @@ fn a_disk_stays_stalled_when_another_fault_on_it_ends() {
     .run();
     let [first, slow, second] = &output.record.faults[..] else { panic!("three steps") };
     assert_effect(first, "held ");
-    assert_eq!((slow.bit, slow.effect.as_str()), (false, "nothing: another fault masked it for its whole duration"));
+    assert_eq!((slow.bit, slow.effect.as_str()), (false, "another fault masked it for its whole duration"));
     assert_effect(second, "held ");
     assert_eq!(confirms(&output, "pub", began(first) + SECOND / 50, ended(second)), 0);
 }
@@ -361,7 +359,7 @@ fn a_step_waits_for_its_leader_and_does_not_hold_up_the_next() {
     assert_eq!(began(restart) - began(kill), 2 * SECOND);
     assert!(began(pause) > began(restart), "it waited for a leader");
     assert_effect(pause, "held ");
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -375,5 +373,5 @@ fn a_step_whose_leader_never_comes_had_no_effect() {
     let missed = &output.record.faults[1];
     assert_eq!((missed.bit, missed.began_ns), (false, None));
     assert_eq!(missed.effect, "the run ended before this step began: orders had no leader");
-    assert_eq!(output.record.verdict, Verdict::Vacuous);
+    assert_eq!(output.record.verdict(), Verdict::Vacuous);
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicBool;
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{EventKind, Nanos, PublishOutcome};
 use ferret_model::Scenario;
-use ferret_reports::{ConnectionSpan, FaultRecord};
+use ferret_record::FaultRecord;
+use ferret_reports::{ConnectionSpan, Verdict};
 
 pub const SECOND: u64 = 1_000_000_000;
 
@@ -138,4 +139,9 @@ pub fn leader(output: &RunOutput, at: u64) -> &str {
 pub fn down_intervals<'a>(output: &'a RunOutput, node: &str) -> Vec<(u64, u64, &'a str)> {
     let spans = output.record.timeline.down.iter().filter(|span| span.node == node);
     spans.map(|span| (span.from_ns, span.to_ns.expect("every node is up at the end"), span.how.as_str())).collect()
+}
+
+#[track_caller]
+pub fn assert_passed(output: &RunOutput) {
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }

@@ -27,8 +27,8 @@ fn queued_messages_count_toward_memory_and_disk() {
     let memory = growth.memory_max_bytes.expect("it was measured");
     assert!((held..2 * held).contains(&memory) && growth.memory_max_node.starts_with('n'), "{growth:?}");
     assert!(growth.disk_max_bytes >= held, "{growth:?}");
-    assert_eq!(output.record.verdict, Verdict::Threshold, "{:?}", output.record.reasons);
-    assert_eq!(output.record.reasons.len(), 2, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Threshold, "{:?}", output.record.reason_texts());
+    assert_eq!(output.record.reason_texts().len(), 2, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn queued_messages_count_toward_memory_and_disk() {
 fn consumed_messages_leave_memory() {
     let (output, growth) = measure_growth(WITH_CONSUMER);
     assert!(growth.memory_max_bytes.is_some_and(|bytes| bytes < 400 << 10), "{growth:?}");
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 /// Runs a scenario that fans out 80 messages of 100 KiB to six queues within one second.
@@ -71,5 +71,5 @@ fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
     assert!(stopped(&limited) && !stopped(&unlimited));
     let held = |output: &RunOutput| output.record.growth.as_ref().and_then(|growth| growth.memory_max_bytes);
     assert!(held(&limited) < Some(3 << 20) && held(&unlimited) > Some(6 << 20));
-    assert_eq!(limited.record.verdict, Verdict::Pass, "{:?}", limited.record.reasons);
+    assert_eq!(limited.record.verdict(), Verdict::Pass, "{:?}", limited.record.reason_texts());
 }

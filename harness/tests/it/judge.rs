@@ -17,6 +17,8 @@ use ferret_run::Bare;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::in_process::capture;
+
 /// A simulator stub, because `ferret judge` never simulates.
 struct NoSimulator;
 
@@ -38,14 +40,8 @@ impl Simulate for NoSimulator {
 
 /// Runs the command line in-process and returns the exit code, stdout and stderr.
 fn run_cli(arguments: &[OsString]) -> (u8, String, String) {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let mut streams =
-        Streams { out: &mut out, err: &mut err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-    let line = ["ferret".into()].into_iter().chain(arguments.iter().cloned());
-    let code = execute(line, &NoSimulator, &Interrupt::default(), &mut streams).code();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-    (code, text(out), text(err))
+    let output = capture(arguments, &NoSimulator);
+    (output.code, output.out_text(), output.err)
 }
 
 /// Runs `ferret judge` on `history`. Returns the exit code, stdout and stderr, with the temporary directory removed

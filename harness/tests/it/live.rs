@@ -19,7 +19,7 @@ use amq_protocol::{protocol::BasicProperties, types::FieldTable};
 use ferret::cli::exit;
 use ferret_events::PublishOutcome;
 use ferret_model::QueueKind;
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 use ferret_workload::{
     link::{LinkEvent, LinkSetup, Route},
     native::{NativeLink, Request},

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ferret_engine::RunOutput;
 use ferret_events::{EventKind, Settle};
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
+use ferret_record::InvariantResult;
+use ferret_reports::{InvariantVerdict, Verdict};
 use warren::platform::Sabotage;
 
 use super::{fixture, fixture::TestScenario};
@@ -73,7 +74,7 @@ fn every_locker_gets_the_lock_and_returns_it() {
     let lapin = "duration = \"8s\"\nclient = \"lapin\"";
     for (run, clients) in [(native, GETTERS), (native, CONSUMERS), (lapin, GETTERS), (lapin, CONSUMERS)] {
         let output = TestScenario { run, clients, ..TestScenario::default() }.run();
-        assert_eq!(output.record.verdict, Verdict::Pass, "{run} {clients}: {:?}", output.record.reasons);
+        assert_eq!(output.record.verdict(), Verdict::Pass, "{run} {clients}: {:?}", output.record.reason_texts());
         let lock = result_of(&output, "lock");
         assert!(lock.required && lock.checked > 15, "{run} {clients}: {lock:?}");
         assert_eq!(lock.explanation, None, "no holder was isolated");

@@ -7,7 +7,8 @@ use ferret::cli::exit;
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{Event, EventKind, History, Nanos};
-use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
+use ferret_record::InvariantResult;
+use ferret_reports::{InvariantVerdict, Verdict};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
@@ -68,7 +69,7 @@ fn violated(history: &History) -> Vec<String> {
 fn pruning_changes_no_verdict_or_metric() {
     let whole = run(120, None, None);
     let long = run(120, Some(HOLD), None);
-    assert_eq!(whole.record.verdict, Verdict::Pass, "{:?}", whole.record.reasons);
+    assert_eq!(whole.record.verdict(), Verdict::Pass, "{:?}", whole.record.reason_texts());
     let all = whole.history.events.len();
     let left = long.history.events.len();
     let forgotten = &long.history.forgotten;
@@ -77,7 +78,7 @@ fn pruning_changes_no_verdict_or_metric() {
     assert!(left * 8 < all, "{left} of {all} events are left");
     let whole = whole.record;
     let long = long.record;
-    assert_eq!((whole.verdict, &whole.trace_hash), (long.verdict, &long.trace_hash));
+    assert_eq!((whole.verdict(), &whole.trace_hash), (long.verdict(), &long.trace_hash));
     assert_eq!(verdicts(&whole.invariants), verdicts(&long.invariants));
     for (whole, long) in whole.invariants.iter().zip(&long.invariants) {
         // Checks that run only at channel close or after the liveness bound do not count pruned events.
@@ -94,7 +95,7 @@ fn an_early_violation_is_kept_and_pruning_continues() {
     for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::SkipSync] {
         let whole = run(100, None, Some(bug));
         let long = run(100, Some(HOLD), Some(bug));
-        assert_eq!(whole.record.verdict, Verdict::Violated, "{bug:?}");
+        assert_eq!(whole.record.verdict(), Verdict::Violated, "{bug:?}");
         let names = |output: &RunOutput| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
         assert_eq!(names(&whole), names(&long), "{bug:?}");
         assert!(long.history.events.len() * 3 < whole.history.events.len(), "{bug:?}");

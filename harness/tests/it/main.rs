@@ -18,6 +18,7 @@ mod fixture;
 mod gate;
 mod generated_docs;
 mod growth;
+mod in_process;
 mod init;
 mod installed;
 mod judge;

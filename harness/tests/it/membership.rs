@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use ferret_engine::{RunOptions, RunOutput};
 use ferret_events::EventKind;
 use ferret_model::{Action, Scenario, Target};
-use ferret_reports::{FaultRecord, Verdict};
+use ferret_record::FaultRecord;
+use ferret_reports::Verdict;
 use warren::platform::{GroupId, NodeId, Observation, Sabotage};
 
-use super::fixture::{SECOND, began, ended, leader, parse};
+use super::fixture::{SECOND, assert_passed, began, ended, leader, parse};
 
 const ORDERS: GroupId = GroupId(2);
 
@@ -46,10 +47,6 @@ steps = [{steps}]
 
 fn play(size: u64, steps: &str) -> RunOutput {
     super::fixture::run(&parse(&scenario_text(size, steps)), 1)
-}
-
-fn assert_passed(output: &RunOutput) {
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
 /// Returns the first fault of `kind`, asserting that it had an effect whose description starts with `effect`.
@@ -143,7 +140,7 @@ fn a_request_that_the_cluster_refuses_had_no_effect_and_says_why() {
         let output = play(size, &format!(r#"{{ at = "1s", {step} }}"#));
         let [fault] = &output.record.faults[..] else { panic!("the timeline has one step") };
         assert!(!fault.bit && fault.effect.contains(why), "{step}: {fault:?}");
-        assert_eq!(output.record.verdict, Verdict::Vacuous, "a step without effect fails the run");
+        assert_eq!(output.record.verdict(), Verdict::Vacuous, "a step without effect fails the run");
     }
 }
 
@@ -330,7 +327,7 @@ fn planted_membership_bugs_are_caught_without_false_positives() {
                 &false.into(),
                 &ferret_engine::progress::Progress::default(),
             );
-            output.record.verdict == Verdict::Violated
+            output.record.verdict() == Verdict::Violated
         };
         assert!(!violated(None, 1), "{name}");
         for bug in bugs {

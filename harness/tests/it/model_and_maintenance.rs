@@ -4,7 +4,8 @@ use std::sync::atomic::AtomicBool;
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use ferret_run::internal::run;
 use warren::platform::Sabotage;
 
@@ -24,9 +25,9 @@ fn simulate(rest: &str, options: RunOptions) -> RunRecord {
 fn assert_passes_but_catches(rest: &str, invariant: &str, bugs: &[Sabotage]) {
     let rest = format!("{rest}\nexpect.invariants = ['{invariant}']");
     let correct = simulate(&rest, RunOptions::default());
-    assert_eq!(correct.verdict, Verdict::Pass, "{:?}", correct.reasons);
+    assert_eq!(correct.verdict(), Verdict::Pass, "{:?}", correct.reason_texts());
     for &bug in bugs {
-        let reasons = simulate(&rest, RunOptions { sabotage: Some(bug), ..RunOptions::default() }).reasons;
+        let reasons = simulate(&rest, RunOptions { sabotage: Some(bug), ..RunOptions::default() }).reason_texts();
         assert!(reasons.iter().any(|it| it.contains(&format!("{invariant} is violated"))), "{bug:?}: {reasons:?}");
     }
 }
@@ -48,18 +49,18 @@ fn a_drained_node_closes_its_connections_and_serves_again_afterwards() {
     let rest = "run.duration = '9s'\ntimeline.steps = [{ at = '1s', drain = { node = 'leader:q' }, for = '7s' }]";
     assert_passes_but_catches(rest, "graceful-drain", &[Sabotage::DrainKeepsClients]);
     let pruned = RunOptions { hold: Some(300), sabotage: Some(Sabotage::DrainKeepsClients), ..RunOptions::default() };
-    assert_eq!(simulate(rest, pruned).verdict, Verdict::Undecided);
+    assert_eq!(simulate(rest, pruned).verdict(), Verdict::Undecided);
 }
 
 #[test]
 fn a_run_ends_early_unless_a_stall_could_still_show() {
     let rest = "run.duration = '3s'\nconsumers = [{ name = 'c', queue = 'q' }]";
     let healthy = simulate(rest, RunOptions::default());
-    assert!(healthy.verdict == Verdict::Pass && healthy.virtual_seconds < 5.0, "{healthy:?}");
+    assert!(healthy.verdict() == Verdict::Pass && healthy.virtual_seconds < 5.0, "{healthy:?}");
     assert_eq!(simulate(rest, RunOptions { hold: Some(300), ..RunOptions::default() }).trace_hash, healthy.trace_hash);
     for bug in [Sabotage::DropAck, Sabotage::ClosedStillServed] {
         let stalled = simulate(rest, RunOptions { sabotage: Some(bug), ..RunOptions::default() });
-        assert!(stalled.verdict == Verdict::Violated && stalled.virtual_seconds > 13.0, "{bug:?}");
+        assert!(stalled.verdict() == Verdict::Violated && stalled.virtual_seconds > 13.0, "{bug:?}");
     }
 }
 
@@ -67,7 +68,7 @@ fn a_run_ends_early_unless_a_stall_could_still_show() {
 fn the_final_drain_does_not_wait_for_expired_messages() {
     let record =
         simulate("run = { duration = '2s', drain = '60s' }\nexpect.invariants = ['liveness']", RunOptions::default());
-    assert!(record.verdict == Verdict::Pass && record.virtual_seconds < 20.0, "{:?}", record.reasons);
+    assert!(record.verdict() == Verdict::Pass && record.virtual_seconds < 20.0, "{:?}", record.reason_texts());
 }
 
 #[test]
@@ -77,6 +78,6 @@ fn a_live_run_cannot_pass_an_invariant_that_needs_the_simulation() {
     let raw = RawRun { history, roles: client_roles(&scenario), from_outside: true, ..RawRun::default() };
     let options = &ferret_engine::RunOptions::default();
     let record = evaluate(Evaluation { scenario: &scenario, seed: 1, options, raw, clients: Clients::Builtin }).record;
-    let is_vacuous = record.reasons.iter().any(|reason| reason.starts_with("amqp-model had nothing to check"));
-    assert!(is_vacuous, "{:?}", record.reasons);
+    let is_vacuous = record.reason_texts().iter().any(|reason| reason.starts_with("amqp-model had nothing to check"));
+    assert!(is_vacuous, "{:?}", record.reason_texts());
 }

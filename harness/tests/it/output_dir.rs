@@ -1,34 +1,20 @@
 //! Tests how commands treat existing files in the output directory, and how they report inputs that they did not run.
 
-use std::{ffi::OsString, fs, path::Path};
+use std::{fs, path::Path};
 
-use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::execute,
-};
+use ferret::cli::{Interrupt, exit};
 use ferret_reports::Verdict;
 
 use crate::{
     cli::{FakeSimulator, named},
+    in_process::{capture_until, path_str},
     workspace::Workspace,
 };
 
 /// Runs `ferret ARGS` in-process and returns the exit code and stderr.
 fn ferret(args: &[&str], script: &FakeSimulator) -> (u8, String) {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        let interrupt = script.interrupted.clone().unwrap_or_default();
-        execute(["ferret"].iter().chain(args).map(OsString::from), script, &interrupt, &mut streams).code()
-    };
-    (code, String::from_utf8(err).expect("output is text"))
-}
-
-fn path_str(path: &Path) -> &str {
-    path.to_str().expect("paths of tests are text")
+    let output = capture_until(args, script, &script.interrupted.clone().unwrap_or_default());
+    (output.code, output.err)
 }
 
 #[test]

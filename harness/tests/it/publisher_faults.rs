@@ -8,11 +8,7 @@ use ferret_model::{Invariant, Scenario};
 use ferret_reports::{InvariantVerdict, Verdict};
 use warren::platform::{Observation, Sabotage};
 
-use super::fixture::{TestScenario, began, ended, fault, parse, run};
-
-fn assert_passed(output: &RunOutput) {
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
-}
+use super::fixture::{TestScenario, assert_passed, began, ended, fault, parse, run};
 
 /// Returns the close reasons of the channels lost during the run's only fault.
 fn close_reasons(output: &RunOutput) -> Vec<&str> {
@@ -66,10 +62,7 @@ fn a_duplicate_channel_close_fault_has_no_effect() {
     let output = TestScenario::with_steps(step).run();
     let [first, second] = &output.record.faults[..] else { panic!("two steps") };
     assert_eq!(first.effect, "ended 15 channels");
-    assert_eq!(
-        (second.bit, second.effect.as_str()),
-        (false, "nothing: another fault masked it for its whole duration")
-    );
+    assert_eq!((second.bit, second.effect.as_str()), (false, "another fault masked it for its whole duration"));
 }
 
 #[test]
@@ -181,8 +174,8 @@ fn ignore_flow_has_no_effect_without_backpressure() {
     let output =
         run(&backpressure_scenario(r#"{ at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#, "100000"), 1);
     let (fault, ..) = fault(&output);
-    assert_eq!((fault.bit, fault.effect.as_str()), (false, "nothing: no client of the group was under backpressure"));
-    assert_eq!(output.record.verdict, Verdict::Vacuous);
+    assert_eq!((fault.bit, fault.effect.as_str()), (false, "no client of the group was under backpressure"));
+    assert_eq!(output.record.verdict(), Verdict::Vacuous);
 }
 
 #[test]

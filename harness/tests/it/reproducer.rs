@@ -1,20 +1,14 @@
 //! Tests for shrinking and replaying, with the real simulator.
 
-use std::{
-    ffi::OsString,
-    fs,
-    path::{Path, PathBuf},
-    sync::atomic::AtomicBool,
-};
+use std::{fs, path::PathBuf, sync::atomic::AtomicBool};
 
-use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::{Simulator, execute},
-};
+use ferret::{cli::exit, internal::Simulator};
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
 use tempfile::TempDir;
+
+use crate::in_process::{capture, path_str};
 
 const SCENARIO: &str = r#"
 version = 1
@@ -50,16 +44,8 @@ const KILL_LEADER: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for
 
 /// Runs `ferret ARGS` in-process and returns the exit code and the combined stdout and stderr.
 pub fn ferret(args: &[&str]) -> (u8, String) {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
-    };
-    (code, String::from_utf8_lossy(&out).into_owned() + &String::from_utf8_lossy(&err))
+    let output = capture(args, &Simulator::default());
+    (output.code, output.out_text() + &output.err)
 }
 
 struct Folder {
@@ -85,10 +71,6 @@ impl Folder {
         fs::write(&path, text.replace(line, to)).expect("it can be written");
         path
     }
-}
-
-fn path_str(path: &Path) -> &str {
-    path.to_str().expect("a plain name")
 }
 
 #[test]

@@ -13,14 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::execute,
-};
+use ferret::cli::exit;
 use ferret_reports::{PAGE_POLICY, Verdict};
 use tempfile::TempDir;
 
-use crate::cli::{FakeSimulator, named};
+use crate::{
+    cli::{FakeSimulator, named},
+    in_process::capture,
+};
 
 const OLD: &str = "20260419-142501-1f3c";
 const NEW: &str = "20260420-080000-aaaa";
@@ -53,12 +53,7 @@ fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], scrip
 }
 
 fn ferret(args: Vec<OsString>, script: &FakeSimulator) {
-    let mut printed = Vec::new();
-    let mut err = Vec::new();
-    let out = &mut printed;
-    let err = &mut err;
-    let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-    execute(args, script, &Interrupt::default(), &mut streams);
+    capture(&args[1..], script);
 }
 
 struct Server {
@@ -285,7 +280,7 @@ fn a_sweep_with_inconsistent_files_does_not_pass() {
     assert!(shown("pass").contains(&report));
     let whole = edit("calm/seed-1/run.json", &|run| run["verdict"] = "violated".into());
     let list = shown("violated");
-    assert!(list.contains(&report) && list.contains("ended with `Pass`, and its record has"), "{list}");
+    assert!(list.contains(&report) && list.contains(">Pass</code>, and its record has"), "{list}");
     fs::write(old.join("calm/seed-1/run.json"), whole).expect("it is written");
     assert!(shown("pass").contains(&report));
     let whole = edit("calm/seed-1/run.json", &|run| run["trace_hash"] = "0000".into());

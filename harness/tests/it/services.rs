@@ -1,6 +1,7 @@
 //! Tests of `[[processes]]`, `[[checks]]` and `ferret explore`, with the application in `scenarios/services/demo`. Most
 //! run both live and in virtual time.
 
+mod answers;
 mod assertions;
 mod hosts;
 mod links;

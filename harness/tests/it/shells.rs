@@ -1,31 +1,20 @@
 //! Tests that shell completions and man pages are generated, and that the installed shells and formatters accept them.
 
 use std::{
-    ffi::OsString,
     fs,
     path::Path,
     process::{Command, Output},
 };
 
-use ferret::{
-    cli,
-    cli::{Interrupt, Streams, Style},
-    internal::{Simulator, execute},
-};
+use ferret::{cli, internal::Simulator};
+
+use crate::in_process::capture;
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
 fn ferret(args: &[&str]) -> String {
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
-    };
-    assert_eq!((code, String::from_utf8_lossy(&err).as_ref()), (0, ""));
-    String::from_utf8(out).expect("it is text")
+    let output = capture(args, &Simulator::default());
+    assert_eq!((output.code, output.err.as_str()), (0, ""));
+    output.out_text()
 }
 
 /// Runs `command` and returns its output, or `None` if the program is not installed.

@@ -188,8 +188,8 @@ fn every_admin_action_is_generated_and_often_has_an_effect() {
     let mut effective: BTreeMap<String, (u32, u32)> = BTreeMap::new();
     for seed in 1..=24 {
         let output = run(&scenario, seed);
-        let verdict = output.record.verdict;
-        assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reasons);
+        let verdict = output.record.verdict();
+        assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reason_texts());
         for fault in &output.record.faults {
             let (bit, all) = effective.entry(fault.kind.clone()).or_default();
             *bit += u32::from(fault.bit);
@@ -257,7 +257,7 @@ pub(super) fn assert_replays_without_swarm(scenario: &Scenario, seed: u64) {
     assert_eq!(concrete.run.seeds.iter().collect::<Vec<_>>(), [seed], "the file names its seed");
     let again = run(&concrete, seed);
     assert_eq!(again.record.trace_hash, swarmed.record.trace_hash);
-    assert_eq!(again.record.verdict, swarmed.record.verdict);
+    assert_eq!(again.record.verdict(), swarmed.record.verdict());
     assert_eq!(again.record.faults, swarmed.record.faults);
     assert!(!again.record.replay.contains("--swarm"));
     let line = |line: u32| text.lines().nth(line as usize - 1).expect("the line is there");
@@ -291,11 +291,11 @@ fn a_seed_whose_faults_may_all_miss_gets_a_reliable_one() {
 fn a_run_without_an_effective_fault_is_vacuous() {
     // No queue has a backlog, so no publisher is blocked and `ignore-flow` has no effect.
     let output = run(&parse(&with_swarm("faults = [\"ignore-flow\"]", "")), 1);
-    assert_eq!(output.record.verdict, Verdict::Vacuous, "{:?}", output.record.faults);
-    let reason = &output.record.reasons[0];
+    assert_eq!(output.record.verdict(), Verdict::Vacuous, "{:?}", output.record.faults);
+    let reason = &output.record.reason_texts()[0];
     assert!(reason.ends_with(" faults had an effect; 1 must, or nothing is tested"), "{reason}");
     let output = run(&parse(&with_swarm("faults = [\"pause\"]\nfor = \"300ms\"", "")), 1);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -458,6 +458,6 @@ fn a_seed_with_idle_targets_or_idle_tenants_still_tests_something() {
         let mut scenario = all_scenarios().into_iter().find(|scenario| scenario.name == name).unwrap();
         scenario.enable_swarm();
         let record = run(&scenario, seed).record;
-        assert_eq!(record.verdict, Verdict::Pass, "{name}: {:?}", record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{name}: {:?}", record.reason_texts());
     }
 }

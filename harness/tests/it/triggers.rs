@@ -54,7 +54,7 @@ fn a_step_begins_when_the_leader_has_changed_and_some_time_after() {
     let due = changed + 3 * SECOND / 10;
     assert!((due..due + SECOND / 100).contains(&began(reset)), "{reset:?}, changed at {changed}");
     assert!(reset.description.ends_with(", once orders had a new leader"), "{reset:?}");
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_step_begins_when_a_node_goes_down_or_returns_or_a_client_comes_back() {
     assert_eq!(again, began(by_step(3)));
     assert!(began(by_step(4)) >= down && by_step(4).bit, "{faults:?}");
     assert!(began(by_step(5)) >= down && by_step(5).bit, "{faults:?}");
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
 }
 
 #[test]
@@ -107,18 +107,18 @@ fn a_step_begins_on_compaction_and_on_snapshot_install() {
 fn a_trigger_that_never_comes_is_a_fault_without_effect() {
     let never = |step| TestScenario::with_steps(step).run().record;
     let record = never(r#"{ after = { confirmed = 100000 }, pause = { node = "n1" }, for = "1s" }"#);
-    assert_eq!(record.verdict, Verdict::Vacuous);
+    assert_eq!(record.verdict(), Verdict::Vacuous);
     let effect = &record.faults[0].effect;
     assert!(effect.starts_with("its trigger never fired: ") && effect.ends_with(" of 100000 messages were confirmed"));
     assert!(!record.faults[0].bit && record.faults[0].began_ns.is_none());
     let record = never(r#"{ when = "leader-changed:orders", pause = { node = "n1" }, for = "1s" }"#);
-    assert_eq!(record.verdict, Verdict::Vacuous);
+    assert_eq!(record.verdict(), Verdict::Vacuous);
     let expected =
         "step 1 (pause, line 25) had no effect: its trigger never fired: the leader of orders did not change";
-    assert_eq!(record.reasons, [expected]);
+    assert_eq!(record.reason_texts(), [expected]);
     let record = never(r#"{ when = "restarted:any", kill = { node = "n1" }, for = "1s", may-miss = true }"#);
     assert_eq!(record.faults[0].effect, "its trigger never fired: no node was restarted");
-    assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
+    assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
 }
 
 #[test]
@@ -133,11 +133,11 @@ fn a_repeated_step_leaves_one_record_for_each_time() {
     assert_eq!(gaps, [100, 100], "{begun:?}");
     assert!(faults.iter().all(|fault| fault.bit), "{faults:?}");
     assert_eq!(down_intervals(&output, "n2").len(), 3);
-    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     // A single repetition without effect fails the run.
     let step = r#"{ at = "500ms", every = "200ms", count = 2, kill = { node = "n2" }, for = "1s" }"#;
     let output = TestScenario::with_steps(step).run();
-    assert_eq!(output.record.verdict, Verdict::Vacuous, "{:?}", output.record.faults);
+    assert_eq!(output.record.verdict(), Verdict::Vacuous, "{:?}", output.record.faults);
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::{fs, process::Command, sync::atomic::AtomicBool};
 use ferret::cli::exit;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use ferret_run::internal::run;
 
 use crate::cli::{FakeSimulator, ferret};
@@ -48,11 +49,11 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
     ] {
         let warned = simulate(&text, None);
         let [warning] = warned.warnings().collect::<Vec<_>>()[..] else { panic!("not one warning: {text}") };
-        assert_eq!((warned.verdict, warning.name.as_str()), (Verdict::Pass, name), "{:?}", warned.reasons);
-        assert!(warning.warning_text().contains(expected), "{warning:?}");
+        assert_eq!((warned.verdict(), warning.name.as_str()), (Verdict::Pass, name), "{:?}", warned.reason_texts());
+        assert!(warning.warning_text().prose.contains(expected), "{warning:?}");
         // This run prunes its history, as a long run does.
         let failed = simulate(&format!("{text}findings.{name} = 'fail'"), Some(20));
-        assert_eq!((failed.verdict, &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
+        assert_eq!((failed.verdict(), &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
         assert_eq!(failed.violated().next().unwrap().explanation, warning.explanation);
         let checked = ferret("check", &[("s.toml", &text)], &[], &FakeSimulator::default());
         assert!(checked.code == exit::PASS && checked.out.contains(&format!("warning: {name}")), "{}", checked.out);
@@ -72,15 +73,15 @@ fn messages_that_are_processed_or_kept_are_no_finding() {
         scenario("dead-letters = 'dead'", "ttl = '100ms'\ndead-letters = 'q'", Some("reject = 0.5")),
     ] {
         let record = simulate(&format!("{text}{strict}"), None);
-        assert_eq!(record.verdict, Verdict::Pass, "{text}: {:?}", record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{text}: {:?}", record.reason_texts());
     }
 }
 
 #[test]
 fn a_drop_that_cannot_be_proven_is_undecided_if_it_would_fail_the_run() {
     let text = scenario("ttl = '100ms'", "", None).replace("rate = 50", "rate = 50\nconfirms = false");
-    assert_eq!(simulate(&text, None).verdict, Verdict::Pass);
-    assert_eq!(simulate(&format!("{text}findings.app-drops = 'fail'"), None).verdict, Verdict::Undecided);
+    assert_eq!(simulate(&text, None).verdict(), Verdict::Pass);
+    assert_eq!(simulate(&format!("{text}findings.app-drops = 'fail'"), None).verdict(), Verdict::Undecided);
 }
 
 #[test]

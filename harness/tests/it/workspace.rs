@@ -6,13 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::{
-    cli::{Streams, Style},
-    internal::execute,
-};
 use tempfile::TempDir;
 
-use crate::cli::FakeSimulator;
+use crate::{cli::FakeSimulator, in_process::capture_until};
 
 pub struct Workspace(TempDir);
 
@@ -60,19 +56,9 @@ impl Workspace {
 /// Runs the command line `args` in-process, and replaces `folder` with `FOLDER` in its output.
 pub fn run_in(folder: &Path, args: Vec<OsString>, script: &FakeSimulator) -> CommandOutput {
     let interrupt = script.interrupted.clone().unwrap_or_default();
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        execute(args, script, &interrupt, &mut streams).code()
-    };
-    let text = |bytes: Vec<u8>| {
-        let text = String::from_utf8(bytes).expect("output is text");
-        without_hash(&text.replace(&*folder.to_string_lossy(), "FOLDER"))
-    };
-    CommandOutput { code, out: text(out), err: text(err) }
+    let output = capture_until(&args[1..], script, &interrupt);
+    let portable = |text: &str| without_hash(&text.replace(&*folder.to_string_lossy(), "FOLDER"));
+    CommandOutput { code: output.code, out: portable(&output.out_text()), err: portable(&output.err) }
 }
 
 /// Replaces the results hash with zeros, because it changes whenever any field of a record does.

@@ -1,6 +1,8 @@
 //! Text for users: errors that point into a file, safe display of untrusted text, and variables.
 
 pub mod problem;
+mod secret_names;
+mod toml_writer;
 mod variables;
 pub mod visible;
 mod workflow;
@@ -9,6 +11,16 @@ mod workflow;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::workflow::{CommandFilter, WithoutCommands, write_own_commands};
+
+    /// The names under which secrets appear.
+    pub mod secret_names {
+        pub use crate::secret_names::*;
+    }
+
+    /// Keys and values for generated TOML.
+    pub mod toml_writer {
+        pub use crate::toml_writer::*;
+    }
 
     /// Environment files and interpolation, as the Compose specification defines them.
     pub mod variables {

@@ -68,6 +68,24 @@ pub struct Request {
     pub errors: Vec<ServerError>,
 }
 
+impl Request {
+    /// Returns the command or the method, such as `UPDATE`.
+    pub fn verb(&self) -> &str {
+        self.name.split(' ').next().unwrap_or_default()
+    }
+
+    /// Returns the table, the key or the path.
+    pub fn object(&self) -> Option<&str> {
+        self.name.split(' ').nth(1)
+    }
+
+    /// Returns whether the request overwrites what an earlier one has stored. An `INSERT` does so only as an upsert.
+    pub fn replaces_values(&self) -> bool {
+        self.kind == RequestKind::Write
+            && (self.verb() != "INSERT" || self.shape.to_ascii_uppercase().contains(" UPDATE "))
+    }
+}
+
 /// The effect of a request on the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RequestKind {

@@ -59,4 +59,15 @@ impl LinkError {
     pub(crate) fn closed_by_broker(scope: CloseScope, code: u16, text: &str) -> Self {
         Self::ClosedByBroker { scope, code, text: text.to_owned() }
     }
+
+    /// Returns `None` for a failure of the socket, the protocol or a client library.
+    pub(crate) fn close_reason(&self) -> Option<CloseReason<'_>> {
+        match self {
+            Self::ClosedByBroker { scope, code, text } => Some(CloseReason::Broker(*scope, *code, text)),
+            Self::Ended(reason) => Some(*reason),
+            // The released `LinkEvent` can carry only the stored form.
+            Self::Reported { reason } => Some(CloseReason::parse(reason)),
+            _ => None,
+        }
+    }
 }

@@ -274,9 +274,9 @@ impl<P: Platform> Round<'_, P> {
         let passive = Declare { queue: name.into(), passive: true, ..Declare::default() };
         let found = match declare_queue(&mut self.sender, passive).await {
             Ok(_) => Found::Open,
-            Err(error) => match CloseReason::parse(&error.to_string()) {
-                CloseReason::Broker(CloseScope::Request, 404, _) => Found::Missing,
-                CloseReason::Broker(CloseScope::Request, 405, _) => Found::Locked,
+            Err(error) => match error.close_reason() {
+                Some(CloseReason::Broker(CloseScope::Request, 404, _)) => Found::Missing,
+                Some(CloseReason::Broker(CloseScope::Request, 405, _)) => Found::Locked,
                 _ => return Err(error),
             },
         };

@@ -127,12 +127,13 @@ async fn call(platform: &impl Platform, address: &str, request: Request) -> Opti
         result = attempt => result,
         () = platform.sleep(TIMEOUT) => Ok(Reply::Unknown),
     };
-    let result = result.map_err(|error| error.to_string());
-    match result.as_ref().map_err(|reason| CloseReason::parse(reason)) {
-        Err(CloseReason::Broker(_, 403 | 530, _)) => Some(Reply::Refused),
+
+    match result.as_ref().map_err(LinkError::close_reason) {
+        Err(Some(CloseReason::Broker(_, 403 | 530, _))) => Some(Reply::Refused),
         _ if !is_sent => None,
         Ok(reply) => Some(*reply),
-        Err(reason) => Some(if reason.is_not_found() { Reply::Nothing } else { Reply::Unknown }),
+        Err(Some(reason)) if reason.is_not_found() => Some(Reply::Nothing),
+        Err(_) => Some(Reply::Unknown),
     }
 }
 

@@ -81,6 +81,7 @@ pub struct MessageFate {
 #[schemars(rename = "RunRecord")]
 pub struct RunFile<'a> {
     #[serde(flatten)]
+    #[schemars(with = "crate::compat::StoredRecord")]
     record: &'a RunRecord,
     /// Present only for runs of an application.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -54,6 +54,69 @@ pub struct Arrow {
     pub difference: Option<String>,
     /// The linked ids that occur in the body, the statement or the path.
     pub ids: Vec<String>,
+    /// The operation that `label` describes. Records of earlier versions lack it.
+    pub operation: Option<ArrowOperation>,
+    /// The name of the request or the message, such as "COMMIT" or "charge_order". May be empty.
+    pub name: String,
+    /// The meaning of `difference`. Records of earlier versions lack it.
+    pub difference_kind: Option<DifferenceKind>,
+    /// Whether it was sent and then lost.
+    pub is_lost: bool,
+    /// When a publish, a delivery or an ack arrived, if a fault held it. It was sent at `at_ns`.
+    pub arrived_ns: Option<u64>,
+}
+
+impl Arrow {
+    /// Sets `difference_kind`, and its words in `difference`.
+    pub fn set_difference(&mut self, kind: Option<DifferenceKind>) {
+        self.difference_kind = kind;
+        self.difference = kind.map(|kind| kind.describe().to_owned());
+    }
+}
+
+/// The operation of an [`Arrow`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ArrowOperation {
+    Request,
+    Publish,
+    Deliver,
+    Redeliver,
+    Ack,
+    Reject,
+    Fault,
+    Exit,
+    Restart,
+}
+
+/// How a run differs from the run without faults at an [`Arrow`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DifferenceKind {
+    /// The write failed or was rolled back.
+    NoEffect,
+    /// The write took effect a second time.
+    Repeated,
+    /// The write was sent again with the same idempotency key.
+    RepeatedWithKey,
+    /// Other work made this write before the delayed work made the same one.
+    Overtakes,
+    /// Only the run without faults has this write or publish.
+    Missing,
+}
+
+impl DifferenceKind {
+    fn describe(self) -> &'static str {
+        match self {
+            Self::NoEffect => "no effect",
+            Self::Repeated => "takes effect again",
+            Self::RepeatedWithKey => "again, with the same key",
+            Self::Overtakes => "other work, meanwhile",
+            Self::Missing => "missing in this run",
+        }
+    }
 }
 
 /// The meaning of an [`Arrow`].

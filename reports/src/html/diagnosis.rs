@@ -6,21 +6,22 @@
 //!
 //! With the built-in clients, the broker is under test, and the witness already has the faults that matter.
 
-use ferret_record::{FirstCase, split_first_case};
+use ferret_record::{FaultRecord, InvariantResult, Passage, Reason, RunRecord};
 use maud::{Markup, html};
 
 use super::application::{Application, Check, stack_summary};
 use crate::{
-    ApplicationRecord, FaultRecord, InvariantResult, MessageIncident, RunRecord, Verdict, WitnessEvent, WitnessKind,
+    ApplicationRecord, MessageIncident, Verdict, WitnessEvent, WitnessKind,
     escape::clip,
     finding,
     html::{
-        badge, fault_id, output_block, overview, paragraph, result_icon, result_tone,
+        badge, fault_id, output_block, overview, paragraph,
+        prose::{prose, prose_with},
+        result_icon, result_tone,
         run::{NUMBER, parameters, sentence, sentence_case},
         story, time_link, tone, witness,
     },
     quantity::plural,
-    quoted,
     stacks::summarize_stacks,
 };
 
@@ -37,18 +38,17 @@ pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -
     let record = application.map_or(&empty, |it| &it.record);
     let results = finding::by_severity(&run.invariants).into_iter().filter(|result| witness::has_section(result));
     let mut findings: Vec<_> = results.map(|result| Finding::new(result, record)).collect();
-    let mut reasons = finding::reasons(run);
-    reasons.retain(|reason| !findings.iter().any(|finding| finding.explains(reason)));
+    let reasons = other_reasons(run, &findings);
     let main = main_finding(run, &findings).map(|index| findings.remove(index));
     let (listed, folded) = findings.split_at(findings.len().min(FINDINGS_MAX));
     let label = if record.replayable == Some(false) { "Run again" } else { run.replay_label() };
     let command = overview::command(label, &run.replay);
     html! {
-        header.hero.(tone(run.verdict)) {
+        header.hero.(tone(run.verdict())) {
             h1 {
-                (badge(run.verdict)) " "
+                (badge(run.verdict())) " "
                 @if let Some(main) = &main { (main.heading()) }
-                @else { (sentence_case(&finding::headline(run))) }
+                @else { (prose(&sentence_case(&finding::headline(run)))) }
             }
             @for reason in &reasons { (paragraph(reason)) }
         }
@@ -64,7 +64,7 @@ pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -
             }
         }
         section.identity { (parameters(run, record.replayable)) @if main.is_none() { (command) } }
-        @for note in &record.notes { p.note { (note) } }
+        @for note in &record.notes { p.note { (prose(note)) } }
         @for (index, finding) in listed.iter().enumerate() { (finding.section(run, index == 0 && main.is_none())) }
         @if !folded.is_empty() {
             details.fold #findings {
@@ -75,10 +75,20 @@ pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -
     }
 }
 
+/// Returns the reasons that no finding on the page repeats.
+fn other_reasons(run: &RunRecord, findings: &[Finding<'_>]) -> Vec<Passage> {
+    if run.reason_passages().is_empty() {
+        return if run.violated().next().is_none() { finding::reasons(run) } else { Vec::new() };
+    }
+    let others = run.reasons.iter().filter(|reason| !findings.iter().any(|finding| finding.explains(reason)));
+    others.map(|reason| run.describe(reason)).collect()
+}
+
 /// Selects the violation for the heading. A process that has given up explains the checks that fail after it.
 fn main_finding(run: &RunRecord, findings: &[Finding<'_>]) -> Option<usize> {
     // An expected violation is not among the reasons.
-    let is_cause = |it: &Finding<'_>| run.verdict == Verdict::Violated && run.reasons.contains(&it.result.reason());
+    let is_cause =
+        |it: &Finding<'_>| run.verdict() == Verdict::Violated && run.reasons.iter().any(|reason| it.explains(reason));
     let process = findings.iter().position(|it| is_cause(it) && it.result.name == PROCESS_FAILURE);
     process.filter(|_| findings.iter().any(|it| it.check.is_some())).or_else(|| findings.iter().position(is_cause))
 }
@@ -114,7 +124,7 @@ impl<'a> FailurePoint<'a> {
             @for (index, fault) in &self.named {
                 p {
                     a.number href={ "#" (fault_id(NUMBER, *index as usize + 1)) } { (fault.step) } " "
-                    (fault.description)
+                    (prose(&fault.description))
                     @if let Some(at) = fault.began_ns { ", at " (time_link(at)) }
                     @if self.effective == 1 && !self.is_narrowed { span.faint { " (the only fault with an effect)" } }
                 }
@@ -147,7 +157,7 @@ impl<'a> FailurePoint<'a> {
 
 fn usual_fix(remedies: &[&str]) -> Markup {
     html! {
-        @if !remedies.is_empty() { dt { "Usual fix" } dd { @for remedy in remedies { p { (sentence(remedy)) } } } }
+        @if !remedies.is_empty() { dt { "Usual fix" } dd { @for remedy in remedies { p { (prose(&sentence(remedy))) } } } }
     }
 }
 
@@ -157,45 +167,51 @@ struct Finding<'a> {
     check: Option<Check<'a>>,
     consequence: &'a str,
     evidence: String,
-    output: Vec<&'a str>,
+    output: Vec<String>,
     events: &'a [WitnessEvent],
     /// Further instances of the finding. They are independent, so a sequence diagram would mislead.
     other_cases: &'a [WitnessEvent],
     incidents: &'a [MessageIncident],
-    remedy: Option<&'a str>,
+    remedy: Option<String>,
 }
 
 impl<'a> Finding<'a> {
     fn new(result: &'a InvariantResult, application: &'a ApplicationRecord) -> Self {
-        let explanation = result.explanation.as_deref().unwrap_or_default();
-        let (prose, mut output) = quoted::split(explanation);
-        let (prose, remedy, events, other_cases) = match split_first_case(prose, &result.witness) {
-            Some(FirstCase { case, remedy }) => (case, remedy, &[][..], &result.witness[1..]),
-            None => (prose, None, &result.witness[..], &[][..]),
+        let (events, other_cases) = match &result.witness[..] {
+            [_, others @ ..] if result.finding.lists_cases => (&[][..], others),
+            events => (events, &[][..]),
         };
-        let (consequence, evidence) = match result.lost.as_deref().filter(|lost| !lost.is_empty()) {
-            Some(lost) => (lost, prose),
-            None => prose.split_once(". ").unwrap_or((prose, "")),
-        };
+
+        let consequence = result.impact();
+        let mut passage = result.evidence().unwrap_or_default();
+        if result.lost.is_none() {
+            passage.prose = result.finding.circumstances.join(". ");
+        }
         // The consequence of a failed check is its last line.
-        let evidence = match output.pop_if(|line| line.trim() == consequence) {
-            Some(_) => format!("{}. Before its last line, it printed:", quoted::without_output(explanation)),
-            None => evidence.to_owned(),
+        let evidence = match passage.output.lines.pop_if(|line| line.trim() == consequence) {
+            Some(_) => format!("{}. Before its last line, it printed:", passage.prose),
+            None if passage.prose.is_empty() => String::new(),
+            None => passage.lead(),
         };
+
+        let output = passage.output.lines;
+        let remedy = result.finding.advice.as_ref().map(ToString::to_string);
         let check = Check::all(application).find(|check| check.record.name == result.name);
         let incidents = check.map_or(&[][..], |check| &check.record.incidents[..]);
         Self { result, check, consequence, evidence, output, events, other_cases, incidents, remedy }
     }
 
-    fn explains(&self, reason: &str) -> bool {
-        self.result.explanation.as_ref().is_some_and(|explanation| reason.ends_with(explanation))
+    fn explains(&self, reason: &Reason) -> bool {
+        reason.explained_result() == Some(&self.result.name)
     }
 
     fn title(&self) -> Markup {
         let result = self.result;
         html! {
             (result_icon(result))
-            @if result.is_warning() { "Warning: " (result.name) } @else { (result.name) " is " (result.word()) }
+            @if result.is_warning() { "Warning: " (result.name) }
+            @else if result.is_note() { "Note: " (result.name) }
+            @else { (result.name) " is " (result.word()) }
         }
     }
 
@@ -203,20 +219,33 @@ impl<'a> Finding<'a> {
         self.check.map_or_else(|| html! { (line) }, |check| check.linked(line))
     }
 
+    /// Renders a form of the consequence, which is a sentence of Ferret or a line that the check printed.
+    fn render_consequence(&self, text: &str) -> Markup {
+        let output = self.check.map_or(&[][..], |check| &check.record.output);
+        if output.iter().any(|line| line.contains(self.consequence)) {
+            return self.linked(text);
+        }
+        prose_with(text, |part| self.linked(part))
+    }
+
     /// Only Ferret's own words are capitalized: a check's output and a process's name stay as they are.
     fn heading(&self) -> Markup {
         let text = clip(self.consequence, HEADING_CHARACTERS_MAX);
-        self.linked(&if self.check.is_none() && self.result.lost.is_some() { sentence_case(&text) } else { text })
+        self.render_consequence(&if self.check.is_none() && self.result.lost.is_some() {
+            sentence_case(&text)
+        } else {
+            text
+        })
     }
 
     fn remedies(&self) -> Vec<&str> {
-        self.remedy.into_iter().chain(self.incidents.iter().filter_map(|it| it.remedy.as_deref())).collect()
+        self.remedy.as_deref().into_iter().chain(self.incidents.iter().filter_map(|it| it.remedy.as_deref())).collect()
     }
 
     fn section(&self, run: &RunRecord, is_open: bool) -> Markup {
         html! {
             details.witness.(result_tone(self.result)) id=(witness::anchor(self.result, NUMBER)) open[is_open] {
-                summary { h3 { (self.title()) } p { (self.linked(self.consequence)) } }
+                summary { h3 { (self.title()) } p { (self.render_consequence(self.consequence)) } }
                 dl.facts { (self.evidence(run, self.events, false)) (usual_fix(&self.remedies())) }
             }
         }
@@ -233,7 +262,8 @@ impl<'a> Finding<'a> {
 
     fn application_facts(&self, run: &RunRecord, application: &Application) -> Markup {
         let point = FailurePoint::new(run, self.incidents);
-        let remedies = self.remedy.or(application.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
+        let remedies =
+            application.remedy.as_deref().or(self.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
         let stacks = summarize_stacks(run, &application.record.stacks);
         let has_no_trace =
             application.record.story.is_none() && self.check.is_some_and(|check| check.record.messages.is_empty());
@@ -265,14 +295,14 @@ impl<'a> Finding<'a> {
     fn evidence(&self, run: &RunRecord, events: &[WitnessEvent], is_main: bool) -> Markup {
         let evidence = html! {
             @if is_main && self.consequence.chars().count() > HEADING_CHARACTERS_MAX {
-                p { (self.linked(self.consequence)) }
+                p { (self.render_consequence(self.consequence)) }
             }
-            @if !self.evidence.is_empty() { p.case { (sentence(&self.capitalized_evidence())) } }
+            @if !self.evidence.is_empty() { p.case { (prose(&sentence(&self.capitalized_evidence()))) } }
             (output_block(self.output.iter().map(|line| self.linked(line))))
             @if let Some(check) = self.check.filter(|check| check.record.output.len() > self.output.len() + 1) {
                 p.caption { a href={ "#" (check.anchor()) } { "All output of the check" } }
             }
-            @for incident in self.incidents { p.incident { (sentence(&incident.what)) } }
+            @for incident in self.incidents { p.incident { (prose(&sentence(&incident.what))) } }
             @if events.iter().any(|event| !matches!(event.kind, WitnessKind::FaultBegan(_))) {
                 (witness::diagram(run, events, Some(NUMBER)))
             }
@@ -280,7 +310,7 @@ impl<'a> Finding<'a> {
                 details.examples {
                     summary { (plural(self.other_cases.len(), "more example")) }
                     @for case in self.other_cases {
-                        p { "At " (time_link(case.at_ns)) ", " (case.who) " " (sentence(&case.what)) }
+                        p { "At " (time_link(case.at_ns)) ", " (case.who) " " (prose(&sentence(&case.what))) }
                     }
                 }
             }
@@ -290,9 +320,7 @@ impl<'a> Finding<'a> {
 
     /// The evidence may begin with the name of a client or a queue, which must keep its spelling.
     fn capitalized_evidence(&self) -> String {
-        match self.evidence.split(' ').next() {
-            Some("a" | "an" | "at" | "the" | "message") => sentence_case(&self.evidence),
-            _ => self.evidence.clone(),
-        }
+        let begins_with_own_words = self.result.finding.lists_cases || self.check.is_some();
+        if begins_with_own_words { sentence_case(&self.evidence) } else { self.evidence.clone() }
     }
 }

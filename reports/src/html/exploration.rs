@@ -1,13 +1,17 @@
 //! The page of an exploration: the causes of its failures, its warnings, the matrix, and what was not tested.
 
+use ferret_record::{RunRecord, compat::parse_passage};
 use maud::{Markup, html};
 
-use super::{LinkedRun, badge, column, icon, layout, overview, paragraph, run::sentence, tone, witness};
+use super::{LinkedRun, badge, column, icon, layout, overview, paragraph, prose::prose, run::sentence, tone, witness};
 use crate::{
-    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, RunRecord, Verdict,
+    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, Verdict,
     escape::url_component,
     finding,
-    matrix::{CELL_NOTE, MatrixCell, MatrixTable, PointOutcome, describe_fault},
+    matrix::{
+        CELL_NOTE, MatrixCell, PointOutcome,
+        layout::{Matrix, Table},
+    },
     quantity::plural,
 };
 
@@ -26,7 +30,7 @@ pub fn render_exploration_html(
     baseline: Option<LinkedRun<'_>>,
     root: &str,
 ) -> String {
-    let failed_baseline = baseline.filter(|run| run.record.verdict != Verdict::Pass);
+    let failed_baseline = baseline.filter(|run| run.record.verdict() != Verdict::Pass);
     let title = html! { (record.scenario) " " span.seed { "exploration" } };
     let body = html! {
         (layout::bar("#top", title, html! { span.search {} }, Markup::default()))
@@ -50,13 +54,14 @@ pub fn render_exploration_html(
                 section #fault-warnings { h2 { "Warnings under faults" } (warnings(record, WARNINGS_SHOWN, root)) }
             }
             @if let Some(run) = baseline { (baseline_warnings(run.record)) }
+            (notes(record))
             @if !record.points.is_empty() {
                 section #matrix { h2 { "Events by faults" } (matrix(record, root, &legend(record))) }
             }
             @if !record.untested.is_empty() {
                 section #untested {
                     h2 { "Not tested" }
-                    ul.more { @for note in &record.untested { li { (sentence(note)) } } }
+                    ul.more { @for note in &record.untested { li { (prose(&sentence(note))) } } }
                 }
             }
         }
@@ -74,13 +79,14 @@ pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup 
             @if !record.points.is_empty() { (matrix(record, ".", &folded_legend)) }
             @if !record.untested.is_empty() {
                 h4 { "Not tested" }
-                ul.more { @for note in &record.untested { li { (sentence(note)) } } }
+                ul.more { @for note in &record.untested { li { (prose(&sentence(note))) } } }
             }
             (causes(record, 0, "."))
             @if record.warnings_under_faults().next().is_some() {
                 h4 { "Warnings under faults" }
                 (warnings(record, WARNINGS_SHOWN, "."))
             }
+            (notes(record))
         }
     }
 }
@@ -96,10 +102,10 @@ fn warnings(record: &ExplorationRecord, shown: usize, root: &str) -> Markup {
 fn warning(record: &ExplorationRecord, warning: &ExplorationWarning, root: &str) -> Markup {
     html! {
         article.cause.warn {
-            h3 { (warning.sentence) }
-            @if !warning.explanation.is_empty() { (paragraph(&warning.explanation)) }
+            h3 { (prose(&warning.sentence)) }
+            @if !warning.explanation.is_empty() { (paragraph(&parse_passage(&warning.explanation))) }
             (overview::command("Reproduce", &warning.reproduce))
-            (links(&points_at(record, &warning.points), "warning", root))
+            (links(record, &points_at(record, &warning.points), "warning", root))
         }
     }
 }
@@ -118,6 +124,10 @@ fn baseline_warnings(run: &RunRecord) -> Markup {
     }
 }
 
+fn notes(record: &ExplorationRecord) -> Markup {
+    html! { @if let Some(notes) = record.describe_notes() { p.caption { "Notes: " (notes) "." } } }
+}
+
 fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
     let broker = record.broker.clone().or_else(|| baseline?.record.broker_label());
     html! {
@@ -131,7 +141,7 @@ fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup 
 
 fn baseline_failure(LinkedRun { record, page }: LinkedRun<'_>) -> Markup {
     html! {
-        article.cause.(tone(record.verdict)) #baseline {
+        article.cause.(tone(record.verdict())) #baseline {
             @for reason in finding::reasons(record) { (paragraph(&reason)) }
             @if let Some(first) = record.violated().next() { (witness::diagram(record, &first.witness, None)) }
             (overview::replay(record))
@@ -144,11 +154,12 @@ fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup
     let points = points_at(record, &cause.points);
     html! {
         article.cause.(points.first().map_or("bad", |point| tone(point.verdict))) {
-            h3 { (cause.sentence) }
-            @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (sentence(&cause.remedy)) } }
+            h3 { (prose(&cause.sentence)) }
+            @for observation in record.observations(cause) { p.why { (observation) } }
+            @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (prose(&sentence(&cause.remedy))) } }
             (super::application::stack_summary(record.stack_lines(cause)))
             (overview::command("Reproduce", &cause.reproduce))
-            (links(&points, "cause", root))
+            (links(record, &points, "cause", root))
         }
     }
 }
@@ -158,26 +169,27 @@ fn points_at<'a>(record: &'a ExplorationRecord, indexes: &[usize]) -> Vec<&'a Fa
 }
 
 /// Links to the runs of a cause or of a warning.
-fn links(points: &[&FailurePoint], noun: &str, root: &str) -> Markup {
+fn links(record: &ExplorationRecord, points: &[&FailurePoint], noun: &str, root: &str) -> Markup {
     html! {
         @if let Some((first, others)) = points.split_first() {
             p.seeds { a href=(page_of(first, root)) { "Open the run" } }
             @if !others.is_empty() {
                 details {
                     summary { (plural(others.len(), "more point")) " with this " (noun) }
-                    (point_list(others, root))
+                    (point_list(record, others, root))
                 }
             }
         }
     }
 }
 
-fn point_list(points: &[&FailurePoint], root: &str) -> Markup {
+fn point_list(record: &ExplorationRecord, points: &[&FailurePoint], root: &str) -> Markup {
     html! {
         ul.more {
             @for point in points {
                 li {
-                    a href=(page_of(point, root)) { (point.event) ": " (point.fault) }
+                    @let fault = record.column(&point.event, &point.fault);
+                    a href=(page_of(point, root)) { (point.event) ": " (fault.name()) }
                     @for step in &point.steps { " " code { (step) } }
                 }
             }
@@ -188,26 +200,26 @@ fn point_list(points: &[&FailurePoint], root: &str) -> Markup {
 fn matrix(record: &ExplorationRecord, root: &str, legend: &Markup) -> Markup {
     html! {
         div.matrix.long[record.rows().len() > ROWS_PER_HEADER] {
-            @for it in record.tables() { (table(record, &it, root)) }
+            @for it in Matrix::of(record).tables { (table(&it, root)) }
             (legend)
         }
     }
 }
 
 /// On a narrow screen each row becomes a list, in which `data-fault` labels the cells.
-fn table(record: &ExplorationRecord, table: &MatrixTable<'_>, root: &str) -> Markup {
-    let header = html! { (column(table.heading)) @for fault in &table.faults { (column(fault)) } };
+fn table(table: &Table<'_>, root: &str) -> Markup {
+    let header = html! { (column(table.heading)) @for fault in &table.columns { (column(fault.name())) } };
     html! {
         div.scroll { table {
             thead { tr { (header) } }
             tbody {
-                @for (index, event) in table.events.iter().enumerate() {
+                @for (index, row) in table.rows.iter().enumerate() {
                     @if index > 0 && index % ROWS_PER_HEADER == 0 { tr.again aria-hidden="true" { (header) } }
                     tr {
-                        th scope="row" { (event) }
-                        @for fault in &table.faults {
-                            td data-fault=(fault) {
-                                @if let Some(it) = record.summarize_cell(event, fault) { (cell(&it, root)) }
+                        th scope="row" { (row.event) }
+                        @for (fault, result) in table.columns.iter().zip(&row.cells) {
+                            td data-fault=(fault.name()) {
+                                @if let Some(it) = result { (cell(it, root)) }
                             }
                         }
                     }
@@ -218,18 +230,19 @@ fn table(record: &ExplorationRecord, table: &MatrixTable<'_>, root: &str) -> Mar
 }
 
 fn legend(record: &ExplorationRecord) -> Markup {
+    let matrix = Matrix::of(record);
     html! {
-        p.caption { (CELL_NOTE) }
+        p.caption { (prose(CELL_NOTE)) }
         div.matrix-legend {
             dl {
-                @for outcome in record.shown_outcomes() {
+                @for outcome in matrix.outcomes() {
                     dt { span.chip.(outcome_tone(outcome)) { (outcome_icon(outcome)) (outcome.word()) } }
-                    dd { (outcome.meaning()) }
+                    dd { (prose(outcome.meaning())) }
                 }
             }
             dl {
-                @for fault in record.columns() {
-                    @if let Some(description) = describe_fault(fault) { dt { (fault) } dd { (description) } }
+                @for fault in matrix.faults() {
+                    dt { (fault.name()) } dd { (prose(fault.description())) }
                 }
             }
         }

@@ -2,14 +2,17 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use ferret_record::{RunRecord, compat::parse_passage};
 use maud::{Markup, html};
 
 use super::{
     LinkedRun, badge, column, exploration, icon, layout, number_column,
     overview::{self, fold_after},
-    paragraph, sweep, tone,
+    paragraph,
+    prose::prose,
+    sweep, tone,
 };
-use crate::{ExplorationRecord, GateCheck, GateRecord, MetricMove, RunRecord, SkippedRuns, Verdict};
+use crate::{ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict};
 
 const CHECKS_SHOWN: usize = 5;
 const EXPLORATIONS_SHOWN: usize = 5;
@@ -25,7 +28,7 @@ pub fn render_gate_html(
 ) -> String {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let listed = without_points(runs, explorations);
-    let worst_run = records.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Pass);
+    let worst_run = records.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Pass);
     let (passed, mut failed): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|it| it.verdict == Verdict::Pass);
     failed.sort_by_key(|check| Reverse(check.verdict));
     let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, index == 0));
@@ -64,9 +67,9 @@ fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
             details open[is_open] {
                 summary {
                     h3 { (badge(check.verdict)) " " (check.name) }
-                    span.times.preview { (check.finding) }
+                    span.times.preview { (prose(&parse_passage(&check.finding).prose)) }
                 }
-                (paragraph(&check.finding))
+                (paragraph(&parse_passage(&check.finding)))
                 @if let Some(replay) = &check.replay { (overview::command("Reproduce", replay)) }
                 p.caption { "Required by " code { (gate.policy) ":" (check.line) } }
             }

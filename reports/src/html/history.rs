@@ -5,6 +5,7 @@ use maud::{Markup, PreEscaped, html};
 use super::{
     icon, invariant_tone,
     layout::{self, Kind},
+    prose::prose,
     svg_figure, tenths,
 };
 use crate::{
@@ -33,7 +34,7 @@ pub fn render_history_html(record: &HistoryRecord) -> String {
             header.hero.(tone) {
                 (PreEscaped(MARKER))
                 h1 { span.badge.(tone) { (icon(tone)) (word) } " " (record.path) }
-                @if let Some(explanation) = &record.explanation { p.why { (explanation) } }
+                @if let Some(explanation) = &record.explanation { p.why { (prose(explanation)) } }
             }
             section {
                 h3 { (record.summary) }

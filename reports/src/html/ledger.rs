@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{column, join, number_column};
+use super::{column, join, number_column, prose::plain};
 use crate::{Fate, MessageLedger, quantity::count};
 
 /// Each fate shows at most this many messages, and this many queues.
@@ -50,7 +50,7 @@ fn row(ledger: &MessageLedger, fate: Fate, publishes: u64) -> Markup {
             td { span.chip.(tone) { (fate.label()) } }
             td.r { b { (count(publishes)) } }
             td { (first_few(queues.map(|(queue, copies)| html! { (queue) ": " (count(copies)) }))) }
-            td { (first_few(messages.map(|entry| html! { code title=(entry.detail) { (entry.message) } }))) }
+            td { (first_few(messages.map(|entry| html! { code title=(plain(&entry.detail)) { (entry.message) } }))) }
         }
     }
 }

@@ -5,11 +5,12 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
+use ferret_record::{InvariantResult, RunRecord};
 use maud::{Markup, html};
 
 use super::{column, excess, join, message_link, names, number_column, time_link};
 use crate::{
-    EventLog, InvariantResult, InvariantVerdict, Outcome, ReplicaKind, RunRecord,
+    EventLog, InvariantVerdict, Outcome, ReplicaKind,
     quantity::{count, instant, plural},
 };
 

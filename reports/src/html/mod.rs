@@ -17,6 +17,7 @@ mod names;
 mod node_logs;
 mod outcomes;
 mod overview;
+mod prose;
 mod recovery;
 mod regions;
 mod run;
@@ -29,6 +30,7 @@ mod witness;
 
 use application::Application;
 pub use exploration::render_exploration_html;
+use ferret_record::Passage;
 pub use gate::render_gate_html;
 pub use history::{is_history_html, render_history_html};
 pub use layout::POLICY;
@@ -36,9 +38,11 @@ pub use load::render_load_html;
 use maud::{Markup, Render, html};
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
+use ferret_record::{InvariantResult, RunRecord};
+
 use crate::{
-    ApplicationRecord, EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, SkippedRuns,
-    Verdict, finding, node_log::NodeLine, quantity::instant, quoted,
+    ApplicationRecord, EventLog, InvariantVerdict, MessageLedger, Publish, SkippedRuns, Verdict, finding,
+    node_log::NodeLine, quantity::instant,
 };
 
 /// A run in an overview, with the URL of its page relative to the overview.
@@ -92,7 +96,7 @@ pub fn rejudge_run_html(page: &str, run: &RunRecord) -> Option<String> {
     regions::refill(&run_page(run, &run::Events::default(), application.as_ref()), page)
 }
 
-/// Adds the remedy from an exploration to the page of a failed run. A finding's own remedy takes precedence.
+/// Adds the remedy from an exploration to the page of a failed run.
 ///
 /// Returns `None` if `page` does not have the structure that [`render_application_html`] produces.
 pub fn add_remedy_html(page: &str, run: &RunRecord, remedy: &str) -> Option<String> {
@@ -108,7 +112,7 @@ pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdic
 }
 
 fn run_page(run: &RunRecord, events: &run::Events, application: Option<&Application>) -> String {
-    let title = format!("{}: {}", run.verdict.word(), run.scenario.name);
+    let title = format!("{}: {}", run.verdict().word(), run.scenario.name);
     layout::page(&title, layout::Kind::Run, run::body(run, events, application))
 }
 
@@ -170,9 +174,8 @@ fn badge(verdict: Verdict) -> Markup {
 }
 
 /// A reason or an explanation, followed by the output that it quotes.
-fn paragraph(text: &str) -> Markup {
-    let (prose, output) = quoted::split(text);
-    html! { p.why { (run::sentence(prose)) } (output_block(output.iter())) }
+fn paragraph(passage: &Passage) -> Markup {
+    html! { p.why { (prose::prose(&run::sentence(&passage.lead()))) } (output_block(passage.output.lines.iter())) }
 }
 
 /// Lines that a process or a check printed. Empty if there are none.

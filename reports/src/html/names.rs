@@ -1,6 +1,8 @@
 //! Resolves the indices in the event log to names.
 
-use crate::{EventLog, Publish, RunRecord};
+use ferret_record::RunRecord;
+
+use crate::{EventLog, Publish};
 
 /// `pub-1/417`, or `pub-1/417.2` for the second attempt.
 pub(super) fn message(run: &RunRecord, publish: &Publish) -> String {

@@ -1,11 +1,11 @@
 //! The logs of RabbitMQ nodes on a run's page: a table, and the data from which the script draws a lane for each node.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::time_link;
 use crate::{
-    RunRecord,
     escape::json_in_script,
     node_log::{NodeLine, Topic, shortened},
     quantity::plural,

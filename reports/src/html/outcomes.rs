@@ -2,11 +2,12 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use super::{column, excess, message_link, names, number_column};
 use crate::{
-    EventLog, Outcome, Publish, RunRecord,
+    EventLog, Outcome, Publish,
     quantity::{count, duration, instant, plural},
 };
 

@@ -4,13 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_record::{Reason, RunRecord, ScenarioWarning};
 use maud::{Markup, html};
 
-use super::{LinkedRun, badge, excess, join, layout, paragraph, sweep, tone, verdict_icon, witness};
+use super::{
+    LinkedRun, badge, excess, join, layout, paragraph,
+    prose::{plain, prose},
+    sweep, tone, verdict_icon, witness,
+};
 use crate::{
-    RunRecord, ScenarioWarning, SkippedRuns, Verdict, finding,
+    SkippedRuns, Verdict, finding,
     quantity::{count, plural, seconds, speed},
-    quoted,
 };
 
 /// The maximum number of runs, and of scenarios, that one cause shows.
@@ -34,7 +38,7 @@ pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Ve
 }
 
 pub(super) fn skipped(unmade: &SkippedRuns) -> Markup {
-    html! { @if !unmade.runs.is_empty() { " Skipped: " (plural(unmade.runs.len(), "run")) "; " (unmade.why) "." } }
+    html! { @if !unmade.runs.is_empty() { " Skipped: " (plural(unmade.runs.len(), "run")) "; " (prose(&unmade.why)) "." } }
 }
 
 /// The causes, the warnings, the seeds and the coverage of `runs`.
@@ -67,7 +71,7 @@ pub(super) fn warnings(runs: &[&RunRecord]) -> Markup {
     let cards = warnings.iter().map(|warning| {
         html! {
             article.cause.warn {
-                h3 { (warning.run.scenario.name) ": " (warning.title()) }
+                h3 { (warning.run.scenario.name) ": " (prose(&warning.title())) }
                 (paragraph(&warning.result.warning_text()))
             }
         }
@@ -88,7 +92,7 @@ struct Cause<'a> {
 /// Groups failed runs by cause, ordered by severity and then frequency. Each cause shows one run in detail.
 fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     let mut causes: Vec<Cause<'_>> = Vec::new();
-    for run in runs.iter().filter(|run| run.record.verdict != Verdict::Pass) {
+    for run in runs.iter().filter(|run| run.record.verdict() != Verdict::Pass) {
         let key = cause(run.record);
         match causes.iter_mut().find(|cause| cause.key == key) {
             Some(cause) => cause.runs.push(*run),
@@ -98,7 +102,7 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     if causes.is_empty() {
         return Markup::default();
     }
-    causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict, cause.runs.len())));
+    causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
     html! {
         section #causes {
             h2 { "Failures by cause: " (plural(causes.len(), "cause")) }
@@ -110,10 +114,10 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
 fn cause_card(number: usize, cause: &Cause<'_>) -> Markup {
     let example = cause.runs[0].record;
     html! {
-        article.cause.(tone(example.verdict)) id={ "cause-" (number) } {
+        article.cause.(tone(example.verdict())) id={ "cause-" (number) } {
             details open[number == 1] {
                 summary {
-                    h3 { (badge(example.verdict)) " " (title(cause)) }
+                    h3 { (badge(example.verdict())) " " (prose(&title(cause))) }
                     span.times {
                         (plural(cause.runs.len(), "run")) " in " (scenarios(&cause.runs))
                         (other_violations(&cause.runs))
@@ -145,8 +149,8 @@ fn chips(runs: &[LinkedRun<'_>]) -> Markup {
     let single_scenario = runs.iter().all(|run| run.record.scenario.name == runs[0].record.scenario.name);
     let chips = runs.iter().map(|LinkedRun { record, page }| {
         html! {
-            a.chip.(tone(record.verdict)) href=(page) title=(finding::headline(record)) {
-                (verdict_icon(record.verdict))
+            a.chip.(tone(record.verdict())) href=(page) title=(plain(&finding::headline(record))) {
+                (verdict_icon(record.verdict()))
                 @if !single_scenario { (record.scenario.name) " " }
                 "seed " (record.seed)
             }
@@ -170,21 +174,13 @@ pub(super) fn command(label: &str, command: &str) -> Markup {
     }
 }
 
-/// The grouping key of a failure: the first violated invariant, or else the first reason with its numbers masked.
+/// The grouping key of a failure: the first violated invariant, or else the kind of the first reason.
 /// Further violations are ignored, because they usually follow from the first.
 fn cause(run: &RunRecord) -> String {
     if let Some(first) = run.violated().next() {
-        return format!("{:?} {}", run.verdict, first.name);
+        return format!("{:?} {}", run.verdict(), first.name);
     }
-    let mut words = String::new();
-    for c in quoted::without_output(&finding::reasons(run)[0]).chars() {
-        match c {
-            c if c.is_ascii_digit() && words.ends_with('#') => {}
-            c if c.is_ascii_digit() => words.push('#'),
-            c => words.push(c),
-        }
-    }
-    format!("{:?} {words}", run.verdict)
+    format!("{:?} {}", run.verdict(), run.reasons.first().map(Reason::key).unwrap_or_default())
 }
 
 /// The invariants that were violated besides the first, each with its number of runs.
@@ -207,11 +203,7 @@ fn title(cause: &Cause<'_>) -> String {
 
 /// The page title without the verdict, which the badge shows.
 pub(super) fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
-    let text = finding::overall(runs, unmade, verdict);
-    match text.split_once(": ") {
-        Some((_, rest)) => capitalize(rest),
-        None => text,
-    }
+    capitalize(&finding::tally(runs, unmade, verdict, ""))
 }
 
 /// Sums up `runs`. Only the scenarios of the `listed` runs are counted.

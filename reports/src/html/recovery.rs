@@ -1,11 +1,11 @@
 //! The tables of outages (publishers waited and a queue confirmed nothing) and of recovery times after faults.
 
-use ferret_record::OUTAGE_MIN_NS;
+use ferret_record::{FaultRecord, OUTAGE_MIN_NS, RunRecord};
 use maud::{Markup, html};
 
 use super::{column, fault_id, join, number_column, time_link};
 use crate::{
-    Attempt, AvailabilityByQueue, EventLog, FaultRecord, OutageSpan, Outcome, Recovery, RunRecord,
+    Attempt, AvailabilityByQueue, EventLog, OutageSpan, Outcome, Recovery,
     quantity::{duration, instant},
 };
 

@@ -1,18 +1,21 @@
 //! The page of one run: verdict, witness, timeline, invariants, statistics and scenario.
 
+use ferret_record::{InvariantResult, RunRecord};
 use maud::{Markup, PreEscaped, html};
 use serde_json::json;
 
 use super::{
     application::{self, Application},
-    diagnosis, join, layout, losses, outcomes, recovery,
+    diagnosis, join, layout, losses, outcomes,
+    prose::{plain, prose},
+    recovery,
     regions::region,
     result_icon, result_tone, stalls,
     story::Ids,
     tables, witness,
 };
 use crate::{
-    EventLog, InvariantResult, InvariantVerdict, PrunedSummary, Quantiles, RunRecord,
+    EventLog, InvariantVerdict, PrunedSummary, Quantiles,
     escape::json_in_script,
     events::Packed,
     finding,
@@ -216,14 +219,14 @@ fn invariant(result: &InvariantResult) -> Markup {
                     @else { (result.name) }
                 }
                 // Records of earlier versions have no description.
-                @if !result.promise.is_empty() { p { (sentence_case(&result.promise)) } }
+                @if !result.promise.is_empty() { p { (prose(&sentence_case(&result.promise))) } }
                 p.checked {
                     @if result.verdict == InvariantVerdict::Vacuous { "nothing to check" }
                     @else { b { (count(result.checked)) } " " (result.unit) }
                     @if !result.required { " · not required" }
                 }
                 @if !has_section && !result.witness.is_empty() {
-                    p.checked { (join(result.witness.iter().map(|event| &event.what), "; ")) }
+                    p.checked { (join(result.witness.iter().map(|event| prose(&event.what)), "; ")) }
                 }
             }
         }
@@ -280,8 +283,8 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
         "faults": run.faults.iter().map(|fault| json!({
             "step": fault.step,
             "kind": fault.kind,
-            "what": fault.description,
-            "effect": fault.effect,
+            "what": plain(&fault.description),
+            "effect": plain(&fault.effect_text()),
             "from": fault.began_ns,
             "to": fault.ended_ns,
             "nodes": fault.nodes,

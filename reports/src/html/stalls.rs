@@ -1,12 +1,10 @@
 //! The table of the longest stall of each client of an application.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use super::{column, number_column, time_link};
-use crate::{
-    RunRecord,
-    quantity::{duration, instant},
-};
+use crate::quantity::{duration, instant};
 
 pub(super) fn table(run: &RunRecord) -> Markup {
     let stalls = &run.timeline.standstills;

@@ -2,13 +2,15 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use ferret_record::{InvariantResult, RunRecord};
 use maud::{Markup, html};
 
 use super::{
-    LinkedRun, column, icon, join, number_column, overview::fold_after, result_icon, result_tone, tone, verdict_icon,
+    LinkedRun, column, icon, join, number_column, overview::fold_after, prose::plain, result_icon, result_tone, tone,
+    verdict_icon,
 };
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, SometimesResult, Verdict, finding,
+    InvariantVerdict, SometimesResult, Verdict, finding,
     quantity::{count, plural},
 };
 
@@ -27,7 +29,7 @@ impl ScenarioRuns<'_> {
     }
 
     fn failed(&self) -> usize {
-        self.0.iter().filter(|run| run.record.verdict != Verdict::Pass).count()
+        self.0.iter().filter(|run| run.record.verdict() != Verdict::Pass).count()
     }
 }
 
@@ -54,9 +56,9 @@ fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
     for run in runs {
         groups.entry((&run.record.scenario.name, &run.record.scenario.path)).or_default().push(*run);
     }
-    groups.values_mut().for_each(|runs| runs.sort_by_key(|run| (Reverse(run.record.verdict), run.record.seed)));
+    groups.values_mut().for_each(|runs| runs.sort_by_key(|run| (Reverse(run.record.verdict()), run.record.seed)));
     let mut all: Vec<_> = groups.into_values().map(ScenarioRuns).collect();
-    all.sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict, scenario.failed())));
+    all.sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict(), scenario.failed())));
     all
 }
 
@@ -67,7 +69,7 @@ fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -
         details.scenario-runs open[is_open] {
             summary {
                 h3 {
-                    span.state.(tone(worst.verdict)) { (verdict_icon(worst.verdict)) } (worst.scenario.name)
+                    span.state.(tone(worst.verdict())) { (verdict_icon(worst.verdict())) } (worst.scenario.name)
                     @if needs_path { " (" (worst.scenario.path) ")" }
                 }
                 " " span.times {
@@ -75,8 +77,8 @@ fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -
                     @if let Some(broker) = worst.broker_label() { " on " (broker) }
                 }
             }
-            @for alike in runs.chunk_by(|one, next| one.record.verdict == next.record.verdict) {
-                h4 { (alike[0].record.verdict.word()) ": " (plural(alike.len(), "seed")) }
+            @for alike in runs.chunk_by(|one, next| one.record.verdict() == next.record.verdict()) {
+                h4 { (alike[0].record.verdict().word()) ": " (plural(alike.len(), "seed")) }
                 (seed_grid(alike))
             }
             (invariants(runs))
@@ -97,9 +99,9 @@ pub(super) fn tally(failed: usize, total: usize, noun: &str) -> String {
 fn seed_grid(runs: &[LinkedRun<'_>]) -> Markup {
     let digits = runs.iter().map(|run| run.record.seed).max().unwrap_or(0).to_string().len();
     let cells = runs.iter().map(|LinkedRun { record, page }| {
-        let title = (record.verdict != Verdict::Pass).then(|| finding::headline(record));
+        let title = (record.verdict() != Verdict::Pass).then(|| plain(&finding::headline(record)));
         html! {
-            a.chip.(tone(record.verdict)) href=(page) title=[title] { (verdict_icon(record.verdict)) (record.seed) }
+            a.chip.(tone(record.verdict())) href=(page) title=[title] { (verdict_icon(record.verdict())) (record.seed) }
         }
     });
     let shown = SEEDS_SHOWN.min(DIGITS_SHOWN / digits);
@@ -191,7 +193,7 @@ pub(super) fn coverage(runs: &[&RunRecord]) -> Markup {
         section #sometimes {
             h2 { "Coverage of “sometimes” conditions" }
             // A partition passes with missed conditions, because another partition may reach them.
-            @if missed > 0 && runs.iter().any(|run| run.verdict != Verdict::Pass) {
+            @if missed > 0 && runs.iter().any(|run| run.verdict() != Verdict::Pass) {
                 p.state.bad { (icon("bad")) (plural(missed, "required condition")) " never happened" }
             }
             details.fold {

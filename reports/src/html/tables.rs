@@ -1,10 +1,11 @@
 //! The tables of a run: faults, chaos points, latency, messages, thresholds, `sometimes` conditions and the scenario.
 
+use ferret_record::{FaultRecord, RunRecord};
 use maud::{Markup, html};
 
-use super::{column, fault_id, icon, number_column};
+use super::{column, fault_id, icon, number_column, prose::prose};
 use crate::{
-    FaultRecord, Quantiles, RunRecord,
+    Quantiles,
     quantity::{count, duration, instant_short, plural, size},
 };
 
@@ -42,8 +43,7 @@ fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
         (false, false) => ("bad", "no effect"),
     };
     let at = |ns: Option<u64>, missing: &str| ns.map_or(missing.to_owned(), instant_short);
-    // Some descriptions start with the kind, which the row already shows.
-    let description = fault.description.strip_prefix(&format!("{} ", fault.kind)).unwrap_or(&fault.description);
+    let description = &fault.description;
     html! {
         tr id=(fault_id(number, position)) {
             td {
@@ -51,10 +51,10 @@ fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
                     (fault.step)
                 }
             }
-            td.what { b { (fault.kind) } " " (description) }
+            td.what { b { (fault.kind) } " " (prose(description)) }
             td.r { (at(fault.began_ns, "never")) }
             td.r { (at(fault.ended_ns, if fault.began_ns.is_some() { "end" } else { "" })) }
-            td.what { (fault.effect) }
+            td.what { (prose(&fault.effect_text())) }
             (status_cell(tone, word))
             td {
                 @if let Some(line) = fault.written_at() { a href={ "#" (line_id(number, line)) } { "line " (line) } }
@@ -85,7 +85,7 @@ pub(super) fn chaos(run: &RunRecord) -> Markup {
                     @for point in &run.chaos {
                         tr class=[(point.fired == 0).then_some("faint")] {
                             th scope="row" { (point.point) }
-                            td.what { (point.sentence) }
+                            td.what { (prose(&point.sentence)) }
                             td.r { (count(point.fired)) }
                             td.r { (count(point.asked)) }
                         }

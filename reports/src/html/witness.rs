@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use ferret_record::{InvariantResult, RunRecord};
 use maud::{Markup, html};
 
-use super::{column, fault_id, number_column};
+use super::{column, fault_id, number_column, prose::prose};
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind,
+    InvariantVerdict, WitnessEvent, WitnessKind,
     quantity::{count, duration, instant},
 };
 
@@ -21,7 +22,9 @@ const EVENTS_MAX: usize = 200;
 /// Whether the page has a witness section for this result.
 pub(super) fn has_section(invariant: &InvariantResult) -> bool {
     let passed = matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous);
-    invariant.is_warning() || !passed && (invariant.explanation.is_some() || !invariant.witness.is_empty())
+    invariant.is_warning()
+        || invariant.is_note()
+        || !passed && (invariant.explanation.is_some() || !invariant.witness.is_empty())
 }
 
 /// The id of the witness section.
@@ -100,7 +103,7 @@ impl<'a> FaultState<'a> {
     }
 }
 
-fn targets(fault: &crate::FaultRecord, who: &str) -> bool {
+fn targets(fault: &ferret_record::FaultRecord, who: &str) -> bool {
     fault.nodes.iter().any(|node| node == who)
 }
 
@@ -175,7 +178,7 @@ fn row(
                     @else { span.number { (step) } }
                     " "
                 }
-                (event.what)
+                (prose(&event.what))
             }
         }
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ferret_record::RunRecord;
 use quick_junit::{Property, TestCaseStatus};
 
 use super::{attribute, content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
-use crate::{ExplorationRecord, ExplorationWarning, RunRecord, Verdict, matrix::PointOutcome};
+use crate::{ExplorationRecord, ExplorationWarning, Verdict, matrix::PointOutcome};
 
 /// Renders an exploration as JUnit XML. `runs` has the run without faults, and then the run of each point.
 ///

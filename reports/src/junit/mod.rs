@@ -10,9 +10,10 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 use quick_junit::{NonSuccessKind, Property, Report, TestCase, TestCaseStatus, TestSuite, XmlString};
 
 pub use self::exploration::render_exploration_junit;
+use ferret_record::RunRecord;
+
 use crate::{
-    GateCheck, GateRecord, InvariantVerdict, RunRecord, SkippedRuns, Verdict, escape::show_controls, finding,
-    title::Titles,
+    GateCheck, GateRecord, InvariantVerdict, SkippedRuns, Verdict, escape::show_controls, finding, title::Titles,
 };
 
 /// A scenario with more seeds than this has one case per group.
@@ -122,8 +123,8 @@ fn group_case(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> TestC
 fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestCaseStatus {
     let missing = planned - runs.len();
     let not_run = (missing > 0).then(|| format!("{missing} of {planned} seeds were not run: {skip_reason}"));
-    let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| run.verdict != Verdict::Pass).collect();
-    let Some(worst) = failed.iter().max_by_key(|run| run.verdict) else {
+    let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| run.verdict() != Verdict::Pass).collect();
+    let Some(worst) = failed.iter().max_by_key(|run| run.verdict()) else {
         return not_run.as_deref().map_or_else(TestCaseStatus::success, skipped);
     };
     let mut text = String::new();
@@ -135,7 +136,7 @@ fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestC
         }
     }
     text.extend(not_run.map(|not_run| format!("\n\n{not_run}")));
-    failure(worst.verdict, &format!("{} of {planned} seeds; {}", failed.len(), finding::headline(worst)), &text)
+    failure(worst.verdict(), &format!("{} of {planned} seeds; {}", failed.len(), finding::headline(worst)), &text)
 }
 
 fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str) -> TestCase {
@@ -148,7 +149,7 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
         let property = |name: &str, value: &str| Property::new(name, attribute(value));
         case.set_time(duration(run.wall_seconds));
         case.add_properties([
-            property("verdict", run.verdict.word()),
+            property("verdict", run.verdict().word()),
             property("trace_hash", &run.trace_hash),
             property("replay", &run.replay),
             property("virtual_seconds", &format!("{:.3}", duration(run.virtual_seconds).as_secs_f64())),
@@ -160,7 +161,7 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
 }
 
 fn run_status(run: &RunRecord) -> TestCaseStatus {
-    match run.verdict {
+    match run.verdict() {
         Verdict::Pass => TestCaseStatus::success(),
         verdict => failure(verdict, &finding::headline(run), &details(run)),
     }
@@ -174,7 +175,7 @@ fn details(run: &RunRecord) -> String {
             continue;
         }
         let _ = write!(out, "\n\n{}: {}", invariant.name, invariant.verdict.word());
-        if let Some(explanation) = &invariant.explanation {
+        if let Some(explanation) = &invariant.details() {
             let _ = write!(out, "\n{explanation}");
         }
         for event in &invariant.witness {

@@ -2,14 +2,19 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
+use ferret_record::{RunRecord, compat::parse_passage};
+
 use super::{
     MARKDOWN_BYTES_MAX, NOTES_BYTES, TEXT_CHARACTERS_MAX, cell, code, details, explained, gate_summary, push_while,
     render, symbol, text,
 };
 use crate::{
-    ExplorationRecord, ExplorationWarning, FailureCause, GateRecord, RunRecord, SkippedRuns, Verdict,
+    ExplorationRecord, ExplorationWarning, FailureCause, GateRecord, SkippedRuns, Verdict,
     escape::{clip, markdown_code_block},
-    matrix::{CELL_NOTE, MatrixTable, PointOutcome, describe_fault},
+    matrix::{
+        CELL_NOTE, PointOutcome,
+        layout::{Matrix, Row, Table},
+    },
     quantity::plural,
     title::Titles,
 };
@@ -35,7 +40,7 @@ pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord]
         let items = warnings.iter().map(|it| format!("- **{}**: {}\n", cell(&it.name), explained(&it.warning_text())));
         push_part(&mut out, items, "more warning");
     }
-    let failure = baseline.iter().filter(|run| run.verdict != Verdict::Pass).map(|run| details(run, &titles));
+    let failure = baseline.iter().filter(|run| run.verdict() != Verdict::Pass).map(|run| details(run, &titles));
     if push_while(&mut out, failure, MARKDOWN_BYTES_MAX - NOTES_BYTES) > 0 {
         out.push_str("\n_The run without faults is in the HTML report._\n");
     }
@@ -71,9 +76,14 @@ pub fn render_exploration_markdown(record: &ExplorationRecord) -> String {
         out.push_str("\n#### ⚠️ Warnings under faults\n");
         push_part(&mut out, record.warnings_under_faults().map(warning), "more warning");
     }
+    if let Some(notes) = record.describe_notes() {
+        let _ = writeln!(out, "\nNotes: {}.", text(&notes));
+    }
+
     if !record.points.is_empty() {
-        push_part(&mut out, record.tables().iter().flat_map(|table| lines(record, table)), "more row");
-        out.push_str(&legend(record));
+        let matrix = Matrix::of(record);
+        push_part(&mut out, matrix.tables.iter().flat_map(lines), "more row");
+        out.push_str(&legend(&matrix));
     }
     if !record.untested.is_empty() {
         out.push_str("\n#### ⚠️ Not tested\n\n");
@@ -92,6 +102,9 @@ fn push_part(out: &mut String, items: impl Iterator<Item = String>, noun: &str) 
 fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> String {
     let (mark, result) = if record.is_undecided(cause) { ("⚠️", "Undecided") } else { ("❌", "Failed") };
     let mut out = format!("\n#### {mark} {number}. {}\n\n", text(&cause.sentence));
+    for observation in record.observations(cause) {
+        let _ = writeln!(out, "- {}", cell(observation));
+    }
     if !cause.remedy.is_empty() {
         let _ = writeln!(out, "- Usual fix: {}", text(&cause.remedy));
     }
@@ -105,26 +118,25 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> Str
 fn warning(warning: &ExplorationWarning) -> String {
     let mut out = format!("\n**{}**\n\n", text(&warning.sentence));
     if !warning.explanation.is_empty() {
-        let _ = writeln!(out, "Details: {}\n", explained(&warning.explanation));
+        let _ = writeln!(out, "Details: {}\n", explained(&parse_passage(&warning.explanation)));
     }
     let _ = writeln!(out, "Seen at {}. Reproduce:\n", plural(warning.points.len(), "point"));
     out + &markdown_code_block(&clip(&warning.reproduce, TEXT_CHARACTERS_MAX))
 }
 
 /// Returns a string for each row of `table`. The first includes the header.
-fn lines(record: &ExplorationRecord, table: &MatrixTable<'_>) -> Vec<String> {
-    let MatrixTable { heading, events, faults } = table;
-    let names: Vec<String> = faults.iter().map(|fault| cell(fault)).collect();
-    let mut head = format!("\n| {heading} | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(faults.len()));
-    events.iter().map(|event| std::mem::take(&mut head) + &row(record, event, faults)).collect()
+fn lines(Table { heading, columns, rows }: &Table<'_>) -> Vec<String> {
+    let names: Vec<String> = columns.iter().map(|column| cell(column.name())).collect();
+    let mut head = format!("\n| {heading} | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(columns.len()));
+    rows.iter().map(|row| std::mem::take(&mut head) + &line(row)).collect()
 }
 
-fn row(record: &ExplorationRecord, event: &str, faults: &[&str]) -> String {
-    let label = |fault: &&str| {
-        let cell = record.summarize_cell(event, fault);
-        cell.map(|cell| format!("{}{}", mark(cell.outcome), cell.label())).unwrap_or_default()
-    };
-    format!("| {} | {} |\n", cell(event), faults.iter().map(label).collect::<Vec<_>>().join(" | "))
+fn line(row: &Row<'_>) -> String {
+    let labels = row.cells.iter().map(|cell| match cell {
+        Some(cell) => format!("{}{}", mark(cell.outcome), cell.label()),
+        None => String::new(),
+    });
+    format!("| {} | {} |\n", cell(row.event), Vec::from_iter(labels).join(" | "))
 }
 
 fn mark(outcome: PointOutcome) -> &'static str {
@@ -135,15 +147,13 @@ fn mark(outcome: PointOutcome) -> &'static str {
     }
 }
 
-fn legend(record: &ExplorationRecord) -> String {
+fn legend(matrix: &Matrix<'_>) -> String {
     let mut out = format!("\n{CELL_NOTE}\n\n");
-    for outcome in record.shown_outcomes() {
+    for outcome in matrix.outcomes() {
         let _ = writeln!(out, "- **{}**: {}", outcome.word(), outcome.meaning());
     }
-    for fault in record.columns() {
-        if let Some(description) = describe_fault(fault) {
-            let _ = writeln!(out, "- Column **{fault}**: {description}");
-        }
+    for fault in matrix.faults() {
+        let _ = writeln!(out, "- Column **{}**: {}", fault.name(), fault.description());
     }
     out
 }

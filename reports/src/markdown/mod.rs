@@ -4,13 +4,16 @@ mod exploration;
 
 use std::{collections::BTreeSet, fmt::Write};
 
+use ferret_record::{Passage, compat::parse_passage};
+
 pub use self::exploration::{render_exploration_markdown, render_exploration_summary, render_gate_summary};
+use ferret_record::{RunRecord, ScenarioWarning};
+
 use crate::{
-    GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, SkippedRuns, Verdict,
+    GateRecord, InvariantVerdict, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
     finding,
     quantity::{count, instant, seconds},
-    quoted,
     title::Titles,
 };
 
@@ -67,7 +70,7 @@ fn gate_summary(gate: &GateRecord) -> String {
             out,
             "| {} | {name} | {word} | {}{replay} |",
             symbol(check.verdict),
-            cell(quoted::without_output(&check.finding))
+            cell(&parse_passage(&check.finding).prose)
         );
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
@@ -178,7 +181,7 @@ fn render(
     let shown = if runs.is_empty() { verdict.max(Verdict::Vacuous) } else { verdict };
     let _ = write!(out, "## {} {}\n\n", symbol(shown), markdown(&finding::overall(&all, unmade, verdict)));
     let (failed, passed): (Vec<&RunRecord>, Vec<&RunRecord>) =
-        runs.iter().partition(|run| run.verdict != Verdict::Pass);
+        runs.iter().partition(|run| run.verdict() != Verdict::Pass);
 
     if let Some(brokers) = finding::simulated_brokers(runs) {
         let _ = write!(out, "Runs: {}.\n\n", cell(&brokers));
@@ -227,10 +230,10 @@ fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
     };
     format!(
         "| {} | {} | {} | {}: {} | {} | {} | {} | `{}` |\n",
-        symbol(run.verdict),
+        symbol(run.verdict()),
         text(&name),
         run.seed,
-        run.verdict.word(),
+        run.verdict().word(),
         text(&finding::headline(run)),
         count(run.messages.published),
         seconds(run.virtual_seconds),
@@ -242,13 +245,13 @@ fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
 fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
     let mut out = format!(
         "\n### {} {}, seed {}: {}\n\n",
-        symbol(run.verdict),
+        symbol(run.verdict()),
         text(&titles.of(&run.scenario.name, &run.scenario.path)),
         run.seed,
         text(&finding::headline(run))
     );
     for reason in finding::brief_reasons(run).iter().take(10) {
-        let _ = writeln!(out, "- {}", explained(reason));
+        let _ = writeln!(out, "- {}", text(reason));
     }
     let _ =
         write!(out, "\n{}:\n\n{}", run.replay_label(), markdown_code_block(&clip(&run.replay, TEXT_CHARACTERS_MAX)));
@@ -257,7 +260,7 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
             continue;
         }
         let _ = write!(out, "\n**{}** {}", text(&invariant.name), invariant.verdict.word());
-        if let Some(explanation) = &invariant.explanation {
+        if let Some(explanation) = &invariant.details() {
             let _ = write!(out, ": {}", explained(explanation));
         }
         out.push('\n');
@@ -285,11 +288,15 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
 }
 
 /// Formats an explanation. The output that it quotes becomes a code block, so a line break must follow.
-fn explained(explanation: &str) -> String {
-    match quoted::split(&quoted::shorten(explanation, TEXT_CHARACTERS_MAX)) {
-        (prose, output) if output.is_empty() => markdown(prose),
-        (prose, output) => format!("{}\n\n{}", markdown(prose), markdown_output(&output)),
+fn explained(passage: &Passage) -> String {
+    let passage = passage.clone().shortened(TEXT_CHARACTERS_MAX);
+    let lead = text(&passage.lead());
+    if passage.output.lines.is_empty() {
+        return lead;
     }
+
+    let lines: Vec<String> = passage.output.lines.iter().map(|line| clip(line, TEXT_CHARACTERS_MAX)).collect();
+    format!("{lead}\n\n{}", markdown_output(&Vec::from_iter(lines.iter().map(String::as_str))))
 }
 
 fn text(text: &str) -> String {

@@ -198,3 +198,13 @@ fn an_annotation_of_long_output_keeps_the_last_line_and_the_command() {
     let annotations = render_annotations(slice::from_ref(&run), None);
     assert!(annotations.ends_with(&format!("| {LOST}%0AReplay: {}\n", run.replay)), "{annotations}");
 }
+
+#[test]
+fn backticks_mark_code_in_a_note_and_stay_in_the_output_of_a_check() {
+    let (run, mut application) = failed(&["no table `orders`"]);
+    application.notes.push("Write `outlasts-load = true`".into());
+    let page = page(&run, &application);
+
+    assert!(page.contains("Write <code class=\"term\">outlasts-load = true</code>"));
+    assert!(text_between(&page, "<h1", "</h1>").contains("no table `orders`"));
+}

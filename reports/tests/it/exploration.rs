@@ -1,7 +1,7 @@
 //! Tests of the page, the summary and the JUnit file of an exploration.
 
 use ferret_reports::{
-    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RunRecord, SkippedRuns,
+    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RowDetails, RunRecord, SkippedRuns,
     Verdict::{self, Incomplete, Pass, Undecided, Vacuous, Violated},
     internal::render_gate_summary,
     render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
@@ -123,7 +123,8 @@ fn the_summary_of_a_gate_has_the_matrix_and_states_a_warning_of_every_run_once()
     let mut point = baseline.clone();
     point.scenario.name = "shop.0".to_owned();
     let record = explored(&[("cut", Pass)], &[]);
-    let summary = render_gate_summary(&[baseline, point], &SkippedRuns::default(), Pass, &gate("main"), &[&record]);
+    let summary =
+        render_gate_summary(&[baseline.into(), point.into()], &SkippedRuns::default(), Pass, &gate("main"), &[&record]);
     assert_once_in_order(&summary, &["| billing acks | ok |", "nodes were not killed", "queue q is classic"]);
 }
 
@@ -187,8 +188,44 @@ fn requests_have_their_own_table_with_only_their_faults() {
         point.event = "billing commits".into();
     }
     let [page, summary, _] = render(&record, sample::passing(1), Violated);
-    let events = "| Event | crash after | nack |\n|---|---|---|\n| billing acks | ok | ok |\n\n";
-    let requests = "| Request | crash after | lose reply |\n|---|---|---|\n| billing commits | ok | ❌ failed |\n";
+    let events = "| Event | kill after | nack |\n|---|---|---|\n| billing acks | ok | ok |\n\n";
+    let requests = "| Request | kill after | lose-reply |\n|---|---|---|\n| billing commits | ok | ❌ failed |\n";
     assert_once_in_order(&summary, &["an order is lost", events, requests, "after the request took effect"]);
     assert_once_in_order(&page, &["an order is lost", ">Event<", ">nack</th>", ">Request<", "after the request took"]);
+}
+
+#[test]
+fn pages_name_a_fault_as_its_step_does_and_junit_keeps_the_alias() {
+    let mut record = explored(&[("cut", Violated), ("cut", Violated)], &[0, 1]);
+    record.points[1].event = "billing publishes".into();
+
+    let mut stored_earlier = record.clone();
+    stored_earlier.points[0].steps = vec!["{ before = { acked = 1 }, lose-ack = {} }".into()];
+
+    let mut row = RowDetails::default();
+    row.event = "billing acks".into();
+    row.columns.insert("lose-ack".into());
+    record.row_details.push(row);
+
+    for record in [record, stored_earlier] {
+        let [page, summary, junit] = render(&record, sample::passing(1), Violated);
+        let parts = ["(lose-ack, reset)", "| reset | lose-ack |", "| billing acks |  | ❌ failed |", "**lose-ack**"];
+        assert_once_in_order(&summary.replace('\\', ""), &parts);
+        assert_once_in_order(&page, &["billing publishes: reset", ">lose-ack</th>", "<dt>lose-ack</dt>"]);
+        assert!(junit.contains("billing acks: cut (1)"), "{junit}");
+        assert_eq!(record.tables()[0].faults, ["cut"]);
+    }
+}
+
+#[test]
+fn notes_follow_the_warnings() {
+    let mut record = explored(&[("nack", Pass)], &[]);
+    assert!(!render(&record, sample::passing(1), Pass).concat().contains("Notes:"));
+
+    record.warnings.push(warning("If nacked, billing stalls", &[0]));
+    record.notes.insert("app-crashes".into(), 2);
+    let [page, summary, _] = render(&record, sample::passing(1), Pass);
+    for text in [page, summary] {
+        assert_once_in_order(&text, &["Warnings under faults", "Notes: app-crashes at 2 points", "billing acks"]);
+    }
 }

@@ -164,7 +164,7 @@ fn the_verdict_and_its_reason_come_before_everything_else() {
     let order = [
         "Violated</span> 1 confirmed message was lost</h1>",
         "no-confirmed-loss is violated</h3>",
-        "Message pub-1/417",
+        "message pub-1/417",
         "ferret explain",
         "--seed 7 --sabotage confirm-before-sync",
         "Timeline, in virtual time",

@@ -137,3 +137,10 @@ fn a_record_without_a_story_has_no_such_field() {
     assert!(!json.contains("story") && !page(&run, &application).contains("id=\"story\""));
     assert_eq!(serde_json::from_str::<ApplicationRecord>(&json).unwrap(), application);
 }
+
+#[test]
+fn only_a_lost_arrow_is_drawn_as_lost() {
+    let (run, mut application) = double_charge(&[]);
+    application.story.as_mut().unwrap().arrows[0].is_lost = true;
+    assert_eq!(page(&run, &application).matches("class=\"shaft lost\"").count(), 1);
+}

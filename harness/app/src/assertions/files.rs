@@ -11,10 +11,10 @@ use std::{
     time::SystemTime,
 };
 
+use ferret_ledger::recording::Time;
 use tempfile::TempDir;
 
 use super::{APPENDED_FILE, AssertionOutput, Gap, Written};
-use crate::recording::Time;
 
 const BYTES_MAX: u64 = 16 << 20;
 /// This many bytes at the start of a file are read again after each change, to detect if they were overwritten.

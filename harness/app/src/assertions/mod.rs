@@ -23,7 +23,8 @@ pub use self::{
     output::{AssertionOutput, Gap, Written},
     results::{ASSERTION_PREFIX, AssertionResults},
 };
-use crate::{Variables, passwords::Secrets, recording::Time, services::environment::Environment};
+use ferret_environment::{Environment, Variables, passwords::Secrets};
+use ferret_ledger::recording::Time;
 
 /// The file to which an SDK writes.
 const FILE_VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";

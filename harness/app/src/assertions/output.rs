@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::recording::Time;
+use ferret_ledger::recording::Time;
 
 #[derive(Default)]
 pub struct AssertionOutput {

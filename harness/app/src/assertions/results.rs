@@ -5,9 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_environment::passwords::{Secrets, mask_preview};
+use ferret_findings::{counted, holds, seconds};
 use ferret_model::application::MASK;
-use ferret_record::{InvariantResult, InvariantVerdict, SometimesResult, WitnessEvent, WitnessKind};
-use ferret_text::visible::escape_line;
+use ferret_record::{
+    Finding, InvariantResult, InvariantVerdict, Severity, SometimesResult, Source, WitnessEvent, WitnessKind,
+};
+use ferret_text::{internal::secret_names::takes_secret, visible::escape_line};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,10 +19,6 @@ use super::{
     Gap,
     line::{Assertion, Kind, LineError, Location, parse},
     output::Line,
-};
-use crate::{
-    findings::{counted, holds, seconds},
-    passwords::{Secrets, mask_preview, takes_secret},
 };
 
 /// Begins the name of each invariant that is an assertion. No check can have such a name.
@@ -191,6 +191,7 @@ impl<'a> Tally<'a> {
             verdict: if is_undecided { InvariantVerdict::Undecided } else { InvariantVerdict::Holds },
             lost: (!is_undecided).then(|| "some assertions were not read".to_owned()),
             explanation: Some(sentences.join("; also, ")),
+            finding: Finding { severity: Severity::Warn, ..Finding::default() },
             ..holds(READABLE, "Ferret can read every assertion", self.lines.max(1), "lines")
         })
     }
@@ -236,7 +237,8 @@ impl BadLines {
 /// Returns the result of an assertion that has not been evaluated yet.
 fn declared(name: &str, subject: &str, kind: Kind) -> InvariantResult {
     let promise = format!("{subject} is {}", if kind == Kind::Unreachable { "never reached" } else { "always true" });
-    let result = holds(name, &promise, 0, "lines");
+    let mut result = holds(name, &promise, 0, "lines");
+    result.finding.source = Source::Assertion;
     match kind {
         Kind::Always => InvariantResult { explanation: Some(subject.to_owned()), ..result },
         _ => InvariantResult { verdict: InvariantVerdict::Holds, ..result },

@@ -75,7 +75,7 @@ fn a_failure_has_its_place_and_details_and_outlasts_later_passes() {
     }));
     let result = only(judge(&(always("Billed once", true) + &failure + &always("Billed once", true))));
     assert_eq!(
-        result.reason(),
+        result.violation().to_string(),
         "\"Billed once\" at worker.py:12 was false (assert:billed-once is violated): at 0.0 s, worker failed the \
          assertion in `bill`. Details: {\"order\":7}"
     );
@@ -143,7 +143,7 @@ fn secrets_are_masked_in_every_part() {
 #[test]
 fn a_scenario_that_sets_a_variable_gets_a_warning() {
     let result = only(judge_with("env.ANTITHESIS_SDK_LOCAL_OUTPUT = 'mine'", Vec::new()));
-    assert!(result.is_warning() && result.warning_text().contains(FILE_VARIABLE));
+    assert!(result.is_warning() && result.warning_text().prose.contains(FILE_VARIABLE));
 }
 
 #[test]

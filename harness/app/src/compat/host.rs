@@ -3,12 +3,17 @@
 use std::{io, path::Path, rc::Rc};
 
 use ferret_engine::{Backend, PhaseResult, Scheduler, WorkloadState};
+use ferret_environment::Variables;
 use ferret_history::History;
-use ferret_record::FaultRecord;
+use ferret_proxy::{
+    machine::{Child, Network},
+    proxy::Proxy,
+};
+use ferret_record::compat::FaultRecord;
 use serde_json::Value;
 use warren_platform::NodeId;
 
-use crate::{Child, Launch, Network, Variables, internal, proxy::Proxy};
+use crate::{Launch, internal};
 
 /// A backend that can run an application.
 #[expect(async_fn_in_trait, reason = "a run is single-threaded, so its futures need not be Send")]
@@ -93,8 +98,8 @@ impl<H: Host> internal::Host for H {
         Host::definitions(self).await
     }
 
-    fn snapshot(&self) -> (ferret_events::History, Vec<FaultRecord>) {
+    fn snapshot(&self) -> (ferret_events::History, Vec<ferret_record::FaultRecord>) {
         let (history, faults) = Host::snapshot(self);
-        (history.into(), faults)
+        (history.into(), faults.into_iter().map(Into::into).collect())
     }
 }

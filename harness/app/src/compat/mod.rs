@@ -2,7 +2,7 @@
 
 mod host;
 
-use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
+use std::{sync::atomic::AtomicBool, time::Duration};
 
 use ferret_engine::{
     Faults, PhaseResult, RunOptions,
@@ -11,10 +11,11 @@ use ferret_engine::{
 use ferret_model::application::ProtocolEvent;
 use ferret_record::{ApplicationRecord, MessageLedger};
 use ferret_scenario::{Scenario, application::Application};
-use warren_platform::NodeId;
 
 pub use self::host::Host;
-use crate::{AppRun, Attached, Ending, Network, Process, Stream, internal, proxy::Proxy};
+use ferret_findings::Ending;
+
+use crate::{AppRun, Attached, internal};
 
 pub struct Judged {
     pub output: RunOutput,
@@ -75,27 +76,14 @@ pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
 
 /// Adapts the file of `[cluster] definitions` for a cluster that Ferret has started.
 pub mod definitions {
+    use ferret_environment::cluster_definitions::TestDefinitions;
+    pub use ferret_environment::cluster_definitions::{mask_secrets, remove_secrets, skipped_entries};
     use serde_json::Value;
-
-    use crate::cluster_definitions::TestDefinitions;
-    pub use crate::cluster_definitions::{mask_secrets, remove_secrets, skipped_entries};
 
     /// Returns the definitions to import, and a line for each entry that was left out.
     pub fn for_test_cluster(file: &Value) -> (Value, Vec<String>) {
-        let TestDefinitions { definitions, skipped } = TestDefinitions::of(file);
+        let TestDefinitions { definitions, skipped, .. } = TestDefinitions::of(file);
         (definitions, skipped)
-    }
-}
-
-impl Proxy {
-    /// Relays a client's connection to `node` until it ends. `find_process` is used if Ferret did not start the client.
-    pub async fn serve(
-        self,
-        client: impl Stream,
-        (network, node): (Rc<dyn Network>, NodeId),
-        find_process: impl Fn() -> Option<Process> + 'static,
-    ) {
-        self.relay(client, network, node, find_process).await;
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use ferret_environment::Variables;
 use ferret_model::application::{Application, Machine};
 
 use super::AMQP_PORTS;
-use crate::{Launch, Variables, services::port_variable};
+use crate::{Launch, processes::port_variable};
 
 const LOCAL: &str = "127.0.0.1";
 /// In `postgres:17`, a number below this is more likely a version than a port.

@@ -12,13 +12,14 @@ use std::{
     rc::Rc,
 };
 
+use ferret_environment::Variables;
 use ferret_model::{
     Cluster, Scenario,
     application::{Application, Machine, ProcessAction, ProcessFault},
 };
 use warren_platform::NodeId;
 
-use crate::{Launch, Variables};
+use crate::Launch;
 
 /// The usual ports of AMQP, without and with TLS.
 pub const AMQP_PORTS: [u16; 2] = [5672, 5671];

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 
-use ferret_events::EventKind;
+use ferret_events::{EventKind, Settle};
+use ferret_findings::{Scope, causes, holds};
+use ferret_ledger::{
+    Account, Ledger,
+    incidents::incidents,
+    recording::{Answer, Recording, Seen, Settlement},
+};
 use ferret_model::application::Check;
 use ferret_record::{
-    CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, WitnessEvent, WitnessKind,
+    CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, Source, WitnessEvent, WitnessKind,
 };
 
 use super::quiet::Activity;
-use crate::{
-    findings::{causes, holds},
-    incidents::incidents,
-    ledger::{Account, Ledger},
-    recording::{Answer, Recording, Seen, Settlement},
-    services::launcher::{SharedOutput, SpawnError, describe_exit},
-};
+use crate::processes::launcher::{SharedOutput, SpawnError, describe_exit};
 
 const LINKS_MAX: usize = 50;
 /// The number of events that are shown for one `message_id`.
@@ -81,45 +81,65 @@ impl CheckRun {
     pub fn judge(&self, ledger: &Ledger<'_>, faults: &[FaultRecord]) -> (InvariantResult, CheckRecord) {
         let Check { name, description, .. } = &self.check;
         let lines = self.text();
-        let tail = self.output.borrow().tail();
+        let outcome = self.status.as_ref().map_or_else(CheckError::to_string, |status| describe_exit(*status));
         let messages = linked_messages(&lines, ledger);
+        let mut record = CheckRecord::new(name.clone(), outcome, lines, messages);
+
         let promise = description.as_deref().unwrap_or("the check exits with status 0");
         let mut result = InvariantResult { required: true, ..holds(name, promise, 1, "run of the check") };
-        let outcome = self.status.as_ref().map_or_else(CheckError::to_string, |status| describe_exit(*status));
+        result.finding.source = Source::Check;
+        if self.holds() {
+            return (result, record);
+        }
+
+        result.verdict = InvariantVerdict::Undecided;
+        result.finding.output = self.output.borrow().tail();
         match (&self.status, &self.activity) {
-            (Err(why), _) => {
-                result.verdict = InvariantVerdict::Undecided;
-                result.explanation = Some(format!("{why}{tail}"));
-            }
+            (Err(why), _) => result.explanation = Some(why.to_string()),
             (Ok(_), activity @ Activity::Endless(_)) => {
                 let why = activity.explanation().unwrap_or_default();
-                result.verdict = InvariantVerdict::Undecided;
-                result.explanation = Some(format!("the check {outcome}, but it ran too early. {why}{tail}"));
+                result.explanation = Some(format!("the check {}, but it ran too early. {why}", record.outcome));
             }
-            (Ok(status), _) if status.success() => {}
-            (Ok(_), activity) => {
-                let mut printed = lines.iter().filter(|line| !line.is_empty());
-                result.verdict = InvariantVerdict::Violated;
-                result.lost = printed.next_back().map(|line| line.trim().to_owned());
-                let tail = if printed.next().is_some() { tail.as_str() } else { "" };
-                let mut sentences = vec![format!("the check {outcome}")];
-                sentences.extend(self.ended_consumer.iter().map(|end| format!("Before that, {end}")));
-                sentences.extend(causes(ledger.evidence, None));
-                sentences.extend(activity.explanation());
-                result.explanation = Some(sentences.join(". ") + tail);
-                result.witness = witness(messages.first().map_or(&[], |message| &message.events), faults);
-            }
-        }
-        let mut record = CheckRecord::new(name.clone(), outcome, lines, messages);
-        if let Some(message) = record.messages.first().filter(|_| result.verdict == InvariantVerdict::Violated) {
-            let accounts = ledger.accounts.iter().filter(|it| it.message_id.as_ref() == Some(&message.id));
-            let accounts: Vec<_> = accounts.collect();
-            // An id that many publishes share does not identify a message.
-            if accounts.len() <= EVENTS_MAX {
-                record.incidents = incidents(&accounts, ledger, faults);
-            }
+            (Ok(_), _) => self.describe_failure(&mut result, &mut record, ledger, faults),
         }
         (result, record)
+    }
+
+    fn describe_failure(
+        &self,
+        result: &mut InvariantResult,
+        record: &mut CheckRecord,
+        ledger: &Ledger<'_>,
+        faults: &[FaultRecord],
+    ) {
+        let named = record.messages.first();
+        result.verdict = InvariantVerdict::Violated;
+        result.explanation = Some(format!("the check {}", record.outcome));
+        result.witness = witness(named.map_or(&[], |message| &message.events), faults);
+        result.finding.subjects.messages = record.messages.iter().map(|message| message.id.clone()).collect();
+
+        // The last line is the impact, and is not quoted again on its own.
+        let printed = &mut result.finding.output.lines;
+        result.lost = printed.last().map(|line| line.trim().to_owned());
+        if printed.len() == 1 {
+            printed.clear();
+        }
+
+        // An id that many publishes share does not identify a message.
+        let has_id = |account: &&Account<'_>| named.is_some_and(|it| account.message_id.as_ref() == Some(&it.id));
+        let accounts: Vec<_> = ledger.accounts.iter().filter(has_id).collect();
+        let recording = ledger.evidence.recording;
+        let mut scope = Scope::of_all_work(recording);
+        if (1..=EVENTS_MAX).contains(&accounts.len()) {
+            record.incidents = incidents(&accounts, ledger, faults);
+            scope = Scope::of_messages(recording, &accounts);
+        }
+
+        // These events need not be why the check failed, so their remedies are left to the other findings.
+        let circumstances = &mut result.finding.circumstances;
+        circumstances.extend(self.ended_consumer.iter().map(|end| format!("Before that, {end}")));
+        circumstances.extend(causes(ledger.evidence, &scope).into_iter().map(|cause| cause.sentence));
+        circumstances.extend(self.activity.explanation());
     }
 }
 
@@ -161,13 +181,23 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
     found.take(LINKS_MAX).map(|(id, accounts)| link(id, &accounts)).collect()
 }
 
-/// Returns the events of one publish. Each has its position among the recorded events of the same instant.
+/// Returns the events of one publish. Each has its position among the recorded events.
 fn life(id: &str, account: &Account<'_>, recording: &Recording) -> Vec<(usize, WitnessEvent)> {
     let Account { publish, deliveries, index: own, .. } = account;
     let mut events = Vec::new();
-    let mut add = |at_ns, channel, what, is_event: &dyn Fn(&Seen) -> bool| {
-        let from = &recording.seen[recording.seen.partition_point(|(at, _)| at.0 < at_ns)..];
-        let position = from.iter().take_while(|(at, seen)| at.0 == at_ns && !is_event(seen)).count();
+    let mut add = |mut at_ns, channel, mut what: String, is_event: &dyn Fn(&Seen) -> bool| {
+        let first = recording.seen.partition_point(|(at, _)| at.0 < at_ns);
+        let others = recording.seen[first..].iter().take_while(|(at, seen)| at.0 == at_ns && !is_event(seen));
+        let position = first + others.count();
+
+        if recording.seen.get(position).is_some_and(|(at, _)| at.0 == at_ns) {
+            let passage = recording.passage(position);
+            at_ns = passage.sent;
+            if passage.is_lost {
+                what.push_str(" (lost on its way to the broker)");
+            }
+        }
+
         let who = recording.client_name(channel).to_owned();
         events.push((position, WitnessEvent { at_ns, who, what, kind: WitnessKind::Client }));
     };
@@ -192,7 +222,16 @@ fn life(id: &str, account: &Account<'_>, recording: &Recording) -> Vec<(usize, W
             continue;
         }
         let flag = if delivery.redelivered { ", redelivered" } else { "" };
-        add(delivery.at, delivery.channel, format!("received {id} from queue {queue}{flag}"), &is_delivery);
+        let mut what = format!("received {id} from queue {queue}{flag}");
+        let held = delivery.at - delivery.sent;
+        if recording.came_too_late(delivery) {
+            what = format!("had closed its socket when {id} arrived from queue {queue}{flag}");
+        }
+        if held >= ferret_flow::story::HELD_NS_MIN {
+            what.push_str(&format!(", {} after the broker sent it", ferret_record::took(held)));
+        }
+        add(delivery.at, delivery.channel, what, &is_delivery);
+
         let Some((at, how)) = delivery.settled else { continue };
         let what = match how {
             Settlement::Acked if delivery.no_ack => format!("acked {id} automatically"),
@@ -201,6 +240,8 @@ fn life(id: &str, account: &Account<'_>, recording: &Recording) -> Vec<(usize, W
             Settlement::Requeued => format!("did not ack {id}, so it was requeued"),
         };
         let is_settle = |seen: &Seen| match seen {
+            // The end of the channel has requeued the message, in spite of this ack.
+            Seen::Event(EventKind::Settle { settle: Settle::Ack { .. }, .. }) if how == Settlement::Requeued => false,
             Seen::Event(EventKind::Settle { channel, tag, .. }) => *channel == delivery.channel && *tag >= delivery.tag,
             _ => delivery.no_ack && is_delivery(seen),
         };

@@ -4,20 +4,22 @@ use std::{mem, rc::Rc, time::Duration};
 
 use ferret_engine::{ProcessStep, Scheduler};
 use ferret_events::nanos;
-use ferret_model::application::{LinkFault, POWER_LOSS_UNDID, ProcessAction, ProcessFault};
-
-use crate::{
-    Signal,
-    findings::counted,
-    host::LostWrites,
-    hosts::HostNames,
+use ferret_flow::InjectedFault;
+use ferret_ledger::recording::Time;
+use ferret_model::application::{LinkFault, ProcessAction, ProcessFault};
+use ferret_proxy::{
     links::{Effect, Links},
+    machine::Signal,
     proxy::{
         interceptor::{FiredTrigger, Interceptor, Owner, WaitingStep},
         relay::{Ending, Relay},
     },
-    recording::Time,
-    services::instance::{Instance, State},
+};
+
+use crate::{
+    host::LostWrites,
+    hosts::HostNames,
+    processes::instance::{Instance, State},
 };
 
 pub struct ProcessFaults {
@@ -52,6 +54,18 @@ struct ActiveFault {
     is_of_call: bool,
     /// The effect of `power-loss` on files.
     lost: LostWrites,
+}
+
+impl ActiveFault {
+    fn injected(&self, instances: &[Instance]) -> InjectedFault {
+        let action = &self.step.action;
+        let mut processes: Vec<String> = self.targets.iter().map(|owner| owner.name.clone()).collect();
+        if let ProcessFault::Link(_) = action.fault {
+            let named = instances.iter().filter(|it| it.owner.is_named(action.process.as_deref()));
+            processes.extend(named.map(|it| it.owner.name.clone()));
+        }
+        InjectedFault { kind: action.fault, processes }
+    }
 }
 
 impl ProcessFaults {
@@ -112,6 +126,9 @@ impl ProcessFaults {
         let steps = scheduler.start_process_steps().into_iter();
         let mut begun: Vec<_> = steps.map(|step| self.begin(now, step, instances)).collect();
         lose_unsynced(&mut begun);
+        for fault in &begun {
+            self.links.log.borrow_mut().process_faults.insert(fault.step.fault, fault.injected(instances));
+        }
         self.active.append(&mut begun);
         for mut fault in mem::take(&mut self.active) {
             if let Some(every) = fault.step.action.every.filter(|_| fault.next_cut <= now) {
@@ -280,9 +297,10 @@ impl ProcessFaults {
         let names = targets.iter().map(|owner| owner.name.as_str()).collect::<Vec<_>>().join(", ");
         let counted = |noun| format!("{hits} {noun}{}", if hits == 1 { "" } else { "s" });
         let effect = match kind {
-            _ if hits == 0 => format!("nothing: {}", kind.no_effect()),
+            _ if hits == 0 => kind.no_effect().to_owned(),
             Kill => format!("killed {names}"),
-            PowerLoss => format!("cut the power of {names}{}", describe_loss(lost)),
+            PowerLoss if lost.is_empty() => format!("cut the power of {names}, and no write was lost"),
+            PowerLoss => format!("cut the power of {names}, and undid {lost}"),
             Stop => format!("sent SIGTERM to {names}"),
             Pause => format!("paused {names}"),
             Restart => format!("started {names}"),
@@ -312,6 +330,7 @@ impl ProcessFaults {
         };
         scheduler.end_step(step.fault);
         scheduler.set_effect(step.fault, hits > 0, effect);
+        scheduler.set_process_damage(step.fault, targets.iter().map(|owner| owner.name.clone()).collect(), lost);
     }
 }
 
@@ -328,15 +347,6 @@ fn lose_unsynced(begun: &mut [ActiveFault]) {
 fn is_powered_on(fault: &ActiveFault, instances: &[Instance]) -> bool {
     let is_target = |it: &&Instance| fault.targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner));
     fault.step.action.fault == ProcessFault::PowerLoss && instances.iter().filter(is_target).any(|it| it.held_down == 0)
-}
-
-fn describe_loss(LostWrites { bytes, changes }: LostWrites) -> String {
-    let bytes = (bytes > 0).then(|| counted(bytes as usize, "unsynced byte", "unsynced bytes"));
-    let changes = (changes > 0).then(|| counted(changes as usize, "file operation", "file operations"));
-    match Vec::from_iter(bytes.into_iter().chain(changes)).join(" and ") {
-        parts if parts.is_empty() => ", and no write was lost".to_owned(),
-        parts => format!("{POWER_LOSS_UNDID}{parts}"),
-    }
 }
 
 fn cut(owners: &[Rc<Owner>]) -> u64 {

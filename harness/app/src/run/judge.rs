@@ -3,8 +3,17 @@
 use std::collections::BTreeSet;
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
+use ferret_environment::passwords::mask_scenario;
 use ferret_events::{History, Nanos, nanos};
+use ferret_findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, stale_tag_note};
 use ferret_flow::Flow;
+use ferret_ledger::{
+    Evidence, Ledger,
+    history::history,
+    intervals::Disturbances,
+    pauses::standstills,
+    recording::{ExitCause, Recording},
+};
 use ferret_model::{
     Scenario,
     application::{FrameEvent, ProtocolEvent},
@@ -17,16 +26,8 @@ use super::{
     traffic::Stream,
 };
 use crate::{
-    Ending,
     assertions::{AssertionOutput, AssertionResults},
-    findings::{Checks, Conclusion, Wait, differences, duration, findings, stale_tag_note},
-    history::history,
-    intervals::Disturbances,
-    ledger::{Evidence, Ledger},
-    passwords::mask_scenario,
-    pauses::standstills,
-    recording::{ExitCause, Recording},
-    services::{instance::Instance, launcher::Launcher},
+    processes::{instance::Instance, launcher::Launcher},
 };
 
 pub struct Judged {
@@ -52,6 +53,7 @@ pub struct Observations {
     /// For each file in `FERRET_DATA` that was written after the timeline began, the commands that have had it open for
     /// writing. A live run does not see them.
     pub file_writers: BTreeSet<BTreeSet<String>>,
+    pub used_files: crate::processes::code::UsedFiles,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
@@ -92,8 +94,12 @@ impl AppRun<'_> {
         application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
-        let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty())
-            .then(|| [self.crashes_result(&evidence), self.finishes_result(&evidence, &findings.results, &conclusion)]);
+        let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty()).then(|| {
+            [
+                self.crashes_result(&evidence, &conclusion),
+                self.finishes_result(&evidence, &findings.results, &conclusion),
+            ]
+        });
         raw.found.extend(findings.results);
         raw.found.extend(differences::check(&ledger, &raw.faults, conclusion.ending.at, &conclusion.severities));
         raw.found.extend(command);
@@ -123,9 +129,11 @@ impl AppRun<'_> {
         output.record.sometimes.extend(assertions.sometimes);
         if self.services.start_failure.is_some() {
             // The other reasons only say that nothing happened.
+            let verdict = output.record.verdict();
+            output.record.reasons.retain(|reason| reason.verdict() == verdict);
             output.record.reasons.truncate(1);
         }
-        output.record.replay = crate::mask_command(&output.record.replay);
+        output.record.replay = ferret_environment::passwords::mask_command(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.scenario.application);
         let mut judged = Judged {
             output,
@@ -139,7 +147,7 @@ impl AppRun<'_> {
                 ..Observations::default()
             },
         };
-        self.services.launcher.secrets.mask_results(&mut judged);
+        crate::masking::mask_results(&self.services.launcher.secrets, &mut judged);
         judged
     }
 
@@ -214,8 +222,12 @@ impl AppRun<'_> {
         }
         let replaced = self.services.instances.iter().filter(|instance| instance.is_replaced());
         conclusion.replaced = replaced.map(|instance| instance.owner.name.clone()).collect();
-        let idle = self.services.under_test().filter(|it| self.quiet.traffic.is_idle(&recording, it));
-        conclusion.idle_processes = idle.map(|instance| instance.owner.name.clone()).collect();
+
+        // A replica or a replacement is not the missing consumer of a queue if another instance has worked.
+        let (mut idle, active): (Vec<_>, Vec<_>) =
+            self.services.under_test().partition(|it| self.quiet.traffic.is_idle(&recording, it));
+        idle.retain(|instance| active.iter().all(|other| other.owner.group != instance.owner.group));
+        conclusion.idle_processes = idle.iter().map(|instance| instance.owner.name.clone()).collect();
         conclusion.notes = self.notes(&recording);
         conclusion
     }

@@ -1,9 +1,8 @@
 //! How long Ferret waits for an application. Virtual time is cheap, so the limits are far longer there.
 
 use ferret_events::nanos;
+use ferret_ledger::recording::{NEVER, SECOND, Time};
 use ferret_model::Scenario;
-
-use crate::recording::{NEVER, SECOND, Time};
 
 const MINUTE: Time = 60 * SECOND;
 /// The wait for a job or a delay. It covers a task that is due in an hour.

@@ -26,6 +26,23 @@ use ferret_events::{Nanos, nanos};
 use ferret_model::Scenario;
 
 pub use self::judge::{Judged, Observations};
+use ferret_environment::{Environment, Variables, passwords::Secrets};
+use ferret_findings::{Conclusion, Ending};
+use ferret_ledger::{
+    intervals::Disturbances,
+    login::Login,
+    recording::{Recorder, TOOLS, Time},
+    topology::{Definitions, Exports, PolicyWatch},
+};
+use ferret_proxy::{
+    drain::Drain,
+    links::Links,
+    proxy::{
+        Proxy,
+        interceptor::{Interceptor, Owner},
+    },
+};
+
 use self::{
     checks::CheckRun,
     faults::ProcessFaults,
@@ -33,23 +50,10 @@ use self::{
     quiet::{Activity, QuietDetector},
 };
 use crate::{
-    Ending, Variables,
     assertions::Assertions,
-    client::Login,
-    drain::Drain,
-    findings::Conclusion,
     host::Host,
     hosts::HostNames,
-    intervals::Disturbances,
-    links::Links,
-    passwords::Secrets,
-    proxy::{
-        Proxy,
-        interceptor::{Interceptor, Owner},
-    },
-    recording::{Recorder, TOOLS, Time},
-    services::{Services, environment::Environment, instance::FaultState, launcher::Launcher},
-    topology::{Definitions, Exports, PolicyWatch},
+    processes::{Services, instance::FaultState, launcher::Launcher},
 };
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
@@ -135,7 +139,7 @@ impl<'a> AppRun<'a> {
             folder,
             environment: Environment::of_checked(application),
             variables: shared,
-            placeholders: crate::services::ready_made::placeholders(scenario, host),
+            placeholders: crate::processes::ready_made::placeholders(scenario, host),
             secrets,
             assertions,
         };
@@ -267,7 +271,7 @@ impl<'a> AppRun<'a> {
     /// Masks the application's secrets in `judged`. A host calls this if it has added to the results.
     #[doc(hidden)]
     pub fn mask_secrets(&self, judged: &mut Judged) {
-        self.services.launcher.secrets.mask_results(judged);
+        crate::masking::mask_results(&self.services.launcher.secrets, judged);
     }
 
     /// Ends the faults of processes and connections.

@@ -6,7 +6,10 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use ferret_engine::{Faults, Halt, PhaseResult, Workload, clients::Phase};
+use ferret_environment::Variables;
 use ferret_events::{Nanos, nanos};
+use ferret_findings::Conclusion;
+use ferret_ledger::recording::TOOLS;
 use ferret_model::application::{Check, Role};
 
 use super::{
@@ -16,11 +19,8 @@ use super::{
     quiet::Activity,
 };
 use crate::{
-    Variables,
-    findings::Conclusion,
     host::Host,
-    recording::TOOLS,
-    services::{
+    processes::{
         instance::{Instance, State},
         launcher::spawn,
     },
@@ -78,7 +78,10 @@ impl<H: Host> Workload<H> for AppRun<'_> {
             };
             self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, have_exited).await?;
         }
-        self.services.instances.iter().for_each(|instance| _ = instance.owner.signal(crate::Signal::Kill));
+        self.services
+            .instances
+            .iter()
+            .for_each(|instance| _ = instance.owner.signal(ferret_proxy::machine::Signal::Kill));
         let are_gone =
             |run: &mut Self, _: &mut H| run.serves() || run.recorder.read().consumers.iter().all(|it| it.end.is_some());
         self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, are_gone).await

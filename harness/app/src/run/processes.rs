@@ -1,20 +1,21 @@
 //! The findings about the application's processes: whether they start, crash and finish.
 
-use ferret_model::{application::Role, findings::Severity};
+use ferret_findings::{Cause, Conclusion, Scope, causes, causes_in_connections, counted, crash_loop, holds, seconds};
+use ferret_ledger::{Evidence, recording::ExitCause};
+use ferret_model::{
+    application::Role,
+    findings::{Severity, default_severity},
+};
 use ferret_record::{InvariantResult, InvariantVerdict};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
-use crate::{
-    findings::{Conclusion, causes, causes_in_connections, counted, holds, seconds},
-    ledger::Evidence,
-    services::instance::Instance,
-};
+use crate::processes::instance::Instance;
 
 const COMMAND: &str = "app-command";
 
 impl AppRun<'_> {
     /// Reports the exits that no step caused. A restart policy would hide them.
-    pub(super) fn crashes_result(&self, evidence: &Evidence<'_>) -> InvariantResult {
+    pub(super) fn crashes_result(&self, evidence: &Evidence<'_>, conclusion: &Conclusion) -> InvariantResult {
         let instances = &self.services.instances;
         let result = holds("app-crashes", "no process exits unless a step ends it", instances.len(), "processes");
         let reported = self.failed_instance().map(|instance| &instance.owner.name);
@@ -29,13 +30,30 @@ impl AppRun<'_> {
             let counts: Vec<_> = crashed.iter().map(|(it, _)| format!("{} of {}", it.crashes, it.owner.name)).collect();
             sentences.push(format!("Such exits in all: {}", counts.join(", ")));
         }
-        sentences.extend(causes(evidence, Some(&instance.owner.process())));
-        let exits = counted(crashed.iter().map(|(it, _)| it.crashes).sum(), "unexpected exit", "unexpected exits");
-        let summary = match evidence.disturbances.active.overlapping(0, crash.at).next() {
-            Some(_) => format!("{exits} after a fault"),
-            None => format!("{exits} without a fault"),
+
+        let count = crashed.iter().map(|(it, _)| it.crashes).sum();
+        let exits = counted(count, "unexpected exit", "unexpected exits");
+        let follows_fault = evidence.disturbances.active.overlapping(0, crash.at).next().is_some();
+        let summary = format!("{exits} {} a fault", if follows_fault { "after" } else { "without" });
+
+        let mut result = violated(result, &summary, sentences.join(". "));
+        let scope_of = |instance: &Instance| Scope::of_process(evidence.recording, &instance.owner.process());
+        result.finding.kind = if follows_fault { "after-fault" } else { "without-fault" }.to_owned();
+        result.finding.cases = count as u64;
+        result.finding.subjects.clients = crashed.iter().map(|(it, _)| it.owner.name.clone()).collect();
+        result.finding.output = crash.output.clone();
+        Cause::add_all(causes(evidence, &scope_of(instance)), &mut result);
+
+        // Exiting after a fault is a correct design if the restart helps. Other findings report any loss.
+        let has_recovered = |instance: &Instance| {
+            let has_restarted = instance.lives.len() > instance.crashes;
+            let is_down = conclusion.ended.get(&instance.owner.name) == Some(&ExitCause::Failed);
+            has_restarted && !is_down && crash_loop(evidence, &scope_of(instance)).is_none()
         };
-        violated(result, &summary, sentences.join(". ") + &crash.output)
+        if follows_fault && crashed.iter().all(|(instance, _)| has_recovered(instance)) {
+            result.set_severity(Severity::Note);
+        }
+        result
     }
 
     /// Reports that Ferret stopped waiting for unfinished work, unless a check or one of `findings` says so.
@@ -47,8 +65,9 @@ impl AppRun<'_> {
     ) -> InvariantResult {
         let result = holds("app-finishes", "the application finishes its work", 1, "run");
         if self.services.start_failure.is_some() {
-            // `app-command` fails the run, unless the scenario makes it a warning.
-            let is_unreported = conclusion.severities.get(COMMAND) == Some(&Severity::Warn) && self.checks.is_empty();
+            // `app-command` fails the run, unless the scenario lowers its severity.
+            let is_unreported =
+                conclusion.severities.get(COMMAND).is_some_and(|it| *it != Severity::Fail) && self.checks.is_empty();
             return InvariantResult {
                 verdict: if is_unreported { InvariantVerdict::Undecided } else { InvariantVerdict::Vacuous },
                 explanation: is_unreported.then(|| "the application did not start, so it was not tested".to_owned()),
@@ -57,18 +76,18 @@ impl AppRun<'_> {
             };
         }
         let explains = |finding: &InvariantResult| {
-            let severity = conclusion.severities.get(&finding.name).copied().or(Severity::default_of(&finding.name));
-            let fails_run = finding.verdict == InvariantVerdict::Violated && severity != Some(Severity::Warn);
-            fails_run || finding.verdict == InvariantVerdict::Undecided
+            let severity = conclusion.severities.get(&finding.name).copied().or(default_severity(&finding.name));
+            let fails_run =
+                finding.verdict == InvariantVerdict::Violated && severity.is_none_or(|it| it == Severity::Fail);
+            fails_run || (finding.verdict == InvariantVerdict::Undecided && severity != Some(Severity::Off))
         };
         let checks_ran_too_early = matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty();
         let is_reported =
             self.checks.iter().any(CheckRun::has_failed) || checks_ran_too_early || findings.iter().any(explains);
         match conclusion.unfinished.clone().filter(|_| !is_reported) {
             Some(why) => {
-                let sentences: Vec<_> = [why].into_iter().chain(causes(evidence, None)).collect();
-                let result =
-                    violated(result, "the application was judged before it had finished", sentences.join(". "));
+                let mut result = violated(result, "the application was judged before it had finished", why);
+                Cause::add_all(causes(evidence, &Scope::of_all_work(evidence.recording)), &mut result);
                 // A source may be meant to run forever. Work that keeps causing more work is not.
                 match self.final_activity {
                     Activity::Endless(Endless::Chain(_) | Endless::Work) => {
@@ -91,14 +110,20 @@ impl AppRun<'_> {
         let recording = evidence.recording;
         let instances = &self.services.instances;
         let unit = if instances.len() > 1 { "commands" } else { "command" };
-        let result = holds(COMMAND, "the command exits successfully", instances.len().max(1), unit);
-        let failure = self.services.start_failure.as_ref().map(ToString::to_string).or_else(|| {
-            let instance = self.failed_instance()?;
-            let process = instance.owner.process();
-            let mut sentences = vec![instance.failure.clone()?];
-            sentences.extend(causes_in_connections(evidence, process.is_some().then_some(&process)));
-            Some(sentences.join(". ") + &instance.failure_output)
-        });
+        let mut result = holds(COMMAND, "the command exits successfully", instances.len().max(1), unit);
+
+        let mut failure = None;
+        if let Some(error) = &self.services.start_failure {
+            failure = Some(error.to_string());
+            result.finding.output = error.output();
+        } else if let Some(instance) = self.failed_instance() {
+            failure.clone_from(&instance.failure);
+            result.finding.output = instance.failure_output.clone();
+            result.finding.subjects.clients.insert(instance.owner.name.clone());
+            let scope = Scope::of_process(recording, &instance.owner.process());
+            Cause::add_all(causes_in_connections(evidence, &scope), &mut result);
+        }
+
         // No fault tests the connection of a job, and that of a `[[load]]` is not the application's.
         let has_only_loads = self.services.under_test().all(|it| it.spec.is_simple_load());
         let counts = |it: &Instance| it.spec.role != Role::Job && (has_only_loads || !it.spec.is_simple_load());

@@ -4,7 +4,14 @@
 //! the application makes progress, and then for as long as its `unfinished` or `unseen` work can take.
 //! It stops earlier if the same message keeps coming back, or if a source of messages never ends.
 
+use ferret_findings::{Wait, duration};
+use ferret_ledger::{
+    Evidence,
+    intervals::Disturbances,
+    recording::{MILLISECOND, Recording, SECOND, Time},
+};
 use ferret_model::fates::ExpectedFates;
+use ferret_proxy::proxy::interceptor::Interceptor;
 
 use super::{
     limits::{Limits, Patience},
@@ -12,14 +19,7 @@ use super::{
     unfinished::{Search, Unfinished},
     unseen::{Lull, UnseenWork},
 };
-use crate::{
-    findings::{Wait, duration},
-    intervals::Disturbances,
-    ledger::Evidence,
-    proxy::interceptor::Interceptor,
-    recording::{MILLISECOND, Recording, SECOND, Time},
-    services::{Services, instance::Instance},
-};
+use crate::processes::{Services, instance::Instance};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Activity {

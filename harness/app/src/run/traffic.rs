@@ -11,17 +11,17 @@ use std::{
 };
 
 use ferret_events::{ChannelId, EventKind, QueueId, Settle};
-use ferret_model::application::Role;
-
-use super::limits::Limits;
-use crate::{
+use ferret_ledger::{
     intervals::Disturbances,
     lineage::Lineage,
     message::Properties,
     recording::{Address, Delivery, Recording, Seen, Time},
-    services::instance::Instance,
     topology::{Exports, Topology, Window},
 };
+use ferret_model::application::Role;
+
+use super::limits::Limits;
+use crate::processes::instance::Instance;
 
 /// A message that has come back this often is in a loop. RabbitMQ's default delivery limit is lower.
 pub const ROUNDS_MAX: u32 = 50;

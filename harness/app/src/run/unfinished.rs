@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use ferret_events::QueueId;
+use ferret_ledger::{
+    Account, Entry, Evidence, Ledger, Outcome,
+    recording::{Answer, Consumer, EndCause, ExitCause, NEVER, Publish, Time},
+};
 use ferret_model::{application::Role, fates::ExpectedFates};
 
 use super::{
     limits::{Limits, Patience},
     traffic::Traffic,
 };
-use crate::{
-    ledger::{Account, Entry, Evidence, Ledger, Outcome},
-    recording::{Answer, Consumer, EndCause, ExitCause, NEVER, Publish, Time},
-    services::{
-        Services,
-        instance::{Instance, State},
-    },
+use crate::processes::{
+    Services,
+    instance::{Instance, State},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,7 +166,7 @@ impl Search<'_> {
                 (_, None) => return None,
             };
             let is_expected = self.expected.allows("queued", &recording.queue(queue).name);
-            Some((account.index, queue, patience)).filter(|_| !is_expected)
+            (!is_expected).then_some((account.index, queue, patience))
         });
         let (publish, queue, patience) = waiting.min_by_key(|(.., patience)| std::cmp::Reverse(*patience))?;
         // The queue has had no consumer yet. An idle process may be one that is slow to start.
@@ -191,9 +191,12 @@ impl Search<'_> {
         let mut readers = BTreeMap::new();
         for (queue, channel, patience) in polls.chain(subscriptions) {
             let connection = recording.connection(channel);
-            if !connection.is_of_application() {
+            // An exclusive queue ends with its connection, so its reader cannot come back for the messages.
+            let is_exclusive_at = |(at, _): &(Time, EndCause)| self.evidence.topology.rules(queue, *at).exclusive;
+            if !connection.is_of_application() || connection.end.as_ref().is_some_and(is_exclusive_at) {
                 continue;
             }
+
             let is_reader = |instance: &&Instance| connection.service() == Some(&instance.owner.name);
             let instance = self.services.instances.iter().find(is_reader);
             let is_gone =

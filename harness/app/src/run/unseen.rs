@@ -1,14 +1,13 @@
 //! Gives the application time for work that the wire does not show: a sleeping thread, the backlog of a consumer with
 //! automatic acks, or a publisher's pause. Ferret waits for such work once after each progress.
 
+use ferret_ledger::recording::{Recording, SECOND, Time};
+
 use super::{
     limits::{Limits, Patience},
     traffic::Traffic,
 };
-use crate::{
-    recording::{Recording, SECOND, Time},
-    services::{Services, instance::Instance},
-};
+use crate::processes::{Services, instance::Instance};
 
 /// These waits together last at most this long, because a timer can publish forever.
 const BUDGET: Time = 600 * SECOND;

@@ -20,23 +20,19 @@ use ferret_app::{
     internal::{AMQP_PORTS, Link, Links, LostWrites, Sleep},
     proxy::Proxy,
 };
+use ferret_driver::{Connection, Dialled, Driver, Machine, Observer, errno};
 use ferret_events::Nanos;
 use ferret_run::client_address;
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{Program, Session, Summary},
 };
+use ferret_tls::Tls;
 use rustix::io::Errno;
 use tokio::io::AsyncReadExt;
 use warren_platform::{NodeId, Platform};
 
 use self::{hosts::NodeAddresses, stacks::StackPoints};
-use crate::{
-    driver::{Connection, Driver, Observer},
-    machine::Machine,
-    tls::Tls,
-    upstream::{Dialled, errno},
-};
 
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
 const START_INTERVAL: u64 = 100_000_000;
@@ -148,7 +144,7 @@ impl Programs {
 
     pub async fn run(self: Rc<Self>, ports: Ports) {
         let dispatcher = Dispatcher { programs: &self, ports: &ports };
-        let error = self.driver.run(&self.machine.platform(), &dispatcher).await;
+        let error = self.driver.run(&self.machine.platform(), &Rc::new(dispatcher)).await;
         self.failure.replace(Some(error.to_string()));
     }
 
@@ -290,7 +286,7 @@ struct Dispatcher<'a> {
 }
 
 impl Observer for Dispatcher<'_> {
-    fn on_event(&self, event: Event) {
+    fn on_event(self: &Rc<Self>, event: Event) {
         self.programs.dispatch(event, &self.programs.machine, self.ports);
     }
 }

@@ -10,6 +10,7 @@ pub mod pairing;
 pub mod participants;
 pub(crate) mod priorities;
 pub mod queue_rules;
+pub(crate) mod subjects;
 pub(crate) mod topology;
 pub(crate) mod unreceived;
 pub mod verdict;

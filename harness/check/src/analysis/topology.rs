@@ -380,7 +380,7 @@ pub(crate) fn find_excess_missing(ledger: &Ledger<'_>, undelivered: &[&Attempt])
             ledger.message(first.id)
         );
         let events = undelivered.iter().flat_map(|attempt| [Some(attempt.published), attempt.confirmed()]).flatten();
-        Some(Witness { explanation, events: events.take(WITNESS_EVENTS_MAX).collect() })
+        Some(Witness::new(explanation, events.take(WITNESS_EVENTS_MAX).collect()))
     })
 }
 

@@ -6,20 +6,21 @@ use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
     QueueId, Settle, Stray, Victim,
 };
-use ferret_record::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
+use ferret_record::{Finding, InvariantResult, InvariantVerdict, Severity, Subjects, WitnessEvent, WitnessKind};
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{
-    Invariant,
+    Invariant, LivenessCheck,
     analysis::{
         ledger::{Ledger, Position},
         participants::affects_any,
         queue_rules::describe_drop_reason,
+        subjects::Subject,
     },
 };
 
 /// Maximum number of events shown for a witness. The middle of a longer witness is omitted.
-const WITNESS_EVENTS_MAX: usize = 40;
+pub(super) const WITNESS_EVENTS_MAX: usize = 40;
 
 /// The result of checking one invariant.
 pub(crate) struct Judgement {
@@ -43,9 +44,29 @@ enum Outcome {
 }
 
 /// Evidence of a violation: an explanation and the events that it refers to.
+#[derive(Clone)]
 pub(crate) struct Witness {
     pub(crate) explanation: String,
     pub(crate) events: Vec<Position>,
+    /// The subjects that the events may lack. They come before those of the events.
+    pub(crate) subjects: Vec<Subject>,
+    pub(crate) check: Option<LivenessCheck>,
+}
+
+impl Witness {
+    pub(crate) fn new(explanation: String, events: Vec<Position>) -> Self {
+        Self { explanation, events, subjects: Vec::new(), check: None }
+    }
+
+    pub(crate) fn about(mut self, subject: Subject) -> Self {
+        self.subjects.push(subject);
+        self
+    }
+
+    pub(crate) fn about_nodes(mut self, nodes: &[NodeId]) -> Self {
+        self.subjects.extend(nodes.iter().copied().map(Subject::Node));
+        self
+    }
 }
 
 /// The result of one part of a checker.
@@ -162,17 +183,24 @@ impl Judgement {
         let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
         let checked = self.checked.saturating_add_signed(before);
         let mut lost = None;
+        let mut finding = Finding { cases: self.cases, ..Finding::default() };
+        if let Outcome::Warning { witness, .. } | Outcome::Violated(witness) = &self.outcome {
+            finding.subjects = ledger.subjects(witness);
+            witness.check.map_or("", LivenessCheck::name).clone_into(&mut finding.kind);
+        }
+
         let (verdict, explanation, witness) = match self.outcome {
             Outcome::Warning { lost: effect, witness } => {
                 lost = Some(effect);
-                let events = ledger.format_witness(&witness);
+                finding.severity = Severity::Warn;
+                let events = ledger.format_witness(&witness, &finding.subjects);
                 (InvariantVerdict::Holds, Some(witness.explanation), events)
             }
             Outcome::Holds(remark) if checked == 0 => (InvariantVerdict::Vacuous, remark, Vec::new()),
             Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
             Outcome::Violated(witness) => {
                 lost = Some(name.impact(self.cases));
-                let events = ledger.format_witness(&witness);
+                let events = ledger.format_witness(&witness, &finding.subjects);
                 (InvariantVerdict::Violated, Some(witness.explanation), events)
             }
             Outcome::Undecided(reason) => (InvariantVerdict::Undecided, Some(reason), Vec::new()),
@@ -188,6 +216,7 @@ impl Judgement {
             lost,
             explanation,
             witness,
+            finding,
         }
     }
 }
@@ -196,16 +225,16 @@ impl Judgement {
 impl Ledger<'_> {
     /// Formats the witness's events in order, adding the overlapping faults that may have affected the nodes and
     /// clients involved.
-    fn format_witness(&self, witness: &Witness) -> Vec<WitnessEvent> {
+    fn format_witness(&self, witness: &Witness, subjects: &Subjects) -> Vec<WitnessEvent> {
         let positions = &witness.events;
         let mut shown = positions.clone();
         if let Some(&first) = positions.iter().min()
             && let Some(&last) = positions.iter().max()
         {
-            let participants = self.participants(&witness.explanation, positions);
+            let participants = self.participants(subjects);
             for fault in self.faults.iter().filter(|fault| affects_any(&fault.victims, &participants)) {
                 let overlaps = fault.began <= last && fault.ended.is_none_or(|ended| ended >= first);
-                if overlaps && !self.targets_other_queues(fault, &witness.explanation) {
+                if overlaps && !self.targets_other_queues(fault, subjects) {
                     shown.push(fault.began);
                     shown.extend(fault.ended.filter(|&ended| ended <= last));
                 }

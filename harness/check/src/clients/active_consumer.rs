@@ -67,7 +67,7 @@ pub(crate) fn check_one_active(ledger: &Ledger<'_>, evidence: &Evidence) -> Tall
             ledger.clock(receipt.received)
         );
         let events = vec![both[0].subscribed, both[1].subscribed, before.received, receipt.received];
-        return Tally::violated(checked, Witness { explanation, events });
+        return Tally::violated(checked, Witness::new(explanation, events));
     }
     Tally::holds(checked)
 }

@@ -23,7 +23,7 @@ pub(crate) fn check_counts(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
                 let explanation = format!("{} {problem}", seen.describe(ledger));
                 let receipts = ledger.receipts_of(attempt).map(|receipt| receipt.received);
                 let events = receipts.filter(|at| *at <= seen.receipt.received).chain([attempt.published]).collect();
-                return Tally::violated(checked, Witness { explanation, events });
+                return Tally::violated(checked, Witness::new(explanation, events));
             }
             rejects += u32::from(matches!(seen.hold.settle, Some((_, Settle::Reject { requeue: true }))));
         }

@@ -9,6 +9,7 @@ use super::evidence::{Evidence, Seen};
 use crate::analysis::{
     ledger::Ledger,
     queue_rules::{dead_letter_targets, describe_drop_reason},
+    subjects::Subject,
     verdict::{Tally, Witness},
 };
 
@@ -48,7 +49,11 @@ fn find_missing_header(ledger: &Ledger<'_>, seen: Seen<'_>) -> Option<Witness> {
 
     let explanation =
         format!("{} without a valid x-death header, although only dead-lettering leads there", seen.describe(ledger));
-    Some(Witness { explanation, events: vec![seen.attempt.published] })
+    Some(
+        Witness::new(explanation, vec![seen.attempt.published])
+            .about(Subject::Channel(seen.receipt.channel))
+            .about(Subject::Queue(seen.receipt.queue)),
+    )
 }
 
 fn find_wrong_cause(
@@ -88,5 +93,5 @@ fn find_wrong_cause(
         events.push(earlier.receipt.received);
         events.extend(earlier.hold.settled());
     }
-    Some(Witness { explanation, events })
+    Some(Witness::new(explanation, events))
 }

@@ -46,7 +46,7 @@ pub(crate) fn check_expiry(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
                 ledger.clock(dispatched_after)
             );
             let events = vec![confirmed, dispatched_after, seen.receipt.received];
-            return Tally::violated(checked, Witness { explanation, events });
+            return Tally::violated(checked, Witness::new(explanation, events));
         }
     }
     Tally::holds(checked)
@@ -116,7 +116,7 @@ fn find_excess(
                 ledger.queue(queue),
                 ledger.clock(at)
             );
-            return Some(Witness { explanation, events: vec![over_since, published, at] });
+            return Some(Witness::new(explanation, vec![over_since, published, at]));
         }
     }
     None
@@ -154,7 +154,7 @@ pub(crate) fn check_nacks(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
             ledger.clock(nacked),
             ledger.queue(attempt.queue)
         );
-        return Tally::violated(0, Witness { explanation, events: vec![attempt.published, nacked] });
+        return Tally::violated(0, Witness::new(explanation, vec![attempt.published, nacked]));
     }
 
     // The other parts of the invariant have counted the publishes.

@@ -12,6 +12,7 @@ use warren_platform::Observation;
 use super::evidence::{Evidence, Seen, Span};
 use crate::analysis::{
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness},
 };
 
@@ -174,5 +175,5 @@ fn witness(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>, rival: Seen
     } else {
         events.extend(rival.attempt.confirmed());
     }
-    Witness { explanation, events }
+    Witness::new(explanation, events).about(Subject::Message(seen.attempt.id)).about(Subject::Message(rival.attempt.id))
 }

@@ -54,7 +54,7 @@ pub(crate) fn check_unique_tags(ledger: &Ledger<'_>, _: &Evidence) -> Tally {
             ledger.clock(first),
             ledger.clock(receipt.received)
         );
-        return Tally::violated(0, Witness { explanation, events: vec![first, receipt.received] });
+        return Tally::violated(0, Witness::new(explanation, vec![first, receipt.received]));
     }
 
     // The invariant counts settles.
@@ -131,5 +131,5 @@ fn witness(ledger: &Ledger<'_>, before: Seen<'_>, action: &str, after: Seen<'_>)
         ledger.clock(after.receipt.received)
     );
     let events = [before.receipt.received, after.receipt.received].into_iter().chain(before.hold.settled()).collect();
-    Witness { explanation, events }
+    Witness::new(explanation, events)
 }

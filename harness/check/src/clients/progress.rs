@@ -13,6 +13,7 @@ use crate::{
     LivenessCheck,
     analysis::{
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Tally, Witness, seconds},
     },
 };
@@ -167,5 +168,8 @@ fn report(ledger: &Ledger<'_>, evidence: &Evidence, wait: &Wait<'_>, demand: &De
         ledger.clock(delivery.receipt.received),
         ledger.client(demand.channel)
     );
-    check.found(Some(Witness { explanation, events: vec![demand.asked, wait.since, delivery.receipt.received] }))
+    check.found(Some(
+        Witness::new(explanation, vec![demand.asked, wait.since, delivery.receipt.received])
+            .about(Subject::Message(delivery.attempt.id)),
+    ))
 }

@@ -45,7 +45,7 @@ pub(crate) fn check_returned_order(ledger: &Ledger<'_>, evidence: &Evidence) -> 
             );
             let receipts = [before, first.before, first.after, after].map(|seen| seen.receipt.received);
             let events = receipts.into_iter().chain(before.released(ledger)).collect();
-            return Tally::violated(checked, Witness { explanation, events });
+            return Tally::violated(checked, Witness::new(explanation, events));
         }
     }
     Tally::holds(checked)

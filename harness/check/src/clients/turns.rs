@@ -122,5 +122,5 @@ fn witness(ledger: &Ledger<'_>, waiting: &Consumer, credit: Span, served: &Consu
         served.priority,
         turns.iter().map(|at| ledger.clock(*at)).collect::<Vec<_>>().join(", ")
     );
-    Witness { explanation, events: [&[waiting.subscribed], turns].concat() }
+    Witness::new(explanation, [&[waiting.subscribed], turns].concat())
 }

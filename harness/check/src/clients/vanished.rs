@@ -13,6 +13,7 @@ use crate::{
     analysis::{
         ledger::{Attempt, Ledger, Position},
         queue_rules::dead_letter_targets,
+        subjects::Subject,
         verdict::{Tally, Witness},
     },
     queues::confirmed_loss::conclusive_drain,
@@ -112,7 +113,10 @@ pub(crate) fn find_permitted_losses(ledger: &Ledger<'_>, evidence: &Evidence) ->
     );
     let released = evidence.deliveries_of(ledger, first).next_back().and_then(|last| last.released(ledger));
     let events = vec![released.unwrap_or(first.published), drain.ended];
-    Tally::violated(1 + lost.count() as u64, Witness { explanation, events })
+    Tally::violated(
+        1 + lost.count() as u64,
+        Witness::new(explanation, events).about(Subject::Message(first.id)).about(Subject::Queue(queue)),
+    )
 }
 
 pub(crate) fn may_expire_or_overflow(ledger: &Ledger<'_>, evidence: &Evidence, attempt: &Attempt) -> bool {
@@ -230,6 +234,8 @@ impl FinalDrain {
 
     fn witness(&self, ledger: &Ledger<'_>, last: Seen<'_>, explanation: String) -> Witness {
         let events = [last.receipt.received, self.ended].into_iter().chain(last.released(ledger)).collect();
-        Witness { explanation, events }
+        let mut witness = Witness::new(explanation, events);
+        witness.subjects.extend(ledger.rules(last.receipt.queue).dead_letters.map(Subject::Queue));
+        witness
     }
 }

@@ -1,17 +1,18 @@
 //! The released interface, which takes the types of `ferret-history`. Each item converts them and calls the internal
-//! item of the same name. Ferret's own code does not use this module.
+//! item of the same name. Ferret's own code uses only `sentences`, for records of earlier versions.
 
 pub mod evidence;
 mod incremental;
 mod ledger;
+mod sentences;
 
 use std::collections::BTreeSet;
 
-use ferret_history::History;
-use ferret_record::InvariantResult;
+use ferret_history::{History, exercise::Exercises, tenant::Call};
+use ferret_record::compat::InvariantResult;
 
 pub use self::incremental::IncrementalChecker;
-use crate::{CheckConfig, Invariant, internal};
+use crate::{CheckConfig, Invariant, LivenessCheck, internal};
 
 /// Checks `history` against each invariant in `names`, in order. Every result is marked as required.
 ///
@@ -19,7 +20,10 @@ use crate::{CheckConfig, Invariant, internal};
 /// recoverable*. The history before the loss is checked separately. A violation found there remains a violation, and a
 /// result that is undecided both there and at the end remains undecided.
 pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
-    internal::check(&history.to_model(), config, names)
+    internal::check(&sentences::with_operated_queues(history.to_model()), config, names)
+        .into_iter()
+        .map(Into::into)
+        .collect()
 }
 
 /// Returns the invariants to check. An invariant about a feature that the run does not use is omitted unless it is in
@@ -30,7 +34,7 @@ pub fn applicable_invariants(history: &History, requested: &BTreeSet<Invariant>)
 
 /// Checks the drains whose fault numbers are `faults`. The history does not record the kind of a fault.
 pub fn check_drains(history: &History, faults: &[u32]) -> InvariantResult {
-    internal::check_drains(&history.to_model(), faults)
+    internal::check_drains(&history.to_model(), faults).into()
 }
 
 /// Returns how often a client acquired a lock while another client still believed that it held the lock.
@@ -42,6 +46,23 @@ pub fn lock_overlaps(history: &History) -> u64 {
 /// for the result as for the full history.
 pub fn pruned_history(history: &History, config: &CheckConfig, hold: usize) -> History {
     internal::pruned_history(&history.to_model(), config, hold).into()
+}
+
+/// Returns the result of `amqp-model`. It is vacuous if every exercise was excused.
+pub fn check_exercises(exercises: Exercises) -> InvariantResult {
+    internal::check_exercises(exercises).into()
+}
+
+/// Checks the tenant client's `calls`. With `may_lose_data`, a missing message is not a violation.
+pub fn check_tenants(calls: &[Call], may_lose_data: bool) -> InvariantResult {
+    internal::check_tenants(calls, may_lose_data).into()
+}
+
+impl LivenessCheck {
+    /// Returns the check that `result` reports as violated. `None` for other results, and in older records.
+    pub fn violated_in(result: &InvariantResult) -> Option<Self> {
+        Self::from_name(&result.to_model().finding.kind)
+    }
 }
 
 pub(crate) mod root {

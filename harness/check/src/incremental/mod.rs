@@ -145,7 +145,7 @@ impl IncrementalChecker {
             last.saturating_add(young.saturating_mul(VIOLATION_AGE_FACTOR)) > ledger.end().0
         };
         if let Some(young) = violated.iter().find(is_young) {
-            return Err(CannotPrune::RecentViolation { reason: young.reason() });
+            return Err(CannotPrune::RecentViolation { reason: young.violation().to_string() });
         }
         if !violated.is_empty() {
             return Ok(Step::RecordViolations(violated));
@@ -159,7 +159,7 @@ impl IncrementalChecker {
         drop(ledger);
         let (after, violated) = Counters::collect(&Ledger::new_partial(&rest), &self.config);
         if let Some(result) = violated.first() {
-            return Err(CannotPrune::FalseViolation { reason: result.reason() });
+            return Err(CannotPrune::FalseViolation { reason: result.violation().to_string() });
         }
         before.carry_over(&after, &mut rest.forgotten);
         Ok(Step::Prune(Box::new(rest)))

@@ -10,6 +10,7 @@ use warren_platform::NodeId;
 
 use crate::analysis::{
     ledger::{Drain, Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness, seconds},
 };
 
@@ -38,7 +39,7 @@ pub(crate) fn check_admission(
                 ledger.clock(began),
                 ledger.clock(ended)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![began, ended] });
+            return Tally::violated(checked, Witness::new(explanation, vec![began, ended]).about(Subject::Node(node)));
         }
         let unanswered = ledger.gets.iter().find_map(|get| {
             let channel = ledger.channels.get(&get.channel).filter(|channel| channel.node == node)?;
@@ -54,7 +55,7 @@ pub(crate) fn check_admission(
                 ledger.clock(get.sent),
                 seconds(ledger.time(gave_up).0 - ledger.time(get.sent).0)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![get.sent, gave_up] });
+            return Tally::violated(checked, Witness::new(explanation, vec![get.sent, gave_up]));
         }
     }
     Tally::holds(checked)

@@ -29,16 +29,16 @@ pub(crate) fn check_unblocked(ledger: &Ledger<'_>, deadline: u64, timeout: u64) 
     let witness = intervals.iter().find(is_overdue).map(|&(channel, since, until)| {
         let until = until.map_or(ledger.end().0, |until| ledger.time(until).0);
         let by = ledger.channels.get(&channel).map(|channel| format!(" by {}", channel.node)).unwrap_or_default();
-        Witness {
-            explanation: format!(
+        Witness::new(
+            format!(
                 "{} was blocked{by} at {} and was not unblocked for {}, although the faults were healed and \
                  a majority is running",
                 ledger.client(channel),
                 ledger.clock(since),
                 seconds(until.saturating_sub(ledger.time(since).0))
             ),
-            events: ledger.healed.into_iter().chain([since]).collect(),
-        }
+            ledger.healed.into_iter().chain([since]).collect(),
+        )
     });
     Tally { checked, violation: witness }
 }
@@ -89,7 +89,7 @@ pub(crate) fn find_blocked_while_empty(ledger: &Ledger<'_>, healed: u64) -> Opti
             ledger.client(channel),
             seconds(to - from)
         );
-        Some(Witness { explanation, events: vec![since] })
+        Some(Witness::new(explanation, vec![since]))
     })
 }
 

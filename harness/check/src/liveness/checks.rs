@@ -240,11 +240,6 @@ impl LivenessCheck {
         Self::all().find(|check| check.name() == name)
     }
 
-    /// Returns the check that `result` reports as violated. `None` for other results, and in older records.
-    pub fn violated_in(result: &InvariantResult) -> Option<Self> {
-        Self::from_name(result.explanation.as_ref()?.strip_suffix(']')?.rsplit_once('[')?.1)
-    }
-
     /// Appends this check's tag to the explanation of a violation.
     pub fn tag(self, explanation: &str) -> String {
         format!("{explanation} [{}]", self.name())
@@ -252,8 +247,16 @@ impl LivenessCheck {
 
     /// Attributes a violation, if there is one, to this check.
     pub(crate) fn found(self, witness: Option<Witness>) -> Option<Witness> {
-        witness.map(|witness| Witness { explanation: self.tag(&witness.explanation), ..witness })
+        witness.map(|witness| Witness { explanation: self.tag(&witness.explanation), check: Some(self), ..witness })
     }
+}
+
+/// Returns the check that `result` reports as violated. `None` for other results, and in older records.
+pub fn violated_check(result: &InvariantResult) -> Option<LivenessCheck> {
+    if !result.has_occurred() {
+        return None;
+    }
+    LivenessCheck::from_name(&result.finding.kind)
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> Tally {
                     channel.0,
                     seconds(timeout)
                 );
-                return Tally::violated(checked, Witness { explanation, events: vec![at] });
+                return Tally::violated(checked, Witness::new(explanation, vec![at]));
             }
         }
     }

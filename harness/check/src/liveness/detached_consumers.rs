@@ -109,7 +109,7 @@ fn check_selected(
             let effects = ledger.applied_log().queues[&group].effects.iter().map(|effect| effect.at);
             let latest = effects.take_while(|at| *at < until).last();
             let events = [subscriber.since].into_iter().chain(latest).chain(dropped).collect();
-            return Tally::violated(checked, Witness { explanation, events });
+            return Tally::violated(checked, Witness::new(explanation, events));
         }
     }
     Tally::holds(checked)

@@ -12,6 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation, defaults::PAGE_FILE_BYTES};
 
 use crate::analysis::{
     ledger::{Drain, Ledger},
+    subjects::Subject,
     verdict::{Tally, Witness},
 };
 
@@ -81,7 +82,7 @@ pub(crate) fn check_disk_usage(ledger: &Ledger<'_>, bound: u64) -> Tally {
                 size(bytes),
                 size(limit)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![*drained] });
+            return Tally::violated(checked, Witness::new(explanation, vec![*drained]).about(Subject::Node(*node)));
         }
     }
     Tally::holds(checked)

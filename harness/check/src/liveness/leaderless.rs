@@ -12,6 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use super::stalled_queue::{FAILURE_DETECTION_NS, Health};
 use crate::analysis::{
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness, nodes, seconds},
 };
 
@@ -123,17 +124,21 @@ impl ElectionChecker<'_, '_> {
         let voters = &group.voters.1;
         let is_healthy = |node: &NodeId| self.up.contains(node) && self.health.is_healthy(*node, id);
         let healthy: Vec<NodeId> = voters.iter().copied().filter(is_healthy).collect();
-        (healthy.len() * 2 > voters.len()).then(|| Witness {
-            explanation: format!(
-                "{} had no leader for {} from {} on, although {} of its voters ({}) were healthy and no fault had \
+        (healthy.len() * 2 > voters.len()).then(|| {
+            Witness::new(
+                format!(
+                    "{} had no leader for {} from {} on, although {} of its voters ({}) were healthy and no fault had \
                  begun or ended",
-                self.ledger.group(id),
-                seconds(self.bound),
-                self.ledger.clock(since),
-                nodes(&healthy),
-                nodes(voters)
-            ),
-            events: vec![since, at],
+                    self.ledger.group(id),
+                    seconds(self.bound),
+                    self.ledger.clock(since),
+                    nodes(&healthy),
+                    nodes(voters)
+                ),
+                vec![since, at],
+            )
+            .about(Subject::Group(id))
+            .about_nodes(voters)
         })
     }
 }

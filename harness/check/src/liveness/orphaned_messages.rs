@@ -14,6 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use crate::analysis::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness, seconds},
 };
 
@@ -49,7 +50,10 @@ pub(crate) fn check_orphaned_messages(ledger: &Ledger<'_>, bound: u64) -> Tally 
             ledger.clock(deadline.at),
             seconds(ledger.time(deadline.at).0 - ledger.time(deadline.since).0)
         );
-        Some(Witness { explanation, events: vec![assigned, deadline.since, deadline.at] })
+        Some(
+            Witness::new(explanation, vec![assigned, deadline.since, deadline.at])
+                .about(Subject::Group(deadline.group)),
+        )
     });
     Tally { checked: deadlines.len() as u64, violation: witness }
 }

@@ -21,6 +21,7 @@ use crate::{
     analysis::{
         ledger::{Ledger, Position},
         pairing,
+        subjects::Subject,
         verdict::{Tally, Witness, seconds},
     },
 };
@@ -51,7 +52,7 @@ impl RecoveryChecker<'_, '_> {
             "{node} exited at {}{reason} and was down at the end, although no fault had destroyed its fsynced data",
             self.ledger.clock(exit.at)
         );
-        Some(Witness { explanation, events: vec![exit.at, self.healed] })
+        Some(Witness::new(explanation, vec![exit.at, self.healed]))
     }
 
     /// Checks that every blocked publisher was unblocked in time.
@@ -108,7 +109,7 @@ impl RecoveryChecker<'_, '_> {
                 );
                 let mut events = vec![attempt.published, self.healed];
                 events.extend(attempt.outcome.map(|(_, at)| at));
-                return Some(Witness { explanation, events });
+                return Some(Witness::new(explanation, events));
             }
         }
         None
@@ -154,7 +155,10 @@ impl RecoveryChecker<'_, '_> {
             ledger.group(group),
             ledger.clock(self.healed)
         );
-        Some(Witness { explanation, events: state.lost_at.into_iter().chain([self.healed]).collect() })
+        Some(
+            Witness::new(explanation, state.lost_at.into_iter().chain([self.healed]).collect())
+                .about(Subject::Group(group)),
+        )
     }
 
     /// Checks that every running replica has applied the entries that any replica had applied one liveness bound before
@@ -198,7 +202,11 @@ impl RecoveryChecker<'_, '_> {
                         ledger.clock(at),
                         seconds(self.end.saturating_sub(ledger.time(at).0))
                     );
-                    return Some(Witness { explanation, events: vec![self.healed, at] });
+                    return Some(
+                        Witness::new(explanation, vec![self.healed, at])
+                            .about(Subject::Node(node))
+                            .about(Subject::Entry(group, goal, None)),
+                    );
                 }
             }
         }
@@ -259,7 +267,7 @@ impl RecoveryChecker<'_, '_> {
                     ledger.group(group),
                     ledger.clock(ended)
                 );
-                return Some(Witness { explanation, events: vec![assigned, ended, self.healed] });
+                return Some(Witness::new(explanation, vec![assigned, ended, self.healed]));
             }
         }
         None
@@ -290,35 +298,33 @@ impl RecoveryChecker<'_, '_> {
         }
         let messages = held.iter().map(|(&(group, message), holder)| {
             let what = format!("message {message} of {} still belongs to", ledger.group(group));
-            (what, holder.node, holder.channel, holder.since)
+            (what, Subject::Numbered(group, message), holder.node, holder.channel, holder.since)
         });
         let consumers = attached.iter().map(|(&(group, (node, channel, _)), &since)| {
-            (format!("{} still serves a consumer of", ledger.group(group)), node, channel, since)
+            (format!("{} still serves a consumer of", ledger.group(group)), Subject::Group(group), node, channel, since)
         });
         let grace = self.timeout / CLOSE_BOUND_DIVISOR;
-        for (what, node, channel, since) in messages.chain(consumers) {
+        for (what, subject, node, channel, since) in messages.chain(consumers) {
             let Some(&Some(last)) = left.get(&node) else { continue };
             if self.deadline.max(ledger.time(last).0.saturating_add(grace)) > self.end {
                 continue;
             }
             self.checked += 1;
             if since < last {
-                return Some(match self.client_disconnect(node, channel, since) {
-                    Some((client, lost)) => Witness {
-                        explanation: format!(
+                let witness = match self.client_disconnect(node, channel, since) {
+                    Some((client, lost)) => Witness::new(
+                        format!(
                             "{what} channel {channel} of {node} at the end, although {client} left it at {}",
                             ledger.clock(lost)
                         ),
-                        events: vec![lost],
-                    },
-                    None => Witness {
-                        explanation: format!(
-                            "{what} channel {channel} of {node}, whose last client left at {}",
-                            ledger.clock(last)
-                        ),
-                        events: vec![since, last, self.healed],
-                    },
-                });
+                        vec![lost],
+                    ),
+                    None => Witness::new(
+                        format!("{what} channel {channel} of {node}, whose last client left at {}", ledger.clock(last)),
+                        vec![since, last, self.healed],
+                    ),
+                };
+                return Some(witness.about(subject));
             }
         }
         None

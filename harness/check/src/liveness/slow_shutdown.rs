@@ -47,7 +47,7 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> Tally {
                     ledger.clock(stopping.requested_at),
                     seconds(event.at.0.saturating_sub(ledger.time(stopping.requested_at).0))
                 );
-                return Tally::violated(checked, Witness { explanation, events: vec![stopping.requested_at, at] });
+                return Tally::violated(checked, Witness::new(explanation, vec![stopping.requested_at, at]));
             }
         }
         match event.kind {

@@ -104,7 +104,7 @@ pub(crate) fn check_stalled_leader(ledger: &Ledger<'_>, bound: u64) -> Tally {
                     ledger.clock(appended),
                     seconds(waited)
                 );
-                return Tally::violated(checked, Witness { explanation, events: vec![leading.since, appended, at] });
+                return Tally::violated(checked, Witness::new(explanation, vec![leading.since, appended, at]));
             }
         }
         let waiting = led.values().filter_map(|leading| leading.oldest_unsynced);

@@ -14,6 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::analysis::{
     ledger::{Attempt, Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness, nodes, seconds},
 };
 
@@ -94,8 +95,9 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> Tally {
             next_check = waiting.map_or(event.at.0, |since| ledger.time(since).0).saturating_add(bound);
             let find_stall =
                 |(group, queue): (&GroupId, &Queue)| queue.find_stall(ledger, *group, event.at.0, bound, changed);
-            if let Some((since, explanation)) = queues.iter().find_map(find_stall) {
-                return Tally::violated(checked, Witness { explanation, events: vec![changed, since, at] });
+            if let Some(mut witness) = queues.iter().find_map(find_stall) {
+                witness.events.push(at);
+                return Tally::violated(checked, witness);
             }
         }
         if health.apply(&event.kind) {
@@ -168,7 +170,7 @@ impl Queue {
         now: u64,
         bound: u64,
         changed: Position,
-    ) -> Option<(Position, String)> {
+    ) -> Option<Witness> {
         let since = self.waiting.filter(|since| now > ledger.time(*since).0.saturating_add(bound))?;
         let (voters, healthy) =
             self.baseline_voters.as_ref().filter(|(voters, healthy)| healthy.len() * 2 > voters.len())?;
@@ -183,7 +185,7 @@ impl Queue {
             nodes(voters),
             ledger.clock(changed)
         );
-        Some((since, explanation))
+        Some(Witness::new(explanation, vec![changed, since]).about(Subject::Group(group)).about_nodes(voters))
     }
 
     fn record_baseline(&mut self, health: &Health, group: GroupId) {

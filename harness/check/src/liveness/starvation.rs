@@ -15,6 +15,7 @@ use crate::analysis::{
     applied_log::LogEffect,
     ledger::{Ledger, Position},
     priorities::Priorities,
+    subjects::Subject,
     verdict::{Judgement, Witness},
 };
 
@@ -135,7 +136,7 @@ pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
                     );
                     let attached = model.consumers.get(&other).map(|consumer| consumer.attached);
                     let events = attached.into_iter().chain([effect.at]).collect();
-                    return Judgement::violated(checked, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness::new(explanation, events));
                 }
             }
             model.apply(ledger, effect, &priorities);
@@ -250,7 +251,7 @@ impl QueueModel {
             name(favoured),
             name(passed_over)
         );
-        Some(Witness { explanation, events: waiting.into_iter().chain([*at]).collect() })
+        Some(Witness::new(explanation, waiting.into_iter().chain([*at]).collect()))
     }
 
     fn starved(&self, ledger: &Ledger<'_>, group: GroupId, at: Position) -> Option<Witness> {
@@ -266,6 +267,6 @@ impl QueueModel {
             ledger.clock(at),
             consumer.held
         );
-        Some(Witness { explanation, events: vec![consumer.attached, at] })
+        Some(Witness::new(explanation, vec![consumer.attached, at]).about(Subject::Numbered(group, *message)))
     }
 }

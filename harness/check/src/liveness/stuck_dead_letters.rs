@@ -45,21 +45,19 @@ fn find_stuck(
     let mut waiting: BTreeMap<u64, Position> = BTreeMap::new();
     // The start of the current wait: when the first dead letter became pending, or when the previous one was forwarded.
     let mut since = 0;
-    let overdue = |waiting: &BTreeMap<u64, Position>, since: u64, now: u64| {
-        let (message, &dead_lettered) = waiting.first_key_value()?;
-        let due = ledger.fault_intervals().deadline(since, timeout);
-        (now > due).then(|| Witness {
-            explanation: format!(
+    let overdue =
+        |waiting: &BTreeMap<u64, Position>, since: u64, now: u64| {
+            let (message, &dead_lettered) = waiting.first_key_value()?;
+            let due = ledger.fault_intervals().deadline(since, timeout);
+            (now > due).then(|| Witness::new(format!(
                 "{} dead-lettered message {message} at {}, and had not forwarded it at {}, although no fault had \
                  been active for {}",
                 ledger.group(group),
                 ledger.clock(dead_lettered),
                 seconds(due),
                 seconds(timeout)
-            ),
-            events: vec![dead_lettered],
-        })
-    };
+            ), vec![dead_lettered]))
+        };
     for effect in &log.effects {
         let now = ledger.time(effect.at).0;
         match *effect.observation {

@@ -49,10 +49,7 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
         seconds(bound),
         channels.iter().map(describe).collect::<Vec<_>>().join(", ")
     );
-    Some(Witness {
-        explanation,
-        events: [first.published].into_iter().chain(first.outcome.map(|(_, at)| at)).collect(),
-    })
+    Some(Witness::new(explanation, [first.published].into_iter().chain(first.outcome.map(|(_, at)| at)).collect()))
 }
 
 /// The intervals from `connection.blocked` to `connection.unblocked`, in order, in nanoseconds.

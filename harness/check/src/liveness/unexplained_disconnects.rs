@@ -100,7 +100,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> Tally {
                 "{client} lost channel {} to {} at {when} ({reason}), although it had settled only valid delivery tags",
                 id.0, channel.node
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![at] });
+            return Tally::violated(checked, Witness::new(explanation, vec![at]));
         }
         let explained = match any_fault_counts {
             true => ledger.fault_intervals().any_fault(from, now),
@@ -116,7 +116,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> Tally {
                 if any_fault_counts { "any node or client" } else { "either" },
                 seconds(now - from)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![at] });
+            return Tally::violated(checked, Witness::new(explanation, vec![at]));
         }
     }
     Tally::holds(checked)

@@ -14,6 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use super::stalled_queue::Health;
 use crate::analysis::{
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::{Tally, Witness, nodes, seconds},
 };
 
@@ -158,8 +159,8 @@ impl RemovalChecker<'_, '_> {
             group.members().partition(|node| self.removed.contains(node));
         // The leader waits for a successor that is behind, for example on a full disk.
         let are_current = remaining.iter().all(|node| group.applied.get(node) >= Some(&wait.applied));
-        (is_late && are_current && !ledger.is_deleted(id)).then(|| Witness {
-            explanation: format!(
+        (is_late && are_current && !ledger.is_deleted(id)).then(|| {
+            Witness::new(format!(
                 "{} kept {} as a member for more than {} from {} on, although the cluster had removed it and the other \
                  members ({}) were healthy",
                 ledger.group(id),
@@ -167,8 +168,7 @@ impl RemovalChecker<'_, '_> {
                 seconds(self.bound),
                 ledger.clock(wait.since),
                 nodes(&remaining)
-            ),
-            events: vec![wait.since, at],
+            ), vec![wait.since, at]).about(Subject::Group(id)).about_nodes(&removed).about_nodes(&remaining)
         })
     }
 }

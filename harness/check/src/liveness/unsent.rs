@@ -25,6 +25,7 @@ use crate::{
         applied_log::LogEffect,
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},
+        subjects::Subject,
         verdict::{Tally, Witness, seconds},
     },
     queues::settles::{AssignmentEnd, assignment_ends},
@@ -179,7 +180,7 @@ fn find_unsent(
         if let Some(later) = served.get(&key).filter(|later| ordered(assignment, later)) {
             let explanation =
                 format!("{}, although it sent message {}, given to the same consumer later", name(), later.id.message);
-            return Some(Witness { explanation, events: vec![assignment.at, later.at] });
+            return Some(Witness::new(explanation, vec![assignment.at, later.at]).about(Subject::Channel(channel)));
         }
         let due = ledger.fault_intervals().deadline(ledger.time(assignment.at).0, timeout);
         let until = ledger.history.events.get(until).map_or(ledger.end(), |event| event.at);
@@ -192,7 +193,7 @@ fn find_unsent(
         let is_overdue = until.0 > due && held;
         if is_overdue && !deleted() {
             let explanation = format!("{}, and the channel stayed open for more than {}", name(), seconds(timeout));
-            return Some(Witness { explanation, events: vec![assignment.at] });
+            return Some(Witness::new(explanation, vec![assignment.at]).about(Subject::Channel(channel)));
         }
     }
     None
@@ -233,5 +234,5 @@ fn find_unreceived(
         ledger.client(channel),
         ledger.clock(arrived.received)
     );
-    Some(Witness { explanation, events: vec![arrived.received] })
+    Some(Witness::new(explanation, vec![arrived.received]).about(Subject::Numbered(id.group, id.message)))
 }

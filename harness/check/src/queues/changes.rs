@@ -58,7 +58,7 @@ fn find_routed_after_unbind(ledger: &Ledger<'_>, attempt: &Attempt, receipt: &Re
         ledger.clock(attempt.published),
         ledger.clock(since)
     );
-    Some(Witness { explanation, events: vec![since, attempt.published, receipt.received] })
+    Some(Witness::new(explanation, vec![since, attempt.published, receipt.received]))
 }
 
 /// Returns the successful purges (key `false`) and deletes (key `true`) of each queue, in request order.
@@ -83,19 +83,21 @@ fn find_survivor(
 ) -> Option<Witness> {
     let confirmed = attempt.confirmed().filter(|_| attempt.delay.is_none())?;
     let next = clears.get(clears.partition_point(|request| request.sent < confirmed))?;
-    (next.answered < receipt.dispatched_after).then(|| Witness {
-        explanation: format!(
-            "{} was confirmed at {}; {} asked at {} to {}, which succeeded; but the message was dispatched later, \
+    (next.answered < receipt.dispatched_after).then(|| {
+        Witness::new(
+            format!(
+                "{} was confirmed at {}; {} asked at {} to {}, which succeeded; but the message was dispatched later, \
              and {} received it at {}",
-            ledger.message(attempt.id),
-            ledger.clock(confirmed),
-            ledger.client_name(next.client.0),
-            ledger.clock(next.sent),
-            ledger.change(next.change),
-            ledger.client(receipt.channel),
-            ledger.clock(receipt.received)
-        ),
-        events: vec![confirmed, next.sent, next.answered, receipt.received],
+                ledger.message(attempt.id),
+                ledger.clock(confirmed),
+                ledger.client_name(next.client.0),
+                ledger.clock(next.sent),
+                ledger.change(next.change),
+                ledger.client(receipt.channel),
+                ledger.clock(receipt.received)
+            ),
+            vec![confirmed, next.sent, next.answered, receipt.received],
+        )
     })
 }
 
@@ -144,5 +146,5 @@ fn find_ignored_delete_condition(
         ledger.change(request.change),
         ledger.clock(ended)
     );
-    Some(Witness { explanation, events: vec![request.sent, ended] })
+    Some(Witness::new(explanation, vec![request.sent, ended]))
 }

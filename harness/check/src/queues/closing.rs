@@ -17,6 +17,7 @@ use crate::{
     analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId},
+        subjects::Subject,
         verdict::{Tally, Witness},
     },
     queues::settles::{AssignmentEnd, ClientSettle},
@@ -81,7 +82,11 @@ pub(crate) fn check_acks_before_close(
                     ledger.clock(*closed),
                     ledger.clock(end.at)
                 );
-                return Tally::violated(checked, Witness { explanation, events: vec![settle.at, *closed, end.at] });
+                return Tally::violated(
+                    checked,
+                    Witness::new(explanation, vec![settle.at, *closed, end.at])
+                        .about(Subject::Numbered(assignment.group, assignment.message)),
+                );
             }
         }
     }

@@ -8,6 +8,7 @@ use crate::{
     analysis::{
         ledger::Ledger,
         pairing::{self, AssignmentId},
+        subjects::Subject,
         verdict::{Tally, Witness},
     },
     queues::settles::AssignmentEnd,
@@ -31,17 +32,20 @@ pub(crate) fn check_tx_commits(ledger: &Ledger<'_>, ends: &BTreeMap<AssignmentId
             pairs.get(&channel)?.sent.get(&tag).filter(|assignment| !ledger.is_deleted(assignment.group))?;
         let end = ends.get(assignment)?;
         checked += 1;
-        end.is_none_or(|end| end.at > at).then(|| Witness {
-            explanation: format!(
-                "{} settled message {} of {} in a transaction, whose commit was answered at {}; but the queue had not \
-                 applied that yet",
-                ledger.client(channel),
-                assignment.message,
-                ledger.group(assignment.group),
-                ledger.clock(at)
-            ),
-            events: [at].into_iter().chain(end.map(|end| end.at)).collect(),
-        })
+        if end.is_some_and(|end| end.at <= at) {
+            return None;
+        }
+
+        let explanation = format!(
+            "{} settled message {} of {} in a transaction, whose commit was answered at {}; but the queue had not \
+             applied that yet",
+            ledger.client(channel),
+            assignment.message,
+            ledger.group(assignment.group),
+            ledger.clock(at)
+        );
+        let events = [at].into_iter().chain(end.map(|end| end.at)).collect();
+        Some(Witness::new(explanation, events).about(Subject::Numbered(assignment.group, assignment.message)))
     });
     Tally { checked, violation: witness }
 }

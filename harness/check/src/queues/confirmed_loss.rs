@@ -18,6 +18,7 @@ use crate::{
     analysis::{
         ledger::{Attempt, Get, Ledger, Position},
         queue_rules::dead_letter_targets,
+        subjects::Subject,
         topology::{MissingCause, find_excess_missing, missing_cause},
         verdict::{Judgement, Witness, describe_exit},
     },
@@ -244,7 +245,7 @@ fn build_witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &DrainProof) -> W
             ledger.clock(opened)
         );
         events.extend([began, opened]);
-        return Witness { explanation, events };
+        return Witness::new(explanation, events).about(Subject::Queue(lost.queue));
     }
     let election = ledger.observations().filter(|(at, ..)| *at > confirmed).find(|(_, _, observation)| {
         matches!(observation, Observation::BecameLeader { group, .. } if ledger.group(*group) == queue)
@@ -270,7 +271,7 @@ fn build_witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &DrainProof) -> W
             ledger.change(request.change)
         );
         events.extend([sent, answered]);
-        return Witness { explanation, events };
+        return Witness::new(explanation, events).about(Subject::Queue(lost.queue));
     }
     events.push(drained.at);
     let there = if lost.single_target { String::new() } else { format!(" in {queue}") };
@@ -280,5 +281,5 @@ fn build_witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &DrainProof) -> W
     if let Some(without) = &drained.skipped_nodes {
         explanation += &format!(" except those that are down ({without})");
     }
-    Witness { explanation, events }
+    Witness::new(explanation, events).about(Subject::Queue(lost.queue))
 }

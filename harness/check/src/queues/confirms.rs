@@ -15,6 +15,7 @@ use ferret_events::{EventKind, PublishOutcome, Stray};
 use crate::{
     analysis::{
         ledger::{Attempt, Drain, Ledger, Position},
+        subjects::Subject,
         verdict::{Judgement, Witness},
     },
     queues::nacks::find_unexplained_nack,
@@ -81,7 +82,7 @@ fn find_unexpected_outcome(ledger: &Ledger<'_>) -> Option<Witness> {
             }
             _ => continue,
         };
-        return Some(Witness { explanation, events });
+        return Some(Witness::new(explanation, events));
     }
     None
 }
@@ -117,7 +118,10 @@ fn find_return_after_confirm(ledger: &Ledger<'_>) -> Option<Witness> {
                     ledger.message(before.id),
                     ledger.clock(*confirmed)
                 );
-                return Some(Witness { explanation, events: vec![*confirmed, attempt.published, at] });
+                return Some(
+                    Witness::new(explanation, vec![*confirmed, attempt.published, at])
+                        .about(Subject::Message(attempt.id)),
+                );
             }
             _ => {}
         }
@@ -142,15 +146,12 @@ fn find_return_despite_route(ledger: &Ledger<'_>) -> Option<Witness> {
         let Some((PublishOutcome::Returned, at)) = attempt.outcome else { return None };
         // RabbitMQ's delayed exchange sends `basic.return` for messages that it delays.
         let must_route = attempt.delay.is_none() && end.is_none_or(|end| at < end);
-        (must_route && ledger.topology.has_route(attempt, attempt.published, at)).then(|| Witness {
-            explanation: format!(
+        (must_route && ledger.topology.has_route(attempt, attempt.published, at)).then(|| Witness::new(format!(
                 "{} was returned as unroutable at {}, although its route to {} was declared and had not been removed",
                 ledger.message(attempt.id),
                 ledger.clock(at),
                 ledger.queue(attempt.queue)
-            ),
-            events: vec![attempt.published, at],
-        })
+            ), vec![attempt.published, at]))
     })
 }
 
@@ -166,7 +167,7 @@ fn find_returned_and_delivered(ledger: &Ledger<'_>) -> Option<Witness> {
             ledger.client(seen.channel),
             ledger.clock(seen.received)
         );
-        Some(Witness { explanation, events: vec![attempt.published, returned, seen.received] })
+        Some(Witness::new(explanation, vec![attempt.published, returned, seen.received]))
     })
 }
 
@@ -205,7 +206,7 @@ fn find_skipped_publish(ledger: &Ledger<'_>) -> Option<Witness> {
     );
     let gave_up = attempt.outcome.map(|(_, at)| at);
     let events = [attempt.published, later.published, confirmed].into_iter().chain(gave_up).collect();
-    Some(Witness { explanation, events })
+    Some(Witness::new(explanation, events))
 }
 
 /// Returns whether a confirm proves that the message was enqueued, rather than dropped as unroutable.

@@ -20,6 +20,7 @@ use crate::{
     analysis::{
         ledger::{Ledger, Position, Receipt},
         queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
+        subjects::Subject,
         unreceived::Unreceived,
         verdict::{Judgement, Tally, Witness},
     },
@@ -140,7 +141,13 @@ fn check_logs_and_routes(ledger: &Ledger<'_>) -> Judgement {
         describe_drop_reason(letter.reason),
         ledger.queue(to)
     );
-    Judgement::violated(checked, Witness { explanation, events: vec![letter.at, last_round] }).cases(missing.len())
+    Judgement::violated(
+        checked,
+        Witness::new(explanation, vec![letter.at, last_round])
+            .about(Subject::Message(message))
+            .about(Subject::Queue(to)),
+    )
+    .cases(missing.len())
 }
 
 /// Takes the dead letters that their target may have removed out of `missing`, and returns their number.
@@ -208,10 +215,7 @@ fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> Tally {
                 ledger.message(attempt.id),
                 ledger.clock(nacked)
             );
-            return Tally::violated(
-                checked,
-                Witness { explanation, events: vec![attempt.published, nacked, last_round] },
-            );
+            return Tally::violated(checked, Witness::new(explanation, vec![attempt.published, nacked, last_round]));
         }
     }
     Tally::holds(checked)
@@ -259,7 +263,10 @@ fn check_forwards(
                 ledger.clock(forwarded),
                 ledger.queue(to)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![letter.at, forwarded] });
+            return Tally::violated(
+                checked,
+                Witness::new(explanation, vec![letter.at, forwarded]).about(Subject::Queue(to)),
+            );
         }
     }
     Tally::holds(checked)
@@ -379,7 +386,7 @@ fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> Tally {
             ledger.clock(at),
             describe_drop_reason(reason)
         );
-        return Tally::violated(checked, Witness { explanation, events: vec![receipt.received, at] });
+        return Tally::violated(checked, Witness::new(explanation, vec![receipt.received, at]));
     }
     Tally::holds(checked)
 }

@@ -48,13 +48,12 @@ fn find_phantom(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Witness> {
             "{who} received a message from {queue} at {when} that was never published with this body and these \
              properties"
         );
-        return Some(Witness { explanation, events: vec![receipt.received] });
+        return Some(Witness::new(explanation, vec![receipt.received]));
     };
     let name = ledger.message(id);
     let Some(index) = receipt.attempt else {
         let explanation = format!("{who} received {name} from {queue} at {when}, which was never published");
-        return (!ledger.history.forgotten.has_message(id))
-            .then(|| Witness { explanation, events: vec![receipt.received] });
+        return (!ledger.history.forgotten.has_message(id)).then(|| Witness::new(explanation, vec![receipt.received]));
     };
     let attempt = &ledger.attempts[index as usize];
     let published = ledger.clock(attempt.published);
@@ -68,7 +67,7 @@ fn find_phantom(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Witness> {
     } else {
         return None;
     };
-    Some(Witness { explanation, events: vec![attempt.published, receipt.received] })
+    Some(Witness::new(explanation, vec![attempt.published, receipt.received]))
 }
 
 /// Checks that a message delivered again from the same queue has the `redelivered` flag.
@@ -103,7 +102,7 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(receipt.received)
                     );
                     let events = vec![attempt.published, earlier.received, receipt.received];
-                    return Judgement::violated(checked, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness::new(explanation, events));
                 }
             }
             let entry = seen.entry(receipt.queue).or_insert((None, receipt));
@@ -130,7 +129,7 @@ fn find_count_without_flag(ledger: &Ledger<'_>) -> Option<Witness> {
                     ledger.client(receipt.channel),
                     ledger.clock(receipt.received)
                 );
-                return Some(Witness { explanation, events: vec![attempt.published, receipt.received] });
+                return Some(Witness::new(explanation, vec![attempt.published, receipt.received]));
             }
         }
     }
@@ -152,7 +151,7 @@ fn find_duplicate_of_pruned(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Wi
         ledger.client(receipt.channel),
         ledger.clock(receipt.received)
     );
-    Some(Witness { explanation, events: vec![receipt.received] })
+    Some(Witness::new(explanation, vec![receipt.received]))
 }
 
 /// Checks that a queue holds no more copies of a sequence number than there were attempts to publish it.
@@ -203,7 +202,7 @@ pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
             ledger.queue(key.2),
             count.entries
         );
-        Witness { explanation, events: count.events }
+        Witness::new(explanation, count.events)
     });
     Judgement::from_witness(checked, witness)
 }

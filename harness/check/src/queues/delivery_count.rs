@@ -17,6 +17,7 @@ use warren_platform::{Observation, Reason};
 use crate::{
     analysis::{
         ledger::{Ledger, Position, Receipt},
+        subjects::Subject,
         verdict::{Judgement, Tally, Witness},
     },
     queues::ownership,
@@ -71,7 +72,9 @@ fn find_limit_violation(ledger: &Ledger<'_>) -> Option<Witness> {
                     ledger.group(group),
                     ledger.clock(effect.at)
                 );
-                return Some(Witness { explanation, events: vec![since, effect.at] });
+                return Some(
+                    Witness::new(explanation, vec![since, effect.at]).about(Subject::Numbered(group, message)),
+                );
             }
         }
     }
@@ -114,7 +117,7 @@ fn check_received_counts(ledger: &Ledger<'_>) -> Tally {
                     ledger.clock(receipt.received)
                 );
                 let events = vec![attempt.published, earlier.received, receipt.received];
-                return Tally::violated(checked, Witness { explanation, events });
+                return Tally::violated(checked, Witness::new(explanation, events));
             }
             by_count.insert(count, receipt);
             by_channel.insert(receipt.channel, (receipt, count));

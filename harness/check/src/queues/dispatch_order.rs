@@ -13,6 +13,7 @@ use warren_platform::{NodeId, Observation};
 use crate::analysis::{
     applied_log::{LogEffect, QueueLog},
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::{Judgement, Witness},
 };
 
@@ -36,7 +37,12 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
                     ledger.clock(effect.at),
                     ledger.clock(since)
                 );
-                return Judgement::violated(checked, Witness { explanation, events: vec![since, effect.at] });
+                return Judgement::violated(
+                    checked,
+                    Witness::new(explanation, vec![since, effect.at])
+                        .about(Subject::Numbered(group, message))
+                        .about(Subject::Numbered(group, other)),
+                );
             }
         }
     }
@@ -137,7 +143,8 @@ pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
                             ledger.clock(since),
                             ledger.clock(effect.at)
                         );
-                        let witness = Witness { explanation, events: vec![since, effect.at] };
+                        let witness =
+                            Witness::new(explanation, vec![since, effect.at]).about(Subject::Numbered(group, message));
                         return Judgement::violated(checked, witness);
                     }
                 }

@@ -12,6 +12,7 @@ use warren_platform::{GroupId, LogIndex, Observation, Reason, Term};
 use crate::analysis::{
     applied_log::{LogEffect, QueueLog},
     ledger::{Ledger, Position, Receipt},
+    subjects::Subject,
     verdict::{Judgement, Witness, seconds},
 };
 
@@ -74,7 +75,7 @@ fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u
         ledger.client(receipt.channel),
         ledger.clock(receipt.received)
     );
-    Some(Witness { explanation, events: vec![attempt.published, confirmed, receipt.received] })
+    Some(Witness::new(explanation, vec![attempt.published, confirmed, receipt.received]))
 }
 
 pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
@@ -95,7 +96,7 @@ pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
                 ledger.client(receipt.channel),
                 ledger.clock(receipt.received)
             );
-            let witness = Witness { explanation, events: vec![attempt.published, receipt.received] };
+            let witness = Witness::new(explanation, vec![attempt.published, receipt.received]);
             return Judgement::violated(checked, witness);
         }
     }
@@ -170,7 +171,7 @@ fn replay(
                     ledger.clock(at),
                     seconds(ttl)
                 );
-                return Some(Witness { explanation, events: vec![since, at] });
+                return Some(Witness::new(explanation, vec![since, at]).about(Subject::Numbered(group, message)));
             }
         }
     }

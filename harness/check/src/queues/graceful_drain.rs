@@ -12,6 +12,7 @@ use crate::{
     Invariant,
     analysis::{
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Judgement, Witness},
     },
 };
@@ -119,6 +120,6 @@ impl Drain {
         let from = ledger.clock(self.began);
         let to = ledger.clock(self.ended);
         let explanation = format!("{} was drained from {from} to {to}, and {how}", self.node);
-        Witness { explanation, events: [&[self.began, self.ended], events].concat() }
+        Witness::new(explanation, [&[self.began, self.ended], events].concat()).about(Subject::Node(self.node))
     }
 }

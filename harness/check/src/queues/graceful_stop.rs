@@ -132,7 +132,7 @@ impl Stop {
 
     fn witness(&self, ledger: &Ledger<'_>, how: &str, events: &[Position]) -> Witness {
         let explanation = format!("{} was asked to stop at {}, and exited {how}", self.node, ledger.clock(self.asked));
-        Witness { explanation, events: [&[self.asked, self.exited], events].concat() }
+        Witness::new(explanation, [&[self.asked, self.exited], events].concat())
     }
 }
 

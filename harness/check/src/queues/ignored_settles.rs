@@ -19,6 +19,7 @@ use crate::{
     analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},
+        subjects::Subject,
         verdict::{Tally, Witness, seconds},
     },
     queues::settles::{AssignmentEnd, ClientSettle, assignment_ends, client_settles},
@@ -62,7 +63,11 @@ pub(crate) fn find_unrequested_requeue(
             channel.0
         );
         let events = settle.map(|settle| settle.at).into_iter().chain([end.at, later.at]).collect();
-        Some(Witness { explanation, events })
+        Some(
+            Witness::new(explanation, events)
+                .about(Subject::Numbered(assignment.group, assignment.message))
+                .about(Subject::Channel(channel)),
+        )
     })
 }
 
@@ -98,7 +103,10 @@ pub(crate) fn find_requeue_after_clean_close(
             ledger.clock(closed),
             ledger.clock(end.at)
         );
-        Some(Witness { explanation, events: vec![settle.at, closed, end.at] })
+        Some(
+            Witness::new(explanation, vec![settle.at, closed, end.at])
+                .about(Subject::Numbered(assignment.group, assignment.message)),
+        )
     })
 }
 
@@ -151,7 +159,10 @@ pub(crate) fn check_settle_deadlines(ledger: &Ledger<'_>, timeout: u64) -> Tally
                     seconds(due - ledger.time(settle.at).0)
                 );
                 let events = [settle.at].into_iter().chain(end.map(|end| end.at)).collect();
-                return Tally::violated(checked, Witness { explanation, events });
+                return Tally::violated(
+                    checked,
+                    Witness::new(explanation, events).about(Subject::Numbered(assignment.group, assignment.message)),
+                );
             }
         }
     }

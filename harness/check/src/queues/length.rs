@@ -68,7 +68,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
             let when = ledger.clock(entry.at);
             let explanation =
                 format!("{queue} {what} at {when}, although {}", declared.collect::<Vec<_>>().join(" and "));
-            return Judgement::violated(checked, Witness { explanation, events: vec![entry.at] });
+            return Judgement::violated(checked, Witness::new(explanation, vec![entry.at]));
         }
     }
     Judgement::holds(checked)

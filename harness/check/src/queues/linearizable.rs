@@ -191,7 +191,7 @@ fn build_witness(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Patte
         }
         Pattern::NeverAdded { remove } => format!("{} was never in {queue}", name(span(remove))),
     };
-    Witness { explanation, events }
+    Witness::new(explanation, events)
 }
 
 impl Partition<'_> {

@@ -128,7 +128,7 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> Tally {
                 ledger.clock(before.since),
                 ledger.clock(effect.at)
             );
-            return Tally::violated(taken, Witness { explanation, events: vec![before.since, effect.at] });
+            return Tally::violated(taken, Witness::new(explanation, vec![before.since, effect.at]));
         }
     }
     Tally::holds(taken)
@@ -202,7 +202,7 @@ fn find_split_brain(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
                             second.node,
                             ledger.clock(second.since)
                         );
-                        return Some(Witness { explanation, events: vec![first.since, second.since, at] });
+                        return Some(Witness::new(explanation, vec![first.since, second.since, at]));
                     }
                 }
             }

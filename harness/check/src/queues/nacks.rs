@@ -54,14 +54,16 @@ pub(crate) fn find_unexplained_nack(ledger: &Ledger<'_>) -> Option<Witness> {
         let explained = copies.iter().filter(|copy| !copy.via_dead_letter).any(may_refuse)
             || meanwhile(snapshots.get(&node))
             || ledger.fault_intervals().any_fault(since, ledger.time(nacked).0);
-        (!explained).then(|| Witness {
-            explanation: format!(
-                "{} was nacked at {}, although no fault was active and {} was not full",
-                ledger.message(attempt.id),
-                ledger.clock(nacked),
-                ledger.queue(attempt.queue)
-            ),
-            events: vec![attempt.published, nacked],
+        (!explained).then(|| {
+            Witness::new(
+                format!(
+                    "{} was nacked at {}, although no fault was active and {} was not full",
+                    ledger.message(attempt.id),
+                    ledger.clock(nacked),
+                    ledger.queue(attempt.queue)
+                ),
+                vec![attempt.published, nacked],
+            )
         })
     })
 }

@@ -47,7 +47,7 @@ pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(receipt.received)
                     );
                     let events = vec![here.0, before.0, before.1, here.1];
-                    return Judgement::violated(checked, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness::new(explanation, events));
                 }
                 entry.insert(here);
             }

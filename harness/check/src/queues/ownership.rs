@@ -44,7 +44,7 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
 /// assignments and the first violation.
 pub(crate) fn check_counts(ledger: &Ledger<'_>) -> Tally {
     let found = ledger.memoize(OwnershipReplay::new);
-    let violation = found.miscounted.as_ref().map(|violation| violation.witness());
+    let violation = found.miscounted.clone();
     Tally { checked: found.assigned, violation }
 }
 
@@ -53,20 +53,9 @@ pub(crate) fn check_counts(ledger: &Ledger<'_>) -> Tally {
 struct OwnershipReplay {
     assigned: u64,
     settled: u64,
-    resurrected: Option<Violation>,
-    shared: Option<Violation>,
-    miscounted: Option<Violation>,
-}
-
-struct Violation {
-    explanation: String,
-    events: Vec<Position>,
-}
-
-impl Violation {
-    fn witness(&self) -> Witness {
-        Witness { explanation: self.explanation.clone(), events: self.events.clone() }
-    }
+    resurrected: Option<Witness>,
+    shared: Option<Witness>,
+    miscounted: Option<Witness>,
 }
 
 #[derive(Clone, Copy)]
@@ -109,11 +98,11 @@ impl OwnershipReplay {
         &self,
         ledger: &Ledger<'_>,
         checked: u64,
-        violation: Option<&Violation>,
+        violation: Option<&Witness>,
         remark: Option<String>,
     ) -> Judgement {
         match (violation, ledger.applied_log().incomplete(ledger)) {
-            (Some(violation), _) => Judgement::violated(checked, violation.witness()),
+            (Some(violation), _) => Judgement::violated(checked, violation.clone()),
             (None, Some(reason)) => Judgement::undecided(checked, reason),
             (None, None) => Judgement::holds_with(checked, remark),
         }
@@ -148,7 +137,7 @@ impl OwnershipReplay {
                             ledger.clock(settled),
                             ledger.clock(at)
                         );
-                        self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
+                        self.resurrected.get_or_insert(Witness::new(explanation, vec![settled, at]));
                     } else if let Some(first) = state.held {
                         let explanation = format!(
                             "{} belonged to channel {} of {} since {}, and was given to channel {channel} of {owner} \
@@ -159,7 +148,7 @@ impl OwnershipReplay {
                             ledger.clock(first.since),
                             ledger.clock(at)
                         );
-                        self.shared.get_or_insert(Violation { explanation, events: vec![first.since, at] });
+                        self.shared.get_or_insert(Witness::new(explanation, vec![first.since, at]));
                     }
                     if let Some(expected) = state.count.filter(|expected| *expected != count) {
                         let explanation = format!(
@@ -169,7 +158,7 @@ impl OwnershipReplay {
                             ledger.clock(at)
                         );
                         let events = state.requeued.into_iter().chain([at]).collect();
-                        self.miscounted.get_or_insert(Violation { explanation, events });
+                        self.miscounted.get_or_insert(Witness::new(explanation, events));
                         state.miscounted = true;
                     }
                     let holder = Owner { node: owner, channel, since: at, sent: None };
@@ -194,7 +183,7 @@ impl OwnershipReplay {
                             ledger.clock(settled),
                             ledger.clock(at)
                         );
-                        self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
+                        self.resurrected.get_or_insert(Witness::new(explanation, vec![settled, at]));
                     }
                     state.held = None;
                     state.requeued = Some(at);
@@ -263,7 +252,7 @@ impl OwnershipReplay {
                         ledger.clock(at)
                     );
                     let events = vec![since, sent, settled, at];
-                    self.resurrected.get_or_insert(Violation { explanation, events });
+                    self.resurrected.get_or_insert(Witness::new(explanation, events));
                 }
                 (Some((since, Some(sent))), None) => {
                     let explanation = format!(
@@ -272,7 +261,7 @@ impl OwnershipReplay {
                         ledger.clock(sent),
                         ledger.clock(at)
                     );
-                    self.miscounted.get_or_insert(Violation { explanation, events: vec![since, sent, at] });
+                    self.miscounted.get_or_insert(Witness::new(explanation, vec![since, sent, at]));
                 }
                 (None, Some(settled)) => {
                     let explanation = format!(
@@ -281,7 +270,7 @@ impl OwnershipReplay {
                         ledger.clock(settled),
                         ledger.clock(at)
                     );
-                    self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
+                    self.resurrected.get_or_insert(Witness::new(explanation, vec![settled, at]));
                 }
                 (None, None) => {
                     let explanation = format!(
@@ -290,7 +279,7 @@ impl OwnershipReplay {
                     );
                     let owner = states.get(&message).and_then(|state| state.held).map(|owner| owner.since);
                     let events = owner.filter(|since| *since < at).into_iter().chain([at]).collect();
-                    self.shared.get_or_insert(Violation { explanation, events });
+                    self.shared.get_or_insert(Witness::new(explanation, events));
                 }
             }
         }
@@ -298,12 +287,12 @@ impl OwnershipReplay {
 }
 
 /// Builds the violation for an event at `at` on a message that was already settled and pruned from the history.
-fn pruned_message_violation(ledger: &Ledger<'_>, group: GroupId, message: u64, what: &str, at: Position) -> Violation {
+fn pruned_message_violation(ledger: &Ledger<'_>, group: GroupId, message: u64, what: &str, at: Position) -> Witness {
     let queue = ledger.group(group);
     let before = seconds(ledger.history.forgotten.until.0);
     let explanation =
         format!("message {message} of {queue} was settled before {before}, and {what} at {}", ledger.clock(at));
-    Violation { explanation, events: vec![at] }
+    Witness::new(explanation, vec![at])
 }
 
 /// Counts how often a client received a message that another client still held unsettled, on a channel that it

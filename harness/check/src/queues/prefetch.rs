@@ -78,7 +78,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(at)
                     );
                     let events = holding.iter().map(|receipt| receipt.received).collect();
-                    return Judgement::violated(checked, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness::new(explanation, events));
                 }
             }
             EventKind::GetReply { delivery: Some(_), .. } => {
@@ -138,7 +138,7 @@ fn delivery_after_cancel(ledger: &Ledger<'_>, receipt: usize, ended: Position) -
         ledger.clock(received),
         ledger.clock(ended)
     );
-    Witness { explanation, events: vec![ended, received] }
+    Witness::new(explanation, vec![ended, received])
 }
 
 /// Converts a prefetch count to a limit. A count of 0 means unlimited.

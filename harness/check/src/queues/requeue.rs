@@ -82,7 +82,7 @@ fn replay(ledger: &Ledger<'_>) -> Tally {
                             ledger.clock(at)
                         )
                     };
-                    return Tally::violated(checked, Witness { explanation, events });
+                    return Tally::violated(checked, Witness::new(explanation, events));
                 }
             }
             Observation::Requeued { group, message } => {
@@ -274,6 +274,6 @@ impl SoleConsumer {
             ledger.message(here.id),
             ledger.clock(at)
         );
-        Some(Witness { explanation, events: vec![other.published, here.published, since, at] })
+        Some(Witness::new(explanation, vec![other.published, here.published, since, at]))
     }
 }

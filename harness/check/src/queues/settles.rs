@@ -22,6 +22,7 @@ use crate::{
     analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel, ReusedTag},
+        subjects::Subject,
         verdict::{Judgement, Witness, seconds},
     },
     queues::{
@@ -102,7 +103,9 @@ fn reused_tag_witness(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reu
         ledger.clock(reused.at),
         name(reused.second)
     );
-    Witness { explanation, events: vec![reused.at] }
+    Witness::new(explanation, vec![reused.at])
+        .about(Subject::Numbered(reused.first.group, reused.first.message))
+        .about(Subject::Channel(channel))
 }
 
 /// Finds a reused delivery tag whose first use has been pruned from the history.
@@ -127,7 +130,11 @@ fn find_reused_pruned_tag(ledger: &Ledger<'_>, channel: ChannelId, broker_channe
         assignment.message,
         ledger.group(assignment.group)
     );
-    Some(Witness { explanation, events: vec![at] })
+    Some(
+        Witness::new(explanation, vec![at])
+            .about(Subject::Numbered(assignment.group, assignment.message))
+            .about(Subject::Channel(channel)),
+    )
 }
 
 /// Returns how each assignment ended. The value is `None` if the message is still assigned at the end.
@@ -242,7 +249,10 @@ fn find_lost_settle(
                     ledger.clock(later.at),
                     assignment.message
                 );
-                return Some(Witness { explanation, events: vec![settle.at, by.at, later.at] });
+                return Some(
+                    Witness::new(explanation, vec![settle.at, by.at, later.at])
+                        .about(Subject::Numbered(assignment.group, assignment.message)),
+                );
             }
         }
         let Some(end) = end.filter(|end| end.settled && settle.is_final) else { continue };
@@ -286,7 +296,11 @@ fn find_unrequested_settle(
         );
         let mut events: Vec<Position> = settle.map(|settle| settle.at).into_iter().collect();
         events.push(end.at);
-        return Some(Witness { explanation, events });
+        return Some(
+            Witness::new(explanation, events)
+                .about(Subject::Numbered(assignment.group, assignment.message))
+                .about(Subject::Channel(channel)),
+        );
     }
     None
 }

@@ -222,6 +222,6 @@ impl QueueTracker<'_, '_> {
         let who = ledger.client_name(client.0);
         let when = ledger.clock(events.last().copied().unwrap_or(began));
         let explanation = format!("at {when}, the {} queue of {who} on {node} {problem}", kind.name());
-        Err(Witness { explanation, events: [&[began], events].concat() })
+        Err(Witness::new(explanation, [&[began], events].concat()))
     }
 }

@@ -17,6 +17,7 @@ use crate::{
     analysis::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Judgement, Witness},
     },
     clients::promises::NORMAL_PRIORITY_MAX,
@@ -93,7 +94,11 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>, checked: &mut
                 ledger.group(group),
                 ledger.clock(effect.at)
             );
-            return Some(Witness { explanation, events: vec![since, effect.at] });
+            return Some(
+                Witness::new(explanation, vec![since, effect.at])
+                    .about(Subject::Numbered(group, message))
+                    .about(Subject::Numbered(group, older)),
+            );
         }
         if has_requeued || normal.zip(high).is_none_or(|(normal, high)| high < normal) {
             turns.clear();
@@ -109,7 +114,7 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>, checked: &mut
                 ledger.group(group),
                 ledger.clock(effect.at)
             );
-            return Some(Witness { explanation, events: cycle.iter().map(|(_, at)| *at).collect() });
+            return Some(Witness::new(explanation, cycle.iter().map(|(_, at)| *at).collect()));
         }
     }
     None

@@ -14,6 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use crate::{
     analysis::{
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Tally, Witness},
     },
     raft::logs::Logs,
@@ -59,7 +60,11 @@ pub(crate) fn check(ledger: &Ledger<'_>) -> Tally {
                 ledger.group(group),
                 ledger.clock(at)
             );
-            return Tally::violated(checked, Witness { explanation, events: vec![elected, follower.synced_at, at] });
+            return Tally::violated(
+                checked,
+                Witness::new(explanation, vec![elected, follower.synced_at, at])
+                    .about(Subject::Entry(group, index.0, None)),
+            );
         }
     }
     Tally::holds(checked)

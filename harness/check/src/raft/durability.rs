@@ -241,7 +241,7 @@ fn closed_group_witness(
         ledger.clock(acked_at),
         ledger.clock(closed)
     );
-    Witness { explanation, events: vec![acked_at, closed] }
+    Witness::new(explanation, vec![acked_at, closed])
 }
 
 fn lost_state_witness(
@@ -264,5 +264,5 @@ fn lost_state_witness(
         ledger.clock(acked_at),
         ledger.clock(recovered)
     );
-    Witness { explanation, events }
+    Witness::new(explanation, events)
 }

@@ -83,7 +83,7 @@ pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> Tally {
                             ledger.clock(at)
                         );
                         let events = term_start.map(|term_start| term_start.began).into_iter().chain([at]).collect();
-                        return Tally::violated(checked, Witness { explanation, events });
+                        return Tally::violated(checked, Witness::new(explanation, events));
                     }
                 }
             }

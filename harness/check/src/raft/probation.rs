@@ -11,6 +11,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::analysis::{
     ledger::{Ledger, Position},
+    subjects::Subject,
     verdict::Witness,
 };
 
@@ -71,7 +72,9 @@ pub(super) fn find_early_end(ledger: &Ledger<'_>) -> Option<Witness> {
                     ledger.clock(at),
                     index.0
                 );
-                return Some(Witness { explanation, events: vec![lost.at, at] });
+                return Some(
+                    Witness::new(explanation, vec![lost.at, at]).about(Subject::Entry(group, lost.index, None)),
+                );
             }
             _ => {}
         }

@@ -53,7 +53,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
                             known.node,
                             ledger.clock(known.at)
                         );
-                        return Judgement::violated(checked, Witness { explanation, events: vec![known.at, at] });
+                        return Judgement::violated(checked, Witness::new(explanation, vec![known.at, at]));
                     }
                     match (known.before, before) {
                         (Some((expected, other, since)), Some((found, ..))) if expected != found => {
@@ -64,7 +64,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
                                 ledger.clock(since),
                                 ledger.clock(at)
                             );
-                            return Judgement::violated(checked, Witness { explanation, events: vec![since, at] });
+                            return Judgement::violated(checked, Witness::new(explanation, vec![since, at]));
                         }
                         (None, _) => known.before = before,
                         _ => {}
@@ -184,7 +184,7 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
             );
             let crashes = ledger.crashes.iter().filter(|crash| crash.node == node && crash.at > since && crash.at < at);
             let events = [since, at].into_iter().chain(crashes.map(|crash| crash.at)).collect();
-            return Judgement::violated(checked, Witness { explanation, events });
+            return Judgement::violated(checked, Witness::new(explanation, events));
         }
     }
     Judgement::holds(checked)

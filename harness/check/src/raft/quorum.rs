@@ -16,6 +16,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 use crate::{
     analysis::{
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Judgement, Witness, nodes},
     },
     raft::logs::Logs,
@@ -178,7 +179,7 @@ impl<'h> Quorum<'h> {
              change",
             ledger.clock(at)
         );
-        Some(Witness { explanation, events: vec![at] })
+        Some(Witness::new(explanation, vec![at]))
     }
 
     fn check_membership(
@@ -212,7 +213,7 @@ impl<'h> Quorum<'h> {
             describe(members),
             ledger.clock(at)
         );
-        Some(Witness { explanation, events: vec![since, at] })
+        Some(Witness::new(explanation, vec![since, at]))
     }
 
     fn check_commit(
@@ -253,7 +254,7 @@ impl<'h> Quorum<'h> {
             nodes(voters),
             nodes(&lacking)
         );
-        Some(Witness { explanation, events: vec![since, at] })
+        Some(Witness::new(explanation, vec![since, at]).about(Subject::Entry(group, index, None)).about_nodes(voters))
     }
 
     fn check_change_start(
@@ -274,15 +275,17 @@ impl<'h> Quorum<'h> {
             .range((applied + 1, 0)..(index, 0))
             .find(|((earlier, of), _)| *of == term || log.get(*earlier).is_some_and(|entry| entry.term == *of));
         self.checked += 1;
-        let witness = pending.map(|(&(earlier, _), &since)| Witness {
-            explanation: format!(
-                "{node} began a membership change of {} (entry {index}) at {}, while another one (entry {earlier}, \
+        let witness = pending.map(|(&(earlier, _), &since)| {
+            Witness::new(
+                format!(
+                    "{node} began a membership change of {} (entry {index}) at {}, while another one (entry {earlier}, \
                  begun at {}) was in its log and not applied",
-                ledger.group(group),
-                ledger.clock(at),
-                ledger.clock(since)
-            ),
-            events: vec![since, at],
+                    ledger.group(group),
+                    ledger.clock(at),
+                    ledger.clock(since)
+                ),
+                vec![since, at],
+            )
         });
         begun.insert((index, term), at);
         witness

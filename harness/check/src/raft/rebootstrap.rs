@@ -69,7 +69,7 @@ pub(crate) fn find_rebootstrap(ledger: &Ledger<'_>) -> Option<Judgement> {
                         ledger.group(group),
                         ledger.clock(at)
                     );
-                    let witness = Witness { explanation, events: vec![applied, empty.since, at] };
+                    let witness = Witness::new(explanation, vec![applied, empty.since, at]);
                     return Some(Judgement::violated(elections, witness));
                 }
             }

@@ -12,6 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 use crate::{
     analysis::{
         ledger::{Ledger, Position},
+        subjects::Subject,
         verdict::{Judgement, Witness},
     },
     raft::logs::{Entry, Logs},
@@ -41,7 +42,7 @@ pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
                 );
                 let mut events = votes(ledger, group, term.0, at);
                 events.extend([since, at]);
-                return Judgement::violated(leaders.len() as u64, Witness { explanation, events });
+                return Judgement::violated(leaders.len() as u64, Witness::new(explanation, events));
             }
             Slot::Occupied(_) => {}
         }
@@ -157,7 +158,7 @@ impl CommitTracker {
                     ledger.clock(at),
                     entry.term
                 );
-                Some(Witness { explanation, events: vec![commit.at, at] })
+                Some(Witness::new(explanation, vec![commit.at, at]).about(Subject::Entry(group, index, None)))
             }
             Slot::Occupied(_) => None,
         }
@@ -193,7 +194,7 @@ impl CommitTracker {
                 let mut events = vec![commit.at, at];
                 let between = ledger.crashes.iter().filter(|crash| crash.at > commit.at && crash.at < at);
                 events.extend(between.map(|crash| crash.at));
-                return Some(Witness { explanation, events });
+                return Some(Witness::new(explanation, events).about(Subject::Entry(group, index, None)));
             }
             log.verified = index;
         }
@@ -253,7 +254,7 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(since),
                         ledger.clock(at)
                     );
-                    return Judgement::violated(checked, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness::new(explanation, events));
                 }
             }
         }

@@ -16,7 +16,8 @@ fn the_released_check_finds_the_same_violations() {
     let config = CheckConfig::default();
     let results = crate::check(&history.clone().into(), &config, &Invariant::ALL);
     assert!(results.iter().any(|result| result.verdict == InvariantVerdict::Violated));
-    assert_eq!(results, check(&history, &config, &Invariant::ALL));
+    let typed = check(&history, &config, &Invariant::ALL);
+    assert_eq!(results, Vec::from_iter(typed.into_iter().map(ferret_record::compat::InvariantResult::from)));
 }
 
 #[test]

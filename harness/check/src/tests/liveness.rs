@@ -326,7 +326,7 @@ fn a_revoked_consumer_must_be_attached_at_the_end_of_a_long_load() {
     // The client leaves right after the heal, so only the end of the load can show the stall.
     let is_reported = |story: Story| {
         let result = story.healed().lost(ChannelId(9)).drained().result(Liveness);
-        LivenessCheck::violated_in(&result) == Some(LivenessCheck::DetachedConsumer)
+        violated_check(&result) == Some(LivenessCheck::DetachedConsumer)
     };
     assert!(is_reported(consumed(&dropped, true).wait(6)));
     assert!(!is_reported(consumed(&[&dropped[..], &[again]].concat(), true).wait(6)));

@@ -25,6 +25,7 @@ mod settles;
 mod slow_shutdown;
 mod stalled_disk;
 mod stuck_dead_letters;
+mod subjects;
 mod temporary;
 mod topology;
 mod two_priorities;
@@ -41,7 +42,7 @@ use ferret_events::{
 use ferret_record::{InvariantResult, InvariantVerdict};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
-use super::{CheckConfig, Invariant, LivenessCheck, checker::check};
+use super::{CheckConfig, Invariant, LivenessCheck, checker::check, internal::violated_check};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -251,7 +252,8 @@ impl Story {
         let config = CheckConfig { liveness_bound: self.bound };
         let result = check(&self.history, &config, &[invariant]).remove(0);
         let names_check = invariant == Invariant::Liveness && result.verdict == InvariantVerdict::Violated;
-        assert_eq!(LivenessCheck::violated_in(&result).is_some(), names_check, "{:?}", result.explanation);
+        assert_eq!(violated_check(&result).is_some(), names_check, "{:?}", result.explanation);
+        subjects::assert_complete(&self.history, &result);
         result
     }
 
@@ -362,7 +364,7 @@ fn every_invariant_is_found_by_its_name_and_an_empty_history_decides_nothing() {
 fn a_liveness_violation_names_its_check_and_keeps_the_name_of_the_result() {
     let story = story().lost_with(PUB, "end of stream").healed().wait(20).drained();
     let result = story.rejected(Invariant::Liveness, " [liveness/unexplained-disconnect]");
-    assert!(ferret_record::is_reason(&result.reason(), "liveness"));
+    assert!(ferret_record::compat::is_reason(&result.violation().to_string(), "liveness"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn dropped(story: Story) -> Story {
 
 fn is_reported(story: Story) -> bool {
     let result = story.healed().wait(20).drained().result(Liveness);
-    LivenessCheck::violated_in(&result) == Some(LivenessCheck::UnfinishedRemoval)
+    violated_check(&result) == Some(LivenessCheck::UnfinishedRemoval)
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ferret_text::internal::toml_writer;
 use ferret_text::{internal::variables::Template, problem::closest};
 
 use super::{
@@ -172,7 +173,7 @@ pub(super) fn note_missing(containers: &[Container<'_>], draft: &mut Draft) {
         let text = format!(
             "Not started. {reason} To answer its requests, remove its name from [hosts], and add to [services]:\n\
              {} = {{ kind = \"http\", port = {port}, routes = [{{ status = 200, json = \"{{}}\" }}] }}",
-            crate::render::key(&name)
+            toml_writer::key(&name)
         );
         draft.note(&service.name, text);
     }

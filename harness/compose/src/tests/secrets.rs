@@ -33,6 +33,10 @@ fn a_secret_in_a_variable_is_moved() {
         ("X", "Host=db;Password=hunter;Port=1"),
         ("X", "jdbc:postgresql://db/a?user=u&password=hunter"),
         ("X", "u:hunter@tcp(db)/a"),
+        ("X", "a=b,Authorization=Basic hunter"),
+        ("X", "X-Api-Key: hunter"),
+        ("X", r#"{"Authorization": "Token hunter"}"#),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "x-team=hunter"),
         ("X", r#"{"password": "hunter"}"#),
         ("X", "-Xmx1g -Ddb.password=hunter"),
     ] {

@@ -3,6 +3,7 @@
 //! `ferret-run` re-exports the types. They are defined here because the released interface of `ferret-app` names them
 //! too. Ferret's own code does not use them.
 
+mod fault_records;
 mod output;
 mod scheduler;
 
@@ -11,6 +12,7 @@ use std::{rc::Rc, sync::atomic::AtomicBool};
 use ferret_events::recorder::Recorder;
 use ferret_scenario::Scenario;
 
+pub(crate) use self::fault_records::FaultRecords;
 pub use self::{
     output::{RawRun, RunOutput},
     scheduler::{ArmedStep, BegunStep, ProcessStep},

@@ -8,7 +8,10 @@ use ferret_events::{
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
 use ferret_history::History;
-use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, RunRecord};
+use ferret_record::{
+    ChaosRecord,
+    compat::{FaultRecord, InvariantResult, RunRecord},
+};
 
 use crate::ClientRole;
 
@@ -57,7 +60,7 @@ impl From<RawRun> for crate::RawRun {
         Self {
             history: raw.history.into(),
             roles: raw.roles,
-            faults: raw.faults,
+            faults: raw.faults.into_iter().map(Into::into).collect(),
             chaos: raw.chaos,
             trace_hash: raw.trace_hash,
             trace_events: raw.trace_events,
@@ -67,7 +70,7 @@ impl From<RawRun> for crate::RawRun {
             log: raw.log,
             load_began: raw.load_began,
             owed: raw.owed,
-            found: raw.found,
+            found: raw.found.into_iter().map(Into::into).collect(),
             from_outside: raw.from_outside,
             has_supervised_nodes: false,
             sampled_leaders: Vec::new(),
@@ -83,7 +86,7 @@ impl From<crate::RawRun> for RawRun {
         Self {
             history: raw.history.into(),
             roles: raw.roles,
-            faults: raw.faults,
+            faults: raw.faults.into_iter().map(Into::into).collect(),
             chaos: raw.chaos,
             trace_hash: raw.trace_hash,
             trace_events: raw.trace_events,
@@ -93,7 +96,7 @@ impl From<crate::RawRun> for RawRun {
             log: raw.log,
             load_began: raw.load_began,
             owed: raw.owed,
-            found: raw.found,
+            found: raw.found.into_iter().map(Into::into).collect(),
             from_outside: raw.from_outside,
             stopped: raw.stopped,
             failure: raw.failure,
@@ -123,7 +126,7 @@ pub struct RunOutput {
 impl From<RunOutput> for crate::RunOutput {
     fn from(output: RunOutput) -> Self {
         Self {
-            record: output.record,
+            record: output.record.into(),
             trace: output.trace,
             packets: output.packets,
             machines: output.machines,
@@ -138,7 +141,7 @@ impl From<RunOutput> for crate::RunOutput {
 impl From<crate::RunOutput> for RunOutput {
     fn from(output: crate::RunOutput) -> Self {
         Self {
-            record: output.record,
+            record: output.record.into(),
             trace: output.trace,
             packets: output.packets,
             machines: output.machines,

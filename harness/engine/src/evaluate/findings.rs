@@ -3,34 +3,45 @@
 use ferret_events::{History, QueueId};
 use ferret_model::{
     Scenario,
-    findings::{ACKS, BROKER_CRASHES, DROPS, DURABILITY, POISON, Severity, is_finding},
+    findings::{ACKS, BROKER_CRASHES, DROPS, DURABILITY, POISON, Severity, default_severity},
 };
 use ferret_record::{InvariantResult, InvariantVerdict, grouped};
 
 use crate::measure::{Cause, Discards};
 
-/// Turns each violated finding whose severity is `warn` into a warning, and makes undecided results count.
-///
-/// Built-in clients do what the scenario asks for, so all findings about them are warnings by default.
-pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
-    let severities = &scenario.expect.severities;
-    let has_checks = has_application && !scenario.application.checks.is_empty();
+/// Gives each finding that has occurred its severity, and makes undecided results count.
+pub fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
     for result in found {
-        let configured = severities.get(&result.name).copied();
-        let default = match has_application {
-            // A publisher that has finished looks like one that never resumed. The user's checks know the difference.
-            true if has_checks && matches!(&*result.name, "app-publishes" | "app-returns") => Some(Severity::Warn),
-            true => Severity::default_of(&result.name),
-            false => is_finding(&result.name).then_some(Severity::Warn),
-        };
+        let configured = scenario.expect.severities.get(&result.name).copied();
+        match configured {
+            Some(severity) if severity == Severity::Off || result.has_occurred() => result.set_severity(severity),
+            None if result.verdict == InvariantVerdict::Violated => {
+                result.set_severity(usual_severity(scenario, has_application, &result.name));
+            }
+            _ => {}
+        }
+
         match result.verdict {
-            InvariantVerdict::Violated if configured.or(default) == Some(Severity::Warn) => result.make_warning(),
             InvariantVerdict::Undecided => result.required = true,
             // Other findings are vacuous if the application has no such traffic, and this one if a log is unusable.
             InvariantVerdict::Vacuous if result.name != BROKER_CRASHES => {}
             _ => result.required |= configured == Some(Severity::Fail),
         }
     }
+}
+
+fn usual_severity(scenario: &Scenario, has_application: bool, name: &str) -> Severity {
+    let Some(default) = default_severity(name) else { return Severity::Fail };
+
+    // Built-in clients do what the scenario asks for. The user cannot change those that a swarm generates.
+    if !has_application {
+        let are_generated = scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
+        return if are_generated && name != BROKER_CRASHES { Severity::Note } else { Severity::Warn };
+    }
+
+    // A publisher that has finished looks like one that never resumed. The user's checks know the difference.
+    let has_checks = !scenario.application.checks.is_empty();
+    if has_checks && matches!(name, "app-publishes" | "app-returns") { Severity::Warn } else { default }
 }
 
 /// Returns the findings about built-in clients: each one that is violated, and each one whose severity the scenario
@@ -47,17 +58,23 @@ pub(super) fn of_builtin_clients(
         let sentences: Vec<String> = found.map(|risk| risk.explanation.clone()).collect();
         violated_by(result, lost.to_owned(), &sentences)
     };
-    let of_messages =
-        |name, promise| discarded(holding(name, promise, published, "publishes"), scenario, history, discards);
+    let of_messages = |name, promise| {
+        discarded(InvariantResult::holding(name, promise, published, "publishes"), scenario, history, discards)
+    };
     let queues = scenario.queues.len() as u64;
     let readers = (scenario.consumers.len() + scenario.getters.len()) as u64;
     let mut results = vec![
         of_settings(
-            holding(DURABILITY, "confirmed messages go to quorum queues", queues, "queues"),
+            InvariantResult::holding(DURABILITY, "confirmed messages go to quorum queues", queues, "queues"),
             "confirmed messages are at risk",
         ),
         of_settings(
-            holding(ACKS, "a message is acked only after it is processed", readers, "groups of clients"),
+            InvariantResult::holding(
+                ACKS,
+                "a message is acked only after it is processed",
+                readers,
+                "groups of clients",
+            ),
             "a consumer can lose messages",
         ),
         of_messages(POISON, "no message is dropped at a delivery limit"),
@@ -67,7 +84,9 @@ pub(super) fn of_builtin_clients(
     // The backend reports crashes.
     failing.retain(|name, severity| *severity == Severity::Fail && name != BROKER_CRASHES);
     results.retain(|result| failing.remove(&result.name).is_some() || result.verdict == InvariantVerdict::Violated);
-    results.extend(failing.keys().map(|name| holding(name, "checked only for an application", 0, "applications")));
+    results.extend(
+        failing.keys().map(|name| InvariantResult::holding(name, "checked only for an application", 0, "applications")),
+    );
     results
 }
 
@@ -129,20 +148,6 @@ fn violated_by(result: InvariantResult, lost: String, sentences: &[String]) -> I
     InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost), explanation: Some(explanation), ..result }
 }
 
-pub(super) fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> InvariantResult {
-    InvariantResult {
-        name: name.to_owned(),
-        promise: promise.to_owned(),
-        verdict: if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds },
-        required: false,
-        checked,
-        unit: unit.to_owned(),
-        lost: None,
-        explanation: None,
-        witness: Vec::new(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ferret_events::{ChannelId, ClientId, Delivery, Event, EventKind, MessageId, Nanos};
@@ -176,6 +181,12 @@ mod tests {
             ("", POISON, Violated, (Verdict::Violated, 0)),
             ("findings.app-poison = 'warn'", POISON, Violated, (Verdict::Pass, 1)),
             ("", DURABILITY, Violated, (Verdict::Pass, 1)),
+            ("findings.app-poison = 'off'", POISON, Violated, (Verdict::Pass, 0)),
+            ("findings.app-poison = 'off'", POISON, Undecided, (Verdict::Pass, 0)),
+            ("findings.app-poison = 'note'", POISON, Undecided, (Verdict::Undecided, 0)),
+            ("", "app-repeats", Violated, (Verdict::Pass, 0)),
+            ("findings.app-repeats = 'warn'", "app-repeats", Violated, (Verdict::Pass, 1)),
+            ("findings.app-repeats = 'fail'", "app-repeats", Violated, (Verdict::Violated, 0)),
             ("findings.app-durability = 'fail'", DURABILITY, Violated, (Verdict::Violated, 0)),
             ("findings.app-durability = 'fail'", DURABILITY, Holds, (Verdict::Pass, 0)),
             ("", "no-confirmed-loss", Violated, (Verdict::Violated, 0)),
@@ -186,9 +197,9 @@ mod tests {
             ("findings.broker-crashes = 'fail'", BROKER_CRASHES, Vacuous, (Verdict::Vacuous, 0)),
             ("", BROKER_CRASHES, Vacuous, (Verdict::Pass, 0)),
         ] {
-            let found = vec![InvariantResult { verdict, ..holding(name, "", 1, "messages") }];
+            let found = vec![InvariantResult { verdict, ..InvariantResult::holding(name, "", 1, "messages") }];
             let record = judged(expect, vec![delivery()], found, Vec::new());
-            assert_eq!((record.verdict, record.warnings().count()), expected, "{expect} {name} {verdict:?}");
+            assert_eq!((record.verdict(), record.warnings().count()), expected, "{expect} {name} {verdict:?}");
         }
     }
 
@@ -201,7 +212,12 @@ mod tests {
         for are_unverified in [true, false] {
             let counted = [((QueueId(0), Cause::Expired), (1, first))].into();
             let discards = Discards { counted, are_unverified, ..Discards::default() };
-            let result = discarded(holding(DROPS, "", 1, "publishes"), &scenario, &History::default(), &discards);
+            let result = discarded(
+                InvariantResult::holding(DROPS, "", 1, "publishes"),
+                &scenario,
+                &History::default(),
+                &discards,
+            );
             let explanation = result.explanation.expect("the finding is violated");
             assert_eq!(explanation.contains("cannot rule out a loss"), are_unverified, "{explanation}");
         }
@@ -209,7 +225,7 @@ mod tests {
 
     #[test]
     fn an_application_that_only_consumes_is_tested_and_an_idle_one_is_not() {
-        let verdict = |events| judged("", events, Vec::new(), Vec::new()).verdict;
+        let verdict = |events| judged("", events, Vec::new(), Vec::new()).verdict();
         assert_eq!(verdict(vec![delivery(), EventKind::DrainBegan]), Verdict::Pass);
         assert_eq!(verdict(vec![EventKind::DrainBegan, delivery()]), Verdict::Vacuous);
     }
@@ -225,7 +241,7 @@ mod tests {
                 went_on_as: None,
             };
             let expect = format!("thresholds.'standstill.max' = '{limit}'");
-            judged(&expect, vec![delivery()], Vec::new(), pauses.iter().map(pause).collect()).verdict
+            judged(&expect, vec![delivery()], Vec::new(), pauses.iter().map(pause).collect()).verdict()
         };
         assert_eq!(verdict("< 2s", &[]), Verdict::Pass);
         assert_eq!(verdict("< 2s", &[(1999, true)]), Verdict::Pass);

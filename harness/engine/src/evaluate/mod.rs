@@ -1,6 +1,6 @@
 //! Turns the raw results of a run into its record: measures the history, checks the invariants and decides the verdict.
 
-mod findings;
+pub(crate) mod findings;
 mod panic;
 pub(crate) mod record;
 mod unchecked;
@@ -12,7 +12,7 @@ use ferret_check::{CheckConfig, Invariant};
 use ferret_events::{conditions::Conditions, simulation::SimError};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_record::{
-    InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Standstill, Verdict, violated,
+    InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, Reason, RunRecord, Severity, Standstill, violated,
 };
 
 use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
@@ -79,7 +79,7 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) ->
     evaluator.check_invariants(found, &mut metrics.discards);
     let internal_error = evaluator.record_broker_panic();
     evaluator.check_metrics(&metrics);
-    evaluator.decide_verdict(&found_summary, internal_error);
+    evaluator.record.reasons = evaluator.reasons(&found_summary, internal_error);
 
     let RawRun { history, trace, packets, machines, log, .. } = evaluator.raw;
     RunOutput { record: evaluator.record, trace, packets, machines, history, spool: None, log, cpu: None }
@@ -95,14 +95,15 @@ struct Evaluator<'a> {
 
 /// The facts about the results of [`Evaluator::take_found`] that the verdict depends on.
 struct FoundSummary {
-    has_undecided: bool,
+    undecided: Vec<String>,
     has_checked_something: bool,
 }
 
 impl FoundSummary {
     fn of(found: &[InvariantResult]) -> Self {
+        let undecided = found.iter().filter(|result| result.verdict == InvariantVerdict::Undecided);
         Self {
-            has_undecided: found.iter().any(|result| result.verdict == InvariantVerdict::Undecided),
+            undecided: undecided.map(|result| result.name.clone()).collect(),
             has_checked_something: found.iter().any(|result| result.checked > 0 && !is_about_nodes(&result.name)),
         }
     }
@@ -211,36 +212,40 @@ impl Evaluator<'_> {
         }
     }
 
-    fn decide_verdict(&mut self, found: &FoundSummary, internal_error: Option<SimError>) {
-        let has_tested_clients = self.has_tested_clients(found);
+    fn reasons(&self, found: &FoundSummary, internal_error: Option<SimError>) -> Vec<Reason> {
         let expect = &self.scenario.expect;
-        let record = &mut self.record;
-        (record.verdict, record.reasons) =
-            verdict::verdict(expect, &record.invariants, &record.faults, &record.thresholds);
-        // This also applies where the scenario expects a violation.
-        if found.has_undecided {
-            record.verdict = record.verdict.max(Verdict::Undecided);
-        }
-        if !has_tested_clients {
-            record.verdict = record.verdict.max(Verdict::Vacuous);
-            record.reasons.push("nothing was published: there was nothing to lose".into());
-        }
+        let record = &self.record;
         let ended_early = self.raw.stopped || internal_error.is_some() || record.panicked();
-        if ended_early {
-            (record.verdict, record.reasons) = verdict::partial_verdict(expect, &record.invariants);
+
+        let mut reasons = Vec::new();
+        if let Some(error) = internal_error {
+            reasons.push(Reason::Internal { error: format!("the simulation failed: {error}") });
         }
         if let Some(result) = verdict::unexpected_liveness_check(&expect.violated_liveness, &record.invariants) {
-            record.verdict = record.verdict.max(Verdict::Violated);
-            record.reasons.insert(0, result.reason());
+            reasons.push(Reason::Violated { invariant: result.name.clone() });
         }
-        if self.raw.stopped {
-            record.verdict = record.verdict.max(Verdict::Incomplete);
-            record.reasons.push("the run was stopped before its end".into());
+
+        // In a part of a run, only violations count.
+        if ended_early {
+            reasons.extend(verdict::violations(expect, record));
+            if self.raw.stopped {
+                reasons.push(Reason::Stopped);
+            }
+            return reasons;
         }
-        if let Some(error) = internal_error {
-            record.verdict = Verdict::Internal;
-            record.reasons.insert(0, format!("the simulation failed: {error}"));
+
+        reasons.extend(verdict::shortcomings(expect, record));
+        // These count even where the scenario expects a violation.
+        for name in &found.undecided {
+            let reason = Reason::Undecided { invariant: name.clone() };
+            if expect.severities.get(name) != Some(&Severity::Off) && !reasons.contains(&reason) {
+                reasons.push(reason);
+            }
         }
+        if !self.has_tested_clients(found) {
+            reasons.push(Reason::NothingPublished);
+        }
+        reasons
     }
 
     /// Returns whether any client did something that a checker can check.

@@ -2,7 +2,7 @@
 
 use ferret_events::{History, simulation::SimError};
 use ferret_model::Scenario;
-use ferret_record::{InvariantResult, InvariantVerdict, PANIC, WitnessEvent, WitnessKind};
+use ferret_record::{Finding, InvariantResult, InvariantVerdict, PANIC, WitnessEvent, WitnessKind};
 
 /// Returns the violation of `panic` if `failure` is the panic of one of the scenario's nodes.
 pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimError) -> Option<InvariantResult> {
@@ -28,6 +28,7 @@ pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimErr
         lost: Some("a broker panicked and exited".to_owned()),
         explanation: Some(failure.to_string()),
         witness: vec![witness],
+        finding: Finding::default(),
     })
 }
 
@@ -56,9 +57,11 @@ publishers = [{ name = "pub", queue = "orders", rate = 1 }]
             SimError::Panic { machine: Some("n2".into()), task: "replication", message: "index out of bounds".into() };
         let raw = RawRun { failure: Some(failure), ..RawRun::default() };
         let record = record_of(raw);
-        assert_eq!(record.verdict, Verdict::Violated);
+        assert_eq!(record.verdict(), Verdict::Violated);
         assert!(record.panicked());
-        let [reason] = &record.reasons[..] else { panic!("the panic must be the only reason: {:?}", record.reasons) };
+        let [reason] = &record.reason_texts()[..] else {
+            panic!("the panic must be the only reason: {:?}", record.reason_texts())
+        };
         for part in ["panic is violated", "n2", "replication", "index out of bounds"] {
             assert!(reason.contains(part), "{reason}");
         }
@@ -66,7 +69,7 @@ publishers = [{ name = "pub", queue = "orders", rate = 1 }]
         for machine in [Some("pub-1".into()), None] {
             let failure = SimError::Panic { machine, task: "main", message: "index out of bounds".into() };
             let raw = RawRun { failure: Some(failure), ..RawRun::default() };
-            assert_eq!(record_of(raw).verdict, Verdict::Internal);
+            assert_eq!(record_of(raw).verdict(), Verdict::Internal);
         }
     }
 }

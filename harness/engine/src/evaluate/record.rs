@@ -1,7 +1,7 @@
 //! The parts of a run record that follow from the scenario and the options alone.
 
-use ferret_model::{ClientKind, Scenario};
-use ferret_record::{Latency, MessageCounts, RECORD_VERSION, RunRecord, ScenarioInfo, Timeline, Verdict};
+use ferret_model::{ClientKind, Scenario, SimulatedBroker};
+use ferret_record::{Latency, MessageCounts, RECORD_VERSION, RunRecord, ScenarioInfo, Timeline, rabbitmq_name};
 use warren_platform::Sabotage;
 use warren_types::text::quoted;
 
@@ -22,10 +22,13 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
         sabotage: scenario.sabotage.map(|sabotage| sabotage.name().into()),
         client: options.client.map(|client| client.name().into()),
         broker: None,
+        selected_rabbitmq: match &scenario.broker {
+            SimulatedBroker::RabbitMq { version } => Some(rabbitmq_name(version.as_deref())),
+            SimulatedBroker::Warren => None,
+        },
         trace_hash: String::new(),
         trace_events: 0,
         replay: replay_command(scenario, seed, options.sabotage, options.client),
-        verdict: Verdict::Pass,
         reasons: Vec::new(),
         invariants: Vec::new(),
         faults: Vec::new(),
@@ -48,6 +51,17 @@ pub fn replay_command(
     sabotage: Option<Sabotage>,
     client: Option<ClientKind>,
 ) -> String {
+    replay_command_with(scenario, seed, sabotage, client, &[])
+}
+
+/// Like [`replay_command`], with further `flags` before the application's own arguments.
+pub fn replay_command_with(
+    scenario: &Scenario,
+    seed: u64,
+    sabotage: Option<Sabotage>,
+    client: Option<ClientKind>,
+    flags: &[&str],
+) -> String {
     let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
     let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
     let mut line = format!("{program} run {}{swarm} --seed {seed}", quoted(&scenario.path));
@@ -60,6 +74,7 @@ pub fn replay_command(
     if let Some(client) = client {
         line += &format!(" --client {}", client.name());
     }
+    line.extend(flags.iter().map(|flag| format!(" {flag}")));
     if let Some(words) = scenario.command_line() {
         line += &format!(" -- {}", words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "));
     }

@@ -8,8 +8,6 @@ use ferret_check::{
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict};
 
-use super::findings::holding;
-
 const UNCHECKED: &str = "a live run, a run on RabbitMQ or a run of an application may be unable to check it. Use \
                          `ferret run` with Warren and the built-in clients, or remove it from `invariants`";
 
@@ -18,7 +16,12 @@ pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult
     let named = scenario.expect.named.iter().copied().filter(|it| scenario.expect.invariants.contains(it));
     for invariant in named.chain(scenario.expect.violated.iter().copied()) {
         if results.iter().all(|result| result.name != invariant.name()) {
-            results.push(holding(invariant.name(), "checked only with the built-in clients", 0, "clients"));
+            results.push(InvariantResult::holding(
+                invariant.name(),
+                "checked only with the built-in clients",
+                0,
+                "clients",
+            ));
         }
     }
 }
@@ -43,11 +46,15 @@ pub(super) fn excuse(
             None => {}
         }
     }
-    results.extend(unplanted.map(|bug| InvariantResult {
-        lost: Some(format!("this run did not test the planted bug {bug}")),
-        explanation: Some("Use `ferret run` with the built-in clients for that".to_owned()),
-        ..holding("not-checked", "the run tests everything that the scenario names", 1, "scenario")
-    }));
+
+    if let Some(bug) = unplanted {
+        results.push(InvariantResult::warning(
+            "not-checked",
+            "the run tests everything that the scenario names",
+            format!("this run did not test the planted bug {bug}"),
+            "Use `ferret run` with the built-in clients for that".to_owned(),
+        ));
+    }
 }
 
 /// States the limit of each invariant that was checked only from client events.
@@ -110,7 +117,7 @@ mod tests {
 
     #[test]
     fn an_application_cannot_pass_an_expectation_that_needs_the_builtin_clients() {
-        let reason = |line| live_application(line).reasons.swap_remove(0);
+        let reason = |line| live_application(line).reason_texts().swap_remove(0);
         assert_eq!(reason("expect.violated = ['prefetch']"), "prefetch should have been violated, and was not");
         assert!(reason("expect.invariants = ['amqp-model']").starts_with("amqp-model had nothing to check"));
         assert!(reason("expect.invariants = ['all', 'prefetch']").starts_with("prefetch had nothing to check: a live"));

@@ -1,87 +1,54 @@
-//! Combines invariant results, fault effects and metrics into a run's verdict, according to the scenario's
+//! Combines invariant results, fault effects and metrics into the reasons for a verdict, according to the scenario's
 //! expectations.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ferret_check::LivenessCheck;
+use ferret_check::{LivenessCheck, internal::violated_check};
 use ferret_model::{
     Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
 };
 use ferret_record::{
-    FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
-    ThresholdResult, Verdict, grouped, size, violated,
+    Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, Reason, RunRecord, SometimesResult, Standstill,
+    ThresholdResult, grouped, size, violated,
 };
 
 use crate::measure::RunMetrics;
 
-/// Returns the verdict of one run, with its reasons. `sometimes` conditions are judged across all seeds, not here.
-pub fn verdict(
-    expect: &Expect,
-    invariants: &[InvariantResult],
-    faults: &[FaultRecord],
-    thresholds: &[ThresholdResult],
-) -> (Verdict, Vec<String>) {
-    let mut worst = Verdict::Pass;
-    let mut reasons = Vec::new();
-    let mut report = |verdict: Verdict, reason: String| {
-        worst = worst.max(verdict);
-        reasons.push(reason);
-    };
-    let expected: BTreeSet<&str> = expect.violated.iter().map(|invariant| invariant.name()).collect();
-    let why = |result: &InvariantResult| result.explanation.clone().unwrap_or("no explanation".to_owned());
-    for result in violated(invariants).filter(|result| !expected.contains(&*result.name)) {
-        report(Verdict::Violated, result.reason());
-    }
-    for result in invariants {
-        let name = result.name.as_str();
+/// Returns the reasons why a complete run does not pass. `sometimes` conditions are judged across all seeds, not here.
+pub(super) fn shortcomings(expect: &Expect, record: &RunRecord) -> Vec<Reason> {
+    let mut reasons = violations(expect, record);
+
+    for result in &record.invariants {
+        let invariant = result.name.clone();
         match result.verdict {
             InvariantVerdict::Violated => {}
-            _ if expected.contains(name) => {
-                report(Verdict::Vacuous, format!("{name} should have been violated, and was not"));
-            }
-            InvariantVerdict::Undecided if result.required => {
-                report(Verdict::Undecided, format!("{name} is undecided: {}", why(result)));
-            }
-            InvariantVerdict::Vacuous if result.required => {
-                let why = result.explanation.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-                report(Verdict::Vacuous, format!("{name} had nothing to check{why}"));
-            }
+            _ if is_expected(expect, result) => reasons.push(Reason::NotViolated { invariant }),
+            InvariantVerdict::Undecided if result.required => reasons.push(Reason::Undecided { invariant }),
+            InvariantVerdict::Vacuous if result.required => reasons.push(Reason::NothingToCheck { invariant }),
             _ => {}
         }
     }
-    for fault in faults.iter().filter(|fault| !fault.bit && !fault.may_miss) {
-        let FaultRecord { step, kind, effect, .. } = fault;
-        let place = fault.written_at().map_or_else(String::new, |line| format!(", line {line}"));
-        let why = effect.strip_prefix("nothing: ").unwrap_or(effect);
-        report(Verdict::Vacuous, format!("step {step} ({kind}{place}) had no effect: {why}"));
-    }
-    let effective = faults.iter().filter(|fault| fault.bit).count();
+
+    let missed = record.faults.iter().enumerate().filter(|(_, fault)| !fault.bit && !fault.may_miss);
+    reasons.extend(missed.map(|(fault, _)| Reason::NoEffect { fault }));
+    let effective = record.faults.iter().filter(|fault| fault.bit).count();
     if (effective as u64) < expect.effective_faults {
-        let all = faults.len();
-        let least = expect.effective_faults;
-        report(
-            Verdict::Vacuous,
-            format!("{effective} of {all} faults had an effect; {least} must, or nothing is tested"),
-        );
+        reasons.push(Reason::TooFewEffects { required: expect.effective_faults });
     }
-    for threshold in thresholds.iter().filter(|threshold| !threshold.held) {
-        let name = &threshold.name;
-        let limit = &threshold.limit;
-        let reason = match &threshold.measured {
-            Some(measured) => format!("{name} is {measured}, not {limit}"),
-            None => format!("{name} was not measured, so it is unknown whether it is {limit}"),
-        };
-        report(Verdict::Threshold, reason);
-    }
-    (worst, reasons)
+
+    let crossed = record.thresholds.iter().filter(|threshold| !threshold.held);
+    reasons.extend(crossed.map(|threshold| Reason::Threshold { metric: threshold.name.clone() }));
+    reasons
 }
 
-/// Returns the verdict of an interrupted run. Only violations count: undecided or vacuous checks, ineffective faults
-/// and thresholds are ignored.
-pub fn partial_verdict(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, Vec<String>) {
-    let expect = Expect { effective_faults: 0, ..expect.clone() };
-    let violated: Vec<InvariantResult> = violated(invariants).cloned().collect();
-    verdict(&expect, &violated, &[], &[])
+/// Returns a reason for each violation that the scenario does not expect.
+pub(super) fn violations(expect: &Expect, record: &RunRecord) -> Vec<Reason> {
+    let unexpected = record.violated().filter(|result| !is_expected(expect, result));
+    unexpected.map(|result| Reason::Violated { invariant: result.name.clone() }).collect()
+}
+
+fn is_expected(expect: &Expect, result: &InvariantResult) -> bool {
+    expect.violated.iter().any(|invariant| invariant.name() == result.name)
 }
 
 /// Returns how often each `sometimes` condition occurred, and whether the scenario requires it.
@@ -236,7 +203,7 @@ pub(super) fn unexpected_liveness_check<'a>(
     invariants: &'a [InvariantResult],
 ) -> Option<&'a InvariantResult> {
     let is_unexpected = |check| !expected.is_empty() && !expected.contains(&check);
-    violated(invariants).find(|result| LivenessCheck::violated_in(result).is_some_and(is_unexpected))
+    violated(invariants).find(|result| violated_check(result).is_some_and(is_unexpected))
 }
 
 #[cfg(test)]
@@ -248,7 +215,7 @@ mod tests {
         let mut results =
             ferret_check::internal::check(&Default::default(), &Default::default(), &[Invariant::Liveness]);
         results[0].verdict = InvariantVerdict::Violated;
-        results[0].explanation = Some(LivenessCheck::Leaderless.tag("orders had no leader"));
+        results[0].finding.kind = LivenessCheck::Leaderless.name().to_owned();
         assert!(unexpected_liveness_check(&[LivenessCheck::UnsentDelivery], &results).is_some());
         assert!(unexpected_liveness_check(&[LivenessCheck::Leaderless], &results).is_none());
         assert!(unexpected_liveness_check(&[], &results).is_none());

@@ -102,7 +102,7 @@ impl Scheduler {
     /// Returns the faults that have begun, or that [`Self::start_process_steps`] is about to begin.
     #[doc(hidden)]
     pub fn started_faults(&self) -> impl Iterator<Item = u32> {
-        let begun = (0..).zip(&self.records).filter(|(_, record)| record.began_ns.is_some());
+        let begun = (0..).zip(self.records.iter()).filter(|(_, record)| record.began_ns.is_some());
         begun.map(|(fault, _)| fault).chain(self.due_for_processes.iter().map(|(fault, _)| *fault))
     }
 

@@ -72,7 +72,7 @@ fn any_avoids_the_node_whose_exit_triggered_the_step() {
         assert!(fixture.begun_at(1).is_empty());
         fixture.record_kill();
         assert_eq!(fixture.begun_at(2), [0]);
-        assert_ne!(fixture.scheduler.record(0).nodes, ["n1"]);
+        assert_ne!(fixture.scheduler.fault_record(0).nodes, ["n1"]);
     }
 }
 

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use warren_platform::NodeId;
 
-use super::{Event, EventKind};
-use crate::{Nanos, PrunedEvents, Publishing, QueueId, QueueRules, Samples, Stored, temporary};
+use super::{Event, EventKind, PrunedEvents};
+use crate::{Nanos, Publishing, QueueId, QueueRules, Samples, Stored, temporary};
 
 /// The events and metadata of a run, as input for the checkers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl History {
             stored_at_end: self.stored_at_end.clone(),
             faults: self.faults.clone(),
             samples: self.samples.clone(),
-            forgotten: self.forgotten.clone(),
+            forgotten: self.forgotten.clone().into(),
             events: events.into_iter().map(Into::into).collect(),
         }
     }
@@ -122,7 +122,7 @@ impl From<crate::History> for History {
             stored_at_end: history.stored_at_end,
             faults: history.faults,
             samples: history.samples,
-            forgotten: history.forgotten,
+            forgotten: history.forgotten.into(),
             events: history.events.into_iter().filter_map(Event::from_model).collect(),
         }
     }

@@ -5,6 +5,7 @@
 
 mod event;
 mod history;
+mod pruned;
 mod recorder;
 
 use warren_platform::GroupMembers;
@@ -12,6 +13,7 @@ use warren_platform::GroupMembers;
 pub use self::{
     event::{Event, EventKind},
     history::History,
+    pruned::PrunedEvents,
 };
 use crate::ClusterView;
 

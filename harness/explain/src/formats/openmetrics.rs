@@ -48,7 +48,7 @@ pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::
 }
 
 fn run_info(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
-    let mut labels = vec![("trace_hash", record.trace_hash.as_str()), ("verdict", record.verdict.name())];
+    let mut labels = vec![("trace_hash", record.trace_hash.as_str()), ("verdict", record.verdict().name())];
     labels.extend(record.sabotage.as_deref().map(|bug| ("sabotage", bug)));
     text.family("ferret_run", "info", "", "The run and its verdict.")?;
     text.sample("_info", &labels, 1)?;

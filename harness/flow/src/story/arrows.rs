@@ -2,19 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{Arrow, ArrowKind, FaultRecord};
+use ferret_model::application::{LinkFault, ProcessFault};
+use ferret_record::{Arrow, ArrowKind, ArrowOperation, DifferenceKind, FaultRecord};
 use ferret_wire::{RequestKind, Word};
 
 use super::Id;
-use crate::{Call, Flow, Instant, Message, Origin, Outcome, Work};
+use crate::{Answer, Call, Flow, Instant, Message, Origin, Outcome, Transit, Work};
 
 const BROKER: &str = "broker";
 const ARROWS_MAX: usize = 120;
-/// Marks a write that failed or was rolled back.
-pub(super) const NO_EFFECT: &str = "no effect";
-
-/// Marks a write of other work, which came before the same write of the delayed work.
-pub const OVERTAKES: &str = "other work, meanwhile";
+/// Reports omit a shorter hold. Every trigger holds its process for a few ticks.
+pub const HELD_NS_MIN: u64 = 100_000_000;
 
 pub(super) struct Diagram<'a> {
     pub flow: &'a Flow,
@@ -23,6 +21,15 @@ pub(super) struct Diagram<'a> {
 
 /// An arrow with its place in the run.
 type Placed = (Instant, Arrow);
+
+/// An AMQP method that concerns one message.
+#[derive(Clone, Copy)]
+struct Frame {
+    operation: ArrowOperation,
+    verb: &'static str,
+    sent: Instant,
+    transit: Transit,
+}
 
 impl Diagram<'_> {
     pub fn with_faults(&self, works: &BTreeSet<usize>, faults: &[FaultRecord]) -> Vec<Arrow> {
@@ -66,8 +73,9 @@ impl Diagram<'_> {
         let groups: BTreeMap<&str, &String> =
             peers.filter(|it| it.process != it.group).map(|it| (&*it.process, &it.group)).collect();
         for arrow in arrows {
-            if arrow.from == BROKER && groups.contains_key(&*arrow.to) {
-                arrow.reply = format!("to {}", arrow.to);
+            let is_delivery = matches!(arrow.operation, Some(ArrowOperation::Deliver | ArrowOperation::Redeliver));
+            if is_delivery && groups.contains_key(&*arrow.to) {
+                arrow.reply = format!("to {}{}", arrow.to, if arrow.is_lost { ", lost" } else { "" });
             }
             for end in [&mut arrow.from, &mut arrow.to] {
                 if let Some(group) = groups.get(&**end) {
@@ -96,17 +104,20 @@ impl Diagram<'_> {
         let mut keys = BTreeSet::new();
         let draw = |call: &Call| {
             let (at, mut arrow) = self.call(call);
-            arrow.fault = call.fault.and_then(|number| faults.get(number as usize)).map(describe_hit);
+            arrow.fault = call.fault.and_then(|number| {
+                Some(describe_hit(faults.get(number as usize)?, flow.process_faults.get(&number)?.kind))
+            });
+
             if call.is_write() && call.outcome == Outcome::Void {
-                arrow.difference = Some(NO_EFFECT.to_owned());
+                arrow.set_difference(Some(DifferenceKind::NoEffect));
             } else if call.request.kind == RequestKind::Accumulate && call.rows() != Some(0) && call.work.is_some() {
                 let has_known_key = call.request.idempotency_key.is_some_and(|key| !keys.insert(key));
                 let first = *writers.entry(flow.statement(call)).or_insert(call.transaction);
                 let is_retry =
                     flow.calls[first].work != call.work || flow.calls[first].request.values == call.request.values;
                 if first != call.transaction && is_retry {
-                    let note = if has_known_key { "again, with the same key" } else { "takes effect again" };
-                    arrow.difference = Some(note.to_owned());
+                    let kind = if has_known_key { DifferenceKind::RepeatedWithKey } else { DifferenceKind::Repeated };
+                    arrow.set_difference(Some(kind));
                 }
             }
             (at, arrow)
@@ -135,7 +146,7 @@ impl Diagram<'_> {
         };
         let draw = |(_, call)| {
             let (at, mut arrow) = self.call(call);
-            arrow.difference = Some(OVERTAKES.to_owned());
+            arrow.set_difference(Some(DifferenceKind::Overtakes));
             (at, arrow)
         };
         flow.calls.iter().enumerate().filter(overtakes).take(4).map(draw).collect()
@@ -150,21 +161,34 @@ impl Diagram<'_> {
         for (number, fault) in (0..).zip(faults).filter(|(number, fault)| fault.bit && !marked.contains(number)) {
             let Some(began_ns) = fault.began_ns else { continue };
             let trigger = flow.triggered.iter().find(|trigger| trigger.fault == number);
-            let named = fault.description.split([' ', ',']).find(|word| processes.contains(word));
-            let process = named.filter(|_| fault.nodes.is_empty()).unwrap_or(BROKER);
+
+            // Of several targets, the process that triggered the fault comes first.
+            let targets = flow.process_faults.get(&number).map_or(&[][..], |fault| &fault.processes);
+            let shown = targets.iter().map(String::as_str).filter(|target| processes.contains(target));
+            let process = shown.min_by_key(|target| trigger.is_none_or(|it| it.process != *target)).unwrap_or(BROKER);
+
             let at = trigger.map_or(Instant::end_of(began_ns), |trigger| trigger.at);
             let (at, mut arrow) = new_arrow(at, [process, process], ArrowKind::Process, fault.effect.clone());
+            arrow.operation = Some(ArrowOperation::Fault);
             arrow.fault = Some(fault.description.clone());
             events.push((at, arrow));
         }
+
         let is_shown = |process: &str, at_ns| !faults.is_empty() && processes.contains(process) && at_ns <= last_ns;
         for change in flow.changes.iter().filter(|change| is_shown(&change.process, change.at_ns)) {
-            let label = change.end.clone().unwrap_or("starts again".to_owned());
             // The fault's own arrow says that.
-            if !label.ends_with("by a fault") {
-                let ends = [&*change.process; 2];
-                events.push(new_arrow(Instant::end_of(change.at_ns), ends, ArrowKind::Process, label));
+            if change.is_injected {
+                continue;
             }
+
+            let (operation, label) = match &change.end {
+                Some(end) => (ArrowOperation::Exit, end.clone()),
+                None => (ArrowOperation::Restart, "starts again".to_owned()),
+            };
+            let (at, mut arrow) =
+                new_arrow(Instant::end_of(change.at_ns), [&*change.process; 2], ArrowKind::Process, label);
+            arrow.operation = Some(operation);
+            events.push((at, arrow));
         }
         events
     }
@@ -175,6 +199,9 @@ impl Diagram<'_> {
         let kind = if is_major { ArrowKind::Write } else { ArrowKind::Minor };
         let ends = [&*call.client.process, &*call.server.process];
         let (at, mut arrow) = new_arrow(call.arrived.unwrap_or(call.sent), ends, kind, request.name.clone());
+        arrow.operation = Some(ArrowOperation::Request);
+        arrow.name.clone_from(&request.name);
+        arrow.is_lost = call.arrived.is_none() && call.reply.is_none();
         arrow.detail.clone_from(&request.shape);
         arrow.reply = match &call.reply {
             Some((_, reply)) if call.is_reply_delivered => reply.status.clone(),
@@ -187,27 +214,49 @@ impl Diagram<'_> {
     }
 
     fn publish(&self, message: &Message) -> Placed {
-        self.message(message.published, [&message.publisher, BROKER], "publish", Some(message))
+        let frame = Frame {
+            operation: ArrowOperation::Publish,
+            verb: "publish",
+            sent: message.published,
+            transit: message.transit,
+        };
+        self.message(frame, [&message.publisher, BROKER], Some(message))
     }
 
     /// Returns the delivery and the ack of a work that handles a message.
     fn delivery(&self, work: &Work) -> Vec<Placed> {
-        let Origin::Delivery { is_redelivery, is_acked, is_rejected, .. } = work.origin else { return Vec::new() };
+        let Origin::Delivery { is_redelivery, transit, answer, .. } = work.origin else { return Vec::new() };
         let process = &*work.peer.process;
         let message = self.flow.message_of(work);
-        let verb = if is_redelivery { "redeliver" } else { "deliver" };
-        let answer = if is_acked { "ack" } else { "reject" };
-        let ack = work
-            .ended
-            .filter(|_| is_acked || is_rejected)
-            .map(|at| self.message(at, [process, BROKER], answer, message));
-        [self.message(work.began, [BROKER, process], verb, message)].into_iter().chain(ack).collect()
+
+        let (operation, verb) =
+            if is_redelivery { (ArrowOperation::Redeliver, "redeliver") } else { (ArrowOperation::Deliver, "deliver") };
+        let sent = Instant { at_ns: work.began.at_ns - transit.held_ns, ..work.began };
+        let mut placed = vec![self.message(Frame { operation, verb, sent, transit }, [BROKER, process], message)];
+
+        if let Some(Answer { sent, is_ack, transit }) = answer {
+            let (operation, verb) =
+                if is_ack { (ArrowOperation::Ack, "ack") } else { (ArrowOperation::Reject, "reject") };
+            placed.push(self.message(Frame { operation, verb, sent, transit }, [process, BROKER], message));
+        }
+        placed
     }
 
-    fn message(&self, at: Instant, ends: [&str; 2], verb: &str, message: Option<&Message>) -> Placed {
+    fn message(&self, frame: Frame, ends: [&str; 2], message: Option<&Message>) -> Placed {
+        let Frame { operation, verb, sent, transit } = frame;
         let name = message.and_then(|message| message.name.as_deref());
         let label = name.map_or(verb.to_owned(), |name| format!("{verb} {name}"));
-        let (at, mut arrow) = new_arrow(at, ends, ArrowKind::Message, label);
+        let (at, mut arrow) = new_arrow(sent, ends, ArrowKind::Message, label);
+        arrow.operation = Some(operation);
+        arrow.name = name.unwrap_or_default().to_owned();
+
+        if transit.is_lost {
+            arrow.is_lost = true;
+            arrow.reply = "lost".to_owned();
+        } else if transit.held_ns >= HELD_NS_MIN {
+            arrow.arrived_ns = Some(sent.at_ns + transit.held_ns);
+        }
+
         if let Some(message) = message {
             arrow.detail.clone_from(&message.description);
             arrow.ids = self.ids_in(&message.words);
@@ -231,15 +280,19 @@ fn new_arrow(at: Instant, [from, to]: [&str; 2], kind: ArrowKind, label: String)
 }
 
 /// Says what a fault did to the call that it hit.
-fn describe_hit(fault: &FaultRecord) -> String {
+fn describe_hit(fault: &FaultRecord, kind: ProcessFault) -> String {
     let lasted_ns = fault.ended_ns.zip(fault.began_ns).map_or(0, |(ended, began)| ended.saturating_sub(began));
     let seconds = lasted_ns as f64 / 1e9;
-    match &*fault.kind {
-        "lose-request" => "the request is lost".to_owned(),
-        "lose-reply" => "the reply is lost".to_owned(),
-        "delay-reply" => format!("the reply is delayed for {seconds:.1} s"),
-        "hold" => format!("the request is held for {seconds:.1} s"),
-        "fail-request" => "the server answers with an error".to_owned(),
-        _ => fault.description.clone(),
+
+    let ProcessFault::Link(kind) = kind else { return fault.description.clone() };
+    match kind {
+        LinkFault::LoseRequest => "the request is lost".to_owned(),
+        LinkFault::LoseReply => "the reply is lost".to_owned(),
+        LinkFault::DelayReply => format!("the reply is delayed for {seconds:.1} s"),
+        LinkFault::Hold => format!("the request is held for {seconds:.1} s"),
+        LinkFault::FailRequest => "the server answers with an error".to_owned(),
+        LinkFault::Partition | LinkFault::BlackHole | LinkFault::Reset | LinkFault::Latency | LinkFault::Loss => {
+            fault.description.clone()
+        }
     }
 }

@@ -7,11 +7,11 @@ mod arrows;
 
 use std::collections::BTreeSet;
 
-use ferret_record::{Arrow, ArrowKind, FaultRecord, LinkedId, WorkStory};
+use ferret_record::{ArrowKind, ArrowOperation, DifferenceKind, FaultRecord, LinkedId, WorkStory};
 use ferret_wire::{Word, words};
 
 use self::arrows::Diagram;
-pub use self::arrows::OVERTAKES;
+pub use self::arrows::HELD_NS_MIN;
 use crate::{
     Flow, Instant, Origin,
     effects::Difference,
@@ -112,7 +112,11 @@ impl Evidence<'_> {
     fn hit_works(&self) -> Vec<usize> {
         let flow = self.flow;
         let work_of = |(number, fault): (u32, &FaultRecord)| {
-            let began_ns = fault.began_ns.filter(|_| fault.bit)?;
+            if !fault.bit {
+                return None;
+            }
+
+            let began_ns = fault.began_ns?;
             let trigger = flow.triggered.iter().find(|it| it.fault == number);
             let call = flow.calls.iter().position(|call| call.fault == Some(number)).or(trigger.and_then(|it| it.call));
             let at = trigger.map_or(Instant::end_of(began_ns), |trigger| trigger.at);
@@ -183,15 +187,16 @@ impl<'a> Graph<'a> {
 
 /// Marks the writes and the publishes of the run without faults that the other run lacks.
 fn mark_differences(story: &mut WorkStory) {
-    let is_effect = |arrow: &Arrow| arrow.kind == ArrowKind::Write || arrow.label.starts_with("publish");
     let happened: BTreeSet<_> = story
         .arrows
         .iter()
-        .filter(|arrow| arrow.difference.as_deref() != Some(arrows::NO_EFFECT))
-        .map(|arrow| (&arrow.to, &arrow.label))
+        .filter(|arrow| !arrow.is_lost && arrow.difference_kind != Some(DifferenceKind::NoEffect))
+        .map(|arrow| (&arrow.to, arrow.operation, &arrow.name))
         .collect();
-    for arrow in story.without_faults.iter_mut() {
-        let is_missing = is_effect(arrow) && !happened.contains(&(&arrow.to, &arrow.label));
-        arrow.difference = is_missing.then(|| "missing in this run".to_owned());
+
+    for arrow in &mut story.without_faults {
+        let is_effect = arrow.kind == ArrowKind::Write || arrow.operation == Some(ArrowOperation::Publish);
+        let is_missing = is_effect && !happened.contains(&(&arrow.to, arrow.operation, &arrow.name));
+        arrow.set_difference(is_missing.then_some(DifferenceKind::Missing));
     }
 }

@@ -114,7 +114,7 @@ impl Session<'_> {
         // The fault must be in effect, or armed, when the application gets the response.
         let has_begun = |host: &LiveHost| waits_for_event || host.backend.injector.has_begun(fault);
         self.run.wait_until(host, FAULT_START_TIMEOUT, Faults::On, |_, host| has_begun(host)).await?;
-        let record = host.scheduler().record(fault).clone();
+        let record = host.scheduler().fault_record(fault).clone();
         let refusal = if waits_for_event {
             return Ok(Ok(json!({ "fault": written, "armed": true })));
         } else if !has_begun(host) {
@@ -122,7 +122,7 @@ impl Session<'_> {
         } else if names_nodes && record.nodes.is_empty() {
             Some(StepError::NoTarget)
         } else if targets_process {
-            (record.ended_ns.is_some() && !record.bit).then(|| StepError::NoEffect { effect: record.effect.clone() })
+            (record.ended_ns.is_some() && !record.bit).then(|| StepError::NoEffect { effect: record.effect_text() })
         } else {
             let effect = host.backend.injector.end_if_ineffective(fault, &mut host.backend.cluster)?;
             effect.map(|effect| StepError::NoEffect { effect })
@@ -151,11 +151,11 @@ fn summary(judged: &Judged) -> Value {
     let ledger = &judged.observations.ledger;
     let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
     let violated: Vec<Value> = violated
-        .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.explanation }))
+        .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.details().map(|it| it.to_string()) }))
         .collect();
     json!({
-        "verdict": record.verdict,
-        "reasons": record.reasons,
+        "verdict": record.verdict(),
+        "reasons": record.reason_texts(),
         "violated": violated,
         "warnings": record.warnings().map(|result| &result.name).collect::<Vec<_>>(),
         "fates": ledger.fates,

@@ -10,7 +10,7 @@ use std::{path::Path, str::FromStr, sync::atomic::AtomicBool};
 
 use ferret_app::Observations;
 use ferret_history::History;
-use ferret_record::{MessageLedger, RunRecord};
+use ferret_record::{MessageLedger, compat::RunRecord};
 use ferret_scenario::Scenario;
 
 use crate::{
@@ -86,7 +86,7 @@ impl Runner<'_> {
 
 fn released_outcome(outcome: LiveOutcome) -> (LiveOutput, Option<Observations>) {
     (
-        LiveOutput { record: outcome.record, history: outcome.history.into() },
+        LiveOutput { record: outcome.record.into(), history: outcome.history.into() },
         outcome.observations.map(Observations::from),
     )
 }

@@ -3,8 +3,6 @@
 //! The ledger must account for every message without a finding. A message that is then removed without passing through
 //! the proxy must be reported as lost.
 
-mod methods;
-
 use std::{cell::Cell, collections::BTreeMap, net::TcpListener, rc::Rc, time::Duration};
 
 use amq_protocol::protocol::{
@@ -18,14 +16,13 @@ use ferret_app::{
     internal::{Client, ClientError, Received, StandaloneRecorder},
 };
 use ferret_engine::LocalBoxFuture;
+use ferret_proxy::test_frames::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
 use ferret_record::{Fate, InvariantVerdict};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::{Value, json};
 use warren::{internal::Launch, node::Config};
 use warren_platform::NodeId;
-
-use self::methods::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
 
 const SECOND: u64 = 1_000_000_000;
 const APPLICATIONS: u64 = 1000;

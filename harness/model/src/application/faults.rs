@@ -10,6 +10,7 @@
 
 use std::{ops::Range, time::Duration};
 
+use ferret_text::internal::toml_writer::inline_table;
 use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -85,9 +86,6 @@ pub(super) const LASTING: Fault = Fault {
     describe: |action, _| of_process(action).describe(None),
     ..DEFAULTS
 };
-
-/// In the effect of a `power-loss`, this precedes the changes that were lost, if there are any.
-pub const POWER_LOSS_UNDID: &str = ", and undid ";
 
 const NOT_RUNNING: &str = "the process was not running";
 const NOT_CONNECTED: &str = "the process had no connection";
@@ -340,13 +338,6 @@ impl ProcessAction {
 
 fn of_process<N>(action: &Action<N>) -> &ProcessAction {
     action.of_process().expect("a descriptor is called only with its own kind of action")
-}
-
-/// Formats an inline TOML table with the fields that have a value.
-pub(super) fn inline_table(fields: &[(&str, Option<String>)]) -> String {
-    let fields: Vec<String> =
-        fields.iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value.as_ref()?))).collect();
-    if fields.is_empty() { "{}".to_owned() } else { format!("{{{} }}", fields.join(",")) }
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]

@@ -1,8 +1,9 @@
 //! Steps that begin at a *set-up frame*: an answer of the broker while a client connects, declares or subscribes.
 
+use ferret_text::internal::toml_writer::inline_table;
 use ferret_text::problem::suggestion;
 
-use super::{Moment, faults::inline_table};
+use super::Moment;
 use crate::{step_table::AfterTable, steps::StepChecker, trigger::span, write::quoted};
 
 /// The name of each set-up frame, with its class id and method id in AMQP 0-9-1.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ferret_text::internal::toml_writer::inline_table;
 use ferret_text::problem::{Problems, suggestion};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use warren_platform::NodeId;
 
-use super::{Application, Process, ProcessAction, ProcessFault, faults::inline_table};
+use super::{Application, Process, ProcessAction, ProcessFault};
 use crate::{
     Cluster, SPARES_MAX,
     check::Checker,

@@ -75,14 +75,23 @@ impl RequestError {
         }
     }
 
+    /// Returns the status of the reply, as a diagram shows it.
+    pub fn status(self) -> &'static str {
+        match self {
+            Self::Deadlock => "deadlock",
+            Self::Shutdown => "shutdown error",
+            Self::Loading => "LOADING",
+            Self::Unavailable => "503",
+            Self::TooManyRequests => "429",
+        }
+    }
+
     /// Describes the error as the object of "answers with".
     pub fn describe(self) -> &'static str {
         match self {
             Self::Deadlock => "a deadlock",
             Self::Shutdown => "a shutdown error",
-            Self::Loading => "LOADING",
-            Self::Unavailable => "503",
-            Self::TooManyRequests => "429",
+            Self::Loading | Self::Unavailable | Self::TooManyRequests => self.status(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The user's application in a scenario: its processes, its checks, and the steps that refer to them.
 
+mod aimed_step;
+pub(crate) mod aliases;
 mod edit;
 pub(crate) mod faults;
 mod frame;
@@ -7,7 +9,6 @@ pub(crate) mod hosts;
 pub(crate) mod link;
 mod login;
 mod request;
-mod situation;
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
@@ -21,15 +22,17 @@ use std::{
     time::Duration,
 };
 
+pub use ferret_record::Situation;
+
 pub use self::{
+    aimed_step::{AimedAction, AimedStep},
     edit::{relative as relative_path, with_command},
-    faults::{POWER_LOSS_UNDID, ProcessAction, ProcessFault},
+    faults::{ProcessAction, ProcessFault},
     frame::{FrameEvent, FrameTrigger},
     hosts::{DnsOptions, Hosts, Machine},
     link::{LOSS_SCALE, LinkFault, LinkOptions, RequestError},
     login::{Credentials, GUEST},
     request::{RequestFilter, RequestLabels, RequestPart, RequestTrigger},
-    situation::Situation,
     trigger::{ApplicationTrigger, EventFilter, Moment, ProtocolEvent, ProtocolTrigger, name_pattern},
 };
 use crate::{Scenario, Step, Trigger};
@@ -276,10 +279,7 @@ impl Application {
 
 /// Returns whether the value of a variable with this name is masked in reports.
 pub fn is_secret_name(name: &str) -> bool {
-    const WORDS: [&str; 7] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "API_KEY", "PRIVATE_KEY"];
-    const ENDINGS: [&str; 3] = ["_PASS", "_PWD", "REQUIREPASS"];
-    let name = name.to_uppercase();
-    WORDS.iter().any(|word| name.contains(word)) || ENDINGS.iter().any(|ending| name.ends_with(ending))
+    ferret_text::internal::secret_names::is_masked_variable(name, "")
 }
 
 impl Scenario {

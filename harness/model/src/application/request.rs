@@ -1,6 +1,8 @@
 //! Steps that begin just before or just after a request of one process to another, or its reply.
 
-use super::{Moment, faults::inline_table, trigger::is_named};
+use ferret_text::internal::toml_writer::inline_table;
+
+use super::{Moment, trigger::is_named};
 use crate::{
     step_table::AfterTable,
     steps::StepChecker,

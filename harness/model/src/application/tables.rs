@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_text::internal::secret_names::is_masked_variable;
 use ferret_text::{internal::variables::Template, problem::suggestion};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -170,7 +171,8 @@ impl Checker<'_> {
                 self.check_template(at);
             }
         }
-        let secrets = variables.iter().filter(|(name, at)| super::is_secret_name(name) && !at.value.contains("${"));
+        let secrets =
+            variables.iter().filter(|(name, at)| is_masked_variable(name, &at.value) && !at.value.contains("${"));
         let settings = CommandSettings { application: table, env: &Env::new(), env_files: &[], folder: None };
         let processes: Vec<Process> = file.processes.iter().map(|at| self.process(&at.value, file)).collect();
         let mut application = Application {

@@ -235,3 +235,43 @@ fn a_load_waits_for_every_process_that_does_not_wait_for_it() {
     let processes = parse(text).unwrap().application.processes;
     assert_eq!(Vec::from_iter(processes[2..].iter().map(|it| it.depends_on.clone())), [vec![], vec![0, 1]]);
 }
+
+fn help(rest: &str) -> String {
+    Scenario::parse("shop.toml", &format!("{HEAD}{BILLING}{rest}"))
+        .unwrap_err()
+        .into_iter()
+        .filter_map(|problem| problem.help)
+        .collect()
+}
+
+#[test]
+fn another_name_of_a_fault_gets_its_key_as_the_suggestion() {
+    for (alias, key) in [
+        ("crash", "kill"),
+        ("kill-before", "kill"),
+        ("cut", "reset"),
+        ("late-reply", "delay-reply"),
+        ("error", "fail-request"),
+        ("idle_cut", "forget"),
+        ("balancer", "close-on-accept"),
+        ("no DNS", "fail-dns"),
+    ] {
+        let help = help(&format!("[timeline]\nsteps = [{{ at = '1s', '{alias}' = {{}} }}]"));
+        assert!(help.contains(&format!("did you mean `{key}`?")), "{alias}: {help}");
+    }
+    assert!(help("[swarm]\nfaults = ['outage']").contains("did you mean `refuse`?"));
+}
+
+#[test]
+fn no_step_is_suggested_where_none_belongs() {
+    assert!(!help("[application]\ncrash = true").contains("`kill`"));
+    assert_eq!(help("[application]\nunexplored = ['long-refuse']"), "did you mean `long refuse`?");
+}
+
+#[test]
+fn a_situation_is_excluded_by_its_name_or_its_alias() {
+    for name in ["forget", "idle cut"] {
+        let scenario = parse(&format!("{BILLING}[application]\nunexplored = ['{name}']")).unwrap();
+        assert_eq!(scenario.application.unexplored, [Situation::Forgotten].into());
+    }
+}

@@ -1,8 +1,9 @@
 //! Steps that begin just before or just after a publish, a confirm, a delivery or an ack of the application.
 
+use ferret_text::internal::toml_writer::inline_table;
 use warren_platform::NodeId;
 
-use super::{FrameTrigger, RequestTrigger, faults::inline_table};
+use super::{FrameTrigger, RequestTrigger};
 use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, trigger::span, write::quoted};
 
 /// Whether the fault happens before or after the proxy forwards the event's frames.
@@ -80,6 +81,15 @@ impl ApplicationTrigger {
             Self::Message(trigger) => trigger.describe(),
             Self::Request(trigger) => trigger.describe(),
             Self::Frame(trigger) => trigger.describe(),
+        }
+    }
+
+    /// Returns the key and the value as they are written in a step.
+    pub(super) fn to_toml(&self) -> String {
+        match self {
+            Self::Message(trigger) => trigger.to_toml(),
+            Self::Request(trigger) => trigger.to_toml(),
+            Self::Frame(trigger) => trigger.to_toml(),
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::write::quoted;
+use ferret_text::internal::toml_writer::{entry, inline};
+
+use crate::write::{line, quoted};
 
 /// The scenario tables generated from a definitions file.
 #[derive(Default)]
@@ -39,15 +41,14 @@ impl Table {
     }
 
     pub(super) fn to_inline(&self) -> String {
-        let fields: Vec<String> = self.0.iter().map(|(key, value)| format!("{key} = {value}")).collect();
-        format!("{{ {} }}", fields.join(", "))
+        inline(&Vec::from_iter(self.0.iter().map(|(key, value)| entry(key, value))))
     }
 
     /// Appends this table to `out` as a `[[list]]` section.
     pub(super) fn write(&self, list: &str, out: &mut String) {
         let _ = writeln!(out, "\n[[{list}]]");
         for (key, value) in &self.0 {
-            let _ = writeln!(out, "{key} = {value}");
+            line(out, key, value);
         }
     }
 }

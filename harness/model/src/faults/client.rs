@@ -23,7 +23,7 @@ pub(crate) const SLOW_CONSUMER: Fault = Fault {
     )],
     needs: Some(Capability::BuiltinClients),
     hit_label: ("delayed", "poll"),
-    no_effect: "nothing: no task had to wait",
+    no_effect: "no task had to wait",
     parse: |checker, step| {
         let table = step.slow_consumer.value()?;
         let poll = checker.positive_duration(&table.poll, None);
@@ -60,7 +60,7 @@ pub(crate) const CLIENT_CRASH: Fault = Fault {
     notes: "Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("crashed", "client"),
-    no_effect: "nothing: no such client was running",
+    no_effect: "no such client was running",
     parse: |checker, step| {
         let At { value: table, span } = step.client_crash.0.as_ref()?;
         let help = "the lapin client's thread cannot be ended from outside; use `churn`";
@@ -95,7 +95,7 @@ pub(crate) const CHURN: Fault = Fault {
     )],
     needs: Some(Capability::BuiltinClients),
     hit_label: ("reset", "connection"),
-    no_effect: "nothing: no connection was established",
+    no_effect: "no connection was established",
     parse: |checker, step| {
         let table = step.churn.value()?;
         let every = checker.positive_duration(&table.every, None);
@@ -135,7 +135,7 @@ pub(crate) const CHANNEL_CLOSE: Fault = Fault {
     notes: "Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("ended", "channel"),
-    no_effect: "nothing: the fault closed no channel",
+    no_effect: "the fault closed no channel",
     parse: |checker, step| {
         let At { value: table, span } = step.channel_close.0.as_ref()?;
         let help = "Ferret's lapin adapter does not close channels; use `churn`";
@@ -190,7 +190,7 @@ pub(crate) const IGNORE_FLOW: Fault = Fault {
             `connection.blocked`. Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("forced", "message"),
-    no_effect: "nothing: no client of the group was under backpressure",
+    no_effect: "no client of the group was under backpressure",
     parse: |checker, step| {
         let At { value: table, span } = step.ignore_flow.0.as_ref()?;
         let help = "lapin always obeys flow control; use the native client";

@@ -25,7 +25,7 @@ pub(crate) const CLOCK_JUMP: Fault = Fault {
     )],
     needs: Some(Capability::WallClock),
     hit_label: ("skewed", "clock reading"),
-    no_effect: "nothing: the wall clock was not read during the fault",
+    no_effect: "the wall clock was not read during the fault",
     parse: |checker, step| {
         let At { value: table, span } = step.clock_jump.0.as_ref()?;
         if table.forward.0.is_some() == table.back.0.is_some() {
@@ -72,7 +72,7 @@ pub(crate) const CLOCK_DRIFT: Fault = Fault {
     )],
     needs: Some(Capability::Machine),
     hit_label: ("skewed", "clock reading"),
-    no_effect: "nothing: the clock was not read during the fault",
+    no_effect: "the clock was not read during the fault",
     parse: |checker, step| {
         let table = step.clock_drift.value()?;
         let gain = table.rate.value().map(|rate| ((rate - 1.0) * 1e6).round() as i32);
@@ -120,7 +120,7 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
         needs: Capability::WallClock,
     }),
     hit_label: ("skewed", "clock reading"),
-    no_effect: "nothing: the clock was not read during the fault",
+    no_effect: "the clock was not read during the fault",
     parse: |checker, step| {
         let table = step.clock_freeze.value()?;
         let wall_only = table.what.name() == Some("wall");

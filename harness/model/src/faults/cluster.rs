@@ -24,7 +24,7 @@ pub(crate) const DRAIN: Fault = Fault {
     notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service.",
     needs: Some(Capability::Maintenance),
     hit_label: ("drained", "node"),
-    no_effect: "nothing: the step was too short, the node was down, or no other node was in service",
+    no_effect: "the step was too short, the node was down, or no other node was in service",
     parse: |checker, step| checker.machine_fault(&step.drain.value()?.node, Some(MachineFault::Drain)),
     write: write_node,
     describe: |action, _| {
@@ -42,7 +42,7 @@ pub(crate) const TRANSFER_LEADER: Fault = Fault {
     )],
     needs: Some(Capability::Admin),
     accepts_for: false,
-    no_effect: "nothing: there was no such node",
+    no_effect: "there was no such node",
     parse: |checker, step| {
         let table = step.transfer_leader.value()?;
         checker.queue_request(&table.queue, &table.to, |queue| AdminAction::TransferLeader { queue })
@@ -79,7 +79,7 @@ pub(crate) const GROW: Fault = Fault {
     )],
     needs: Some(Capability::Admin),
     accepts_for: false,
-    no_effect: "nothing: there was no such node",
+    no_effect: "there was no such node",
     parse: |checker, step| {
         let table = step.grow.value()?;
         checker.queue_request(&table.queue, &table.node, |queue| AdminAction::Grow { queue })
@@ -112,7 +112,7 @@ pub(crate) const SHRINK: Fault = Fault {
     )],
     needs: Some(Capability::Admin),
     accepts_for: false,
-    no_effect: "nothing: there was no such node",
+    no_effect: "there was no such node",
     parse: |checker, step| {
         let table = step.shrink.value()?;
         checker.queue_request(&table.queue, &table.node, |queue| AdminAction::Shrink { queue })
@@ -137,7 +137,7 @@ pub(crate) const ADD_MEMBER: Fault = Fault {
     notes: "Requires `spares` under `[cluster]`.",
     needs: Some(Capability::Admin),
     accepts_for: false,
-    no_effect: "nothing: there was no such node",
+    no_effect: "there was no such node",
     parse: |checker, step| {
         let table = step.add_member.value()?;
         let node = checker.spare(table.node.0.as_ref()?)?;
@@ -169,7 +169,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     needs: Some(Capability::Admin),
     accepts_for: false,
     may_stop_node: true,
-    no_effect: "nothing: there was no such node",
+    no_effect: "there was no such node",
     parse: |checker, step| {
         let table = step.remove_member.value()?;
         let node = checker.one_node(table.node.0.as_ref()?)?;
@@ -189,7 +189,7 @@ pub(crate) const HEAL: Fault = Fault {
     notes: "Ferret also heals all faults at the end of the load.",
     needs: None,
     accepts_for: false,
-    no_effect: "nothing: no fault was active and no node was down",
+    no_effect: "no fault was active and no node was down",
     parse: |_, _| Some(Action::Heal),
     write: |_, _| quoted("all"),
     describe: |_, _| "heal everything".into(),

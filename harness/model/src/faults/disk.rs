@@ -26,7 +26,7 @@ pub(crate) const DISK_SLOW: Fault = Fault {
     notes: "In the simulation, a total delay below 1 ms does not count as an effect.",
     needs: Some(Capability::Machine),
     hit_label: ("slowed", "sync"),
-    no_effect: "nothing: no fsync was delayed",
+    no_effect: "no fsync was delayed",
     parse: |checker, step| {
         let table = step.disk_slow.value()?;
         let sync = checker.range(&table.sync);
@@ -61,7 +61,7 @@ pub(crate) const DISK_STALL: Fault = Fault {
     notes: "The operations continue when the step ends.",
     needs: Some(Capability::Machine),
     hit_label: ("held", "disk operation"),
-    no_effect: "nothing: no disk operation ran during the fault",
+    no_effect: "no disk operation ran during the fault",
     parse: |checker, step| {
         let table = step.disk_stall.value()?;
         let what = if table.what.name() == Some("all") { StallScope::All } else { StallScope::Sync };
@@ -109,7 +109,7 @@ pub(crate) const DISK_ERROR: Fault = Fault {
     }),
     may_stop_node: true,
     hit_label: ("failed", "disk operation"),
-    no_effect: "nothing: no matching disk operation ran during the fault",
+    no_effect: "no matching disk operation ran during the fault",
     parse: |checker, step| {
         let table = step.disk_error.value()?;
         let what = table.what.name().map(|what| match what {
@@ -160,7 +160,7 @@ pub(crate) const DISK_FILL: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("affected", "disk operation"),
-    no_effect: "nothing: the node did not read its free space or run out of it",
+    no_effect: "the node did not read its free space or run out of it",
     parse: |checker, step| {
         let At { value: table, span } = step.disk_fill.0.as_ref()?;
         if checker.run.disk.size == DISK_UNLIMITED {
@@ -203,7 +203,7 @@ pub(crate) const BIT_ROT: Fault = Fault {
     accepts_for: false,
     may_stop_node: true,
     hit_label: ("flipped", "bit"),
-    no_effect: "nothing: the disk had no synced data",
+    no_effect: "the disk had no synced data",
     parse: |checker, step| {
         let table = step.bit_rot.value()?;
         checker.machine_fault(&table.node, Some(MachineFault::BitRot { bits: table.bits.or(1) }))
@@ -239,7 +239,7 @@ pub(crate) const MISDIRECT: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("misdirected", "sector"),
-    no_effect: "nothing: no fsync during the fault could be misdirected",
+    no_effect: "no fsync during the fault could be misdirected",
     parse: |checker, step| {
         let table = step.misdirect.value()?;
         checker.machine_fault(&table.node, Some(MachineFault::Misdirect { writes: table.writes.or(1) }))
@@ -277,7 +277,7 @@ pub(crate) const LOSE_FILE: Fault = Fault {
     accepts_for: false,
     may_stop_node: true,
     hit_label: ("deleted", "file"),
-    no_effect: "nothing: no matching file existed",
+    no_effect: "no matching file existed",
     parse: |checker, step| {
         let table = step.lose_file.value()?;
         let prefix = table.prefix.value().cloned().unwrap_or_default();
@@ -316,7 +316,7 @@ pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
     notes: "Each cut comes within three fsyncs of the change, and lasts 100 ms. One node is down at a time.",
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
-    no_effect: "nothing: too few files changed; raise the load or `for`",
+    no_effect: "too few files changed; raise the load or `for`",
     parse: |checker, step| {
         checker.machine_fault(&step.aimed_power_loss.value()?.node, Some(MachineFault::AimedPowerLoss))
     },
@@ -335,7 +335,7 @@ pub(crate) const BACK_UP: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     accepts_for: false,
     hit_label: ("copied", "file"),
-    no_effect: "nothing: the data folder was empty",
+    no_effect: "the data folder was empty",
     parse: |checker, step| checker.machine_fault(&step.back_up.value()?.node, Some(MachineFault::BackUp)),
     write: write_node,
     describe: |action, _| {
@@ -356,7 +356,7 @@ pub(crate) const RESTORE: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("restored", "file"),
-    no_effect: "nothing: this node has no earlier `back-up`",
+    no_effect: "this node has no earlier `back-up`",
     parse: |checker, step| checker.machine_fault(&step.restore.value()?.node, Some(MachineFault::Restore)),
     write: write_node,
     describe: |action, _| {

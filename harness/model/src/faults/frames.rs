@@ -20,7 +20,7 @@ pub(crate) const FRAME_LOSS: Fault = Fault {
             heartbeats and the operations of transient queues. Handshakes and client connections are not affected.",
     needs: Some(Capability::Frames),
     hit_label: ("dropped", "frame"),
-    no_effect: "nothing: no frame was affected",
+    no_effect: "no frame was affected",
     parse: |checker, step| {
         let table = step.frame_loss.value()?;
         let from = checker.targets(&table.from);

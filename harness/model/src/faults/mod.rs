@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn every_descriptor_parses_writes_and_describes_its_examples() {
         for fault in all() {
-            assert!(!fault.examples.is_empty() && fault.no_effect.starts_with("nothing"), "{}", fault.key);
+            assert!(!fault.examples.is_empty() && !fault.no_effect.is_empty(), "{}", fault.key);
             for (_, example) in fault.examples {
                 let scenario = with_step(example);
                 let step = &scenario.steps[1];

@@ -40,7 +40,7 @@ pub(crate) const PARTITION: Fault = Fault {
     ],
     notes: "In a live run, Ferret's proxy holds the data back. Connections stay open until one side closes them.",
     needs: Some(Capability::PeerLinks),
-    no_effect: "nothing: no packet was sent on the affected links",
+    no_effect: "no packet was sent on the affected links",
     parse: |checker, step| checker.partition(step.partition.0.as_ref()?).map(Action::Partition),
     write: |action, _| {
         let Action::Partition(partition) = action else { unreachable!() };
@@ -96,7 +96,7 @@ pub(crate) const ONE_WAY: Fault = Fault {
     )],
     notes: "In a live run, Ferret's proxy holds the data back. Connections stay open until one side closes them.",
     needs: Some(Capability::PeerLinks),
-    no_effect: "nothing: no packet was sent on the affected links",
+    no_effect: "no packet was sent on the affected links",
     parse: |checker, step| checker.one_way(step.one_way.0.as_ref()?),
     write: |action, _| {
         let Action::OneWay { from, to } = action else { unreachable!() };
@@ -130,7 +130,7 @@ pub(crate) const FLAP: Fault = Fault {
     )],
     notes: "In a live run, each half of the period lasts at least 10 ms.",
     needs: Some(Capability::PeerLinks),
-    no_effect: "nothing: no packet was sent on the affected links",
+    no_effect: "no packet was sent on the affected links",
     parse: |checker, step| {
         let table = step.flap.value()?;
         let period = checker.positive_duration(&table.period, None);
@@ -165,7 +165,7 @@ pub(crate) const BLACK_HOLE: Fault = Fault {
     )],
     notes: "On an existing cluster, only the traffic of clients is affected.",
     needs: None,
-    no_effect: "nothing: no packet was sent on the affected links",
+    no_effect: "no packet was sent on the affected links",
     parse: |checker, step| Some(Action::BlackHole { node: checker.targets(&step.black_hole.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -184,7 +184,7 @@ pub(crate) const LATENCY: Fault = Fault {
     notes: "In a live run, Ferret's proxy delays the data and keeps its order.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("delayed", "packet"),
-    no_effect: "nothing: no packet was affected",
+    no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.latency.value()?;
         let add = checker.range(&table.add);
@@ -221,7 +221,7 @@ pub(crate) const LOSS: Fault = Fault {
             by 200 ms, as a TCP retransmission does.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("lost", "packet"),
-    no_effect: "nothing: no packet was affected",
+    no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.loss.value()?;
         checker.link_fault(&table.from, &table.to, table.share.value().copied().map(LinkFault::Loss))
@@ -257,7 +257,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
     notes: "The duplicates are in addition to `duplicate` under `[run.net]`.",
     needs: Some(Capability::Packets),
     hit_label: ("duplicated", "packet"),
-    no_effect: "nothing: no packet was affected",
+    no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.duplicate.value()?;
         checker.link_fault(&table.from, &table.to, table.share.value().copied().map(LinkFault::Duplicate))
@@ -281,7 +281,7 @@ pub(crate) const REORDER: Fault = Fault {
     )],
     needs: Some(Capability::Packets),
     hit_label: ("held back", "packet"),
-    no_effect: "nothing: no packet was affected",
+    no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.reorder.value()?;
         let values = table.share.value().zip(checker.range(&table.delay));
@@ -320,7 +320,7 @@ pub(crate) const BANDWIDTH: Fault = Fault {
     notes: "A live run ignores `queue`: the sender gets TCP backpressure, and no data is dropped.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("throttled", "packet"),
-    no_effect: "nothing: no packet was affected",
+    no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.bandwidth.value()?;
         let rate = table.rate.size(checker.problems, None);
@@ -372,7 +372,7 @@ pub(crate) const RESET: Fault = Fault {
         needs: Capability::BuiltinClients,
     }),
     accepts_for: false,
-    no_effect: "nothing: no connection was established",
+    no_effect: "no connection was established",
     parse: |checker, step| checker.reset(step.reset.0.as_ref()?).map(Action::Reset),
     write: |action, _| {
         let Action::Reset(reset) = action else { unreachable!() };

@@ -23,7 +23,7 @@ pub(crate) const KILL: Fault = Fault {
     notes: "The node is started again when the step ends. A live run sends SIGKILL.",
     needs: Some(Capability::Kill),
     may_stop_node: true,
-    no_effect: "nothing: the node was not running",
+    no_effect: "the node was not running",
     parse: |checker, step| Some(Action::Kill { node: checker.targets(&step.kill.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -44,7 +44,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
             writes](power-loss.md#live-nodes).",
     needs: Some(Capability::Machine),
     may_stop_node: true,
-    no_effect: "nothing: the node was not running",
+    no_effect: "the node was not running",
     parse: |checker, step| Some(Action::PowerLoss { node: checker.targets(&step.power_loss.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -65,7 +65,7 @@ pub(crate) const WIPE: Fault = Fault {
             data, so `invariants = [\"all\"]` does not require `durability`.",
     needs: Some(Capability::Wipe),
     may_stop_node: true,
-    no_effect: "nothing: the node was not running",
+    no_effect: "the node was not running",
     parse: |checker, step| Some(Action::Wipe { node: checker.targets(&step.wipe.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -81,7 +81,7 @@ pub(crate) const RESTART: Fault = Fault {
     notes: "An earlier step must be able to take a node down.",
     needs: Some(Capability::Kill),
     accepts_for: false,
-    no_effect: "nothing: the node was already running",
+    no_effect: "the node was already running",
     parse: |checker, step| Some(Action::Restart { node: checker.targets(&step.restart.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -107,7 +107,7 @@ pub(crate) const ROLLING_RESTART: Fault = Fault {
         needs: Capability::GracefulStop,
     }),
     accepts_for: false,
-    no_effect: "nothing",
+    no_effect: "no node was restarted",
     parse: |checker, step| {
         let table = step.rolling_restart.value()?;
         let down = checker.positive_duration(&table.down, Some(Duration::from_secs(1)));
@@ -149,7 +149,7 @@ pub(crate) const PAUSE: Fault = Fault {
     )],
     notes: "A live run sends SIGSTOP and SIGCONT.",
     needs: Some(Capability::Pause),
-    no_effect: "nothing: no task was runnable during the fault",
+    no_effect: "no task was runnable during the fault",
     parse: |checker, step| Some(Action::Pause { node: checker.targets(&step.pause.value()?.node)? }),
     write: write_node,
     describe: |action, _| {
@@ -168,7 +168,7 @@ pub(crate) const SLOW_CPU: Fault = Fault {
     notes: "A live run delays each wake-up of the process by `poll`.",
     needs: Some(Capability::Machine),
     hit_label: ("delayed", "poll"),
-    no_effect: "nothing: no task had to wait",
+    no_effect: "no task had to wait",
     parse: |checker, step| {
         let table = step.slow_cpu.value()?;
         let poll = checker.positive_duration(&table.poll, None);

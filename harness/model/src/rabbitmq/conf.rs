@@ -1,10 +1,9 @@
 //! The format of `rabbitmq.conf`: one `key = value` on each line, and comments that begin with `#`.
 
+use ferret_text::internal::secret_names::surely_takes_secret;
+
 /// Replaces the value of a secret.
 const MASKED: &str = "<masked>";
-/// The endings of the keys whose values are secrets.
-const SECRET_ENDINGS: [&str; 8] =
-    ["pass", "password", "passphrase", "secret", "token", "secret_key", "access_key_id", "cookie"];
 
 /// One line. It may hold a password, so it has no `Debug`.
 #[derive(Clone, Copy)]
@@ -46,7 +45,7 @@ impl<'a> Setting<'a> {
 
     pub fn is_secret(&self) -> bool {
         let has_login = self.written.contains("://") && self.written.contains('@');
-        has_login || self.is_masked() || SECRET_ENDINGS.iter().any(|ending| self.key.ends_with(ending))
+        has_login || self.is_masked() || surely_takes_secret(self.key)
     }
 
     pub(super) fn is_masked(&self) -> bool {

@@ -4,6 +4,7 @@
 
 use std::{io, ops::Range, path::Path};
 
+use ferret_text::internal::toml_writer;
 use toml::de::DeTable;
 use toml_edit::{DocumentMut, InlineTable};
 
@@ -98,7 +99,7 @@ pub(crate) fn copy_files(
         let masked = conf::mask_secrets(own);
         if masked != own {
             let has_lines = text[value.span()].contains('\n');
-            let written = if has_lines { toml::Value::from(masked).to_string() } else { on_one_line(&masked) };
+            let written = if has_lines { toml::Value::from(masked).to_string() } else { toml_writer::string(&masked) };
             changes.push((value.span(), written));
         }
     }
@@ -118,7 +119,7 @@ pub(crate) fn copy_files(
 fn copy_of_settings(contents: &str) -> Result<String, FileError> {
     conf::check(contents)?;
     let lines: Vec<String> = conf::settings(contents).map(|it| format!("{} = {}", it.key, it.written)).collect();
-    Ok(on_one_line(&conf::mask_secrets(&lines.join("\n"))))
+    Ok(toml_writer::string(&conf::mask_secrets(&lines.join("\n"))))
 }
 
 /// Converts an Erlang list of atoms to a TOML array.
@@ -142,11 +143,6 @@ fn copy_of_plugins(contents: &str) -> Result<String, FileError> {
 pub(super) fn is_plugin_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-}
-
-/// TOML has all escapes that JSON needs.
-fn on_one_line(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 /// Writes the default user and virtual host into `[cluster]`, unless it has its own. Records and reproducers mask

@@ -21,7 +21,7 @@ use crate::{
     MessageCounter::{self, Acked, Confirmed, Delivered, Published},
     Scenario, Spread,
     application::{
-        FrameTrigger, LOSS_SCALE, LinkFault, Moment, Process, ProcessAction,
+        AimedStep, ApplicationTrigger, FrameTrigger, LOSS_SCALE, LinkFault, Moment, Process, ProcessAction,
         ProcessFault::{self, *},
         ProtocolTrigger, RequestFilter, RequestPart, RequestTrigger, Restart, Role,
     },
@@ -90,17 +90,22 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, survey: &Survey, seed: u6
 
     let load = millis(scenario.run.duration).min(millis(survey.busy).max(1_000));
     let most = ((swarm.intensity * load as f64 / 60_000.0) as u64).clamp(1, STEPS_MAX);
-    let mut steps = draw.process_steps(most);
-    steps.extend(draw.link_steps());
+    let mut aimed = draw.process_steps(most);
+    aimed.extend(draw.link_steps());
+    let mut steps: Vec<String> = aimed.iter().map(AimedStep::to_swarm_entries).collect();
+
     let of_cluster = application::cluster_faults(scenario, swarm);
     let count = draw.rng.random_range(u64::from(steps.is_empty())..=most);
     for _ in 0..count.min(application::cluster_steps_max(scenario)) {
         steps.extend(draw.rng.one_of(&of_cluster).map(|fault| draw.cluster_step(fault, load)));
     }
+
     // A run in which no fault has an effect fails, and a cut at an event always has one.
     let certain = draw.aims(&[Reset, Kill]);
     let certain: Vec<Aim<'_>> = certain.into_iter().filter(|aim| draw.allowed.contains(&aim.fault)).collect();
-    steps.extend(draw.rng.one_of(&certain).into_iter().flat_map(|aim| draw.episode(aim)));
+    if let Some(aim) = draw.rng.one_of(&certain) {
+        steps.extend(draw.episode(aim).iter().map(AimedStep::to_swarm_entries));
+    }
     application::write(scenario, swarm, seed, &steps)
 }
 
@@ -172,7 +177,7 @@ impl<'a> Draw<'a> {
         aims
     }
 
-    fn process_steps(&mut self, most: u64) -> Vec<String> {
+    fn process_steps(&mut self, most: u64) -> Vec<AimedStep> {
         let mut aims = self.aims(&self.enabled);
         if aims.is_empty() {
             aims = self.aims(self.allowed);
@@ -186,7 +191,7 @@ impl<'a> Draw<'a> {
     }
 
     /// Returns the step of `aim`, and sometimes a second one that hits the process meanwhile.
-    fn episode(&mut self, Aim { process, fault, kind, count }: Aim<'_>) -> Vec<String> {
+    fn episode(&mut self, Aim { process, fault, kind, count }: Aim<'_>) -> Vec<AimedStep> {
         let moment = match fault {
             LoseConfirm | LoseAck | Nack | DelayPublish | Block => Moment::Before,
             Cancel | ConsumerTimeout | DiskStall | Deploy | Forget => Moment::After,
@@ -194,47 +199,55 @@ impl<'a> Draw<'a> {
         };
         let mut trigger = ProtocolTrigger::after(kind, self.rng.random_range(1..=count));
         trigger.filter.process = Some(process.name.clone());
+
         let may_be_late = moment == Moment::After && !matches!(fault, ConsumerTimeout | DiskStall);
-        let start = match may_be_late && self.rng.one_in(3) {
-            true => self.delayed(&trigger, 99),
-            false => ProtocolTrigger { moment, ..trigger.clone() }.to_toml(),
-        };
+        let delay = if may_be_late && self.rng.one_in(3) { Some(self.delay(99)) } else { None };
         let lasts = match fault {
             Kill => None,
             Nack => self.rng.coin().then(|| self.duration().min(NACKS_MAX)),
             Deploy => self.rng.coin().then(|| self.duration()),
             _ => fault.accepts_for().then(|| self.duration()),
         };
-        let action = |fault| ProcessAction::new(fault, &process.name).to_toml();
-        let mut steps = vec![format!("{start}, {}{}", action(fault), duration_keys(lasts))];
-        if !self.allowed.contains(&Reset) || !self.rng.coin() {
-            return steps;
-        }
-        let second = match (fault, lasts) {
-            (Block | DelayPublish | DiskStall, Some(lasts)) => self.delayed(&trigger, lasts / 2),
-            (Reset | Refuse | LoseAck | LoseConfirm, _) => self.in_reconnect(process),
-            _ => return steps,
+        let first = AimedStep {
+            trigger: ApplicationTrigger::Message(ProtocolTrigger { moment, ..trigger.clone() }),
+            delay,
+            action: ProcessAction::new(fault, &process.name).into(),
+            lasts: lasts.map(Duration::from_millis),
+            outlasts_load: true,
         };
-        steps.push(format!("{second}, {}", action(Reset)));
-        steps
+        if !self.allowed.contains(&Reset) || !self.rng.coin() {
+            return vec![first];
+        }
+
+        let reset = ProcessAction::new(Reset, &process.name);
+        let second = match (fault, lasts) {
+            (Block | DelayPublish | DiskStall, Some(lasts)) => AimedStep {
+                delay: Some(self.delay(lasts / 2)),
+                ..AimedStep::new(ApplicationTrigger::Message(trigger), reset)
+            },
+            (Reset | Refuse | LoseAck | LoseConfirm, _) => {
+                AimedStep::new(ApplicationTrigger::Frame(self.in_reconnect(process)), reset)
+            }
+            _ => return vec![first],
+        };
+        vec![first, second]
     }
 
-    /// Returns the keys of a start up to `longest` milliseconds after the event.
-    fn delayed(&mut self, trigger: &ProtocolTrigger, longest: u64) -> String {
+    /// Draws a delay of up to `longest` milliseconds.
+    fn delay(&mut self, longest: u64) -> Duration {
         let longest = longest.min(millis(self.scenario.run.duration).saturating_sub(1));
-        let delay = if longest == 0 { 0 } else { self.rng.log_uniform(1, longest) };
-        format!("{}, delay = \"{delay}ms\"", trigger.to_toml())
+        Duration::from_millis(if longest == 0 { 0 } else { self.rng.log_uniform(1, longest) })
     }
 
-    /// Returns the key of a start at a set-up frame that the run without faults did not have.
-    fn in_reconnect(&mut self, process: &Process) -> String {
+    /// Returns a trigger at a set-up frame that the run without faults did not have.
+    fn in_reconnect(&mut self, process: &Process) -> FrameTrigger {
         let known = self.survey.frames.get(&process.name).copied().unwrap_or(0);
         let of_one = (known / u64::from(process.count)).max(RECONNECT_FRAMES_MIN);
         let nth = known + self.rng.log_uniform(1, of_one);
-        FrameTrigger { moment: Moment::Before, nth, process: Some(process.name.clone()), name: None }.to_toml()
+        FrameTrigger { moment: Moment::Before, nth, process: Some(process.name.clone()), name: None }
     }
 
-    fn link_steps(&mut self) -> Vec<String> {
+    fn link_steps(&mut self) -> Vec<AimedStep> {
         let processes = &self.scenario.application.processes;
         let find = |name: &str| processes.iter().find(|process| process.name == name);
         let mut links = Vec::new();
@@ -272,7 +285,7 @@ impl<'a> Draw<'a> {
         span: &RequestSpan,
         [client, server]: [&Process; 2],
         fault: ProcessFault,
-    ) -> Option<String> {
+    ) -> Option<AimedStep> {
         let mut part = RequestPart::Request;
         let mut lasts = fault.accepts_for();
         let action = if let Link(fault) = fault {
@@ -290,8 +303,8 @@ impl<'a> Draw<'a> {
         let filter = RequestFilter { process: Some(client.name.clone()), to: Some(server.name.clone()), name: None };
         let nth = self.rng.random_range(span.first..=span.last);
         let trigger = RequestTrigger { moment: Moment::Before, part, nth, filter };
-        let lasts = lasts.then(|| self.duration());
-        Some(format!("{}, {}{}", trigger.to_toml(), action.to_toml(), duration_keys(lasts)))
+        let lasts = lasts.then(|| Duration::from_millis(self.duration()));
+        Some(AimedStep { lasts, outlasts_load: true, ..AimedStep::new(ApplicationTrigger::Request(trigger), action) })
     }
 
     /// The step begins in the first three quarters of `load`, so that the fault has time to act.

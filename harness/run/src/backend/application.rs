@@ -64,10 +64,10 @@ impl SimBackend<'_> {
 
     /// Returns a copy of the history and of the fault records so far.
     #[doc(hidden)]
-    pub fn results_so_far(&self) -> (History, Vec<FaultRecord>) {
+    pub fn history_and_faults(&self) -> (History, Vec<FaultRecord>) {
         let zero = self.workload_state.load_began.get().unwrap_or_default();
         let mut history = self.recorder.read(History::clone);
-        let mut faults = self.nemesis.scheduler.records();
+        let mut faults = self.nemesis.scheduler.fault_records();
         history.rebase_time(zero);
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));
         (history, faults)

@@ -7,7 +7,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 use ferret_engine::{RunOptions, compat::RawRun, progress::Progress};
 use ferret_events::{ClusterView, recorder::Recorder};
 use ferret_history::History;
-use ferret_record::FaultRecord;
+use ferret_record::compat::FaultRecord;
 use ferret_scenario::{DrawnStep, Scenario};
 use ferret_sim::{MachineId, World};
 use ferret_workload::WorkloadState;
@@ -58,6 +58,12 @@ impl<'a> SimBackend<'a> {
         (history.into(), faults)
     }
 
+    #[doc(hidden)]
+    pub fn results_so_far(&self) -> (ferret_events::History, Vec<FaultRecord>) {
+        let (history, faults) = self.history_and_faults();
+        (history, faults.into_iter().map(Into::into).collect())
+    }
+
     pub fn finish(self) -> RawRun {
         let scenario = Rc::clone(&self.scenario);
         let mut raw = self.into_raw_run();
@@ -82,6 +88,11 @@ impl Nemesis {
         let scenario = Rc::new(scenario.to_model());
         let drawn = drawn.iter().map(|drawn| drawn.to_model(&scenario.steps[drawn.step])).collect();
         Self::with_steps(Machines { world, nodes, clients, controls, operator }, scenario, recorder, view, drawn, None)
+    }
+
+    /// Returns the record of every step. Steps that never started are reported as having no effect.
+    pub fn records(self) -> Vec<FaultRecord> {
+        self.into_records().into_iter().map(Into::into).collect()
     }
 
     #[doc(hidden)]

@@ -4,11 +4,16 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::atomic::AtomicBool
 
 use ferret_check::Invariant;
 pub use ferret_engine::compat::{RawRun, RunOutput};
-use ferret_engine::{Clients, Evaluation, RunOptions, WorkloadState, client_roles, evaluate, progress::Progress};
-use ferret_events::ClusterView;
+use ferret_engine::{
+    Clients, Evaluation, Measured, RunOptions, WorkloadState, client_roles, evaluate, progress::Progress,
+};
+use ferret_events::{ClusterView, Nanos};
 use ferret_history::History;
-use ferret_model::ClientKind;
-use ferret_record::{EventLog, FaultRecord, InvariantResult, RunRecord, Standstill};
+use ferret_model::{ClientKind, Metric};
+use ferret_record::{
+    EventLog, Standstill,
+    compat::{FaultRecord, InvariantResult, RunRecord},
+};
 use ferret_scenario::Scenario;
 use ferret_sim::{MachineId, SimError, TraceEvent};
 use warren_platform::Sabotage;
@@ -60,7 +65,7 @@ pub fn event_log(history: &History) -> EventLog {
 
 /// Returns a run record with the scenario's metadata and no results.
 pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> RunRecord {
-    ferret_engine::blank_record(&scenario.to_model(), seed, options)
+    ferret_engine::blank_record(&scenario.to_model(), seed, options).into()
 }
 
 /// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
@@ -91,8 +96,9 @@ pub fn evaluate_history(
 ) -> RunRecord {
     let scenario = &scenario.to_model();
     let history = history.into();
+    let faults = faults.into_iter().map(Into::into).collect();
     let raw = ferret_engine::RawRun { history, faults, roles: client_roles(scenario), ..Default::default() };
-    evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Builtin }).record
+    evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Builtin }).record.into()
 }
 
 /// Checks the history of a live run, which has no events from inside the nodes. `stopped` is true if the run was
@@ -106,6 +112,7 @@ pub fn evaluate_live_run(
 ) -> (RunRecord, History) {
     let scenario = &scenario.to_model();
     let history = history.into();
+    let faults = faults.into_iter().map(Into::into).collect();
     let raw = ferret_engine::RawRun {
         history,
         faults,
@@ -116,7 +123,7 @@ pub fn evaluate_live_run(
     };
     let options = &RunOptions::default();
     let output = evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Builtin });
-    (output.record, output.history.into())
+    (output.record.into(), output.history.into())
 }
 
 /// Checks an application's run and returns its record and history.
@@ -148,4 +155,22 @@ pub fn evaluate_application(
 ) -> RunOutput {
     let clients = Clients::Application { standstills, longest_stall: None };
     evaluate(Evaluation { scenario: &scenario.to_model(), seed, options, raw: raw.into(), clients }).into()
+}
+
+/// Returns a metric's value from a run's record, or `None` if there was nothing to measure.
+pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
+    ferret_engine::measured(metric, &record.to_model())
+}
+
+/// Makes a fault's start and end times relative to `zero`, the start of the load phase.
+pub fn rebase_fault_times(fault: &mut FaultRecord, zero: Nanos) {
+    let mut rebased = fault.to_model();
+    ferret_engine::rebase_fault_times(&mut rebased, zero);
+    fault.began_ns = rebased.began_ns;
+    fault.ended_ns = rebased.ended_ns;
+}
+
+#[doc(hidden)]
+pub fn sample_record() -> RunRecord {
+    ferret_engine::sample_record().into()
 }

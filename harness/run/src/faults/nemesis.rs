@@ -235,7 +235,7 @@ impl Nemesis {
     }
 
     /// Returns the record of every step. Steps that never started are reported as having no effect.
-    pub fn records(mut self) -> Vec<FaultRecord> {
+    pub(crate) fn into_records(mut self) -> Vec<FaultRecord> {
         for active in mem::take(&mut self.active) {
             let is_admin_request = active.admin_action().is_some();
             let ActiveFault { fault, resources, .. } = active;
@@ -250,7 +250,7 @@ impl Nemesis {
             self.impairments.effect(fault).notes.push(note.into());
             self.record_effect(fault);
         }
-        self.scheduler.records()
+        self.scheduler.fault_records()
     }
 
     /// Returns the nodes that belong to the cluster, whether they are running or down.
@@ -326,11 +326,8 @@ impl Nemesis {
     fn record_effect(&mut self, fault: u32) {
         let masked = self.impairments.was_masked(fault);
         let effect: &Effect = self.impairments.effect(fault);
-        let description = effect.describe(if masked {
-            "nothing: another fault masked it for its whole duration"
-        } else {
-            effect.no_effect
-        });
+        let description =
+            effect.describe(if masked { "another fault masked it for its whole duration" } else { effect.no_effect });
         self.scheduler.set_effect(fault, effect.is_effective(), description);
     }
 }

@@ -134,8 +134,8 @@ impl Nemesis {
                 };
                 effect.notes.push(change.to_string());
             }
-            Ok(other) => effect.notes.push(format!("nothing: unexpected reply {other:?}")),
-            Err(error) => effect.notes.push(format!("nothing: {error}")),
+            Ok(other) => effect.notes.push(format!("unexpected reply {other:?}")),
+            Err(error) => effect.notes.push(error.to_string()),
         }
         if !self.absent.contains(&node) {
             self.cancel_removal(node);

@@ -139,7 +139,8 @@ impl Scenario {
 
     /// Returns the severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
-        self.to_model().expect.severities
+        let severities = self.to_model().expect.severities.into_iter();
+        severities.map(|(name, severity)| (name, Severity::from_model(severity))).collect()
     }
 
     /// Returns the invariants that `[expect] invariants` lists by name, as opposed to through `all`.

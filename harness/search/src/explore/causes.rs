@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ferret_model::application::{Application, ProcessFault, Situation};
-use ferret_reports::{FailureCause, InvariantResult, RunRecord, Verdict};
+use ferret_model::application::{ProcessFault, Situation};
+use ferret_record::{InvariantResult, PointFault, Reason, RunRecord, Source};
+use ferret_reports::{FailureCause, Verdict};
 
-use super::{Point, advice::Diagnosis};
+use super::{advice::Diagnosis, point::Point};
 
 /// The run of a point.
 #[derive(Clone, Copy)]
@@ -29,19 +30,75 @@ enum Demand {
 /// The parts of a failure that identify its cause.
 struct Signature<'a> {
     group: &'a str,
-    /// The column of the matrix.
-    fault: &'a str,
-    /// The first violated invariant, and the words of its message.
-    symptom: (&'a str, BTreeSet<String>),
+    /// A broken connection is `Reset`, whichever frame is lost with it.
+    fault: PointFault,
+    symptom: Symptom<'a>,
     findings: BTreeSet<&'a str>,
     /// The demand of the point itself, and then the simpler ones that it includes.
     demands: Vec<Demand>,
     diagnosis: &'a Diagnosis,
 }
 
-impl Signature<'_> {
+/// The first thing that is wrong in a run.
+#[derive(PartialEq)]
+enum Symptom<'a> {
+    Finding {
+        name: &'a str,
+        kind: &'a str,
+    },
+    /// Only the user's own words distinguish the failures of a check.
+    Check {
+        name: &'a str,
+        words: BTreeSet<String>,
+    },
+    /// The [key](Reason::key) of a reason other than a violation.
+    Other(String),
+}
+
+impl<'a> Symptom<'a> {
+    fn of(run: &'a RunRecord) -> Self {
+        match run.violated().next() {
+            Some(result) if is_check(result) => {
+                Self::Check { name: &result.name, words: wording(result.lost.as_deref().unwrap_or_default()) }
+            }
+            Some(result) => Self::Finding { name: &result.name, kind: &result.finding.kind },
+            None => Self::Other(run.reasons.first().map(Reason::key).unwrap_or_default()),
+        }
+    }
+}
+
+impl<'a> Signature<'a> {
+    fn of(Explored { point, run, diagnosis }: Explored<'a>) -> Self {
+        let findings = run.violated().filter(|result| !is_check(result));
+        Self {
+            group: &point.group,
+            fault: match point.fault {
+                PointFault::LoseAck | PointFault::LoseConfirm => PointFault::Reset,
+                fault => fault,
+            },
+            symptom: Symptom::of(run),
+            findings: findings.map(|result| result.name.as_str()).collect(),
+            demands: demands(point),
+            diagnosis,
+        }
+    }
+
+    /// Returns `None` unless both failures have a remedy.
+    fn has_related_remedy(&self, other: &Self) -> Option<bool> {
+        Some(self.diagnosis.advice.as_ref()?.remedy.is_related_to(&other.diagnosis.advice.as_ref()?.remedy))
+    }
+
+    fn site(&self) -> Option<&str> {
+        self.diagnosis.advice.as_ref()?.site.as_deref()
+    }
+
     /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
     fn explains(&self, other: &Self) -> bool {
+        // One change at one place is one mistake, whichever fault exposes it.
+        if let Some((own, others)) = self.site().zip(other.site()) {
+            return own == others && self.has_related_remedy(other) == Some(true);
+        }
+
         let [own, others] = [self.diagnosis, other.diagnosis];
         if self.symptom != other.symptom || own.is_orderly_stop != others.is_orderly_stop {
             return false;
@@ -50,19 +107,17 @@ impl Signature<'_> {
         if own.is_repeated && others.is_repeated && !own.is_orderly_stop {
             return true;
         }
+
         let shares_finding = self.findings == other.findings || !self.findings.is_disjoint(&other.findings);
-        let is_same_mistake = match own.fix().zip(others.fix()) {
-            Some((own, others)) => own == others,
-            None => other.demands.contains(&self.demands[0]),
-        };
-        self.group == other.group && (shares_finding || self.fault == other.fault) && is_same_mistake
+        let includes_fault = (shares_finding || self.fault == other.fault) && other.demands.contains(&self.demands[0]);
+        self.group == other.group && self.has_related_remedy(other).unwrap_or(includes_fault)
     }
 }
 
 fn demands(point: &Point) -> Vec<Demand> {
     use Demand::{Block, Cancel, Interruption, Nack};
     let outage = Demand::Situation(Situation::Outage);
-    match (point.situation, point.site.as_ref().and_then(|site| site.fault)) {
+    match (point.situation(), point.site.as_ref().and_then(|site| site.fault)) {
         (Some(Situation::LongNack), _) | (None, Some(ProcessFault::Nack)) => vec![Nack],
         (Some(Situation::LongBlock), _) | (None, Some(ProcessFault::Block)) => vec![Block],
         (None, Some(ProcessFault::Cancel)) => vec![Cancel],
@@ -83,90 +138,75 @@ fn demands(point: &Point) -> Vec<Demand> {
 }
 
 /// Starts a cause for each failure that no simpler one explains. The caller fills in [`FailureCause::reproduce`].
-pub fn causes<'a>(runs: impl Iterator<Item = Explored<'a>>, application: &Application) -> Vec<FailureCause> {
-    let has_failed = |(_, it): &(usize, Explored<'_>)| !matches!(it.run.verdict, Verdict::Pass | Verdict::Incomplete);
+pub fn causes<'a>(runs: impl Iterator<Item = Explored<'a>>) -> Vec<FailureCause> {
+    let has_failed = |(_, it): &(usize, Explored<'_>)| !matches!(it.run.verdict(), Verdict::Pass | Verdict::Incomplete);
     let mut failed: Vec<_> = runs.enumerate().filter(has_failed).collect();
     failed.sort_by_key(|(_, explored)| explored.point.complexity());
-    let mut causes: Vec<(Vec<Signature<'_>>, FailureCause)> = Vec::new();
-    for (index, Explored { point, run, diagnosis }) in failed {
-        let (invariant, consequence) = consequence(run, application);
-        let findings = run.violated().filter(|result| !is_check(result, application));
-        let signature = Signature {
-            group: &point.group,
-            fault: point.label,
-            symptom: (invariant, wording(&consequence)),
-            findings: findings.map(|result| result.name.as_str()).collect(),
-            demands: demands(point),
-            diagnosis,
-        };
-        let has_other_fix = |known: &Signature<'_>| {
-            let differs = known.diagnosis.fix().zip(diagnosis.fix()).is_some_and(|(one, other)| one != other);
-            differs && !known.explains(&signature)
-        };
-        let explains = |known: &[Signature<'_>]| {
-            known.iter().any(|it| it.explains(&signature)) && !known.iter().any(has_other_fix)
-        };
-        if let Some((known, cause)) = causes.iter_mut().find(|(known, _)| explains(known)) {
-            known.push(signature);
-            cause.points.push(index);
-            continue;
+
+    let mut groups: Vec<Vec<Member<'_>>> = Vec::new();
+    for (index, explored) in failed {
+        let member = Member { index, explored, signature: Signature::of(explored) };
+        match groups.iter_mut().find(|group| belongs_to(&member.signature, group)) {
+            Some(group) => group.push(member),
+            None => groups.push(vec![member]),
         }
-        let cause = FailureCause {
-            sentence: format!(
-                "If {}, {}.{}",
-                point.condition,
-                consequence.trim_end_matches('.'),
-                others(run, application)
-            ),
-            invariant: invariant.to_owned(),
-            remedy: diagnosis.usual_fix.clone().unwrap_or_default(),
-            points: vec![index],
-            reproduce: String::new(),
-        };
-        causes.push((vec![signature], cause));
     }
-    causes.into_iter().map(|(_, cause)| cause).collect()
+    groups.into_iter().map(describe).collect()
 }
 
-/// Returns the first violated invariant, and a clause that describes the failure.
-fn consequence<'a>(run: &'a RunRecord, application: &Application) -> (&'a str, String) {
-    let Some(result) = run.violated().next() else {
-        return ("", first_sentence(run.reasons.first().map_or("the run does not pass", String::as_str)));
-    };
-    let name = &result.name;
-    match is_check(result, application) {
-        true => (name, format!("{name} fails: {}", impact(result))),
-        false => (name, summary(result)),
+/// A failed run in its group.
+struct Member<'a> {
+    index: usize,
+    explored: Explored<'a>,
+    signature: Signature<'a>,
+}
+
+fn belongs_to(failure: &Signature<'_>, group: &[Member<'_>]) -> bool {
+    let known = || group.iter().map(|member| &member.signature);
+    let has_other_remedy = known().any(|it| it.has_related_remedy(failure) == Some(false) && !it.explains(failure));
+    !has_other_remedy && known().any(|it| it.explains(failure))
+}
+
+/// Describes a group by the run that shows the mistake best.
+fn describe(mut group: Vec<Member<'_>>) -> FailureCause {
+    // A fault at a request stops the process in the line that sends it.
+    let is_at_request = |member: &Member<'_>| member.signature.site().is_some() && member.explored.point.site.is_none();
+    let has_remedy = |member: &Member<'_>| member.explored.diagnosis.advice.is_some();
+    let example = group.iter().position(is_at_request).or_else(|| group.iter().position(has_remedy)).unwrap_or(0);
+    group[..=example].rotate_right(1);
+
+    let Explored { point, run, diagnosis } = group[0].explored;
+    FailureCause {
+        sentence: format!("If {}, {}.{}", point.condition, consequence(run), others(run)),
+        invariant: run.violated().next().map(|result| result.name.clone()).unwrap_or_default(),
+        remedy: diagnosis.advice.as_ref().map(ToString::to_string).unwrap_or_default(),
+        points: group.iter().map(|member| member.index).collect(),
+        reproduce: String::new(),
+    }
+}
+
+/// Returns a clause that describes the failure.
+fn consequence(run: &RunRecord) -> String {
+    match run.violated().next() {
+        Some(check) if is_check(check) => format!("{} fails: {}", check.name, check.impact().trim_end_matches('.')),
+        Some(finding) => finding.summary(),
+        None => run.first_reason().unwrap_or_else(|| "the run does not pass".to_owned()),
     }
 }
 
 /// Returns a sentence with the violated findings after the first. They often explain why a check has failed.
-fn others(run: &RunRecord, application: &Application) -> String {
-    let findings = run.violated().skip(1).filter(|result| !is_check(result, application));
-    let clauses: Vec<String> = findings.map(summary).collect();
+fn others(run: &RunRecord) -> String {
+    let findings = run.violated().skip(1).filter(|result| !is_check(result));
+    let clauses: Vec<String> = findings.map(InvariantResult::summary).collect();
     if clauses.is_empty() { String::new() } else { format!(" Also, {}.", clauses.join(", and ")) }
 }
 
-/// Returns "1 consumer never resumed (app-resumes)".
-pub(super) fn summary(result: &InvariantResult) -> String {
-    format!("{} ({})", impact(result), result.name)
+fn is_check(result: &InvariantResult) -> bool {
+    result.finding.source == Source::Check
 }
 
-fn impact(result: &InvariantResult) -> String {
-    let lost = result.lost.clone().filter(|lost| !lost.is_empty());
-    lost.unwrap_or_else(|| first_sentence(result.explanation.as_deref().unwrap_or_default()))
-}
-
-fn first_sentence(text: &str) -> String {
-    text.split(". ").flat_map(str::lines).next().unwrap_or_default().to_owned()
-}
-
-pub(super) fn is_check(result: &InvariantResult, application: &Application) -> bool {
-    application.checks.iter().any(|check| check.name == result.name)
-}
-
-/// Returns the words of a text without ids, plurals, and numbers other than 0.
-pub(super) fn wording(text: &str) -> BTreeSet<String> {
+/// Returns the words of a check's output without ids, plurals, and numbers other than 0.
+fn wording(text: &str) -> BTreeSet<String> {
     let words = text
         .split_whitespace()
         .map(|word| if word == "0" { "zero" } else { word })

@@ -6,10 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::application::{Application, Process, ProtocolEvent, Role};
-use ferret_record::traffic::{ConnectionTraffic, Traffic};
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::{
+    RunRecord,
+    traffic::{ConnectionTraffic, Traffic},
+};
+use ferret_reports::Verdict;
 
-use super::{Point, Route, pattern};
+use super::{
+    pattern,
+    point::{Point, Route},
+};
 
 /// A note names at most this many queues or addresses.
 const NAMES_MAX: usize = 4;
@@ -26,7 +32,7 @@ impl Coverage {
     /// Records the run of `point`, which had these `events`.
     pub fn add(&mut self, point: &Point, run: &RunRecord, events: &[ProtocolEvent]) {
         let Some(site) = &point.site else { return };
-        if run.verdict == Verdict::Incomplete || !run.faults.iter().all(|fault| fault.bit) {
+        if run.verdict() == Verdict::Incomplete || !run.faults.iter().all(|fault| fault.bit) {
             return;
         }
         self.instances.extend(point.target(events).map(str::to_owned));
@@ -90,7 +96,7 @@ fn untested_connections(group: &Process, connections: &[&ConnectionTraffic], rou
     }
     if has_concurrent(&reached) {
         notes.push(format!(
-            "the loss of only one connection of {name} at a publish or a delivery. There, `cut` breaks all of them"
+            "the loss of only one connection of {name} at a publish or a delivery. There, `reset` breaks all of them"
         ));
     }
     notes

@@ -8,13 +8,16 @@ use std::{
 use ferret_flow::Flow;
 use ferret_model::{
     MessageCounter,
-    application::{Application, ProcessAction, ProcessFault, ProtocolEvent, ProtocolTrigger, Restart, Role},
+    application::{
+        AimedAction, AimedStep, Application, ApplicationTrigger, ProcessAction, ProcessFault, ProtocolEvent,
+        ProtocolTrigger, Restart, Role,
+    },
 };
 
 use super::{
-    EventSite, Point, Round, Route,
     behaviour::{Behaviour, behaviours},
     pattern,
+    point::{EventSite, Point, Round, Route},
     probes::{PROBES, Probe},
     requests::RequestPlanner,
 };
@@ -106,7 +109,7 @@ impl Planner<'_> {
     /// Returns a sentence for each kind of point that the plan leaves out.
     pub fn untested(&self, events: &[ProtocolEvent]) -> Vec<String> {
         let mut notes = Vec::new();
-        for process in self.application.processes.iter().filter(|process| process.role != Role::Helper) {
+        for process in self.application.processes.iter().filter(|it| it.role != Role::Helper && !it.is_simple_load()) {
             let name = &process.name;
             let has_calls = self
                 .flow
@@ -151,12 +154,11 @@ impl Planner<'_> {
         if self.application.checks.is_empty() {
             let has_calls = self.flow.is_some_and(|flow| !flow.calls.is_empty());
             let unseen = if has_calls {
-                "wrong data is seen only as a repeated or missing write. Those fail a run only with \
-                 `findings = { app-effects = \"fail\" }` under `[expect]`"
+                "wrong values, lost assignments in Redis and messages that were never published are not seen"
             } else {
-                "lost or repeated work inside a process is not seen"
+                "lost or repeated work inside a process is not seen, nor a message that was never published"
             };
-            notes.push(format!("the scenario has no `[[checks]]`, so {unseen}"));
+            notes.insert(0, format!("the scenario has no `[[checks]]`, so {unseen}"));
         }
         notes
     }
@@ -214,37 +216,41 @@ impl Planner<'_> {
             }
             Some(_) => true,
         };
+
         let mut points = Vec::new();
         for (number, probe) in PROBES.iter().enumerate() {
             let fits_event = probe.kind == event.kind && (probe.is_common || round == Round::Typical);
             if !fits_event || !is_possible(probe) {
                 continue;
             }
+
             let trigger = ProtocolTrigger { moment: probe.moment, ..class.trigger_at(events, index) };
             let action = match probe.fault {
-                Some(fault) => ProcessAction::new(fault, group).to_toml(),
-                None => format!("kill = {{ node = \"{}\" }}", event.node),
+                Some(fault) => ProcessAction::new(fault, group).into(),
+                None => AimedAction::KillNode(event.node),
             };
-            let lasts = probe.lasts.map(|lasts| format!(", for = \"{lasts}\"")).unwrap_or_default();
+            let step = AimedStep::new(ApplicationTrigger::Message(trigger.clone()), action);
+
             let work = working_time(events, index).as_millis() as u64;
             let mut delays: BTreeSet<_> = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect();
             if probe.follows_fsyncs {
                 let all = self.fsync_delays(events, index);
                 delays.extend(all.iter().step_by(all.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
             }
+
             for millis in delays {
-                let delay = if millis == 0 { String::new() } else { format!(", delay = \"{millis}ms\"") };
+                let delay = (millis > 0).then(|| Duration::from_millis(millis));
                 points.push(Point {
-                    steps: vec![format!("{{ {}{delay}, {action}{lasts} }}", trigger.to_toml())],
+                    steps: vec![AimedStep { delay, lasts: probe.lasts, ..step.clone() }],
                     event: format!("{group} {}", class.predicate),
                     condition: (probe.condition)(group, &class.predicate),
                     group: group.clone(),
                     row: class.events[0],
                     subject: event.kind.noun().to_owned(),
-                    label: probe.label,
+                    fault: probe.column,
                     rank: 10 * number,
                     round,
-                    situation: None,
+                    request: None,
                     follow_up: None,
                     site: Some(EventSite {
                         trigger: trigger.clone(),

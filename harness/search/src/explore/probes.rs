@@ -1,5 +1,7 @@
 //! The faults that an exploration tries at each kind of event.
 
+use std::time::Duration;
+
 use ferret_model::{
     MessageCounter,
     MessageCounter::{Acked, Confirmed, Delivered, Published},
@@ -10,14 +12,15 @@ use ferret_model::{
         ProcessFault::{Block, Cancel, Kill, LoseAck, LoseConfirm, Nack, Reset, Stop},
     },
 };
+use ferret_record::PointFault;
 
 pub struct Probe {
     pub kind: MessageCounter,
-    pub label: &'static str,
+    pub column: PointFault,
     pub moment: Moment,
     /// `None` kills the node of the connection.
     pub fault: Option<ProcessFault>,
-    pub lasts: Option<&'static str>,
+    pub lasts: Option<Duration>,
     /// The delays, in quarters of the time for which the process works after the event.
     pub quarters: &'static [u64],
     /// Whether the fault is also tried at each fsync of that work.
@@ -30,7 +33,7 @@ pub struct Probe {
 
 const CRASH_AFTER: Probe = Probe {
     kind: Acked,
-    label: "crash after",
+    column: PointFault::KillAfter,
     moment: After,
     fault: Some(Kill),
     lasts: None,
@@ -40,22 +43,22 @@ const CRASH_AFTER: Probe = Probe {
     condition: |process, event| format!("{process} crashes just after it {event}"),
 };
 const CRASH_BEFORE: Probe = Probe {
-    label: "crash before",
+    column: PointFault::KillBefore,
     moment: Before,
     condition: |process, event| format!("{process} crashes just before it {event}"),
     ..CRASH_AFTER
 };
 const CRASH_LATER: Probe = Probe {
-    label: "crash later",
+    column: PointFault::KillLater,
     quarters: &[2],
     condition: |process, event| format!("{process} crashes after it {event} and before it finishes"),
     ..CRASH_AFTER
 };
-const LOSE: Probe = Probe { label: "cut", moment: Before, is_common: true, ..CRASH_AFTER };
+const LOSE: Probe = Probe { column: PointFault::Reset, moment: Before, is_common: true, ..CRASH_AFTER };
 const KILL_NODE: Probe = Probe {
-    label: "node",
+    column: PointFault::KillNode,
     fault: None,
-    lasts: Some("1s"),
+    lasts: Some(Duration::from_secs(1)),
     condition: |process, event| format!("the node of {process} dies just after {process} {event}"),
     ..CRASH_AFTER
 };
@@ -63,6 +66,7 @@ const KILL_NODE: Probe = Probe {
 /// The faults that depend least on timing come first: a cause is reported with its first failing probe.
 pub const PROBES: [Probe; 18] = [
     Probe {
+        column: PointFault::LoseAck,
         fault: Some(LoseAck),
         condition: |process, event| format!("the connection breaks as {process} {event}, so that the ack is lost"),
         ..LOSE
@@ -78,6 +82,7 @@ pub const PROBES: [Probe; 18] = [
     },
     Probe {
         kind: Confirmed,
+        column: PointFault::LoseConfirm,
         fault: Some(LoseConfirm),
         condition: |process, event| format!("the connection breaks just before {process} {event}"),
         ..LOSE
@@ -85,7 +90,7 @@ pub const PROBES: [Probe; 18] = [
     Probe { kind: Published, ..CRASH_AFTER },
     Probe {
         kind: Published,
-        label: "nack",
+        column: PointFault::Nack,
         fault: Some(Nack),
         condition: |process, event| format!("the broker answers with a nack when {process} {event}"),
         ..CRASH_BEFORE
@@ -93,23 +98,23 @@ pub const PROBES: [Probe; 18] = [
     Probe { kind: Delivered, ..CRASH_AFTER },
     Probe {
         kind: Delivered,
-        label: "cut",
+        column: PointFault::Reset,
         fault: Some(Reset),
         condition: |process, event| format!("the connection breaks just after {process} {event}"),
         ..CRASH_AFTER
     },
     Probe {
         kind: Delivered,
-        label: "cancel",
+        column: PointFault::Cancel,
         fault: Some(Cancel),
         condition: |process, event| format!("the broker cancels the consumer as {process} {event}"),
         ..CRASH_AFTER
     },
     Probe {
         kind: Published,
-        label: "block",
+        column: PointFault::Block,
         fault: Some(Block),
-        lasts: Some("1s"),
+        lasts: Some(Duration::from_secs(1)),
         condition: |process, event| format!("the broker blocks the connection when {process} {event}"),
         ..CRASH_BEFORE
     },
@@ -118,9 +123,9 @@ pub const PROBES: [Probe; 18] = [
     Probe { kind: Confirmed, ..CRASH_LATER },
     Probe {
         kind: Delivered,
-        label: "stop",
+        column: PointFault::Stop,
         fault: Some(Stop),
-        lasts: Some("100ms"),
+        lasts: Some(Duration::from_millis(100)),
         condition: |process, event| format!("{process} gets SIGTERM after it {event} and before it finishes"),
         ..CRASH_LATER
     },

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use ferret_model::application::Situation;
+use ferret_record::PointFault;
 
-use super::{Point, Round};
+use super::point::{Point, Round};
 
 /// The points that are planned and have not been handed out.
 #[derive(Default)]
@@ -32,8 +33,8 @@ impl Schedule {
     }
 
     pub fn record_failure(&mut self, point: &Point) {
-        self.has_failed_crash |= point.label.starts_with("crash") || point.label == "restart";
-        if point.label == "crash after" && point.round == Round::Typical && point.site.is_some() {
+        self.has_failed_crash |= point.fault.kills_client() || point.fault == PointFault::KillServer;
+        if point.fault == PointFault::KillAfter && point.round == Round::Typical && point.site.is_some() {
             self.fragile.insert(point.group.clone());
         }
     }
@@ -42,10 +43,12 @@ impl Schedule {
     pub fn next_round(&mut self) -> Vec<Point> {
         // Such a run would fail for the simpler reason, and blame a delivery tag.
         self.waiting.retain(|point| !(point.tests_stale_tag() && self.fragile.contains(&point.group)));
+
         // A power loss includes a crash, so its run would blame a missing fsync for the same failure.
         let count = self.waiting.len();
-        self.waiting.retain(|point| !(point.situation == Some(Situation::PowerLoss) && self.has_failed_crash));
+        self.waiting.retain(|point| !(point.situation() == Some(Situation::PowerLoss) && self.has_failed_crash));
         self.has_dropped_power_losses |= self.waiting.len() < count;
+
         let Some(first) = self.waiting.iter().map(|point| point.round).min() else { return Vec::new() };
         // Follow-ups and edges do not wait for each other's results.
         let last = if first == Round::FollowUp { Round::Edge } else { first };

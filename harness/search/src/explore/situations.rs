@@ -10,17 +10,17 @@ use std::{collections::BTreeSet, time::Duration};
 use ferret_model::{
     MessageCounter::{self, Acked, Confirmed, Delivered, Published},
     application::{
-        FrameEvent, FrameTrigger, LinkFault, Moment, Process, ProcessAction,
+        AimedStep, ApplicationTrigger, FrameEvent, FrameTrigger, LinkFault, Moment, Process, ProcessAction,
         ProcessFault::{self, *},
         ProtocolEvent, ProtocolTrigger, Restart, Role, Situation,
     },
     faults::format_duration,
 };
-use ferret_record::traffic::Traffic;
+use ferret_record::{PointFault, traffic::Traffic};
 
 use super::{
-    EventSite, Point, Round,
     planner::{Class, Planner, working_time},
+    point::{EventSite, Point, Round},
 };
 
 /// The rows of situations follow those of events, and precede those of requests.
@@ -314,17 +314,23 @@ impl SituationPlanner<'_> {
         if is_too_long || outlasts_process || self.planner.application.unexplored.contains(&situation) {
             return None;
         }
+
         let trigger = class.trigger_at(self.baseline.events, index);
         let is_publisher = trigger.kind == Published;
         let step = |Fault { action, delay, lasts }: &Fault| {
-            let delay = (*delay).min(self.load / 2).as_millis();
-            let is_before = is_publisher && delay == 0 && !matches!(action.fault, Forget | PowerLoss);
+            let delay = (*delay).min(self.load / 2);
+            let is_delayed = delay.as_millis() > 0;
+            let is_before = is_publisher && !is_delayed && !matches!(action.fault, Forget | PowerLoss);
             let moment = if is_before { Moment::Before } else { Moment::After };
-            let start = ProtocolTrigger { moment, ..trigger.clone() }.to_toml();
-            let delay = if delay == 0 { String::new() } else { format!(", delay = \"{delay}ms\"") };
-            let lasts = lasts.map(|lasts| format!(", for = \"{}\", outlasts-load = true", format_duration(lasts)));
-            format!("{{ {start}{delay}, {}{} }}", action.to_toml(), lasts.unwrap_or_default())
+            AimedStep {
+                trigger: ApplicationTrigger::Message(ProtocolTrigger { moment, ..trigger.clone() }),
+                delay: is_delayed.then_some(delay),
+                action: action.clone().into(),
+                lasts: *lasts,
+                outlasts_load: lasts.is_some(),
+            }
         };
+
         let name = &process.name;
         let role = if is_publisher { "publisher" } else { "consumer" };
         let fault = faults.last().map(|fault| fault.action.fault);
@@ -335,10 +341,10 @@ impl SituationPlanner<'_> {
             group: name.clone(),
             row,
             subject: role.to_owned(),
-            label: situation.name(),
+            fault: PointFault::Situation(situation),
             rank: rank(situation),
             round: Round::Typical,
-            situation: Some(situation),
+            request: None,
             follow_up: None,
             site: Some(EventSite { trigger, route: class.route.clone(), fault, is_common: false }),
         })
@@ -361,7 +367,6 @@ fn rank(situation: Situation) -> usize {
 
 impl Point {
     /// Returns the points that are planned from this one's run, which has passed. Its fault began at `began_ns`.
-    #[doc(hidden)]
     pub fn follow_ups(&self, run: Observed<'_>, began_ns: u64) -> Vec<Self> {
         match &self.follow_up {
             None => Vec::new(),
@@ -377,7 +382,7 @@ impl Point {
 
     /// Returns whether the point crashes a process after an ack whose tag may be that of an earlier channel.
     pub(super) fn tests_stale_tag(&self) -> bool {
-        self.situation == Some(Situation::SlowJob) && self.round == Round::FollowUp
+        self.situation() == Some(Situation::SlowJob) && self.round == Round::FollowUp
     }
 
     /// Cuts the reconnect at the first and at the last frame of each name.
@@ -394,7 +399,11 @@ impl Point {
             let nth = own[..=position].iter().filter(|frame| frame.name == name).count() as u64;
             let process = Some(self.group.clone());
             let trigger = FrameTrigger { moment: Moment::Before, nth, process, name: Some(name.to_owned()) };
-            self.followed_by(&trigger.to_toml(), Reset, &format!("again as it reconnects, just before {name}"))
+            self.followed_by(
+                ApplicationTrigger::Frame(trigger),
+                Reset,
+                &format!("again as it reconnects, just before {name}"),
+            )
         };
         chosen.into_iter().map(cut).collect()
     }
@@ -407,7 +416,11 @@ impl Point {
         let moment = if kind == Published { Moment::Before } else { Moment::After };
         let mut trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(kind, earlier as u64 + 1) };
         trigger.filter.process = Some(self.group.clone());
-        Some(self.followed_by(&trigger.to_toml(), Reset, &format!("again at the next {}", kind.noun())))
+        Some(self.followed_by(
+            ApplicationTrigger::Message(trigger),
+            Reset,
+            &format!("again at the next {}", kind.noun()),
+        ))
     }
 
     fn crashes_after_stale_acks(&self, Observed { events, traffic, .. }: Observed<'_>) -> Vec<Self> {
@@ -418,15 +431,19 @@ impl Point {
         let crash = |nth: usize| {
             let mut trigger = ProtocolTrigger::after(Acked, nth as u64);
             trigger.filter.process = Some(self.group.clone());
-            self.followed_by(&trigger.to_toml(), Kill, &format!("{} crashes just after a later ack", self.group))
+            self.followed_by(
+                ApplicationTrigger::Message(trigger),
+                Kill,
+                &format!("{} crashes just after a later ack", self.group),
+            )
         };
         numbers.into_iter().filter(|nth| *nth > 0).take(STALE_ACKS_MAX).map(crash).collect()
     }
 
-    /// Returns this point with one more step. `start` has its start condition.
-    fn followed_by(&self, start: &str, fault: ProcessFault, what: &str) -> Self {
+    /// Returns this point with one more step.
+    fn followed_by(&self, trigger: ApplicationTrigger, fault: ProcessFault, what: &str) -> Self {
         let mut point = Self { round: Round::FollowUp, follow_up: None, ..self.clone() };
-        point.steps.push(format!("{{ {start}, {} }}", ProcessAction::new(fault, &self.group).to_toml()));
+        point.steps.push(AimedStep::new(trigger, ProcessAction::new(fault, &self.group)));
         point.condition += &format!(", and {what}");
         point.site.iter_mut().for_each(|site| site.fault = Some(fault));
         point

@@ -6,12 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::{application::Application, findings::EFFECTS};
-use ferret_reports::{ExplorationRecord, ExplorationWarning, InvariantResult, RunRecord, Verdict};
+use ferret_record::{InvariantResult, RunRecord};
+use ferret_reports::{ExplorationRecord, ExplorationWarning, Verdict};
 
-use super::{
-    Point,
-    causes::{summary, wording},
-};
+use super::point::Point;
 
 /// Returns the warnings of `baseline`, which is the run without faults, and then those that the faults of `runs` added.
 pub fn warnings<'a>(
@@ -27,11 +25,11 @@ pub fn warnings<'a>(
     }
     let mut runs: Vec<_> = runs.enumerate().collect();
     // A run that passes is the better example, because no failure distracts from its warning.
-    runs.sort_by_key(|(_, (point, run))| (run.verdict != Verdict::Pass, point.complexity()));
+    runs.sort_by_key(|(_, (point, run))| (run.verdict() != Verdict::Pass, point.complexity()));
     let mut positions = BTreeMap::new();
     for (index, (point, run)) in runs {
         // The cause of a failed run already quotes its repeated or missing write.
-        for result in run.warnings().filter(|result| run.verdict == Verdict::Pass || result.name != EFFECTS) {
+        for result in run.warnings().filter(|result| run.verdict() == Verdict::Pass || result.name != EFFECTS) {
             let signature = Signature::of(result, application);
             if baseline.warnings().any(|known| !signature.is_worse(result, known, application)) {
                 continue;
@@ -52,7 +50,7 @@ pub fn warnings<'a>(
 /// faults, and then the run of each point.
 pub fn warning_examples(record: &ExplorationRecord, runs: &[RunRecord]) -> Vec<RunRecord> {
     let example = |warning: &ExplorationWarning| {
-        let mut run = runs.get(warning.points.first()? + 1).filter(|run| run.verdict == Verdict::Pass)?.clone();
+        let mut run = runs.get(warning.points.first()? + 1).filter(|run| run.verdict() == Verdict::Pass)?.clone();
         run.invariants.retain(|result| result.name == warning.name);
         Some(run)
     };
@@ -62,8 +60,9 @@ pub fn warning_examples(record: &ExplorationRecord, runs: &[RunRecord]) -> Vec<R
 fn describe(condition: &str, result: &InvariantResult, run: &RunRecord) -> ExplorationWarning {
     let mut warning = ExplorationWarning::default();
     warning.name.clone_from(&result.name);
-    warning.sentence = format!("{condition}, {}.", summary(result));
-    warning.explanation = result.explanation.clone().unwrap_or_default();
+    warning.sentence = format!("{condition}, {}.", result.summary());
+    warning.explanation = result.details().unwrap_or_default().to_string();
+    warning.remedy = result.finding.advice.as_ref().map(|advice| advice.remedy.text().to_owned());
     warning.reproduce.clone_from(&run.replay);
     warning
 }
@@ -72,24 +71,19 @@ fn describe(condition: &str, result: &InvariantResult, run: &RunRecord) -> Explo
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Signature<'a> {
     name: &'a str,
-    words: BTreeSet<String>,
+    kind: &'a str,
     /// The groups of the processes that the warning names.
     processes: BTreeSet<&'a str>,
 }
 
 impl<'a> Signature<'a> {
     fn of(result: &'a InvariantResult, application: &'a Application) -> Self {
-        let lost = result.lost.as_deref().unwrap_or_default();
-        // The later lines of an explanation are the output of a process.
-        let explanation = result.explanation.iter().filter_map(|text| text.lines().next());
-        let texts = explanation.chain([lost]).chain(result.witness.iter().map(|event| event.who.as_str()));
-        let named: BTreeSet<&str> =
-            texts.flat_map(str::split_whitespace).map(|word| word.trim_end_matches([',', '.', ':', ';'])).collect();
+        let named = &result.finding.subjects.clients;
         let groups = application.processes.iter();
         let processes = groups.filter(|group| group.instances().iter().any(|name| named.contains(name.as_str())));
         Self {
             name: &result.name,
-            words: wording(lost),
+            kind: &result.finding.kind,
             processes: processes.map(|group| group.name.as_str()).collect(),
         }
     }
@@ -97,7 +91,7 @@ impl<'a> Signature<'a> {
     /// Returns whether `result`, which has this signature, says more than the warning `known`.
     fn is_worse(&self, result: &InvariantResult, known: &InvariantResult, application: &Application) -> bool {
         let other = Signature::of(known, application);
-        let is_same_kind = self.name == other.name && self.words == other.words;
+        let is_same_kind = self.name == other.name && self.kind == other.kind;
         // A retry adds a message. A warning about every message then has one more case, and is no worse.
         let more_checked = result.checked.saturating_sub(known.checked);
         let has_more_cases = cases(result).saturating_sub(cases(known)) > more_checked;
@@ -107,8 +101,6 @@ impl<'a> Signature<'a> {
     }
 }
 
-/// Returns the first number of a summary such as "1,200 messages were discarded", or else 1.
 fn cases(result: &InvariantResult) -> u64 {
-    let mut words = result.lost.iter().flat_map(|lost| lost.split_whitespace());
-    words.find_map(|word| word.replace(',', "").parse().ok()).unwrap_or(1)
+    result.finding.cases.max(1)
 }

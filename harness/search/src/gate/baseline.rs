@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_reports::{Quantiles, RunRecord};
+use ferret_record::RunRecord;
+use ferret_reports::Quantiles;
 use serde::{Deserialize, Serialize};
 
 pub use crate::compat::gate_baseline::*;
@@ -117,12 +118,6 @@ impl BaselineRun {
 }
 
 impl Baseline {
-    pub fn of(build: &str, records: &[RunRecord]) -> Self {
-        let mut runs: Vec<BaselineRun> = records.iter().map(BaselineRun::of).collect();
-        runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
-        Self { version: BASELINE_VERSION, build: build.to_owned(), runs }
-    }
-
     /// Returns whether `text` has the structure of a baseline, even if it is outdated or fails validation.
     pub fn is_baseline(text: &str) -> bool {
         serde_json::from_str::<Self>(text).is_ok()

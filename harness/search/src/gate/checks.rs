@@ -1,12 +1,11 @@
 //! Evaluates runs against a policy. Each requirement becomes one check, and the worst check is the gate's verdict.
 
-use std::collections::BTreeSet;
-
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use ferret_engine::{Measured, measured};
 use ferret_model::{KnownBug, Limit, Metric, Sometimes, Threshold};
-use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, RunRecord, Stopped, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict};
 use warren_platform::Sabotage;
 
 use super::{
@@ -14,8 +13,7 @@ use super::{
     comparison::{Comparison, pluralize},
     edits::Edits,
     policy::{Planted, WithLine},
-    unit,
-    unit::Unit,
+    units::{Unit, check_units},
 };
 use crate::hunt::Detection;
 
@@ -61,7 +59,7 @@ pub fn judge(
     edits: Option<&Edits>,
 ) -> GateRecord {
     let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
-    checks.extend(unit::checks(units));
+    checks.extend(check_units(units));
     checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, records)));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
@@ -105,7 +103,7 @@ pub fn edited_since(paths: &[String]) -> String {
 /// Checks that every planned run exists and passes.
 fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     let Evidence { records, planned, edited, .. } = evidence;
-    let passed = records.iter().filter(|record| record.verdict == Verdict::Pass).count();
+    let passed = records.iter().filter(|record| record.verdict() == Verdict::Pass).count();
     let mut finding = format!("{passed} of {planned} runs pass");
     if records.len() < *planned {
         let missing = planned - records.len();
@@ -114,9 +112,9 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     if !edited.is_empty() {
         finding += &format!(": {}, run them again", edited_since(edited));
     }
-    let failed = records.iter().filter(|record| record.verdict != Verdict::Pass);
+    let failed = records.iter().filter(|record| record.verdict() != Verdict::Pass);
     // Select the first run with the worst verdict.
-    let worst = failed.rev().max_by_key(|record| record.verdict);
+    let worst = failed.rev().max_by_key(|record| record.verdict());
     finding.extend(worst.map(describe_failure));
     GateCheck {
         name: "runs".to_owned(),
@@ -129,7 +127,7 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
 
 /// Names a known bug that occurred in passing runs, so that a passing gate does not hide it.
 fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[RunRecord]) -> Option<GateCheck> {
-    let has_bug = |run: &&RunRecord| run.verdict == Verdict::Pass && run.warnings().any(|it| it.name == bug.name());
+    let has_bug = |run: &&RunRecord| run.verdict() == Verdict::Pass && run.warnings().any(|it| it.name == bug.name());
     let runs: Vec<&RunRecord> = records.iter().filter(has_bug).collect();
     let first = runs.first()?;
 
@@ -154,20 +152,21 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[RunRecord]) -> Op
 
 /// Names a failed run and its first reason, as a suffix for a finding.
 pub(super) fn describe_failure(run: &RunRecord) -> String {
-    let reason = run.reasons.first().and_then(|reason| reason.lines().next()).unwrap_or("no reason was given");
+    let reason = run.first_reason().unwrap_or_default();
+    let reason = reason.lines().next().unwrap_or("no reason was given");
     format!("; {} seed {}: {reason}", run.scenario.name, run.seed)
 }
 
 /// Checks that the extra runs for the baseline comparison also pass. Returns `None` if there are none.
 fn check_extra_runs(more: &[RunRecord], line: u32) -> Option<GateCheck> {
-    let passed = more.iter().filter(|record| record.verdict == Verdict::Pass).count();
-    let worst = more.iter().rev().max_by_key(|record| record.verdict)?;
+    let passed = more.iter().filter(|record| record.verdict() == Verdict::Pass).count();
+    let worst = more.iter().rev().max_by_key(|record| record.verdict())?;
     let mut finding = format!("{passed} of {} more runs pass, made to distinguish a change from chance", more.len());
-    if worst.verdict != Verdict::Pass {
+    if worst.verdict() != Verdict::Pass {
         finding += &describe_failure(worst);
     }
-    let replay = (worst.verdict != Verdict::Pass).then(|| worst.replay.clone());
-    Some(GateCheck { name: "more seeds".to_owned(), verdict: worst.verdict, finding, line, replay })
+    let replay = (worst.verdict() != Verdict::Pass).then(|| worst.replay.clone());
+    Some(GateCheck { name: "more seeds".to_owned(), verdict: worst.verdict(), finding, line, replay })
 }
 
 /// Checks that at least one run detected the bug planted with `--sabotage`, which proves that the gate can fail.

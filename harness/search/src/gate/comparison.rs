@@ -6,13 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_reports::{MetricMove, RunRecord, Verdict};
+use ferret_reports::{MetricMove, Verdict};
 
 use super::{
     baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance},
     rank_sum::{min_p_value, p_value_greater},
 };
-#[doc(hidden)]
 pub use crate::compat::gate_comparison::*;
 use crate::results::text_hash;
 
@@ -112,12 +111,6 @@ pub(super) fn summarize_names(names: &[String]) -> Option<String> {
     Some(if rest.is_empty() { first.clone() } else { format!("{first} (and {} more)", rest.len()) })
 }
 
-/// Compares the metrics of `records` with the baseline.
-pub fn compare(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
-    let known = KnownTexts::of(baseline);
-    compare_runs(baseline, &records.iter().map(|record| known.measured(record)).collect::<Vec<_>>(), tolerance)
-}
-
 /// The scenarios of a baseline, by name and hash of their texts.
 pub struct KnownTexts<'a>(BTreeSet<(&'a str, &'a str)>);
 
@@ -135,12 +128,6 @@ impl<'a> KnownTexts<'a> {
         // Older versions hashed the text without normalising CRLF line endings.
         let windows = text_hash(&text.replace('\n', "\r\n"));
         if self.0.contains(&(scenario, windows.as_str())) { windows } else { hash }
-    }
-
-    /// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
-    pub fn measured(&self, record: &RunRecord) -> BaselineRun {
-        let text_hash = self.hash(&record.scenario.name, &record.scenario.text);
-        BaselineRun { text_hash, ..BaselineRun::of(record) }
     }
 }
 

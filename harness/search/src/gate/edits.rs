@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 
 use super::{
     Baseline,
@@ -19,7 +19,7 @@ pub struct Edits {
 impl Edits {
     /// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts. A name
     /// with several unmatched texts is left alone, because it is not known which of them belong together.
-    pub fn resolve(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
+    pub(super) fn find(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
         let known = KnownTexts::of(baseline);
         let key = |record: &RunRecord| (name_of(record), known.hash(&record.scenario.name, &record.scenario.text));
         let now: BTreeSet<_> = records.iter().map(key).collect();

@@ -14,14 +14,15 @@ pub mod edits;
 pub mod entry;
 mod file;
 
+pub(crate) mod measure;
 pub mod policy;
 mod rank_sum;
-pub mod unit;
+pub(crate) mod units;
 
 pub use baseline::{Baseline, Tolerance};
 pub use policy::Policy;
 
-pub use crate::compat::judge;
+pub use crate::compat::{judge, unit};
 
 /// The JSON schema of policy files.
 pub fn schema() -> schemars::Schema {

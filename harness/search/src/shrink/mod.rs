@@ -13,7 +13,7 @@
 //! This module uses no threads, clocks or files. [`Trials`] runs the proposals in parallel and enforces the time limit.
 
 pub(crate) mod few_runs;
-mod goal;
+pub(crate) mod goal;
 mod passes;
 pub(crate) mod shrinker;
 mod simplify;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ferret_events::{EventKind, History, Nanos};
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunRecord};
 
 use super::{Goal, Size, passes, simplify, topology};
 
@@ -24,24 +24,20 @@ pub struct ShrinkHints {
     pub told_until: Option<Duration>,
 }
 
-impl ShrinkHints {
-    #[doc(hidden)]
-    pub fn from_history(goal: Goal, record: &RunRecord, history: &History) -> Self {
-        let first = |wanted: fn(&EventKind) -> bool| {
-            history.events.iter().find(|event| wanted(&event.kind)).map(|event| event.at)
-        };
-        let began = first(|kind| matches!(kind, EventKind::Publish { .. })).unwrap_or_default();
-        let stopped = first(|kind| matches!(kind, EventKind::LoadStopped)).unwrap_or(Nanos(u64::MAX));
-        let result = record.invariants.iter().find(|result| result.name == goal.name());
-        let witness_events = result.into_iter().flat_map(InvariantResult::deeds);
-        let last = witness_events.map(|event| event.at_ns).filter(|at| *at < stopped.0).max();
-        Self { told_until: last.map(|at| Duration::from_nanos(at.saturating_sub(began.0))) }
-    }
+pub fn shrink_hints(goal: Goal, record: &RunRecord, history: &History) -> ShrinkHints {
+    let first =
+        |wanted: fn(&EventKind) -> bool| history.events.iter().find(|event| wanted(&event.kind)).map(|event| event.at);
+    let began = first(|kind| matches!(kind, EventKind::Publish { .. })).unwrap_or_default();
+    let stopped = first(|kind| matches!(kind, EventKind::LoadStopped)).unwrap_or(Nanos(u64::MAX));
+    let result = record.invariants.iter().find(|result| result.name == goal.name());
+    let witness_events = result.into_iter().flat_map(InvariantResult::deeds);
+    let last = witness_events.map(|event| event.at_ns).filter(|at| *at < stopped.0).max();
+    ShrinkHints { told_until: last.map(|at| Duration::from_nanos(at.saturating_sub(began.0))) }
 }
 
 impl Reproduction {
     pub fn size(&self) -> Size {
-        Size::measure(&self.scenario, &self.record)
+        Size::of_run(&self.scenario, &self.record)
     }
 
     pub(super) fn seed(&self) -> u64 {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ferret_model::{Action, Scenario};
-use ferret_reports::{RunRecord, grouped};
+use ferret_record::RunRecord;
+use ferret_reports::grouped;
 
 /// The size of a scenario. Sizes are compared field by field, in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +25,7 @@ pub struct Size {
 }
 
 impl Size {
-    #[doc(hidden)]
-    pub fn measure(scenario: &Scenario, record: &RunRecord) -> Self {
+    pub(crate) fn of_run(scenario: &Scenario, record: &RunRecord) -> Self {
         let publishers = scenario.publishers.iter().map(|group| group.count);
         let consumers = scenario.consumers.iter().map(|group| group.count);
         let getters = scenario.getters.iter().map(|group| group.count);

@@ -3,7 +3,8 @@
 use ferret_check::Invariant;
 use ferret_engine::blank_record;
 use ferret_model::{Action, ClientFault, Scenario, Target};
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
+use ferret_record::{InvariantResult, RunRecord};
+use ferret_reports::InvariantVerdict;
 
 use super::{
     shrinker::{Reproduction, Trials, shrink},
@@ -76,7 +77,7 @@ impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
         }
         let mut record: RunRecord =
             blank_record(scenario, scenario.run.seeds.from, &ferret_engine::RunOptions::default());
-        record.verdict = Verdict::Violated;
+        record.reasons.push(ferret_record::Reason::Violated { invariant: "durability".to_owned() });
         record.messages.published = messages;
         record.virtual_seconds = seconds + scenario.run.liveness.as_secs_f64();
         record.invariants.push(InvariantResult {
@@ -88,6 +89,7 @@ impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
             unit: String::new(),
             lost: None,
             explanation: None,
+            finding: Default::default(),
             witness: Vec::new(),
         });
         Some(Reproduction { scenario: scenario.clone(), record, sights: ShrinkHints::default() })

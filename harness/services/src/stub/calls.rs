@@ -9,15 +9,10 @@ use std::{
     path::Path,
 };
 
+use ferret_text::internal::secret_names::is_surely_secret_header;
 use serde_json::{Value, json};
 
 use super::Request;
-
-/// Returns whether a header with this name has a credential. Such a header is not recorded.
-pub fn is_secret_header(name: &str) -> bool {
-    let name = name.to_ascii_lowercase().replace('_', "-");
-    ["auth", "cookie", "token", "secret", "password", "api-key", "apikey"].iter().any(|word| name.contains(word))
-}
 
 pub(super) struct CallLog {
     file: File,
@@ -49,7 +44,7 @@ impl CallLog {
         let mut headers: BTreeMap<String, String> = BTreeMap::new();
         for (name, value) in &request.headers {
             let name = name.to_ascii_lowercase();
-            if !is_secret_header(&name) {
+            if !is_surely_secret_header(&name) {
                 headers.entry(name).and_modify(|all| *all += &format!(", {value}")).or_insert_with(|| value.clone());
             }
         }

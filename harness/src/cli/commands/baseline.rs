@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
 use ferret_search::{
-    gate::{Baseline, Tolerance, comparison, edits::Edits},
-    internal::parse_percent,
+    gate::{Baseline, Tolerance},
+    internal::{baseline_of, compare_with_baseline, parse_percent, resolve_edits},
 };
 
 use crate::cli::{
@@ -83,8 +83,8 @@ enum Action {
 
 pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> CommandResult {
     let (Action::Save { run, .. } | Action::Compare { run, .. }) = &args.action;
-    let StoredRuns { sweep, records, units, .. } = stored_runs::read(run)?;
-    stored_runs::check_no_overrides(run, &sweep)?;
+    let StoredRuns { sweep, records, units, options, .. } = stored_runs::read(run)?;
+    stored_runs::check_no_overrides(run, &options)?;
     if let Some(slice) = sweep.slice {
         return Err(StoredRunsError::Unmerged { folder: run.clone(), slice }.into());
     }
@@ -103,7 +103,7 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
                 return Err(StoredRunsError::StoppedEarly(run.clone()).into());
             }
             check_overwrite(file, "baseline", Baseline::is_baseline)?;
-            let saved = Baseline::of(&sweep.build, &records);
+            let saved = baseline_of(&sweep.build, &records);
             write_file(file, saved.render())?;
             writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
             Ok(Exit::Pass)
@@ -111,8 +111,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
         Action::Compare { file, tolerance, compare_edited, .. } => {
             let mut saved = read_baseline(file, ErrorOutput::PLAIN, streams)?;
             let tolerance = Tolerance { usual: *tolerance, ..Tolerance::default() };
-            let edits = Edits::resolve(&mut saved, &records, *compare_edited);
-            let comparison = comparison::compare(&saved, &records, &tolerance);
+            let edits = resolve_edits(&mut saved, &records, *compare_edited);
+            let comparison = compare_with_baseline(&saved, &records, &tolerance);
             write!(streams.out, "{}", table::format_changes(&comparison.moves, streams.out_style))?;
             writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), edits.finding(&comparison))?;
             Ok(comparison.verdict().into())

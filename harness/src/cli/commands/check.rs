@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use ferret_app::internal::check_programs;
+use ferret_app::internal::program_problems;
 use ferret_bridge::internal::{SupportError, left_out};
 use ferret_model::{Scenario, findings::Severity};
 use ferret_search::gate;
@@ -101,12 +101,8 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
             )?;
         }
         // The scenario may be meant for another machine, so it is still valid.
-        let can_run = match scenario.uses_rabbitmq() {
-            true => args.broker.prepare(&mut scenario.clone(), simulate),
-            false => check_programs(scenario).map_err(|error| Refusal::from(SupportError::from(error))),
-        };
-        if let Err(why) = can_run {
-            writeln!(streams.out, "    warning: {}", visible::escape_line(&why.to_string()))?;
+        for why in obstacles(scenario, args, simulate) {
+            writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
         }
         write!(streams.out, "{risks}")?;
         for entry in left_out(scenario) {
@@ -118,6 +114,21 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
     }
     report_invalid(&selection, streams)?;
     Ok(if valid && selection.is_valid() { exit } else { Exit::InvalidInput })
+}
+
+/// Lists the reasons why this machine cannot run the scenario.
+fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &impl Simulate) -> Vec<String> {
+    let refusals = program_problems(scenario).into_iter().map(|problem| Refusal::from(SupportError::from(problem)));
+    let mut obstacles: Vec<String> = refusals.map(|refusal| refusal.to_string()).collect();
+
+    // The check for RabbitMQ also reports the first missing program.
+    if scenario.uses_rabbitmq()
+        && let Err(refusal) = args.broker.prepare(&mut scenario.clone(), simulate)
+        && !obstacles.contains(&refusal.to_string())
+    {
+        obstacles.push(refusal.to_string());
+    }
+    obstacles
 }
 
 /// Recognizes a policy by its name, or by a key that no scenario has.

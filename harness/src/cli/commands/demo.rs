@@ -17,7 +17,8 @@ use std::{
 };
 
 use clap::Args;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use warren::platform::Sabotage;
 use warren_types::text::quoted;
 
@@ -32,12 +33,7 @@ use crate::cli::{
         writing::write_file,
     },
     runner::interrupt::Interrupt,
-    terminal::{
-        escape::Shown,
-        outcome::{failure, run_line},
-        streams::Streams,
-        style::wrapped,
-    },
+    terminal::{escape::Shown, failure::failure, outcome::run_line, streams::Streams, style::wrapped},
 };
 
 const EXAMPLES: &str = "\
@@ -200,8 +196,8 @@ impl Demo<'_, '_> {
         writeln!(self.streams.out)?;
         for record in read_records(&found)? {
             writeln!(self.streams.out, "{}", run_line(&record, 0, style))?;
-            if record.verdict != Verdict::Pass {
-                write!(self.streams.out, "{}", failure(&record, style))?;
+            if record.verdict() != Verdict::Pass {
+                write!(self.streams.out, "{}", failure(&record, "", false, style))?;
                 return Ok(record.seed.to_string());
             }
         }

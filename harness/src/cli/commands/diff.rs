@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use ferret_events::History;
 use ferret_explain::internal::Narrator;
-use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
+use ferret_record::RunRecord;
+use ferret_reports::{Difference, Divergence, Quantiles, ThresholdResult, WitnessEvent, grouped};
 
 use crate::cli::{
     error::CommandResult,
@@ -89,7 +90,7 @@ fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> St
             record.scenario.name,
             record.seed,
             record.broker.clone().unwrap_or_else(|| format!("trace {}{rabbitmq}", record.trace_hash)),
-            verdict_name(record.verdict),
+            verdict_name(record.verdict()),
             record.sabotage.as_ref().map(|bug| format!("  (planted: {bug})")).unwrap_or_default(),
         )
     };
@@ -143,7 +144,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
             rows.push([name.to_owned(), one, other]);
         }
     };
-    row("verdict", verdict_name(first.verdict), verdict_name(second.verdict));
+    row("verdict", verdict_name(first.verdict()), verdict_name(second.verdict()));
     let verdict_of = |record: &RunRecord, name: &str| {
         let result = record.invariants.iter().find(|result| result.name == name);
         result.map_or("-", |result| result.word()).to_owned()
@@ -226,7 +227,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     }
     for (number, (one, other)) in first.faults.iter().zip(&second.faults).enumerate() {
         row(&format!("fault {}", number + 1), one.description.clone(), other.description.clone());
-        row(&format!("fault {} did", number + 1), one.effect.clone(), other.effect.clone());
+        row(&format!("fault {} did", number + 1), one.effect_text(), other.effect_text());
     }
     if first.faults.len() != second.faults.len() {
         row("faults", first.faults.len().to_string(), second.faults.len().to_string());

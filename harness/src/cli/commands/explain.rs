@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferret_events::Nanos;
-use ferret_explain::{Lifecycle, Replica, Story, internal::Narrator};
+use ferret_explain::{
+    Lifecycle, Replica,
+    internal::{Narrator, Story},
+};
 use ferret_reports::internal::NodeLine;
 
 use crate::cli::{

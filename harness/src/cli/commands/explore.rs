@@ -16,8 +16,9 @@ use ferret_live::{
     internal::{check_api, unsupported},
 };
 use ferret_model::Scenario;
-use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
-use ferret_search::results;
+use ferret_record::RunRecord;
+use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
+use ferret_search::{internal::results_hash, results};
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -35,6 +36,7 @@ use crate::cli::{
         build_id,
         layout::REPORT_FILE,
         paths::Selection,
+        sweep_options::SweepOptions,
     },
     runner::{
         broker::{self, BrokerName, BrokerOption},
@@ -51,6 +53,7 @@ use crate::cli::{
         assertions,
         escape::CLEAR_LINE,
         exploration::exploration,
+        failure::failure,
         invalid::{pluralize, require_valid},
         outcome,
         run_object::run_object,
@@ -72,7 +75,7 @@ Examples:
   ferret explore shop.toml --broker rabbitmq --virtual
       Uses it in virtual time, so that every run can be replayed.
 
-Each run is saved with a scenario that repeats it. The matrix is also in exploration.json.
+Each run is saved with a scenario that repeats it. The matrix is in the report and in exploration.json.
 
 Exit codes: as in `ferret run`. If the budget is spent before a failure is found: 5.";
 
@@ -119,6 +122,9 @@ pub(crate) struct ExploreArgs {
     /// The number of parallel runs. Use 1 if the runs share a port, a file or a database
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+    /// Also print the matrix, every warning and all that was not tested
+    #[arg(long, short)]
+    verbose: bool,
     /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     pub(crate) message_format: MessageFormat,
@@ -162,7 +168,8 @@ pub(crate) fn explore(
     let broker_options = &args.broker_options();
     let explorer = Explorer { scenario, name, seed, depth, backend, broker_options, trials };
 
-    let mut progress = Progress { format, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
+    let mut progress =
+        Progress { format, verbose: args.verbose, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
     // A closed stream is reported when the result is printed.
     let result = explorer.run(|run, folder, planned| _ = progress.show(run, folder, planned, streams));
     if streams.progress {
@@ -170,10 +177,11 @@ pub(crate) fn explore(
     }
     let Exploration { record, runs, verdict } = result?;
     let sweep = sweep_record(&runs, verdict);
+    artifacts.set_options(SweepOptions::of_command("explore"));
     artifacts.write_sweep(&sweep);
     artifacts.write_summary(&runs, &sweep, &SkippedRuns::default(), Summary::Exploration(&record));
     if format == MessageFormat::Human {
-        write!(streams.out, "{}", exploration(&record, streams.out_style))?;
+        write!(streams.out, "{}", exploration(&record, args.verbose, streams.out_style))?;
         write!(streams.out, "{}", assertions::reached(&Vec::from_iter(&runs), "", streams.out_style))?;
         let counts = record.counts();
         let points = pluralize(counts.tested() as u64, "point");
@@ -256,6 +264,7 @@ impl ExploreArgs {
 
 struct Progress<'a> {
     format: MessageFormat,
+    verbose: bool,
     finished: usize,
     failed: &'a AtomicUsize,
     ticker: Ticker,
@@ -268,13 +277,13 @@ impl Progress<'_> {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
         } else if self.finished == 0 {
             let place = run.broker_label().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
-            let verdict = outcome::verdict_name(run.verdict);
+            let verdict = outcome::verdict_name(run.verdict());
             let messages = pluralize(run.messages.published, "message");
             writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
-            write!(streams.out, "{}{}", outcome::failure(run, style), outcome::warnings([run], false, style))?;
+            write!(streams.out, "{}", failure(run, "", self.verbose, style))?;
         }
         streams.out.flush()?;
-        let has_failed = self.finished > 0 && !matches!(run.verdict, Verdict::Pass | Verdict::Incomplete);
+        let has_failed = self.finished > 0 && !matches!(run.verdict(), Verdict::Pass | Verdict::Incomplete);
         self.failed.fetch_add(usize::from(has_failed), Relaxed);
         let line =
             format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
@@ -303,7 +312,7 @@ fn sweep_record(runs: &[RunRecord], verdict: Verdict) -> SweepRecord {
         request: "explore".to_owned(),
         scenarios: runs.iter().map(entry).collect(),
         runs: sweep::run_entries(runs, &plan, &folders),
-        results_hash: results::results_hash(runs),
+        results_hash: results_hash(runs),
         plan,
         open: false,
         slice: None,

@@ -3,6 +3,7 @@
 
 use clap::Args;
 use ferret_model::{TRIGGER_EVENTS, application::ProcessFault, schema};
+use ferret_record::PointFault;
 use ferret_run::faults::{CATALOGUE, CatalogueEntry, TRIGGERS};
 use serde_json::Value;
 
@@ -56,6 +57,16 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> CommandResult {
         "  {:<16} like `after`, but the event's frames wait for the fault\n      {example}",
         "before"
     )?;
+
+    writeln!(streams.out, "\ncolumns of an exploration (JSON, JUnit and the names of folders use the alias)")?;
+    for fault in PointFault::all() {
+        let mut description = fault.description().to_owned();
+        if fault.alias() != fault.name() {
+            description = format!("(alias: {}) {description}", fault.alias());
+        }
+        writeln!(streams.out, "{}", wrapped(&format!("  {:<16} ", fault.name()), &description, width))?;
+    }
+
     writeln!(streams.out, "\nin any step")?;
     for key in COMMON_STEP_KEYS {
         let description = fields.describe_key(key);

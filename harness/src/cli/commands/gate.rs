@@ -19,16 +19,11 @@ use std::{
 use clap::{Args, ValueEnum};
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
 use ferret_search::{
-    gate::{
-        Baseline, Policy, comparison,
-        comparison::Comparison,
-        edits::Edits,
-        judge::{Evidence, PlantedBugResult},
-        unit::Unit,
-    },
-    internal::{ParsedPolicy, seed_range},
+    gate::{Baseline, Policy, comparison::Comparison, judge::PlantedBugResult},
+    internal::{Evidence, ParsedPolicy, Unit, compare_with_baseline, resolve_edits, seed_range},
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -293,7 +288,9 @@ pub(crate) fn gate<S: Simulate>(
             if let Some(note) = existing::unknown_code_note(&earlier, from, &selection.scenarios, &tasks) {
                 writeln!(streams.err, "{note}")?;
             }
-            import_units(&tasks, &mut units, &earlier, from, &artifacts);
+            for note in import_units(&tasks, &mut units, &earlier, from, &artifacts) {
+                writeln!(streams.err, "{note}")?;
+            }
             import_runs(&sweep, earlier, from, &artifacts)
         }
         None => {
@@ -353,7 +350,7 @@ pub(crate) fn gate<S: Simulate>(
     let is_comparable = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
     let more = (is_comparable && can_change_verdict).then_some(&more);
-    let edits = baseline.as_mut().map(|baseline| Edits::resolve(baseline, &sweep_result.records, args.compare_edited));
+    let edits = baseline.as_mut().map(|baseline| resolve_edits(baseline, &sweep_result.records, args.compare_edited));
     let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
     let (comparison, more) = extended.map(|extended| (extended.comparison, extended.records)).unzip();
     let more = more.unwrap_or_default();
@@ -422,7 +419,9 @@ fn compare<S: Simulate>(
     let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
     match more {
         Some(more) => more.compare_until_decided(baseline, records, &tolerance),
-        None => FinalComparison { comparison: comparison::compare(baseline, records, &tolerance), records: Vec::new() },
+        None => {
+            FinalComparison { comparison: compare_with_baseline(baseline, records, &tolerance), records: Vec::new() }
+        }
     }
 }
 

@@ -9,11 +9,6 @@ use std::{
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
-    sync::{
-        atomic::{AtomicUsize, Ordering},
-        mpsc,
-    },
-    thread,
     time::Duration,
 };
 
@@ -22,7 +17,8 @@ use ferret_model::Scenario;
 use ferret_reports::PlannedRun;
 use ferret_search::{
     hunt,
-    hunt::{ControlSummary, HuntResult, Limits, Run},
+    hunt::{ControlSummary, HuntResult, Limits},
+    internal::{Run, control},
     plan::{Order, Seeds, plan},
 };
 use serde_json::json;
@@ -43,6 +39,7 @@ use crate::cli::{
         pool,
         simulate::{RunRequest, Simulate},
         trial_runner::PanicSilencer,
+        workers::{Event, Workers},
     },
     terminal::{
         escape::{CLEAR_LINE, Shown},
@@ -285,24 +282,14 @@ impl<S: Simulate> HuntState<'_, S> {
         workers: usize,
         mut on_result: impl FnMut(HuntResult, usize) -> io::Result<()>,
     ) -> io::Result<()> {
-        let next = AtomicUsize::new(0);
-        let (sender, receiver) = mpsc::channel();
-        thread::scope(|scope| {
-            for _ in 0..workers.min(tasks.len()) {
-                let sender = sender.clone();
-                let next = &next;
-                scope.spawn(move || {
-                    while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed))
-                        && let Some(hunted) = self.run_task(*task)
-                    {
-                        // The results are no longer read after an output error.
-                        let _ = sender.send(hunted);
-                    }
-                });
-            }
-            drop(sender);
-            for (done, hunted) in receiver.iter().enumerate() {
-                on_result(hunted, done + 1).inspect_err(|_| self.interrupt.ask())?;
+        let work = |task| self.run_task(task);
+        Workers::new(workers, tasks.len()).run(work, |queue| {
+            let mut done = 0;
+            while let Some(event) = queue.next(|index| (!self.interrupt.asked()).then_some(tasks[index])) {
+                if let Event::Finished { result: Some(hunted), .. } = event {
+                    done += 1;
+                    on_result(hunted, done).inspect_err(|_| self.interrupt.ask())?;
+                }
             }
             Ok(())
         })
@@ -311,8 +298,10 @@ impl<S: Simulate> HuntState<'_, S> {
     /// Runs one task. Returns `None` if the user interrupted the hunt.
     fn run_task(&self, task: Task) -> Option<HuntResult> {
         let hunted = match task {
-            Task::Bug(bug) => hunt::hunt_named(bug.name(), self.limits, |seed| self.simulate(Some(bug), seed)),
-            Task::Control(seed) => hunt::control(&self.simulate(None, seed)?),
+            Task::Bug(bug) => {
+                ferret_search::internal::hunt(bug.name(), self.limits, |seed| self.simulate(Some(bug), seed))
+            }
+            Task::Control(seed) => control(&self.simulate(None, seed)?),
         };
         (!self.interrupt.asked()).then_some(hunted)
     }

@@ -12,9 +12,12 @@ use std::{collections::BTreeSet, io, path::Path};
 
 use ferret_live::App;
 use ferret_model::Scenario;
-use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
-use ferret_search::results;
+use ferret_record::RunRecord;
+use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
+use ferret_search::internal::results_hash;
 use warren_types::text::quoted;
+
+use crate::cli::terminal::failure::failure;
 
 pub(crate) use self::{
     arguments::LiveArgs,
@@ -33,6 +36,7 @@ use crate::cli::{
         build_id,
         layout::folder_names,
         paths::Selection,
+        sweep_options::SweepOptions,
     },
     runner::{
         interrupt::Interrupt,
@@ -95,8 +99,16 @@ pub(crate) fn live(
     let run_of = |&PlannedRun { scenario: index, seed }: &PlannedRun| {
         let Trial { scenario, broker, rerun_command, .. } = &trials[index as usize];
         let folder = artifacts.run_folder(&folders[index as usize], seed);
-        let command = brokers::with_seed(rerun_command, seed);
-        trials::Trial { scenario, seed, backend: Backend::Live(broker), folder, command, reference: None }
+        let command = rerun_command.with_seed(seed);
+        trials::Trial {
+            scenario,
+            seed,
+            backend: Backend::Live(broker),
+            folder,
+            command,
+            reference: None,
+            exploration: None,
+        }
     };
     let runs: Vec<_> = planned.iter().map(run_of).collect();
     let workers = runs.iter().map(|run| run.backend.workers(Some(args.jobs))).min().unwrap_or(1);
@@ -127,17 +139,18 @@ pub(crate) fn live(
         request: "live".to_owned(),
         scenarios: trials.iter().map(|trial| sweep::scenario_entry(&trial.scenario)).collect(),
         runs: sweep::run_entries(&records, &planned, &folders),
-        results_hash: results::results_hash(&records),
+        results_hash: results_hash(&records),
         plan: planned,
         open: false,
         slice: None,
         stopped: None,
         verdict,
     };
+    artifacts.set_options(SweepOptions::of_command("live"));
     artifacts.write_sweep(&sweep);
     artifacts.write_summary(&records, &sweep, &skipped, Summary::Runs);
-    let incomplete = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
-    let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - incomplete;
+    let incomplete = records.iter().filter(|record| record.verdict() == Verdict::Incomplete).count();
+    let failed = records.iter().filter(|record| record.verdict() != Verdict::Pass).count() - incomplete;
     write!(
         streams.out,
         "\n{}",
@@ -177,7 +190,7 @@ fn describe_run(run: &Outcome, width: usize, verbose: bool, style: Style) -> Str
     for condition in record.sometimes.iter().filter(|condition| condition.required && condition.count == 0) {
         text += &format!("  {:<15} {} (`ferret live` does not require `sometimes`)\n", "not seen", condition.name);
     }
-    text += &outcome::failure(record, style);
-    text.extend(observations.iter().map(|observations| application_summary(record, observations, style)));
+    text += &failure(record, "", verbose, style);
+    text.extend(observations.iter().map(|observations| application_summary(record, observations, verbose, style)));
     text + &format_metrics(&[record], style) + &outcome::invariants(&[record], verbose, style)
 }

@@ -72,8 +72,11 @@ fn render_page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
     if command.get_subcommands().next().is_some() {
         man.render_subcommands_section(&mut page)?;
     }
-    if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
-        page.extend(examples_section(&text.to_string()).into_bytes());
+
+    let around_options = [command.get_before_help(), command.get_after_long_help().or(command.get_after_help())];
+    let examples: Vec<String> = around_options.into_iter().flatten().map(ToString::to_string).collect();
+    if !examples.is_empty() {
+        page.extend(examples_section(&examples.join("\n\n")).into_bytes());
     }
     Ok(page)
 }

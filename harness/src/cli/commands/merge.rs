@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
 use ferret_search::{
-    gate::{unit, unit::Unit},
+    internal::{Unit, check_units, join_units, results_hash},
     parts,
     parts::Part,
-    results,
 };
 
 use crate::cli::{
@@ -24,8 +23,10 @@ use crate::cli::{
     runner::{detection::ExpectedDetection, sometimes, sweep},
     terminal::{
         escape::Shown,
+        failure::failure,
         invalid::pluralize,
         outcome,
+        outcome::Listing,
         streams::{MessageFormat, Streams},
     },
 };
@@ -82,16 +83,18 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
     let mut all = Vec::new();
     let mut all_units = Vec::new();
     let mut all_applications = Vec::new();
+    let mut all_options = Vec::new();
     for folder in &args.runs {
-        let StoredRuns { sweep, records, units, applications } =
+        let StoredRuns { sweep, records, units, applications, options } =
             stored_runs::read_complete(folder).map_err(MergeFailure::Read)?;
         all_applications.push(applications);
+        all_options.push(options);
         parts.push(Part { folder: folder.shown(), sweep });
         all.push(records);
         all_units.push(units);
     }
     let joined = parts::join(&parts).map_err(MergeFailure::Join)?;
-    let joined_units = unit::join(&parts, &all_units).map_err(MergeFailure::Join)?;
+    let joined_units = join_units(&parts, &all_units).map_err(MergeFailure::Join)?;
     let mut code = CodeVersions::default();
     for (part, applications) in parts.iter().zip(&all_applications) {
         code.join(applications).map_err(|difference| MergeFailure::Code { folder: part.folder.clone(), difference })?;
@@ -99,6 +102,9 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     *artifacts.code() = code;
+    // `parts::join` has checked that all parts have the same options.
+    let options = &all_options[0];
+    artifacts.set_options(options.clone());
     let first = &parts[0].sweep;
     let names: Vec<&str> = first.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let folders = folder_names(&names);
@@ -110,7 +116,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
         artifacts.record_write(copy_run(&args.runs[*part].join(&made.folder), &to));
     }
     sometimes::judge_all(&first.plan, &mut records, &folders, &artifacts);
-    let expected_detection = ExpectedDetection::from_options(&first.request);
+    let expected_detection = ExpectedDetection::of(options.sabotage.as_deref());
     if let Some(last) = first.plan.last() {
         expected_detection.judge_all_and_save(&mut records, &folders[last.scenario as usize], &artifacts);
     }
@@ -119,7 +125,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
         slice: None,
         stopped: None,
         runs: sweep::run_entries(&records, &first.plan, &folders),
-        results_hash: results::results_hash(&records),
+        results_hash: results_hash(&records),
         verdict,
         ..first.clone()
     };
@@ -133,11 +139,11 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
     artifacts.write_summary(&records, &record, &skipped, Summary::Runs);
     records.truncate(joined.len());
     let style = streams.out_style;
-    for record in records.iter().filter(|record| record.verdict != Verdict::Pass) {
+    for record in records.iter().filter(|record| record.verdict() != Verdict::Pass) {
         writeln!(streams.out, "{}", outcome::run_line(record, 0, style))?;
-        write!(streams.out, "{}", outcome::failure(record, style))?;
+        write!(streams.out, "{}", failure(record, "", false, style))?;
     }
-    write!(streams.out, "{}", outcome::warnings(&records, true, style))?;
+    write!(streams.out, "{}", outcome::warnings(&records, Listing::Named, style))?;
     if !records.is_empty() {
         writeln!(
             streams.out,
@@ -146,7 +152,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
             outcome::summary(&records, records.len(), 0, style)
         )?;
     }
-    write!(streams.out, "{}", format_checks(&unit::checks(&units), style))?;
+    write!(streams.out, "{}", format_checks(&check_units(&units), style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
     artifacts.finish(record.verdict, MessageFormat::Human, streams)
 }

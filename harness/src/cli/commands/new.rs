@@ -9,6 +9,7 @@ use std::{
 use clap::{Args, ValueEnum};
 use ferret_model::Scenario;
 use ferret_search::gate;
+use ferret_text::internal::toml_writer;
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -118,7 +119,7 @@ impl Template {
         let text =
             text.split_once('\n').filter(|(first, _)| first.starts_with("#:schema")).map_or(text, |(_, rest)| rest);
         ["name", "folder"].iter().fold(text.to_owned(), |text, key| {
-            text.replacen(&format!("{key} = \"{own}\""), &format!("{key} = {}", toml::Value::from(name)), 1)
+            text.replacen(&format!("{key} = \"{own}\""), &format!("{key} = {}", toml_writer::string(name)), 1)
         })
     }
 }

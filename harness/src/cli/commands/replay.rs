@@ -24,9 +24,10 @@ use crate::cli::{
     },
     terminal::{
         application::stack_lines,
+        failure::failure,
         invalid::require_valid,
         outcome,
-        outcome::verdict_name,
+        outcome::{Listing, verdict_name},
         streams::{MessageFormat, Streams},
     },
 };
@@ -117,7 +118,7 @@ pub(crate) fn replay<S: Simulate>(
         return Ok(Exit::Incomplete);
     }
     // A run that crashed, or finished before the `--until` time, is complete and gets a verdict.
-    let whole = simulated.record.verdict == Verdict::Internal || simulated.record.panicked();
+    let whole = simulated.record.verdict() == Verdict::Internal || simulated.record.panicked();
     if !whole && args.until.is_some_and(|until| reached >= until) {
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
         return Ok(Exit::Pass);
@@ -212,10 +213,10 @@ fn report_outcome<S>(
         writeln!(streams.out, "on {broker}")?;
     }
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
-    write!(streams.out, "{}", outcome::failure(record, style))?;
+    write!(streams.out, "{}", failure(record, "", false, style))?;
     let stacks = simulated.observations.as_ref().map_or(&[][..], |it| &it.application.stacks);
-    write!(streams.out, "{}", stack_lines(&summarize_stacks(record, stacks), "  "))?;
-    write!(streams.out, "{}", outcome::warnings([record], false, style))?;
+    write!(streams.out, "{}", stack_lines(&summarize_stacks(record, stacks), "  ", true))?;
+    write!(streams.out, "{}", outcome::warnings([record], Listing::Brief, style))?;
     let name = &repro.violates;
     let mut changes = Vec::from_iter(outside_change.map(OutsideChange::describe));
     // Neither another machine nor another build of Ferret can fix a bug of RabbitMQ.
@@ -244,35 +245,35 @@ fn report_outcome<S>(
             let text = format!("{changed}: another trace, but {name} is still violated");
             (style.bad(&text), Exit::Violated)
         }
-        (_, false) if unknown && record.verdict == Verdict::Pass => {
+        (_, false) if unknown && record.verdict() == Verdict::Pass => {
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix; shrink the failing seed again"
             );
             (style.warning(&text), Exit::Vacuous)
         }
         // The edit may have removed the trigger of the violation.
-        (_, false) if edited && record.verdict == Verdict::Pass => {
+        (_, false) if edited && record.verdict() == Verdict::Pass => {
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove \
                  `text-hash` from the file's [repro]"
             );
             (style.warning(&text), Exit::Vacuous)
         }
-        (_, false) if has_same_rabbitmq && !changed.is_empty() && record.verdict == Verdict::Pass => {
+        (_, false) if has_same_rabbitmq && !changed.is_empty() && record.verdict() == Verdict::Pass => {
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix, because RabbitMQ's version is the \
                  same; try other seeds with `ferret run`"
             );
             (style.warning(&text), Exit::Vacuous)
         }
-        (_, false) if !changed.is_empty() && record.verdict == Verdict::Pass => {
+        (_, false) if !changed.is_empty() && record.verdict() == Verdict::Pass => {
             (style.good(&format!("{changed}: {name} is not violated any more")), Exit::Pass)
         }
         // The run failed for another reason, and may not have reached the original violation.
         (_, false) if !changed.is_empty() => {
-            let word = verdict_name(record.verdict);
+            let word = verdict_name(record.verdict());
             let text = format!("{changed}: {name} was not reproduced, but the run did not pass: {word}");
-            (style.bad(&text), record.verdict.into())
+            (style.bad(&text), record.verdict().into())
         }
         _ => {
             // Older reproducers have no text hash, so edits cannot be detected.
@@ -283,7 +284,7 @@ fn report_outcome<S>(
                 repro.trace,
                 if still_violated { "" } else { "not " }
             );
-            (style.bad(&text), record.verdict.max(Verdict::NotDeterministic).into())
+            (style.bad(&text), record.verdict().max(Verdict::NotDeterministic).into())
         }
     };
     writeln!(streams.out, "{text}")?;

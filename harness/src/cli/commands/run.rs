@@ -436,7 +436,7 @@ fn shrink_failures<S: Simulate>(
         let record = &sweep_result.records[index];
         if !shrink::is_shrinkable(record) {
             let name = &record.scenario.name;
-            let why = shrink::unshrinkable_reason(record.verdict);
+            let why = shrink::unshrinkable_reason(record.verdict());
             let line = format!("not shrunk        {name}  seed {}: {why}", run.seed);
             let Streams { out, err, .. } = streams;
             match args.message_format {

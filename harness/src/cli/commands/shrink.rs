@@ -15,10 +15,11 @@ use ferret_model::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds,
     findings::{BROKER_CRASHES, Severity, is_finding},
 };
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use ferret_search::{
-    internal::Reproduction,
-    shrink::{Goal, ShrinkHints},
+    internal::{Reproduction, explain_goal, goals_of, shrink_hints},
+    shrink::Goal,
 };
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
@@ -180,8 +181,9 @@ pub(crate) fn shrink<S: Simulate>(
     broker::announce_boot([&changed], streams)?;
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
-    let passes =
-        || simulate_on_new_thread(simulate, RunRequest::new(&changed, seed), interrupt).record.verdict == Verdict::Pass;
+    let passes = || {
+        simulate_on_new_thread(simulate, RunRequest::new(&changed, seed), interrupt).record.verdict() == Verdict::Pass
+    };
     let implies_swarm = changed.swarm.is_none() && changed.has_processes() && passes();
     if implies_swarm {
         changed.enable_swarm();
@@ -241,13 +243,13 @@ impl Search<'_> {
         if scenario.has_processes() || scenario.uses_rabbitmq() {
             return Search { scenario: &scenario, ..*self }.shrink_timeline(first, simulate, interrupt, streams, out);
         }
-        let shown = Goal::all_of(&first.record);
+        let shown = goals_of(&first.record);
         let Some(goal) =
             self.goal.and_then(Goal::from_name).or(shown.first().copied()).filter(|goal| shown.contains(goal))
         else {
             let why = self.explain_not_shrunk(&first.record, &shown);
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
-            return Ok(Shrunk::NoFailure(first.record.verdict));
+            return Ok(Shrunk::NoFailure(first.record.verdict()));
         };
         let concrete = prepare_reproducer(self.scenario.concrete(self.seed, &first.history), goal.name());
         let concrete = Scenario::parse(&concrete.path, &concrete.to_toml())
@@ -258,7 +260,7 @@ impl Search<'_> {
         let start = runner.try_one(&concrete).unwrap_or_else(|| {
             let mut drawn = prepare_reproducer(self.scenario.clone(), goal.name());
             drawn.run.seeds = Seeds { from: self.seed, count: 1 };
-            let sights = ShrinkHints::from_history(goal, &first.record, &first.history);
+            let sights = shrink_hints(goal, &first.record, &first.history);
             Reproduction { scenario: drawn, record: first.record.clone(), sights }
         });
         let exact = start.record.trace_hash == first.record.trace_hash;
@@ -278,7 +280,7 @@ impl Search<'_> {
             self.seed,
             spent.as_secs_f64(),
         )?;
-        let because = format!("{}: {}", goal.name(), goal.explanation(&best.record));
+        let because = format!("{}: {}", goal.name(), explain_goal(goal, &best.record));
         writeln!(streams.out, "{}", style.bad(&wrapped("  still violated: ", &because, style.width)))?;
         for step in &best.scenario.steps {
             writeln!(streams.out, "  {}", best.scenario.step(step))?;
@@ -297,7 +299,7 @@ impl Search<'_> {
             Some(Goal::Panics) => "nothing panics".to_owned(),
             Some(goal) => format!("{} is not violated", goal.name()),
         };
-        match (shown.first(), record.verdict) {
+        match (shown.first(), record.verdict()) {
             (Some(other), _) => format!("{wanted}, but {0} is: shrink it with --invariant {0}", other.name()),
             (None, Verdict::Pass) => format!("{wanted}, there is nothing to shrink"),
             (None, Verdict::Violated) if self.goal.is_none() => unshrinkable_reason(Verdict::Violated),
@@ -364,7 +366,7 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
 pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
     let has_application = record.invariants.iter().any(|result| result.name == "app-command" && result.checked > 0);
     let shrinks_findings = || has_application || record.simulated_rabbitmq().is_some();
-    (record.violated().next().is_some() && shrinks_findings()) || !Goal::all_of(record).is_empty()
+    (record.violated().next().is_some() && shrinks_findings()) || !goals_of(record).is_empty()
 }
 
 /// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is
@@ -373,7 +375,7 @@ pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
     let mut firsts: Vec<usize> = Vec::new();
     for (index, record) in records.iter().enumerate() {
         let shrinkable = is_shrinkable(record);
-        if !shrinkable && matches!(record.verdict, Verdict::Pass | Verdict::Incomplete) {
+        if !shrinkable && matches!(record.verdict(), Verdict::Pass | Verdict::Incomplete) {
             continue;
         }
         match firsts.iter_mut().find(|first| records[**first].scenario.path == record.scenario.path) {

@@ -25,12 +25,14 @@ use clap::ValueEnum;
 use ferret_app::internal::Observations;
 use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
+use ferret_record::{RunFile, RunRecord};
 use ferret_reports::{
-    ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
-    SweepRecord, SweptRun, Verdict, add_remedy_html,
-    internal::{NodeLine, RunPage, render_gate_summary},
-    rejudge_run_html, render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html,
-    render_gate_junit, render_junit, render_markdown, render_overview_html,
+    ApplicationRecord, ExplorationRecord, GateRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
+    internal::{
+        LinkedRun, NodeLine, RunPage, add_remedy_html, rejudge_run_html, render_exploration_html,
+        render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit, render_gate_summary,
+        render_junit, render_markdown, render_overview_html,
+    },
 };
 
 use crate::cli::{
@@ -43,7 +45,9 @@ use crate::cli::{
         out_lock::OutLock,
         previous_output::PreviousOutput,
         reading::{read_text, read_verbatim},
-        run_id, writing,
+        run_id,
+        sweep_options::SweepOptions,
+        writing,
         writing::{io_context, make_folder, write_file},
     },
     terminal::{
@@ -74,6 +78,7 @@ pub(crate) struct Artifacts {
     /// The first error from writing a result file.
     write_error: OnceLock<io::Error>,
     code: Mutex<CodeVersions>,
+    options: OnceLock<SweepOptions>,
 }
 
 impl Artifacts {
@@ -98,7 +103,13 @@ impl Artifacts {
     fn create_and_lock(folder: PathBuf) -> io::Result<Self> {
         make_folder(&folder)?;
         let lock = OutLock::acquire(&folder)?;
-        Ok(Self { folder: folder.leak(), lock, write_error: OnceLock::new(), code: Mutex::default() })
+        Ok(Self {
+            folder: folder.leak(),
+            lock,
+            write_error: OnceLock::new(),
+            code: Mutex::default(),
+            options: OnceLock::new(),
+        })
     }
 
     /// Creates the output folder like [`Self::create`], and removes earlier results from it. `inputs` are paths that
@@ -183,12 +194,22 @@ impl Artifacts {
         self.code.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Sets the options that are written into `sweep.json`. A folder has one sweep, so only the first call counts.
+    pub(crate) fn set_options(&self, options: SweepOptions) {
+        let _ = self.options.set(options);
+    }
+
     pub(crate) fn write_sweep(&self, record: &SweepRecord) {
         self.write_sweep_with_units(record, None);
     }
 
     pub(crate) fn write_sweep_with_units(&self, record: &SweepRecord, entries: Option<StoredUnits>) {
-        let file = SweepFile { sweep: record.clone(), entries, applications: self.code().clone() };
+        let file = SweepFile {
+            sweep: record.clone(),
+            entries,
+            applications: self.code().clone(),
+            options: self.options.get().cloned(),
+        };
         let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other);
         self.record_write(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
     }
@@ -248,7 +269,7 @@ impl Artifacts {
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let [page] = &pages[..]
             && let [record] = records
-            && record.verdict == *verdict
+            && record.verdict() == *verdict
             && page.ends_with(REPORT_FILE)
         {
             let page = self.folder.join(page);
@@ -322,11 +343,11 @@ fn remove_run(folder: &Path) {
 fn try_write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
     let RunFiles { record, observations, history, .. } = run;
     write_json(folder, record, observations)?;
-    if keep == Keep::Minimal && record.verdict == Verdict::Pass {
+    if keep == Keep::Minimal && record.verdict() == Verdict::Pass {
         return Ok(());
     }
     write_file(&report_path(folder), render_report(record, observations, history, run.node_logs))?;
-    if keep == Keep::Failed && record.verdict == Verdict::Pass {
+    if keep == Keep::Failed && record.verdict() == Verdict::Pass {
         return Ok(());
     }
     node_logs::write(folder, run.node_logs)?;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ferret_app::internal::CodeVersion;
+use ferret_app::internal::{CodeVersion, Difference, Observations};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::terminal::escape::Shown;
 
 /// By the name of the scenario's result folder. A scenario without commands has no entry.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CodeVersions(BTreeMap<String, CodeVersion>);
 
 /// Two parts of a sweep ran different code for the scenario in `folder`.
@@ -33,9 +33,16 @@ impl CodeVersions {
         self.0.extend(version.map(|version| (folder.to_owned(), version)));
     }
 
-    /// Returns whether the runs in `folder` are known to be of other code than `current`.
-    pub(crate) fn has_changed(&self, folder: &str, current: Option<&CodeVersion>) -> bool {
-        self.get(folder).zip(current).is_some_and(|(stored, current)| stored.difference(current).is_some())
+    /// Records the files that a run of the application in `folder` has read.
+    pub(crate) fn add_run(&mut self, folder: &str, observations: Option<&Observations>) {
+        if let Some((version, observations)) = self.0.get_mut(folder).zip(observations) {
+            version.add_run(&observations.used_files);
+        }
+    }
+
+    /// Returns an input that is known to have changed since the runs in `folder` were made.
+    pub(crate) fn change(&self, folder: &str, current: Option<&CodeVersion>) -> Option<Difference> {
+        current?.change_since(self.get(folder)?)
     }
 
     /// Adds the versions of another part of the sweep.

@@ -8,8 +8,8 @@ use std::{
 };
 
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
-use ferret_search::{regressions, regressions::Entry};
+use ferret_record::RunRecord;
+use ferret_search::{internal::seed_to_store, regressions, regressions::Entry};
 
 use crate::cli::{
     files::{
@@ -24,7 +24,7 @@ use crate::cli::{
 pub(crate) fn save(records: &[RunRecord], scenarios: &[Scenario], err: &mut dyn Write) -> io::Result<()> {
     let mut files: BTreeMap<PathBuf, Vec<Entry>> = BTreeMap::new();
     for record in records {
-        if let Some(seed) = regressions::of_run(record) {
+        if let Some(seed) = seed_to_store(record) {
             let mut of_run = scenarios.iter().filter(|it| it.path == record.scenario.path);
             let aimed = of_run.any(|it| it.needs_survey(record.seed) || it.chains_faults(record.seed));
             let entry = Entry { aimed, ..seed.into() };

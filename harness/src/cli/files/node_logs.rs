@@ -9,7 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_reports::{RunRecord, internal::NodeLine};
+use ferret_record::RunRecord;
+use ferret_reports::internal::NodeLine;
 use ferret_sim::LogLine;
 
 use crate::cli::files::{

@@ -2,15 +2,14 @@
 
 use std::{
     fs,
-    io::{
-        BufRead, BufReader, {self},
-    },
+    io::{self, BufRead, BufReader},
     path::{Path, PathBuf},
 };
 
 use ferret_events::{Event, History, Publishing, QueueId, QueueRules};
 use ferret_explain::internal::Excerpt;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -148,7 +147,7 @@ impl RunFolder {
 pub(crate) fn check_history(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsError> {
     let path = folder.join(HISTORY_FILE);
     if !path.exists() {
-        return if record.verdict == Verdict::Violated { Err(StoredRunsError::MissingFile(path)) } else { Ok(()) };
+        return if record.verdict() == Verdict::Violated { Err(StoredRunsError::MissingFile(path)) } else { Ok(()) };
     }
     let head = || -> io::Result<HistoryHeader> {
         let mut line = String::new();

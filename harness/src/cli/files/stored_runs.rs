@@ -5,23 +5,22 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use ferret_reports::{RunRecord, SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict};
-use ferret_search::{gate::unit::Unit, results};
+use ferret_record::RunRecord;
+use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict};
+use ferret_search::internal::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
 use crate::cli::{
     commands::gate::unit_files::SweepFile,
     files::{
         code_versions::CodeVersions,
-        layout, node_logs, reading,
+        compat, layout, node_logs, reading,
         run_folder::check_history,
+        sweep_options::SweepOptions,
         writing::{io_context, make_folder},
     },
     terminal::escape::Shown,
 };
-
-/// The `ferret run` options that do not change the behaviour of a run.
-const NEUTRAL_OPTIONS: [&str; 2] = ["", "--verify-determinism"];
 
 /// The contents of an output folder.
 pub(crate) struct StoredRuns {
@@ -31,6 +30,7 @@ pub(crate) struct StoredRuns {
     /// A gate's live runs and explorations.
     pub(crate) units: Vec<Unit>,
     pub(crate) applications: CodeVersions,
+    pub(crate) options: SweepOptions,
 }
 
 /// Why the runs in an output folder cannot be used.
@@ -87,11 +87,11 @@ pub(crate) fn read_complete(folder: &Path) -> Result<StoredRuns, StoredRunsError
 }
 
 /// Fails if the runs in `folder` used options that override their scenarios.
-pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(), StoredRunsError> {
-    if NEUTRAL_OPTIONS.contains(&sweep.request.as_str()) {
+pub(crate) fn check_no_overrides(folder: &Path, options: &SweepOptions) -> Result<(), StoredRunsError> {
+    if !options.overrides_scenarios() {
         return Ok(());
     }
-    Err(StoredRunsError::Overrides { folder: folder.to_owned(), options: sweep.request.clone() })
+    Err(StoredRunsError::Overrides { folder: folder.to_owned(), options: options.command_line() })
 }
 
 /// `check_run` checks the folder of each run.
@@ -100,7 +100,7 @@ fn read_with(
     check_run: fn(&Path, &RunRecord) -> Result<(), StoredRunsError>,
 ) -> Result<StoredRuns, StoredRunsError> {
     let sweep_file = folder.join(layout::SWEEP_FILE);
-    let SweepFile { mut sweep, entries, applications } = read_json(&sweep_file)?;
+    let SweepFile { mut sweep, entries, applications, options } = read_json(&sweep_file)?;
     if sweep.version != SWEEP_VERSION {
         return Err(StoredRunsError::UnknownVersion { folder: folder.to_owned(), version: sweep.version });
     }
@@ -108,7 +108,7 @@ fn read_with(
     let record = |run: &SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
     let mut records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
     let modified = || StoredRunsError::Modified(folder.to_owned());
-    if results::results_hash(&records) != sweep.results_hash {
+    if results_hash(&records) != sweep.results_hash {
         return Err(modified());
     }
     for (run, record) in sweep.runs.iter().zip(&records) {
@@ -117,7 +117,9 @@ fn read_with(
     let units = entries.map_or(Some(Vec::new()), |it| it.detach(&mut sweep, &mut records)).ok_or_else(modified)?;
     // No simulated run may refer to the scenario of a unit.
     validate_references(&sweep, &sweep_file)?;
-    Ok(StoredRuns { sweep, records, units, applications })
+
+    let options = options.unwrap_or_else(|| compat::options_of_request(&sweep.request));
+    Ok(StoredRuns { sweep, records, units, applications, options })
 }
 
 fn check_run_files(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsError> {
@@ -127,7 +129,7 @@ fn check_run_files(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsEr
     }
     // With `--keep minimal`, a run that passed by itself has only its record.
     let is_minimal =
-        matches!(record.verdict, Verdict::Pass | Verdict::Vacuous) && !folder.join(layout::HISTORY_FILE).exists();
+        matches!(record.verdict(), Verdict::Pass | Verdict::Vacuous) && !folder.join(layout::HISTORY_FILE).exists();
     if is_minimal { Ok(()) } else { Err(StoredRunsError::MissingFile(report)) }
 }
 

@@ -1,7 +1,8 @@
 //! Checks that a bug planted with `--sabotage` was detected. A sweep that misses the bug is vacuous.
 
 use ferret_model::findings::is_finding;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::{Reason, RunRecord};
+use ferret_reports::Verdict;
 use warren::platform::Sabotage;
 
 use crate::cli::files::{artifacts, artifacts::Artifacts};
@@ -22,9 +23,9 @@ pub(crate) enum ExpectedDetection {
 }
 
 impl ExpectedDetection {
-    /// Derives the expectation from the command-line options recorded in a sweep.
-    pub(crate) fn from_options(request: &str) -> Self {
-        match request.split_once("--sabotage ").and_then(|(_, rest)| rest.split(' ').next()) {
+    /// Derives the expectation from the value of `--sabotage`.
+    pub(crate) fn of(sabotage: Option<&str>) -> Self {
+        match sabotage {
             Some(MATCHING) => Self::EveryRun,
             Some(name) => Sabotage::from_name(name).map_or(Self::NotRequired, Self::AnyRun),
             None => Self::NotRequired,
@@ -33,11 +34,10 @@ impl ExpectedDetection {
 
     /// Marks a run as vacuous if every run must detect its planted bug and this run did not.
     pub(crate) fn judge_run(self, record: &mut RunRecord) {
-        let has_missed_bug = !detected_bug(record) && record.verdict != Verdict::Incomplete;
+        let has_missed_bug = !detected_bug(record) && record.verdict() != Verdict::Incomplete;
         if self == Self::EveryRun && has_missed_bug {
             let bug = record.sabotage.as_deref().unwrap_or("that the scenario names");
-            record.reasons.push(format!("the planted bug {bug} was not detected"));
-            record.verdict = record.verdict.max(Verdict::Vacuous);
+            record.reasons.push(Reason::BugNotDetected { bug: bug.to_owned(), runs: None });
         }
     }
 
@@ -45,16 +45,13 @@ impl ExpectedDetection {
     /// changed.
     pub(crate) fn judge_all(self, records: &mut [RunRecord]) -> bool {
         let Self::AnyRun(bug) = self else { return false };
-        let is_incomplete = |record: &RunRecord| record.verdict == Verdict::Incomplete;
+        let is_incomplete = |record: &RunRecord| record.verdict() == Verdict::Incomplete;
         if records.iter().any(|record| detected_bug(record) || is_incomplete(record)) {
             return false;
         }
-        let runs = if records.len() == 1 { "1 run".to_owned() } else { format!("{} runs", records.len()) };
+        let runs = Some(records.len());
         let Some(last) = records.last_mut() else { return false };
-        let advice = "try other seeds, or a scenario that triggers it (`ferret hunt`)";
-        last.reasons
-            .push(format!("the planted bug {} was not detected: nothing is violated in {runs}; {advice}", bug.name()));
-        last.verdict = last.verdict.max(Verdict::Vacuous);
+        last.reasons.push(Reason::BugNotDetected { bug: bug.name().to_owned(), runs });
         true
     }
 
@@ -83,24 +80,5 @@ impl ExpectedDetection {
 /// nondeterminism.
 pub(crate) fn detected_bug(record: &RunRecord) -> bool {
     record.violated().any(|result| !is_finding(&result.name))
-        || matches!(record.verdict, Verdict::Internal | Verdict::NotDeterministic)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn expected_detection_is_parsed_from_sweep_options() {
-        let bug = Sabotage::ALL[0];
-        let named = format!("--sabotage {} --client lapin", bug.name());
-        for (request, expected) in [
-            ("", ExpectedDetection::NotRequired),
-            ("--swarm", ExpectedDetection::NotRequired),
-            ("--sabotage matching --swarm", ExpectedDetection::EveryRun),
-            (named.as_str(), ExpectedDetection::AnyRun(bug)),
-        ] {
-            assert_eq!(ExpectedDetection::from_options(request), expected, "{request}");
-        }
-    }
+        || matches!(record.verdict(), Verdict::Internal | Verdict::NotDeterministic)
 }

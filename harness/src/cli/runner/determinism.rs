@@ -3,10 +3,11 @@
 use std::fmt::Display;
 
 use ferret_bridge::internal::{Reuse, mark_unreplayable};
-use ferret_engine::{RunOptions, progress::Progress};
+use ferret_engine::{RunOptions, progress::Progress, replay_command_with};
 use ferret_events::{Event, History};
+use ferret_record::Reason;
 use ferret_reports::Verdict;
-use ferret_search::hunt;
+use ferret_search::{hunt, internal::Run};
 
 use crate::cli::runner::{
     interrupt::Interrupt,
@@ -18,11 +19,7 @@ use crate::cli::runner::{
 const EVENTS_BEFORE: usize = 5;
 
 /// Runs a scenario with a planted bug, or as a control. Runs it twice if the bug shows only as nondeterminism.
-pub(crate) fn simulate_with_bug<S: Simulate>(
-    simulate: &S,
-    mut request: RunRequest<'_>,
-    interrupt: &Interrupt,
-) -> hunt::Run {
+pub(crate) fn simulate_with_bug<S: Simulate>(simulate: &S, mut request: RunRequest<'_>, interrupt: &Interrupt) -> Run {
     let twice = request.options.sabotage.is_some_and(hunt::needs_two_runs);
     request.options.record_trace = twice;
     let run = |request| simulate_and_time(simulate, request, interrupt, &Progress::default());
@@ -32,10 +29,10 @@ pub(crate) fn simulate_with_bug<S: Simulate>(
         cpu += second.cpu;
         // An interrupted run cannot be compared with a complete run.
         if !interrupt.asked() {
-            compare::<S>(&mut first, &second.simulated);
+            compare::<S>(request, &mut first, &second.simulated);
         }
     }
-    hunt::Run { record: first.record, cpu }
+    Run { record: first.record, cpu }
 }
 
 /// Whether a run is repeated to verify that it is deterministic.
@@ -63,7 +60,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     let is_repeated = match &first.observations {
         _ if verify == Verify::Strictly => true,
         Some(it) if it.application.replayable == Some(false) => false,
-        Some(_) if matches!(first.record.verdict, Verdict::Violated | Verdict::Threshold) => true,
+        Some(_) if matches!(first.record.verdict(), Verdict::Violated | Verdict::Threshold) => true,
         _ => verify == Verify::Sample,
     };
     // A copy of the start-up would repeat whatever the start-up has read.
@@ -75,7 +72,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     // An interrupted run cannot be compared with a complete run.
     let Some(second) = second.filter(|_| !interrupt.asked()) else { return first };
     if verify == Verify::Strictly || first.observations.is_none() {
-        compare::<S>(&mut first, &second);
+        compare::<S>(request, &mut first, &second);
     }
     if let Some(observations) = first.observations.as_mut().filter(|it| it.application.replayable.is_none()) {
         observations.application.replayable = Some(true);
@@ -101,7 +98,11 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
 }
 
 /// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.
-pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Simulated<S::Event>) {
+pub(crate) fn compare<S: Simulate>(
+    request: RunRequest<'_>,
+    first: &mut Simulated<S::Event>,
+    second: &Simulated<S::Event>,
+) {
     let machines = &first.machines;
     let traces = difference(&first.trace, &second.trace, |event| S::describe(event, machines));
     let histories = || history_difference(&first.history, &second.history);
@@ -129,11 +130,11 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
         format!("{:.6} s  {node}  {}", line.at.seconds(), line.text.lines().next().unwrap_or_default())
     });
     let reason = reason + &logs.map(|logs| format!("\nin the logs of the nodes, {logs}")).unwrap_or_default();
-    first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
     // The replay command needs this flag, because a single run cannot show nondeterminism.
-    let replay = &mut first.record.replay;
-    replay.insert_str(replay.find(" -- ").unwrap_or(replay.len()), " --verify-determinism");
-    first.record.reasons.insert(0, reason);
+    let RunRequest { scenario, seed, options, .. } = request;
+    let replay = replay_command_with(scenario, seed, options.sabotage, options.client, &["--verify-determinism"]);
+    first.record.replay = ferret_app::mask_command(&replay);
+    first.record.reasons.insert(0, Reason::RunsDiffer { difference: reason });
 }
 
 /// Describes the first difference between two histories. History events contain full details, where the trace has only

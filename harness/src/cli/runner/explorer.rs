@@ -6,13 +6,11 @@ use ferret_app::internal::Observations;
 use ferret_flow::Flow;
 use ferret_live::{LiveError, internal::unsupported_thresholds};
 use ferret_model::{Scenario, application::Application, faults::Capability};
-use ferret_record::traffic::Traffic;
-use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict};
-use ferret_search::{
-    explore::Point,
-    internal::{
-        Coverage, Diagnosis, Explored, FailedRun, Observed, Planner, Schedule, SituationPlanner, causes, warnings,
-    },
+use ferret_record::{RunRecord, traffic::Traffic};
+use ferret_reports::{CauseDetails, ExplorationRecord, FailurePoint, SkippedPoint, Verdict};
+use ferret_search::internal::{
+    Coverage, Diagnosis, Explored, FailedRun, Observed, Planner, Point, Schedule, SituationPlanner, causes,
+    row_details, warnings,
 };
 use ferret_text::problem::Problem;
 use warren_types::text::quoted;
@@ -109,7 +107,7 @@ impl Explorer<'_> {
 
     /// Returns the scenario of one run.
     fn derive(&self, name: String, point: Option<&Point>) -> Result<Scenario, LiveError> {
-        let derived = with_fault_steps(self.scenario, point.map_or(&[], |point| &point.steps), self.seed);
+        let derived = with_fault_steps(self.scenario, &point.map(Point::timeline).unwrap_or_default(), self.seed);
         let mut scenario = derived.map_err(|problems| LiveError::Io {
             what: format!("derive the scenario {name}"),
             source: io::Error::other(problems[0].message.clone()),
@@ -128,7 +126,15 @@ impl Explorer<'_> {
             Backend::Live(_) => format!("ferret live {file}{}", self.broker_options),
             Backend::Simulation(_) => format!("ferret run {file}"),
         };
-        Trial { scenario, seed: self.seed, backend: self.backend, folder, command, reference }
+        Trial {
+            scenario,
+            seed: self.seed,
+            backend: self.backend,
+            folder,
+            command,
+            reference,
+            exploration: Some(self.name),
+        }
     }
 
     fn save(&self, scenario: &Scenario, folder: &Path) -> io::Result<()> {
@@ -195,7 +201,7 @@ impl<'a> Search<'a> {
 
     /// Records the run without faults. Returns the points to try.
     fn add_baseline(&mut self, run: &RunRecord, observations: Observations, has_virtual_time: bool) -> Vec<Point> {
-        if run.verdict != Verdict::Pass {
+        if run.verdict() != Verdict::Pass {
             return Vec::new();
         }
         let planner = planner(self.application, self.can_kill_nodes, &observations);
@@ -219,14 +225,16 @@ impl<'a> Search<'a> {
         let events = &observations.events;
         let PlannedPoint { point, diagnosis } = &mut self.planned[index];
         self.coverage.add(point, run, events);
-        if run.verdict == Verdict::Violated {
+        if run.verdict() == Verdict::Violated {
             let traffic = &observations.application.traffic;
-            let story = observations.application.story.as_ref();
+            let flow = &observations.flow;
+            let processes = &observations.application.processes;
             *diagnosis =
-                FailedRun { application, point, run, events, traffic, baseline: &self.baseline, story }.diagnose();
+                FailedRun { application, point, run, events, traffic, baseline: &self.baseline, flow, processes }
+                    .diagnose();
             self.schedule.record_failure(point);
         }
-        let has_passed = run.verdict == Verdict::Pass && run.faults.iter().all(|fault| fault.bit);
+        let has_passed = run.verdict() == Verdict::Pass && run.faults.iter().all(|fault| fault.bit);
         let Some(began) = run.faults.iter().filter_map(|fault| fault.began_ns).min().filter(|_| has_passed) else {
             return Vec::new();
         };
@@ -246,11 +254,13 @@ impl<'a> Search<'a> {
         record.untested.extend(schedule.untested());
         let rows: BTreeSet<_> = planned.iter().map(|it| (it.point.row_order(), &it.point.event)).collect();
         record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
+        record.row_details = row_details(planned.iter().map(|it| &it.point));
+
         let mut with_faults = runs.split_off(runs.len().min(1)).into_iter();
         let mut tried = Vec::new();
         let mut skipped = Vec::new();
         for planned in planned {
-            match with_faults.next().filter(|run| run.verdict != Verdict::Incomplete) {
+            match with_faults.next().filter(|run| run.verdict() != Verdict::Incomplete) {
                 Some(run) => tried.push((planned, run)),
                 None => skipped.push(planned.point),
             }
@@ -265,19 +275,26 @@ impl<'a> Search<'a> {
         record.points = explored().map(|(point, run)| failure_point(point, run)).collect();
         let diagnosed = points.iter().zip(&with_faults);
         let diagnosed = diagnosed.map(|(PlannedPoint { point, diagnosis }, run)| Explored { point, run, diagnosis });
-        record.causes = causes(diagnosed, application);
+        record.causes = causes(diagnosed);
         for cause in &mut record.causes {
             let first = cause.points[0];
             cause.reproduce.clone_from(&with_faults[first].replay);
+            record.cause_details.push(cause_details(first, &points[first].diagnosis));
         }
+        for note in with_faults.iter().flat_map(RunRecord::notes) {
+            *record.notes.entry(note.name.clone()).or_default() += 1;
+        }
+
         if let Some(without_faults) = runs.first() {
             record.broker.clone_from(&without_faults.broker);
             record.warnings = warnings(without_faults, explored(), application);
         }
-        record.untested.splice(..0, coverage.untested(application, &baseline));
+        // A missing check is the largest gap, and stays first.
+        let position = usize::from(application.checks.is_empty()).min(record.untested.len());
+        record.untested.splice(position..position, coverage.untested(application, &baseline));
         let shortfall = note_untested_points(&mut record, runs.first());
         runs.extend(with_faults);
-        let verdict = runs.iter().map(|run| run.verdict).fold(shortfall, Verdict::max);
+        let verdict = runs.iter().map(|run| run.verdict()).fold(shortfall, Verdict::max);
         Exploration { record, runs, verdict }
     }
 }
@@ -291,20 +308,28 @@ fn observed(observations: &Observations) -> Observed<'_> {
     Observed { events: &observations.events, frames: &observations.frames, traffic: &observations.application.traffic }
 }
 
+fn cause_details(point: usize, diagnosis: &Diagnosis) -> CauseDetails {
+    let mut details = CauseDetails::default();
+    details.point = point;
+    details.remedy = diagnosis.advice.as_ref().map(|advice| advice.remedy.clone());
+    details.observations.clone_from(&diagnosis.observations);
+    details
+}
+
 fn skipped_point(point: &Point) -> SkippedPoint {
     let mut skipped = SkippedPoint::default();
     skipped.event.clone_from(&point.event);
-    point.fault().clone_into(&mut skipped.fault);
+    point.fault.alias().clone_into(&mut skipped.fault);
     skipped
 }
 
 fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
-    let is_unreached = run.verdict == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
+    let is_unreached = run.verdict() == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
     FailurePoint {
         event: point.event.clone(),
-        fault: point.fault().to_owned(),
-        steps: point.steps.clone(),
-        verdict: if is_unreached { Verdict::Vacuous } else { run.verdict },
+        fault: point.fault.alias().to_owned(),
+        steps: point.timeline(),
+        verdict: if is_unreached { Verdict::Vacuous } else { run.verdict() },
         folder: format!("{}/{}", run.scenario.name, seed_folder(run.seed)),
     }
 }
@@ -320,7 +345,7 @@ fn note_untested_points(record: &mut ExplorationRecord, without_faults: Option<&
     let is_missed = |point: &&FailurePoint| !points.iter().filter(is_reached).any(|other| other.event == point.event);
     let (verdict, why) = match points.iter().filter(|point| point.steps.len() == 1).find(is_missed) {
         _ if *skipped > 0 => (Verdict::Incomplete, format!("{skipped} planned runs were not made")),
-        _ if without_faults.is_some_and(|run| run.verdict != Verdict::Pass) => {
+        _ if without_faults.is_some_and(|run| run.verdict() != Verdict::Pass) => {
             (Verdict::Pass, "no fault was tried, because the run without faults does not pass".to_owned())
         }
         _ if points.is_empty() => (Verdict::Vacuous, "there was no failure point to try".to_owned()),

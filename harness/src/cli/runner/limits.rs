@@ -6,7 +6,8 @@ use std::{
 };
 
 use ferret_model::Threshold;
-use ferret_reports::{RunRecord, Stopped, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{Stopped, Verdict};
 use ferret_search::internal::crosses_threshold;
 
 /// The limits that stop a sweep early. Runs already in progress still finish and count.
@@ -35,7 +36,7 @@ impl Limits {
 
     /// Returns whether `run` counts towards the failure limit.
     pub(crate) fn is_failure(&self, run: &RunRecord) -> bool {
-        run.verdict != Verdict::Pass || self.thresholds.iter().any(|threshold| crosses_threshold(threshold, run))
+        run.verdict() != Verdict::Pass || self.thresholds.iter().any(|threshold| crosses_threshold(threshold, run))
     }
 
     /// Returns whether the time budget is spent.

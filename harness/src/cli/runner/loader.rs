@@ -6,7 +6,8 @@ use ferret_app::internal::Observations;
 use ferret_engine::RunOptions;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::{RunRecord, internal::NodeLine};
+use ferret_record::RunRecord;
+use ferret_reports::internal::NodeLine;
 use ferret_sim::Packet;
 use warren::platform::Sabotage;
 

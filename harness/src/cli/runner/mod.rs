@@ -20,3 +20,4 @@ pub(crate) mod sweep;
 pub(crate) mod ticker;
 pub(crate) mod trial_runner;
 pub(crate) mod trials;
+pub(crate) mod workers;

@@ -3,20 +3,13 @@
 //! Each simulation gets a new thread, because the entropy and time overrides that make it deterministic are
 //! thread-local. The number of workers does not affect any result.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    num::NonZeroUsize,
-    path::PathBuf,
-    sync::{Arc, mpsc},
-    thread,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, num::NonZeroUsize, path::PathBuf, sync::Arc, thread};
 
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
-use ferret_search::results::slim;
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
+use ferret_search::internal::slim;
 use warren::platform::Sabotage;
 
 use crate::cli::{
@@ -34,12 +27,9 @@ use crate::cli::{
         simulate::{RunRequest, Simulate},
         sometimes,
         stacks::add_stacks,
-        ticker::Ticker,
+        workers::{Event, Workers},
     },
 };
-
-/// How often progress is shown.
-pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// One scenario with one seed.
 pub(crate) struct Job<'a> {
@@ -51,12 +41,14 @@ pub(crate) struct Job<'a> {
     pub(crate) seed: u64,
     /// The planted bug to switch on instead of the scenario's.
     pub(crate) sabotage: Option<Sabotage>,
+    /// The name of the folder for all runs of the scenario.
+    pub(crate) scenario_folder: &'a str,
     /// The folder for the run's result files.
     pub(crate) folder: PathBuf,
     pub(crate) verify: Verify,
 }
 
-/// A worker pool, with the settings shared by all its jobs.
+/// The settings shared by all jobs of a sweep.
 pub(crate) struct Pool<'a, S> {
     pub(crate) simulate: &'a S,
     pub(crate) request: RunOptions,
@@ -99,54 +91,50 @@ impl<S: Simulate> Pool<'_, S> {
         mut finished: impl FnMut(&[RunRecord]) -> io::Result<()>,
         mut tick: impl FnMut(usize, &[Running]),
     ) -> io::Result<Vec<RunRecord>> {
-        let (sender, receiver) = mpsc::channel();
         let mut running: Vec<Running> = Vec::new();
         let mut out_of_order = BTreeMap::new();
         let mut records = Vec::new();
-        let mut next = 0;
         let mut failed = 0;
-        let mut ticker = Ticker::every(TICK);
-        thread::scope(|scope| {
-            loop {
-                while next < jobs.len() && running.len() < self.workers && !self.must_stop(failed) {
-                    let progress = Arc::new(Progress::default());
-                    running.push(Running { job: next, progress: progress.clone() });
-                    let sender = sender.clone();
-                    let job = &jobs[next];
-                    let index = next;
-                    scope.spawn(move || {
-                        let result = self.run_job(job, &progress);
-                        // The results are no longer read if reporting an earlier result failed.
-                        let _ = sender.send((index, result));
-                    });
-                    next += 1;
-                }
-                if running.is_empty() {
-                    return Ok(records);
-                }
-                if let Ok((index, record)) = receiver.recv_timeout(ticker.remaining()) {
-                    running.retain(|one| one.job != index);
-                    failed += usize::from(self.limits.is_failure(&record));
-                    out_of_order.insert(index, record);
-                    while let Some(record) = out_of_order.remove(&records.len()) {
-                        let is_counted = self.limits.is_failure(&record);
-                        records.push(record);
-                        self.judge_seeds(jobs, &mut records);
-                        // A scenario's last seed also fails if a `sometimes` condition never occurred.
-                        failed += usize::from(!is_counted && records[records.len() - 1].verdict != Verdict::Pass);
-                        finished(&records).inspect_err(|_| self.interrupt.ask())?;
-                        if self.slim
-                            && let Some(last) = records.pop_if(|record| record.verdict == Verdict::Pass)
-                        {
-                            records.push(slim(last));
-                        }
+
+        let work = |Running { job, progress }| self.run_job(&jobs[job], &progress);
+        Workers::new(self.workers, jobs.len()).run(work, |queue| {
+            while let Some(event) = queue.next(|job| self.start(job, failed, &mut running)) {
+                let Event::Finished { index, result } = event else {
+                    tick(records.len() + out_of_order.len(), &running);
+                    continue;
+                };
+                running.retain(|one| one.job != index);
+                failed += usize::from(self.limits.is_failure(&result));
+                out_of_order.insert(index, result);
+
+                while let Some(record) = out_of_order.remove(&records.len()) {
+                    let is_counted = self.limits.is_failure(&record);
+                    records.push(record);
+                    self.judge_seeds(jobs, &mut records);
+                    // A scenario's last seed also fails if a `sometimes` condition never occurred.
+                    failed += usize::from(!is_counted && records[records.len() - 1].verdict() != Verdict::Pass);
+
+                    finished(&records).inspect_err(|_| self.interrupt.ask())?;
+                    if self.slim
+                        && let Some(last) = records.pop_if(|record| record.verdict() == Verdict::Pass)
+                    {
+                        records.push(slim(last));
                     }
                 }
-                if ticker.poll_tick() {
-                    tick(records.len() + out_of_order.len(), &running);
-                }
             }
+            Ok(records)
         })
+    }
+
+    /// Adds `job` to `running`, unless the sweep must stop.
+    fn start(&self, job: usize, failed: usize, running: &mut Vec<Running>) -> Option<Running> {
+        if self.must_stop(failed) {
+            return None;
+        }
+
+        let progress = Arc::new(Progress::default());
+        running.push(Running { job, progress: progress.clone() });
+        Some(Running { job, progress })
     }
 
     /// Returns whether no further job may start, given `failed` failures so far.
@@ -179,6 +167,7 @@ impl<S: Simulate> Pool<'_, S> {
         let request = RunRequest::new(job.scenario, job.seed).with_options(options);
         let mut first = simulate_and_verify(self.simulate, request, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
+        self.artifacts.code().add_run(job.scenario_folder, first.observations.as_ref());
         add_stacks(self.simulate, request, &mut first, self.interrupt);
         let run = RunFiles {
             record: &first.record,

@@ -10,7 +10,11 @@ use std::{
 };
 
 use ferret_model::Sometimes;
-use ferret_reports::{RunRecord, Verdict, internal::summarize_stacks, lock_overlaps};
+use ferret_record::RunRecord;
+use ferret_reports::{
+    Verdict,
+    internal::{lock_overlaps, summarize_stacks},
+};
 
 use crate::cli::{
     files::artifacts::read_observations,
@@ -23,6 +27,7 @@ use crate::cli::{
         application::{application_summary, fates_line, stack_lines},
         assertions::is_builtin,
         escape::{CLEAR_LINE, Shown},
+        failure::{failure, first_failure},
         metrics::format_metrics,
         outcome,
         run_object::run_object,
@@ -71,13 +76,12 @@ pub(crate) fn run_with_text_output<S: Simulate>(
             let index = records.len() - 1;
             let record = &records[index];
             screen.tally.add(record);
-            if !quiet || record.verdict != Verdict::Pass {
+            if !quiet || record.verdict() != Verdict::Pass {
                 writeln!(out, "{}", outcome::run_line(record, name_width, out_style))?;
-                write!(out, "{}", outcome::failure(record, out_style))?;
-                if jobs[index].uses_swarm() && record.verdict != Verdict::Pass {
+                write!(out, "{}", run_details(&jobs[index], record, jobs.len() == 1, pool.verbose, out_style))?;
+                if jobs[index].uses_swarm() && record.verdict() != Verdict::Pass {
                     writeln!(out, "  drawn:  {}", jobs[index].generated_scenario_path().shown())?;
                 }
-                write!(out, "{}", fates(&jobs[index], record, jobs.len() == 1, out_style))?;
             }
             if jobs[index].last {
                 write!(out, "{}", block(records, jobs[index].group))?;
@@ -100,18 +104,22 @@ pub(crate) fn run_with_text_output<S: Simulate>(
     for group in begun.difference(&whole) {
         write!(out, "{}", block(&records, *group))?;
     }
+    write!(out, "{}", first_failure(&records, out_style))?;
     Ok(records)
 }
 
-/// Formats an application's stacks and the fates of its messages, which the run has stored in its folder.
-fn fates(job: &Job<'_>, record: &RunRecord, is_only_run: bool, style: Style) -> String {
+/// Formats a run's failure. An application has also stored its stacks and the fates of its messages in its folder.
+fn run_details(job: &Job<'_>, record: &RunRecord, is_only_run: bool, verbose: bool, style: Style) -> String {
     let observations = job.scenario.has_processes().then(|| read_observations(&job.folder)).flatten();
-    let Some(observations) = observations else { return String::new() };
-    let stacks = stack_lines(&summarize_stacks(record, &observations.application.stacks), "  ");
-    match is_only_run {
-        true => stacks + &application_summary(record, &observations, style),
-        false => stacks + &fates_line(&observations.ledger, style),
-    }
+    let Some(observations) = observations else { return failure(record, "", verbose, style) };
+
+    let fates = if is_only_run {
+        application_summary(record, &observations, verbose, style)
+    } else {
+        fates_line(&observations.ledger, style)
+    };
+    let stacks = stack_lines(&summarize_stacks(record, &observations.application.stacks), "  ", verbose);
+    fates + &failure(record, &stacks, verbose, style)
 }
 
 /// Formats a scenario's metrics and invariants over all its finished seeds.
@@ -127,13 +135,18 @@ fn scenario_block(
     let records: Vec<&RunRecord> = all.filter(|(job, _)| job.group == group).map(|(_, record)| record).collect();
     let mut text = String::new();
     if named && let Some(first) = records.first() {
-        let passed = records.iter().filter(|record| record.verdict == Verdict::Pass).count();
+        let passed = records.iter().filter(|record| record.verdict() == Verdict::Pass).count();
         let overlapping = records.iter().filter(|record| lock_overlaps(record).is_some()).count();
         let overlaps = match overlapping {
             0 => String::new(),
             _ => format!("; in {overlapping}, clients believed to hold a lock at the same time"),
         };
         let _ = writeln!(text, "{}: {} of {} seeds pass{overlaps}", first.scenario.name, passed, records.len());
+    }
+
+    let is_application = jobs.iter().any(|job| job.group == group && job.scenario.has_processes());
+    if is_application && !verbose && records.iter().all(|record| record.verdict() == Verdict::Violated) {
+        return text + &outcome::other_findings(&records, style);
     }
     text + &format_metrics(&records, style) + &outcome::invariants(&records, verbose, style)
 }
@@ -197,7 +210,7 @@ impl Tally {
     }
 
     fn add(&mut self, record: &RunRecord) {
-        self.failed += usize::from(record.verdict != Verdict::Pass);
+        self.failed += usize::from(record.verdict() != Verdict::Pass);
         self.virtual_seconds += record.virtual_seconds;
         for result in record.sometimes.iter().filter(|result| is_builtin(&result.name)) {
             if result.count > 0 && !self.reached.contains(&result.name) {

@@ -6,7 +6,7 @@ use std::{any::Any, thread, time::Duration};
 use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::{Reason, RunRecord};
 use ferret_search::thread_cpu;
 
 use crate::cli::runner::{
@@ -94,8 +94,7 @@ fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRec
     let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
     RunRecord {
         trace_hash: "0".repeat(16),
-        verdict: Verdict::Internal,
-        reasons: vec![error.to_string()],
+        reasons: vec![Reason::Internal { error: error.to_string() }],
         ..ferret_engine::blank_record(&scenario, seed, &options)
     }
 }

@@ -7,7 +7,7 @@ use ferret_bridge::internal::{Reuse, SupportError};
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 use ferret_run::Bare;
 use ferret_sim::{LogLine, Packet};
 

@@ -1,7 +1,8 @@
 //! Checks `sometimes` conditions, which must occur in at least one seed of a scenario, after its last seed finishes.
 
 use ferret_model::Sometimes;
-use ferret_reports::{PlannedRun, RunRecord, Verdict};
+use ferret_record::{Reason, RunRecord};
+use ferret_reports::{PlannedRun, Verdict};
 
 use crate::cli::files::{artifacts, artifacts::Artifacts};
 
@@ -24,7 +25,7 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
 pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     let count = seeds.len();
     let ended_early = |record: &&mut RunRecord| {
-        matches!(record.verdict, Verdict::Incomplete | Verdict::Internal) || record.panicked()
+        matches!(record.verdict(), Verdict::Incomplete | Verdict::Internal) || record.panicked()
     };
     if seeds.iter().any(ended_early) {
         return false;
@@ -33,25 +34,25 @@ pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
         seeds.iter().flat_map(|record| &record.sometimes).any(|result| result.name == name && result.count > 0)
     };
     let Some(last) = seeds.last() else { return false };
-    let missed: Vec<String> = last
+    let missed: Vec<Reason> = last
         .sometimes
         .iter()
         .filter(|result| result.required && !happened(&result.name))
-        .map(|result| match count {
-            _ if needs_warren(&result.name) && last.broker_label().is_some() => {
-                format!("`{}` can be seen only in simulated Warren: remove it from `sometimes`", result.name)
+        .map(|result| {
+            let condition = result.name.clone();
+            if needs_warren(&condition) && last.broker_label().is_some() {
+                Reason::NotObservable { condition }
+            } else {
+                Reason::NeverHappened { condition, seeds: count }
             }
-            1 => format!("`{}` should have happened, and did not", result.name),
-            _ => format!("`{}` should have happened at least once, and did not in {count} seeds", result.name),
         })
         .collect();
     if missed.is_empty() {
         return false;
     }
     let last = seeds.last_mut().expect("there is a last one, see above");
-    last.verdict = last.verdict.max(Verdict::Vacuous);
     // Avoid duplicate reasons, because these seeds may have been checked before.
-    let fresh: Vec<String> = missed.into_iter().filter(|reason| !last.reasons.contains(reason)).collect();
+    let fresh: Vec<Reason> = missed.into_iter().filter(|reason| !last.reasons.contains(reason)).collect();
     last.reasons.extend(fresh);
     true
 }

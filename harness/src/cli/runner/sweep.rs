@@ -6,11 +6,13 @@ use std::{collections::BTreeSet, io, path::Path};
 use ferret_app::internal::CodeVersion;
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
+use ferret_record::RunRecord;
 use ferret_reports::{
-    PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
-    SweptScenario, Verdict, grouped,
+    PlannedRun, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun, SweptScenario, Verdict,
+    grouped,
 };
 use ferret_search::{
+    internal::results_hash,
     plan,
     plan::{Order, Seeds},
     results,
@@ -23,6 +25,7 @@ use crate::cli::{
         artifacts::{Artifacts, Keep},
         build_id,
         layout::{folder_names, seed_folder},
+        sweep_options::SweepOptions,
     },
     runner::{
         detection::{ExpectedDetection, MATCHING},
@@ -119,6 +122,8 @@ impl Sweep<'_> {
         for (scenario, folder) in self.scenarios.iter().zip(&folders) {
             artifacts.code().insert(folder, CodeVersion::of(scenario, &[]));
         }
+        artifacts.set_options(self.options());
+
         let mut later = BTreeSet::new();
         let job = |run: &PlannedRun| {
             let group = run.scenario as usize;
@@ -131,6 +136,7 @@ impl Sweep<'_> {
                 last: later.insert(group),
                 seed: run.seed,
                 sabotage,
+                scenario_folder: &folders[group],
                 folder,
                 verify: Verify::Failures,
             }
@@ -213,11 +219,11 @@ impl Sweep<'_> {
             for reason in &record.reasons[before..] {
                 let lead = format!(
                     "{}, after all: {} seed {}: ",
-                    verdict_name(record.verdict),
+                    verdict_name(record.verdict()),
                     record.scenario.name,
                     record.seed
                 );
-                writeln!(stream, "{}", wrapped(&lead, reason, streams.out_style.width))?;
+                writeln!(stream, "{}", wrapped(&lead, &record.state(reason), streams.out_style.width))?;
             }
         }
         Ok(())
@@ -250,14 +256,14 @@ impl Sweep<'_> {
         SweepRecord {
             version: SWEEP_VERSION,
             build,
-            request: self.request_text(),
+            request: self.options().command_line(),
             scenarios: self.scenarios.iter().map(scenario_entry).collect(),
             plan: if self.open { Vec::new() } else { self.plan.clone() },
             open: self.open,
             slice: self.slice,
             stopped,
             runs: run_entries(records, planned, folders),
-            results_hash: results::results_hash(records),
+            results_hash: results_hash(records),
             verdict: self.expected_detection.verdict(verdict(records, planned.len(), stopped, self.open), records),
         }
     }
@@ -287,28 +293,19 @@ impl Sweep<'_> {
         notes
     }
 
-    fn request_text(&self) -> String {
-        let mut options = Vec::new();
-        let bugs: BTreeSet<&str> = self.sabotage.iter().flatten().map(|bug| bug.name()).collect();
-        match bugs.first() {
-            // Record `matching` instead of the bug names, because `merge` derives the expected detection from this
-            // text.
-            _ if self.expected_detection == ExpectedDetection::EveryRun => {
-                options.push(format!("--sabotage {MATCHING}"))
-            }
-            Some(bug) => options.push(format!("--sabotage {bug}")),
-            None => {}
+    fn options(&self) -> SweepOptions {
+        let sabotage = if self.expected_detection == ExpectedDetection::EveryRun {
+            Some(MATCHING)
+        } else {
+            self.sabotage.iter().flatten().map(|bug| bug.name()).min()
+        };
+        SweepOptions {
+            command: None,
+            sabotage: sabotage.map(str::to_owned),
+            client: self.request.client.map(|client| client.name().to_owned()),
+            swarm: self.swarm,
+            verify_determinism: self.verify_determinism,
         }
-        if let Some(client) = self.request.client {
-            options.push(format!("--client {}", client.name()));
-        }
-        if self.swarm {
-            options.push("--swarm".to_owned());
-        }
-        if self.verify_determinism {
-            options.push("--verify-determinism".to_owned());
-        }
-        options.join(" ")
     }
 }
 
@@ -326,7 +323,7 @@ pub(crate) fn run_entries(records: &[RunRecord], planned: &[PlannedRun], folders
         scenario: run.scenario,
         seed: run.seed,
         folder: Path::new(&folders[run.scenario as usize]).join(seed_folder(run.seed)).display().to_string(),
-        verdict: record.verdict,
+        verdict: record.verdict(),
         trace_hash: record.trace_hash.clone(),
     };
     records.iter().zip(planned).map(run).collect()
@@ -338,7 +335,7 @@ pub(crate) fn verdict(records: &[RunRecord], planned: usize, stopped: Option<Sto
     let spent = open && stopped == Some(Stopped::Budget) && !records.is_empty();
     let intended_stop = stopped == Some(Stopped::Failures) || spent;
     let unfinished = (records.len() < planned && !intended_stop).then_some(Verdict::Incomplete);
-    records.iter().map(|record| record.verdict).chain(unfinished).max().unwrap_or(Verdict::Pass)
+    records.iter().map(|record| record.verdict()).chain(unfinished).max().unwrap_or(Verdict::Pass)
 }
 
 /// Parses a partition such as `slice:2/8`.

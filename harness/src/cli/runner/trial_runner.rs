@@ -2,16 +2,14 @@
 
 use std::{
     collections::BTreeSet,
-    panic,
-    sync::mpsc,
-    thread,
+    panic, thread,
     time::{Duration, Instant},
 };
 
 use ferret_model::Scenario;
 use ferret_search::{
-    internal::{Reproduction, Trials},
-    shrink::{Goal, ShrinkHints, Size},
+    internal::{Reproduction, Trials, goals_of, shrink_hints},
+    shrink::{Goal, Size},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -21,6 +19,7 @@ use crate::cli::{
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate},
         ticker::now,
+        workers::{Event, Workers},
     },
     terminal::{escape::CLEAR_LINE, streams::Streams},
 };
@@ -117,52 +116,33 @@ impl<S: Simulate> Trials for TrialRunner<'_, '_, S> {
             self.tried.insert(xxh3_64(text.as_bytes())).then(|| Scenario::parse(&proposal.path, &text).ok())?
         });
         let proposals: Vec<Scenario> = fresh.collect();
-        let (sender, receiver) = mpsc::channel();
-        let simulate = self.simulate;
-        let goal = self.goal;
-        let requires_planted_bug = self.requires_planted_bug;
-        let than = *than;
         let stops: Vec<Interrupt> = proposals.iter().map(|_| Interrupt::default()).collect();
+
+        let Self { simulate, goal, requires_planted_bug, .. } = *self;
+        let work = |index: usize| {
+            let smaller = run_trial(simulate, &proposals[index], goal, &stops[index]).filter(|it| it.size() < *than)?;
+            if requires_planted_bug && fails_without_its_bug(simulate, &proposals[index], goal, &stops[index]) {
+                return None;
+            }
+            Some(smaller)
+        };
+
         let mut found: Option<(usize, Reproduction)> = None;
-        let mut next = 0;
-        let mut running = 0;
-        thread::scope(|scope| {
-            loop {
-                let wanted = |index: usize, found: &Option<(usize, Reproduction)>| {
-                    found.as_ref().is_none_or(|(first, _)| index < *first)
-                };
-                let has_candidate = |next: usize| next < proposals.len() && wanted(next, &found);
-                while running < self.workers && has_candidate(next) && !self.over() {
-                    let sender = sender.clone();
-                    let proposal = &proposals[next];
-                    let stop = &stops[next];
-                    let index = next;
-                    scope.spawn(move || {
-                        let result = run_trial(simulate, proposal, goal, stop).filter(|found| found.size() < than);
-                        let result = result.filter(|_| {
-                            !(requires_planted_bug && fails_without_its_bug(simulate, proposal, goal, stop))
-                        });
-                        // A send error only means that the search has ended.
-                        let _ = sender.send((index, result));
-                    });
-                    self.runs += 1;
-                    running += 1;
-                    next += 1;
-                }
-                if running == 0 {
-                    return;
-                }
-                match receiver.recv_timeout(TICK) {
-                    Ok((index, result)) => {
-                        running -= 1;
-                        if let Some(smaller) = result.filter(|_| wanted(index, &found)) {
+        Workers::new(self.workers, proposals.len()).with_tick(TICK).run(work, |queue| {
+            while let Some(event) = queue.next(|index| (found.is_none() && !self.over()).then_some(index)) {
+                match event {
+                    Event::Finished { index, result } => {
+                        self.runs += 1;
+                        if let Some(smaller) = result
+                            && found.as_ref().is_none_or(|(first, _)| index < *first)
+                        {
                             found = Some((index, smaller));
                             // Cancel later candidates: the earliest successful candidate wins.
                             stops[index..].iter().for_each(Interrupt::ask);
                         }
                     }
-                    Err(_) if self.over() => stops.iter().for_each(Interrupt::ask),
-                    Err(_) => self.show_progress(),
+                    Event::Tick if self.over() => stops.iter().for_each(Interrupt::ask),
+                    Event::Tick => self.show_progress(),
                 }
             }
         });
@@ -219,9 +199,9 @@ fn run_trial<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &
     let seed = scenario.run.seeds.from;
     let simulated = simulate_on_new_thread(simulate, RunRequest::new(scenario, seed), stop);
     // Discard an interrupted run: its history and trace are incomplete.
-    if stop.asked() || !goal.is_shown_by(&simulated.record) {
+    if stop.asked() || !goals_of(&simulated.record).contains(&goal) {
         return None;
     }
-    let sights = ShrinkHints::from_history(goal, &simulated.record, &simulated.history);
+    let sights = shrink_hints(goal, &simulated.record, &simulated.history);
     Some(Reproduction { scenario: scenario.clone(), record: simulated.record, sights })
 }

@@ -1,13 +1,6 @@
 //! Runs scenarios side by side, on real processes or in the simulation, and writes each run's files.
 
-use std::{
-    path::PathBuf,
-    sync::{
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-        mpsc,
-    },
-    thread,
-};
+use std::path::PathBuf;
 
 use ferret_app::internal::{Observations, compare_runs};
 use ferret_engine::progress::Progress;
@@ -18,8 +11,9 @@ use ferret_live::{
     internal::{LiveOutcome, LiveRun, supported_scenario},
 };
 use ferret_model::Scenario;
+use ferret_record::RunRecord;
 use ferret_reports::{
-    CauseStacks, ExplorationRecord, RunRecord,
+    CauseStacks, ExplorationRecord,
     internal::{NodeLine, summarize_stacks},
 };
 
@@ -36,6 +30,7 @@ use crate::cli::{
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate, Simulated},
         stacks::add_stacks,
+        workers::{Event, Workers},
     },
 };
 
@@ -108,6 +103,8 @@ pub(crate) struct Trial<'a> {
     pub(crate) command: String,
     /// The flow without faults, for a live run. A simulation makes its own.
     pub(crate) reference: Option<&'a Flow>,
+    /// The name of the exploration to which the run belongs.
+    pub(crate) exploration: Option<&'a str>,
 }
 
 pub(crate) struct Trials<'a> {
@@ -126,6 +123,18 @@ pub(crate) struct Outcome {
     pub(crate) observations: Option<Observations>,
 }
 
+/// The live runner that a worker reuses for runs on the same broker.
+#[derive(Default)]
+struct KeptRunner<'a>(Option<(&'a Broker, Runner<'a>)>);
+
+impl Drop for KeptRunner<'_> {
+    fn drop(&mut self) {
+        if let Some((_, runner)) = self.0.take() {
+            runner.clean_up();
+        }
+    }
+}
+
 impl Trials<'_> {
     /// Runs a prefix of `trials`, and calls `finished` with the index and the outcome of each run as it ends. Returns
     /// the outcomes in order.
@@ -137,39 +146,30 @@ impl Trials<'_> {
         trials: &[Trial<'_>],
         mut finished: impl FnMut(usize, &mut Outcome),
     ) -> Result<Vec<Outcome>, LiveError> {
-        let next = AtomicUsize::new(0);
-        let has_failed = AtomicBool::new(false);
-        let (sender, receiver) = mpsc::channel();
-        let take = || {
-            let must_stop = self.interrupt.asked() || self.artifacts.write_error().is_some() || (self.is_spent)();
-            let may_start = !must_stop && !has_failed.load(Ordering::Relaxed);
-            may_start.then(|| next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < trials.len())
-        };
-        let mut results = thread::scope(|scope| {
-            for sender in vec![sender; self.workers.min(trials.len())] {
-                let has_failed = &has_failed;
-                let work = move || {
-                    let mut runner = None;
-                    while let Some(index) = take() {
-                        let result = self.run_one(&trials[index], &mut runner);
-                        has_failed.fetch_or(result.is_err(), Ordering::Relaxed);
-                        // The receiver is gone only if another worker could not start.
-                        let _ = sender.send((index, result));
+        let mut results = Vec::new();
+        let mut has_failed = false;
+        let workers = Workers::new(self.workers, trials.len()).with_stack(STACK_BYTES);
+        let started = workers.run_with_state(
+            |kept: &mut KeptRunner<'_>, trial| self.run_one(trial, &mut kept.0),
+            |queue| {
+                while let Some(event) = queue.next(|index| (!has_failed && !self.must_stop()).then(|| &trials[index])) {
+                    let Event::Finished { index, mut result } = event else { continue };
+                    match &mut result {
+                        Ok(outcome) => finished(index, outcome),
+                        Err(_) => has_failed = true,
                     }
-                    runner.into_iter().for_each(|(_, runner)| runner.clean_up());
-                };
-                let started =
-                    thread::Builder::new().name("trial".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, work);
-                started.map_err(|source| LiveError::Io { what: "start a thread".to_owned(), source })?;
-            }
-            let report = |(index, mut result): (usize, Result<Outcome, LiveError>)| {
-                result.iter_mut().for_each(|outcome| finished(index, outcome));
-                (index, result)
-            };
-            Ok::<Vec<_>, LiveError>(receiver.into_iter().map(report).collect())
-        })?;
+                    results.push((index, result));
+                }
+            },
+        );
+        started.map_err(|source| LiveError::Io { what: "start a thread".to_owned(), source })?;
+
         results.sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    fn must_stop(&self) -> bool {
+        self.interrupt.asked() || self.artifacts.write_error().is_some() || (self.is_spent)()
     }
 
     /// Adds stacks to the files of the first run of each cause, and their summary to `exploration`. `runs` has the run
@@ -249,6 +249,10 @@ impl Trials<'_> {
                 FinishedRun { record, history, observations, node_logs: Vec::new() }
             }
         };
+        if let Some(name) = trial.exploration {
+            self.artifacts.code().add_run(name, observations.as_ref());
+        }
+
         record.replay.clone_from(&trial.command);
         let run = RunFiles {
             record: &record,

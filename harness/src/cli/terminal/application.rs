@@ -4,18 +4,22 @@ use std::fmt::Write;
 
 use ferret_app::internal::Observations;
 use ferret_live::{UNCONFIRMED, were};
-use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
+use ferret_record::{InvariantResult, RunRecord};
+use ferret_reports::{Fate, InvariantVerdict, MessageLedger, grouped, took};
 use ferret_text::visible::escape_line;
 
 use crate::cli::terminal::style::{Style, wrapped};
+
+const STACK_LINES_MAX: usize = 8;
 
 /// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
 pub(crate) fn application_summary(
     record: &RunRecord,
     Observations { ledger, application, .. }: &Observations,
+    verbose: bool,
     style: Style,
 ) -> String {
-    let mut text = format_outcomes(ledger);
+    let mut text = if verbose { format_outcomes(ledger) } else { fates_line(ledger, style) };
     let mut add_line = |line: &str| {
         let _ = writeln!(text, "{}", wrapped("  ", line, style.width));
     };
@@ -43,8 +47,9 @@ pub(crate) fn application_summary(
 }
 
 /// Formats the lines that summarise a run's stacks.
-pub(crate) fn stack_lines(lines: &[String], indent: &str) -> String {
-    lines.iter().map(|line| format!("{indent}{}\n", escape_line(line))).collect()
+pub(crate) fn stack_lines(lines: &[String], indent: &str, verbose: bool) -> String {
+    let shown = if verbose { lines.len() } else { STACK_LINES_MAX };
+    lines.iter().take(shown).map(|line| format!("{indent}{}\n", escape_line(line))).collect()
 }
 
 /// Formats the fates on one line, for a run among many.

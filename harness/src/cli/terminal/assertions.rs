@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use ferret_app::internal::ASSERTION_PREFIX;
 use ferret_model::Sometimes;
-use ferret_reports::{InvariantVerdict, RunRecord};
+use ferret_record::RunRecord;
+use ferret_reports::InvariantVerdict;
 
 use crate::cli::terminal::{
     invalid::pluralize,

@@ -3,7 +3,8 @@
 
 use ferret_engine::{Measured, measured};
 use ferret_model::{Metric, Quantile};
-use ferret_reports::{RunRecord, ThresholdResult};
+use ferret_record::RunRecord;
+use ferret_reports::ThresholdResult;
 
 use crate::cli::terminal::style::{Style, wrapped};
 
@@ -58,7 +59,7 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
 mod tests {
     use ferret_engine::{RunOptions, blank_record};
     use ferret_model::Scenario;
-    use ferret_reports::{Quantiles, Verdict};
+    use ferret_reports::Quantiles;
 
     use super::*;
 
@@ -68,7 +69,7 @@ mod tests {
         let scenario = Scenario::parse("a.toml", text).expect("the scenario is valid");
         let mut record = blank_record(&scenario, 1, &RunOptions::default());
         let ns = ms * 1_000_000;
-        record.verdict = Verdict::Pass;
+
         record.latency.confirm = Some(Quantiles { count: 1, p50_ns: ns, p90_ns: ns, p99_ns: 2 * ns, max_ns: 2 * ns });
         record.latency.unavailable_max_ns = 3 * ns;
         let threshold = |name: &str, limit: &str, measured: &str, held| ThresholdResult {

@@ -6,24 +6,27 @@ use std::{
     fmt::Write,
 };
 
+use ferret_bridge::internal::REPLAYABLE;
 use ferret_check::{Invariant, internal::limit_without_internal_events};
 use ferret_model::findings::BROKER_CRASHES;
+use ferret_record::{InvariantResult, RunRecord, ScenarioWarning};
 use ferret_reports::{
-    InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, internal::simulated_brokers,
-    remarks,
+    InvariantVerdict, Verdict, grouped,
+    internal::{remarks, simulated_brokers},
 };
 use ferret_text::visible;
 
 use crate::cli::terminal::{
     assertions,
+    failure::{escaped, witness},
     style::{Style, wrapped},
 };
 
 /// Formats a run's result line: verdict, scenario, seed, trace hash, time and message count. A second line has any
 /// remarks that are not violations, such as overlapping lock holders.
 pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> String {
-    let verdict = format!("{:<17}", verdict_name(record.verdict));
-    let verdict = match record.verdict {
+    let verdict = format!("{:<17}", verdict_name(record.verdict()));
+    let verdict = match record.verdict() {
         Verdict::Pass => style.good(&verdict),
         Verdict::Vacuous | Verdict::Threshold | Verdict::Incomplete | Verdict::Undecided => style.warning(&verdict),
         Verdict::Regression | Verdict::Violated | Verdict::NotDeterministic | Verdict::Internal => style.bad(&verdict),
@@ -69,31 +72,6 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
         .filter(|it| !it.is_warning() || it.name != Invariant::DeadLetter.name())
         .filter(move |it| counting.contains(&&*it.name) || ["app-patience", BROKER_CRASHES].contains(&&*it.name))
         .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
-}
-
-/// Formats a failed run's reasons, witnesses and replay command. Returns an empty string for a passing run.
-pub(crate) fn failure(record: &RunRecord, style: Style) -> String {
-    let mut text = String::new();
-    if record.verdict == Verdict::Pass {
-        return text;
-    }
-    let undecided = |one: &&InvariantResult| one.required && one.verdict == InvariantVerdict::Undecided;
-    let failed: Vec<&InvariantResult> = record.violated().chain(record.invariants.iter().filter(undecided)).collect();
-    for reason in &record.reasons {
-        let _ = writeln!(text, "{}", wrapped("  because ", reason, style.width));
-    }
-    for result in &failed {
-        let explanation = result.explanation.as_deref().unwrap_or("no explanation was given");
-        if !record.reasons.iter().any(|reason| reason.contains(explanation)) {
-            let lead = format!("  {}: ", result.name);
-            let _ = writeln!(text, "{}", wrapped(&lead, explanation, style.width));
-        } else if failed.len() > 1 && !result.witness.is_empty() {
-            let _ = writeln!(text, "  the witness of {}:", result.name);
-        }
-        text += &witness(result, style);
-    }
-    let _ = writeln!(text, "  {}: {}", record.replay_label().to_lowercase(), record.replay);
-    text
 }
 
 /// Formats the worst verdict of each invariant over a scenario's seeds, grouped by verdict and followed by the
@@ -152,7 +130,8 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
     text + &partly_checked(records, verbose, style)
         + &chaos(records, style)
         + &assertions::coverage(records, style)
-        + &warnings(records.iter().copied(), false, style)
+        + &notes(records, verbose, style)
+        + &warnings(records.iter().copied(), if verbose { Listing::Verbose } else { Listing::Brief }, style)
 }
 
 /// Names the invariants that hold only as far as the built-in clients can tell. `verbose` adds the limit of each.
@@ -176,27 +155,68 @@ fn partly_checked(records: &[&RunRecord], verbose: bool, style: Style) -> String
     lines.iter().map(|line| wrapped("  partly checked  ", line, style.width) + "\n").collect()
 }
 
-/// Formats each warning with its explanation, once per scenario. `named` adds the scenario's name.
-pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, named: bool, style: Style) -> String {
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Listing {
+    Brief,
+    /// Brief, with the name of the scenario.
+    Named,
+    /// With the witness and all quoted output.
+    Verbose,
+}
+
+/// Formats each warning with its explanation, once per scenario.
+pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, listing: Listing, style: Style) -> String {
     let mut text = String::new();
     for warning in ScenarioWarning::all(records) {
-        let scenario = if named { format!("{}: ", warning.run.scenario.name) } else { String::new() };
-        let line = format!("{scenario}{}: {}", warning.title(), warning.result.warning_text());
-        // The quoted output of a process keeps its lines.
-        let lines = line.split("\n  | ").map(visible::escape_line).collect::<Vec<_>>().join("\n  | ");
+        let scenario =
+            if listing == Listing::Named { format!("{}: ", warning.run.scenario.name) } else { String::new() };
+        let passage = warning.result.warning_text().after(&format!("{scenario}{}: ", warning.title()));
+        let lines = escaped(passage, listing == Listing::Verbose);
         let _ = writeln!(text, "{}", style.warning(&wrapped("  warning ", &lines, style.width)));
-        text += &witness(warning.result, style);
+        if listing == Listing::Verbose {
+            text += &witness(&warning.result.witness, style);
+        }
     }
     text
 }
 
-fn witness(result: &InvariantResult, style: Style) -> String {
+/// Names the warnings and notes of failed runs. Only the reason why a replay will differ is shown in full.
+pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
+    let results = records.iter().flat_map(|record| record.warnings().chain(record.notes()));
+    let (unreplayable, others): (Vec<_>, Vec<_>) = results.partition(|result| result.name == REPLAYABLE);
+
     let mut text = String::new();
-    for event in &result.witness {
-        let line = format!("    {:>10.6} s  {:<8}  {}", event.at_ns as f64 / 1e9, event.who, event.what);
-        let _ = writeln!(text, "{}", style.faint(&line));
+    if let Some(result) = unreplayable.first() {
+        let lines = escaped(result.warning_text(), false);
+        let _ = writeln!(text, "{}", style.warning(&wrapped("  warning: ", &lines, style.width)));
+    }
+
+    let names: BTreeSet<String> = others.iter().map(|result| format!("{} {}", result.word(), result.name)).collect();
+    if !names.is_empty() {
+        let _ = writeln!(text, "{}", wrapped("  in the report: ", &Vec::from_iter(names).join(", "), style.width));
     }
     text
+}
+
+/// Counts the findings that ask for no change. `verbose` describes the first of each.
+fn notes(records: &[&RunRecord], verbose: bool, style: Style) -> String {
+    let mut by_name: BTreeMap<&str, Vec<&InvariantResult>> = BTreeMap::new();
+    for note in records.iter().flat_map(|record| record.notes()) {
+        by_name.entry(&note.name).or_default().push(note);
+    }
+
+    let mut parts = Vec::new();
+    for (name, notes) in by_name {
+        parts.push(match records.len() {
+            _ if verbose => format!("{name}: {}", escaped(notes[0].warning_text(), true)),
+            1 => format!("{name}: {}", visible::escape_line(notes[0].impact())),
+            runs => format!("{name} in {} of {runs} runs", notes.len()),
+        });
+    }
+    if !verbose && !parts.is_empty() {
+        parts = vec![parts.join("; ")];
+    }
+    parts.iter().map(|part| wrapped("  note ", part, style.width) + "\n").collect()
 }
 
 /// Formats how often each chaos point fired over all seeds. Returns an empty string if the runs have no chaos points.
@@ -235,7 +255,7 @@ fn severity_rank(result: &InvariantResult) -> u8 {
 pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style: Style) -> String {
     let mut counts: BTreeMap<Verdict, usize> = BTreeMap::new();
     for record in records {
-        *counts.entry(record.verdict).or_default() += 1;
+        *counts.entry(record.verdict()).or_default() += 1;
     }
     let mut parts: Vec<String> =
         counts.iter().map(|(verdict, count)| format!("{count} {}", verdict_name(*verdict))).collect();
@@ -249,9 +269,10 @@ pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style
     if parts.is_empty() {
         parts.push("none was made".to_owned());
     }
-    let passed =
-        !records.is_empty() && records.len() == planned && records.iter().all(|record| record.verdict == Verdict::Pass);
-    let differ = records.iter().filter(|record| record.verdict == Verdict::NotDeterministic).count();
+    let passed = !records.is_empty()
+        && records.len() == planned
+        && records.iter().all(|record| record.verdict() == Verdict::Pass);
+    let differ = records.iter().filter(|record| record.verdict() == Verdict::NotDeterministic).count();
     match (twice, differ) {
         (0, _) => {}
         (_, 0) => parts.push(format!("{twice} of them run twice without a difference")),

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 use serde_json::json;
 
 /// Builds the JSON summary of a run. `report` is the path of its HTML report.
@@ -15,7 +15,7 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
         // Repetitions of a step get numbered keys: "3", "3.2", "3.3".
         let again = (2..).map(|time| format!("{step}.{time}"));
         let free = iter::once(step.clone()).chain(again).find(|name| !faults.contains_key(name));
-        faults.insert(free.expect("there is always another number"), json!(fault.effect));
+        faults.insert(free.expect("there is always another number"), json!(fault.effect_text()));
     }
     let chaos: serde_json::Map<String, serde_json::Value> =
         record.chaos.iter().map(|point| (point.point.clone(), json!(point.fired))).collect();
@@ -26,8 +26,8 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
         "scenario": record.scenario.name,
         "seed": record.seed,
         "trace_hash": record.trace_hash,
-        "verdict": record.verdict,
-        "reasons": record.reasons,
+        "verdict": record.verdict(),
+        "reasons": record.reason_texts(),
         "invariants": invariants,
         "thresholds": record.thresholds,
         "sometimes": sometimes,
@@ -43,7 +43,7 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
         object["simulated_broker"] = json!(broker);
     }
     for warning in record.warnings() {
-        object["warnings"][&warning.name] = json!(warning.warning_text());
+        object["warnings"][&warning.name] = json!(warning.warning_text().to_string());
     }
     object
 }

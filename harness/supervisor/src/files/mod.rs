@@ -8,6 +8,7 @@
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
 //! - [`symlinks`] follows the symbolic links in a path.
+//! - [`usage`] records the paths that the programs depend on.
 
 mod disk;
 mod durability;
@@ -22,6 +23,7 @@ mod rollback;
 mod symlinks;
 mod times;
 mod unsynced;
+mod usage;
 mod volume;
 mod writers;
 
@@ -36,7 +38,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use self::writers::FileWriters;
 pub(crate) use self::{
     disk::changes_disk,
     durability::{SyncEnd, WriteMode},
@@ -52,6 +53,7 @@ use self::{
     volume::Volume,
     writers::Writers,
 };
+pub use self::{usage::FileUsage, writers::FileWriters};
 use crate::{
     clock::{Clock, Nanos},
     dotnet,
@@ -97,6 +99,7 @@ pub(crate) struct Files {
     unsynced: Option<Unsynced>,
     pending_syncs: Vec<PendingSync>,
     writers: Writers,
+    usage: FileUsage,
 }
 
 #[derive(Clone)]
@@ -109,6 +112,7 @@ pub(crate) struct SavedFiles {
     unsynced: Option<Unsynced>,
     pending_syncs: Vec<PendingSync>,
     writers: Writers,
+    usage: FileUsage,
 }
 
 impl Files {
@@ -131,6 +135,7 @@ impl Files {
             unsynced: None,
             pending_syncs: Vec::new(),
             writers: Writers::default(),
+            usage: FileUsage::default(),
         })
     }
 
@@ -153,6 +158,10 @@ impl Files {
         self.outside_change.as_deref()
     }
 
+    pub fn usage(&self) -> FileUsage {
+        self.usage.clone()
+    }
+
     pub fn save(&self) -> SavedFiles {
         SavedFiles {
             times: self.times.clone(),
@@ -163,6 +172,7 @@ impl Files {
             unsynced: self.unsynced.clone(),
             pending_syncs: self.pending_syncs.clone(),
             writers: self.writers.clone(),
+            usage: self.usage.clone(),
         }
     }
 
@@ -173,6 +183,7 @@ impl Files {
         self.named_pipes.extend(saved.named_pipes.iter().filter_map(|file| restored.file(*file)));
         self.has_named_pipes |= saved.has_named_pipes;
         self.writers.adopt(&saved.writers, restored);
+        self.usage.adopt(&saved.usage);
         // An image tracks nothing.
         if let Some(unsynced) = &saved.unsynced {
             self.unsynced = Some(unsynced.restore(restored));
@@ -212,7 +223,14 @@ impl Files {
             FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
             FileCall::Create(at) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::EACCES))?,
             FileCall::Stat(at, _) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::ENOENT))?,
-            _ if self.execute(context, call)? != 0 => {}
+            _ if self.execute(context, call)? != 0 => {
+                // The program may behave differently once this file exists.
+                if let FileCall::Stat(at, _) = call
+                    && let Ok(path) = read_path(caller, at)
+                {
+                    self.note_read(&absolute(caller, at.base, &path));
+                }
+            }
             FileCall::Create(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.symlink_metadata() {
                     self.times.note_creation(file_id(&metadata), now);
@@ -269,6 +287,9 @@ impl Files {
 
     pub fn after_exec(&mut self, tracee: &Tracee) {
         self.importers.insert(tracee.pid, Importer::of(tracee));
+        if let Ok(program) = fs::read_link(format!("/proc/{}/exe", tracee.pid)) {
+            self.note_read(&program);
+        }
     }
 
     pub fn after_exit(&mut self, pid: Pid) {
@@ -340,9 +361,11 @@ impl Files {
             return Ok(Outcome::Waits(wait));
         }
         self.note_open(context, at);
+        let full_path = absolute(caller, at.base, &path);
+        self.note_read(&full_path);
         if flags & (libc::O_ACCMODE | libc::O_CREAT) != 0 {
             self.open_for_writing(context, at, &path, flags)?;
-        } else if self.is_fresh(&absolute(caller, at.base, &path))
+        } else if self.is_fresh(&full_path)
             && let Ok(metadata) = reach(caller, at.base, &path).metadata()
             && metadata.is_file()
         {
@@ -375,6 +398,12 @@ impl Files {
         Ok(())
     }
 
+    fn note_read(&mut self, path: &Path) {
+        if !self.is_fresh(path) {
+            self.usage.note_read(path);
+        }
+    }
+
     fn note_pipe(&mut self, metadata: &fs::Metadata) {
         if metadata.file_type().is_fifo() {
             self.named_pipes.insert(file_id(metadata));
@@ -397,6 +426,7 @@ impl Files {
             let folder = path.parent().unwrap_or(&path).display();
             context.add_caveat(&format!("changed files outside the data folder, in {folder}"));
             self.writers.note_outside(&path, context.command.name());
+            self.usage.note_change(&path);
             self.outside_change.get_or_insert(path);
         }
     }

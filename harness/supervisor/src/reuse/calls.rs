@@ -16,7 +16,7 @@ use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
     disk::{Disk, PowerLoss, SyncOutcome},
-    files::FileWriters,
+    files::{FileUsage, FileWriters},
     hosts::{HostTable, Lookups},
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
@@ -35,6 +35,7 @@ pub struct Summary {
     pub late_wakeups: Vec<String>,
     pub assertions: AssertionWrites,
     pub file_writers: FileWriters,
+    pub file_usage: FileUsage,
     /// Whether the run is void, because the programs did not continue as recorded. Repeat it with
     /// [`Reuse::Nothing`](super::Reuse::Nothing).
     pub must_repeat: bool,
@@ -253,8 +254,9 @@ impl Session {
     /// Ends the run, and kills its programs. Later calls have no effect.
     pub fn finish(&mut self) -> Summary {
         let mut summary = Summary::default();
-        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers } = self.call(Request::Notes) {
-            summary = Summary { caveats, late_wakeups, assertions, file_writers, ..summary };
+        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers, file_usage } = self.call(Request::Notes)
+        {
+            summary = Summary { caveats, late_wakeups, assertions, file_writers, file_usage, ..summary };
         }
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {

@@ -6,7 +6,7 @@ use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
     disk::{Disk, PowerLoss, SyncOutcome},
-    files::FileWriters,
+    files::{FileUsage, FileWriters},
     hosts::{HostTable, Lookups},
     programs::Program,
     sockets::{Dial, LinkEnds, TcpTimeouts},
@@ -87,6 +87,7 @@ pub(super) enum Reply {
         late_wakeups: Vec<String>,
         assertions: AssertionWrites,
         file_writers: FileWriters,
+        file_usage: FileUsage,
     },
     Refused(Refusal),
     /// The supervisor cannot continue.
@@ -167,6 +168,7 @@ impl Request {
                 late_wakeups: supervisor.late_wakeups(),
                 assertions: supervisor.assertion_writes(),
                 file_writers: supervisor.file_writers(),
+                file_usage: supervisor.file_usage(),
             }),
         };
         result.unwrap_or_else(|error| Reply::Refused(Refusal::from(error)))

@@ -7,7 +7,7 @@ use crate::{
     Error, Event, ProcessId,
     clock::MILLISECOND,
     disk::{Disk, PowerLoss, SyncOutcome},
-    files::{FileWriters, SyncEnd, WriteMode},
+    files::{FileUsage, FileWriters, SyncEnd, WriteMode},
     guest::{
         Caller,
         call::Transfer,
@@ -74,6 +74,10 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn file_writers(&self) -> FileWriters {
         self.files.writers()
+    }
+
+    pub(crate) fn file_usage(&self) -> FileUsage {
+        self.files.usage()
     }
 
     /// From now on, each sync of a command reports [`Event::Synced`], and waits for [`Self::finish_sync`]. The events

@@ -1,8 +1,7 @@
 //! Tests that the schemas and scenarios in the repository match the program.
 
-use ferret::internal::execute;
-
 use super::*;
+use crate::in_process::capture;
 
 #[test]
 fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
@@ -13,18 +12,10 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
         ("sweep", "reports/schema/sweep.schema.json"),
         ("verdict", "reports/schema/gate.schema.json"),
     ] {
-        let mut out = Vec::new();
-        let mut err = Vec::new();
-        let args: [OsString; 3] = ["ferret".into(), "schema".into(), what.into()];
-        let code = {
-            let out = &mut out;
-            let err = &mut err;
-            let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-            execute(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams).code()
-        };
-        assert_eq!(code, exit::PASS);
+        let output = capture(["schema", what], &FakeSimulator::default());
+        assert_eq!(output.code, exit::PASS);
         let kept = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap_or_default();
-        assert!(kept == out, "the schema is outdated; run: cargo run -- schema {what} > {file}");
+        assert!(kept == output.out, "the schema is outdated; run: cargo run -- schema {what} > {file}");
     }
 }
 
@@ -32,16 +23,8 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
 #[ignore = "second tier: slow"]
 fn every_scenario_in_the_tree_is_valid() {
     let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let args: [OsString; 3] = ["ferret".into(), "check".into(), scenarios.into()];
-    let code = {
-        let out = &mut out;
-        let err = &mut err;
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        execute(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams).code()
-    };
-    assert_eq!(code, exit::PASS, "{}", String::from_utf8_lossy(&err));
+    let output = capture([Path::new("check"), &scenarios], &FakeSimulator::default());
+    assert_eq!(output.code, exit::PASS, "{}", output.err);
 }
 
 fn scenarios_in(folder: &Path) -> Vec<PathBuf> {

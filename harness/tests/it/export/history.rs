@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use ferret_reports::{InvariantVerdict, RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{InvariantVerdict, Verdict};
 use serde_json::Value;
 
 use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
@@ -31,7 +32,7 @@ fn two_queue_scenario() -> String {
 fn the_history_of_a_run_that_passes_is_accepted() {
     let run = RunFixture::run(&two_queue_scenario(), &[]);
     let record = run.read_record();
-    assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
+    assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
     let (code, output) = judge_export(&run);
     assert_eq!(code, 0, "{output}");
     let history = String::from_utf8(run.export("history", &[])).expect("it is text");

@@ -246,7 +246,7 @@ fn a_run_that_does_not_reproduce_is_not_exported() {
 fn a_run_that_kept_only_its_record_is_simulated_again_on_demand() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--keep", "minimal"]);
     let whole = RunFixture::run(FAULTY_SCENARIO, &[]);
-    assert_eq!(run.read_record().verdict, Verdict::Pass);
+    assert_eq!(run.read_record().verdict(), Verdict::Pass);
     assert_eq!(std::fs::read_dir(run.path("run/rough/seed-1")).unwrap().count(), 1);
     assert!(!reassemble(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
     assert!(run.export("events", &[]) == whole.export("events", &[]));

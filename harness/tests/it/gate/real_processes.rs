@@ -97,20 +97,21 @@ fn a_live_scenario_must_meet_its_conditions_and_its_command_must_succeed() {
 #[ignore = "second tier: real processes"]
 fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced() {
     let here = &shop("");
-    let part = ferret_with(here, "gate --partition slice:1/2 --out parts/1 --annotate github", Some("ack-early"), 100);
-    ferret(here, "gate --partition slice:2/2 --out parts/2", 0);
+    let with_mistake = |args: &str, code| ferret_with(here, args, Some("ack-early"), code);
+    let part = with_mistake("gate --partition slice:1/2 --out parts/1 --annotate github", 100);
+    with_mistake("gate --partition slice:2/2 --out parts/2", 0);
     ferret(here, "merge parts/2", 5);
     ferret(here, "merge parts/1 parts/2 --out whole", 100);
     fs::remove_dir_all(here.path("parts")).unwrap();
-    let judged = ferret(here, "gate --from whole --out out --annotate github", 100);
+    let judged = with_mistake("gate --from whole --out out --annotate github", 100);
     let record: GateRecord = serde_json::from_str(&here.read("out/gate.json")).unwrap();
     for output in [part, judged] {
         assert_eq!(["::error", "::If "].map(|text| output.matches(text).count()), [record.checks.len(); 2], "{output}");
     }
     assert!(here.read("out/junit.xml").contains("If billing ") && here.read("out/summary.md").contains("| If "));
-    assert!(ferret(here, "gate --from whole --message-format json", 100).starts_with("{\"exploration\":"));
+    assert!(with_mistake("gate --from whole --message-format json", 100).starts_with("{\"exploration\":"));
     let reproduce = record.checks[0].replay.as_ref().unwrap();
-    ferret_with(here, reproduce.strip_prefix("ferret ").unwrap(), Some("ack-early"), 100);
+    with_mistake(reproduce.strip_prefix("ferret ").unwrap(), 100);
 }
 
 #[test]
@@ -121,4 +122,25 @@ fn an_exploration_that_exceeds_its_budget_never_passes() {
     assert!(here.read("out/gate.json").contains("planned runs were not made"));
     ferret(here, "merge out --out whole", 5);
     ferret(here, "gate --from whole", 5);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn results_are_not_reused_after_a_file_or_a_variable_that_the_runs_read_has_changed() {
+    let scenario = format!("{CLIENTS}processes = [{{ name = 'a', command = ['sh', 'app.sh'] }}]");
+    let policy = format!("{HEAD}scenarios = ['a.toml']\nseeds = '1..3'\n[[explore]]\nscenarios = ['a.toml']\n");
+    let script = "read rate < rates.csv; echo $rate $MISTAKE";
+    let here =
+        &Workspace::new(&[("a.toml", &scenario), ("gate.toml", &policy), ("app.sh", script), ("rates.csv", "1\n")]);
+    // The script never connects, so the runs fail. Stale runs give 5 instead.
+    ferret(here, "gate --out runs", 100);
+
+    here.write("unread.csv", "2\n");
+    assert!(!ferret(here, "gate --from runs", 100).contains("edited"));
+    assert!(ferret_with(here, "gate --from runs", Some("new"), 5).contains("the variable MISTAKE"));
+
+    here.write("rates.csv", "2\n");
+    let judged = ferret(here, "gate --from runs", 5);
+    assert!(judged.contains("rates.csv)"), "the sweep: {judged}");
+    assert!(judged.contains("note: the file rates.csv"), "the exploration: {judged}");
 }

@@ -53,7 +53,7 @@ fn an_assertion_is_explored_and_shrunk_like_a_check() {
     let shop =
         with_assertions(Shop::with_steps(&format!("{{ before = {{ published = 1 }}, nack = {{}} }}, {LOST_ACK}")));
     shop.expect("STRICT=1 ferret shrink shop.toml --invariant assert:each-order-arrives-once", 100, "2 faults → 1");
-    let output = shop.run("STRICT=1 ferret explore shop.toml --max-fail 1", 100);
+    let output = shop.run("STRICT=1 ferret explore shop.toml --max-fail 1 -v", 100);
     assert!(output.contains("at shop.py:7 was false (assert:each-order-arrives-once)"), "{output}");
     assert!(output.contains("not tested: no run reached the assertion \"refunds are positive\""), "{output}");
 }

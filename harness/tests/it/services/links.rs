@@ -60,7 +60,7 @@ fn a_lost_reply_repeats_a_charge_without_a_key_and_the_story_shows_it() {
     let output = shop.run("ferret run shop.toml", 0);
     assert!(!output.contains("app-effects"), "{output}");
     shop.expect("MISTAKE=no-key ferret live shop.toml", 100, "order-2 was billed twice");
-    shop.expect("MISTAKE=no-key ferret run shop.toml", 100, "POST /charges to payments took effect 2 times");
+    shop.expect("MISTAKE=no-key ferret run shop.toml", 100, "POST /charges was repeated without a key");
 
     let story = &shop.record()["application"]["story"];
     let charges =

@@ -70,11 +70,11 @@ fn an_exploration_finds_a_retry_limit_and_a_missing_timeout_as_two_causes() {
         .replace("shop.py", "    while True:\n        try:", "    for _ in range(60):\n        try:")
         .replace("shop.toml", "restart = \"on-failure\"", "")
         .replace("shop.toml", "[[processes]]", "[application]\nunexplored = ['second cut']\n[[processes]]");
-    let output = shop.run("ferret explore shop.toml", 100);
+    let output = shop.run("ferret explore shop.toml --verbose", 100);
     for text in [
         "If orders publishes to orders and the broker is unreachable for 30s, billed-exactly-once fails",
         "the network forgets the connection as soon as it is idle, billed-exactly-once fails",
-        "not tested: second cut, because of `unexplored`",
+        "not tested: second reset, because of `unexplored`",
     ] {
         assert!(output.contains(text), "{text}: {output}");
     }

@@ -109,14 +109,15 @@ fn an_exit_after_a_fault_is_reported_with_its_output_under_a_restart_policy() {
     let shop = Shop::with_steps("{ after = { acked = 2 }, reset = { process = 'billing' } }");
     assert!(!shop.run("ferret run shop.toml", 0).contains("app-crashes"));
     let shop = shop.replace("shop.py", "print(\"reconnecting:\", error)", "sys.exit('giving up')");
-    shop.expect("ferret run shop.toml", 0, "billing exited with status 1. Its output: | billed order-1");
+    shop.expect("ferret run shop.toml", 0, "note app-crashes");
+    shop.expect("ferret run shop.toml --verbose", 0, "billing exited with status 1. Its output: | billed order-1");
 }
 
 #[test]
 #[ignore = "second tier: real processes"]
 fn slow_work_needs_no_setting_and_the_fates_are_printed() {
     let slow_jobs = Shop::with("").replace("shop.py", "0.08", "30");
-    let output = slow_jobs.run("ferret run shop.toml", 0);
+    let output = slow_jobs.run("ferret run shop.toml --verbose", 0);
     assert!(output.contains("5 publishes 5 acked by a consumer 0 lost") && !output.contains("warning"), "{output}");
     slow_jobs.expect("MISTAKE=ack-early ferret run shop.toml --seeds 1..2", 0, "5 acked by a consumer");
     let late = "[[processes]]\nname = 'late'\ncommand = ['sh', '-c', 'sleep 400; touch $FERRET_DATA/done']\n\

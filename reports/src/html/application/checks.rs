@@ -1,11 +1,12 @@
 //! The section of the user's checks: the output of each, and the events of the messages that it names.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use crate::{
-    ApplicationRecord, CheckRecord, LinkedMessage, RunRecord,
+    ApplicationRecord, CheckRecord, LinkedMessage,
     escape::url_component,
-    html::{join, output_block, result_icon, result_tone, run::NUMBER, story::Ids, witness},
+    html::{join, output_block, prose::prose, result_icon, result_tone, run::NUMBER, story::Ids, witness},
 };
 
 /// The characters, other than white space, at which the harness splits a line when it looks for ids.
@@ -65,7 +66,7 @@ impl<'a> Check<'a> {
                     @if let Some(result) = result {
                         span.state.(result_tone(result)) { (result_icon(result)) (result.word()) } " "
                     }
-                    b { (name) } " " span.faint { (outcome) @if output.is_empty() { " · no output" } }
+                    b { (name) } " " span.faint { (prose(outcome)) @if output.is_empty() { " · no output" } }
                 }
                 (output_block(output.iter().map(|line| self.linked(line))))
                 @for (index, message) in messages.iter().enumerate() { (self.message(run, index, message)) }

@@ -1,10 +1,11 @@
 //! The log of a run: the output, starts and exits of all processes, and the faults, in time order.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use crate::{
-    ApplicationRecord, ProcessRecord, RunRecord,
-    html::{story::Ids, time_link},
+    ApplicationRecord, ProcessRecord,
+    html::{prose::prose, story::Ids, time_link},
     quantity::plural,
 };
 
@@ -76,7 +77,7 @@ fn fault_entries(run: &RunRecord) -> Vec<Entry<'_>> {
             let text = html! { span.number.missed[!fault.bit] { (fault.step) } " " (text) };
             Entry { at_ns, kind: Kind::Fault, who: "fault", text, id: None }
         };
-        entries.push(entry(began, html! { (fault.description) @if !fault.bit { " (no effect)" } }));
+        entries.push(entry(began, html! { (prose(&fault.description)) @if !fault.bit { " (no effect)" } }));
         entries.extend(fault.ended_ns.filter(|at| *at > began).map(|at| entry(at, html! { (fault.kind) " ended" })));
     }
     entries

@@ -1,12 +1,13 @@
 //! The section with all stacks of a failed run.
 
-use ferret_record::{FrameOrigin, ProcessStacks, Stack, StackFrame};
+use ferret_record::{FrameOrigin, ProcessStacks, RunRecord, Stack, StackFrame};
 use maud::{Markup, html};
 
 use crate::{
-    ApplicationRecord, RunRecord,
+    ApplicationRecord,
     html::{
         fault_id,
+        prose::prose,
         run::{NUMBER, sentence, sentence_case},
         time_link,
     },
@@ -34,7 +35,9 @@ pub(in crate::html) fn stack_summary(lines: &[String]) -> Markup {
         @if !lines.is_empty() {
             ul.output.frames {
                 @for line in lines {
-                    li style={ "--indent:" (line.len() - line.trim_start().len()) "ch" } { (line.trim_start()) }
+                    li style={ "--indent:" (line.len() - line.trim_start().len()) "ch" } {
+                        (prose(line.trim_start()))
+                    }
                 }
             }
         }
@@ -48,9 +51,9 @@ fn of_process(run: &RunRecord, process: &ProcessStacks) -> Markup {
         article.cause.void {
             p { b { (process.process) } " " (occasion(run, process)) ", " (time_link(process.at_ns)) }
             @if let Some((index, fault)) = fault {
-                p.faint { a href={ "#" (fault_id(NUMBER, index + 1)) } { (fault.description) } }
+                p.faint { a href={ "#" (fault_id(NUMBER, index + 1)) } { (prose(&fault.description)) } }
             }
-            @for note in &process.notes { p.note { (sentence(&sentence_case(note))) } }
+            @for note in &process.notes { p.note { (prose(&sentence(&sentence_case(note)))) } }
             @for it in &process.stacks { (stack(it, shown.contains(&it))) }
         }
     }

@@ -27,12 +27,16 @@ function lifeOf(publish, run, layout, tables, index) {
   if (outcome) tell(last, client, outcome === OUTCOME.confirmed ? "client" : "client doubt",
     outcome === OUTCOME.confirmed ? "receives the confirm" : outcome === OUTCOME.unknown ? "gets no confirm" : `receives the answer: ${OUTCOME_WORDS[outcome]}`, { order: "outcome" });
 
-  for (let row = 0; row < receipts.rows; row++) {
-    if (receipts.publish[row] - 1 !== publish) continue;
+  const received = [];
+  for (let row = 0; row < receipts.rows; row++) if (receipts.publish[row] - 1 === publish) received.push(row);
+  const lastRedelivery = received.findLast((row) => receipts.how[row] & 1) ?? -1;
+  for (const row of received) {
     const who = run.clients[index.clientOfReceipt(row)].name;
     const how = receipts.how[row] & 1 ? ", flagged redelivered" : "";
     tell(receipts.at[row], who, "client", `receives it${how} (tag ${receipts.tag[row]})`, { order: "receive" });
-    if (receipts.settled[row]) tell(index.settledAt[row], who, "client", { 1: "acks it", 2: "gives it back", 3: "refuses it for good" }[receipts.settled[row]], { order: "settle" });
+    const isAckLost = receipts.settled[row] === 1 && row < lastRedelivery;
+    if (isAckLost) tell(index.settledAt[row], who, "client doubt", "acks it, but it is delivered again", { order: "settle" });
+    else if (receipts.settled[row]) tell(index.settledAt[row], who, "client", { 1: "acks it", 2: "gives it back", 3: "refuses it for good" }[receipts.settled[row]], { order: "settle" });
     last = Math.max(last, receipts.at[row], receipts.settled[row] ? index.settledAt[row] : 0);
   }
 

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     Difference, Divergence, StoreDetails, StoredInvocation, StoredRun, Verdict, WitnessEvent,
     escape::url_component,
+    html::prose::prose,
     quantity::{count, duration, plural},
 };
 
@@ -164,7 +165,7 @@ fn difference_page(
                 }
             }
             @match difference {
-                Err(reason) => { p.why { "Their events cannot be compared: " (reason) } }
+                Err(reason) => { p.why { "Their events cannot be compared: " (prose(reason)) } }
                 Ok(difference) => {
                     @if difference.texts_differ { p.why { "The scenarios' texts differ." } }
                     section { (divergence(&difference.parting)) }

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use ferret_record::compat::parse_passage;
 use maud::{Markup, Render, html};
 
 use super::{
@@ -20,8 +21,8 @@ use super::{
 use crate::{
     GateCheck, StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict,
     escape::{clip, url_component},
+    html::prose::prose,
     quantity::{count, plural, seconds},
-    quoted,
 };
 
 /// The maximum number of scenarios, and of runs per cause, in one list item.
@@ -185,10 +186,10 @@ fn item(call: &StoredInvocation, details: &StoreDetails) -> Markup {
                 }
                 (broker_lines(call, details))
                 @if let Some(checks) = details.checks.get(&call.id) { (failed_checks(checks)) }
-                (failures(&failed))
+                (failures(&failed, details))
                 @if let Some(reason) = call.unreadable.first() {
                     p.state.warn {
-                        (plural(call.unreadable.len(), "record")) " cannot be relied on: " (clip(reason, 200))
+                        (plural(call.unreadable.len(), "record")) " cannot be relied on: " (prose(&clip(reason, 200)))
                     }
                 }
             }
@@ -222,7 +223,7 @@ fn failed_checks(checks: &[GateCheck]) -> Markup {
     let mut failed: Vec<_> = checks.iter().filter(|check| check.verdict != Verdict::Pass).collect();
     failed.sort_by_key(|check| Reverse(check.verdict));
     let line = |check: &GateCheck| {
-        html! { p.failed { b { (check.name) } ": " (clip(quoted::without_output(&check.finding), 160)) } }
+        html! { p.failed { b { (check.name) } ": " (clip(&parse_passage(&check.finding).prose, 160)) } }
     };
     fold_after(LINES_SHOWN, "failed check", failed.into_iter().map(line))
 }
@@ -247,12 +248,12 @@ fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
 }
 
 /// Links to the failed runs, grouped by cause, the worst first.
-fn failures(failed: &[&StoredRun]) -> Markup {
+fn failures(failed: &[&StoredRun], details: &StoreDetails) -> Markup {
     let mut causes: BTreeMap<_, Vec<&StoredRun>> = BTreeMap::new();
     for run in failed {
-        let violated: Vec<&str> = run.violated().collect();
-        let cause = match (&violated[..], run.reasons.first()) {
-            ([], Some(reason)) => clip(quoted::without_output(reason), 110),
+        let failure = details.failure(run);
+        let cause = match (&failure.violated[..], &failure.reason) {
+            ([], Some(reason)) => clip(reason, 110),
             ([], None) => run.verdict.word().to_lowercase(),
             // Further violations usually follow from the first.
             ([only], _) => format!("{only} violated"),
@@ -263,7 +264,7 @@ fn failures(failed: &[&StoredRun]) -> Markup {
     let lines = causes.iter().map(|((_, cause), runs)| {
         html! {
             p.failed {
-                (cause) " "
+                (prose(cause)) " "
                 @for run in runs.iter().take(NAMED_MAX) {
                     (run_chip(run, &format!("{} seed {}", run.scenario.name, run.seed))) " "
                 }

@@ -17,8 +17,8 @@ use super::{
 use crate::{
     StoreDetails, StoredRun, Verdict,
     escape::clip,
+    html::prose::prose,
     quantity::{count, duration, plural},
-    quoted,
 };
 
 /// Renders one scenario over time. `runs` pairs each run with the Unix time of its invocation, oldest first.
@@ -172,9 +172,10 @@ fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
             td.r { (run.latency.confirm.map_or("–".to_owned(), |confirm| duration(confirm.p99_ns))) }
             td.r { (duration(run.latency.unavailable_max_ns)) }
             td.what {
-                (join(run.violated(), ", "))
-                @if let Some(reason) = run.reasons.first().filter(|_| run.violated().next().is_none()) {
-                    (clip(quoted::without_output(reason), 110))
+                @let failure = details.failure(run);
+                (join(failure.violated.iter().map(String::as_str), ", "))
+                @if let ([], Some(reason)) = (&failure.violated[..], &failure.reason) {
+                    (prose(&clip(reason, 110)))
                 }
                 @if let Some(bug) = &run.sabotage { " " code { (bug) } }
                 (broker_line(run, details))

@@ -1,6 +1,6 @@
 //! Aligns the arrows of two runs, as a diff aligns lines, and decides which arrows are folded.
 
-use crate::{Arrow, ArrowKind};
+use crate::{Arrow, ArrowKind, compat::step_name};
 
 /// About this many rows fit on the first screen of a laptop.
 const ROWS_MAX: usize = 18;
@@ -27,7 +27,10 @@ impl<'a> Row<'a> {
 
     /// A marked row is never folded.
     fn is_marked(&self) -> bool {
-        self.arrows().any(|it| it.fault.is_some() || it.difference.is_some() || it.kind == ArrowKind::Process)
+        self.arrows().any(|arrow| {
+            let is_disturbed = arrow.fault.is_some() || arrow.is_lost || arrow.arrived_ns.is_some();
+            is_disturbed || arrow.difference.is_some() || arrow.kind == ArrowKind::Process
+        })
     }
 
     fn is_minor(&self) -> bool {
@@ -103,8 +106,7 @@ fn pair<'a>(left: &'a [Arrow], right: &'a [Arrow]) -> Vec<Row<'a>> {
 
 /// Returns 0 for different steps. A repeated request weighs least, so that its first attempt gets the partner.
 fn weight(left: &Arrow, right: &Arrow) -> u32 {
-    let is_same_step = left.from == right.from && left.to == right.to && left.label == right.label;
-    if !is_same_step {
+    if !is_same_step(left, right) {
         0
     } else if left.difference.is_some() || right.difference.is_some() {
         1
@@ -115,9 +117,15 @@ fn weight(left: &Arrow, right: &Arrow) -> u32 {
     }
 }
 
+fn is_same_step(left: &Arrow, right: &Arrow) -> bool {
+    let has_same_ends = left.from == right.from && left.to == right.to;
+    has_same_ends && left.operation == right.operation && step_name(left) == step_name(right)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ArrowOperation::{Ack, Publish};
 
     /// Each word is an arrow. A lower-case word is minor, `!` marks a fault, and `+` marks a difference.
     fn arrows(text: &str) -> Vec<Arrow> {
@@ -142,6 +150,18 @@ mod tests {
     fn a_repeated_or_missing_step_has_no_partner() {
         assert_eq!(layout("D P! D P+ C", "D P C"), "D|D P|P D| P| C|C");
         assert_eq!(layout("D P! A", "D P C+ A"), "D|D P|P |C A|A");
+    }
+
+    #[test]
+    fn steps_are_paired_by_their_operation_and_not_by_their_label() {
+        let step = |label, operation| {
+            let mut arrows = arrows(label);
+            arrows[0].operation = Some(operation);
+            arrows
+        };
+
+        assert_eq!(rows(&step("A", Ack), &step("B", Ack)).len(), 1);
+        assert_eq!(rows(&step("A", Ack), &step("A", Publish)).len(), 2);
     }
 
     #[test]

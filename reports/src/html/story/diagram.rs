@@ -2,6 +2,7 @@
 //!
 //! Both sides have the same rows of one CSS grid. `story.css` places an arrow from the numbers of its lifelines.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use super::{
@@ -9,8 +10,8 @@ use super::{
     align::{self, Row},
 };
 use crate::{
-    Arrow, ArrowKind, RunRecord, WorkStory,
-    html::{fault_id, join, run::NUMBER, time_link},
+    Arrow, ArrowKind, WorkStory,
+    html::{fault_id, join, prose::prose, run::NUMBER, time_link},
     quantity::{duration, instant, plural},
 };
 
@@ -76,7 +77,7 @@ fn heading(run: &RunRecord) -> Markup {
             " " a href={ "#" (fault_id(NUMBER, 1)) } { (plural(faults.len(), "fault")) }
         } @else {
             @for (position, fault) in faults {
-                " " span { a.number href={ "#" (fault_id(NUMBER, position)) } { (fault.step) } " " (fault.description) }
+                " " span { a.number href={ "#" (fault_id(NUMBER, position)) } { (fault.step) } " " (prose(&fault.description)) }
             }
         }
     }
@@ -139,7 +140,7 @@ impl Diagram<'_> {
                 @if has_reply { " " span.reply { "→ " (arrow.reply) } }
                 (self.ids.beside(arrow, &arrow.label))
             } }
-            i.shaft.back[to < from].own[to == from] {}
+            i.shaft.back[to < from].own[to == from].lost[arrow.is_lost] {}
             @if !marks.0.is_empty() { span.words.marks { span { (marks) } } }
         };
         html! {
@@ -151,7 +152,7 @@ impl Diagram<'_> {
                     @else if !is_absent { (time_link(arrow.at_ns)) }
                 }
                 @if arrow.detail.is_empty() { div.arrow { (drawing) } } @else {
-                    details { summary.arrow { (drawing) } code { (self.ids.linked(&arrow.detail)) } }
+                    details { summary.arrow { (drawing) } code { (self.ids.detail(arrow)) } }
                 }
             }
         }
@@ -165,7 +166,10 @@ pub(super) fn ends(arrow: &Arrow) -> String {
 
 pub(super) fn marks(arrow: &Arrow) -> Markup {
     html! {
-        @if let Some(fault) = &arrow.fault { " " strong.hit { "Fault: " (fault) } }
+        @if let Some(fault) = &arrow.fault { " " strong.hit { "Fault: " (prose(fault)) } }
+        @if let Some(arrived_ns) = arrow.arrived_ns {
+            " " strong.late { "arrives " (duration(arrived_ns.saturating_sub(arrow.at_ns))) " later" }
+        }
         @if let Some(difference) = &arrow.difference { " " strong.difference { (difference) } }
     }
 }

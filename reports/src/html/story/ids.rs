@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::diagram::{ends, marks};
 use crate::{
-    ApplicationRecord, Arrow, LinkedId,
-    html::{column, number_column, time_link},
+    ApplicationRecord, Arrow, ArrowKind, LinkedId,
+    html::{column, number_column, prose::prose_with, time_link},
     quantity::plural,
 };
 
@@ -35,6 +35,14 @@ impl<'a> Ids<'a> {
             done = start + self.0[index].id.len();
         }
         html! { @for part in parts { (part) } (&text[done..]) }
+    }
+
+    /// Renders the detail of `arrow`. Ferret describes a message, but the backticks of a statement are SQL.
+    pub(super) fn detail(self, arrow: &Arrow) -> Markup {
+        if arrow.kind == ArrowKind::Message {
+            return prose_with(&arrow.detail, |part| self.linked(part));
+        }
+        self.linked(&arrow.detail)
     }
 
     /// Links to the ids of `arrow` that `shown` does not contain.
@@ -75,7 +83,7 @@ impl<'a> Ids<'a> {
                                 b { (self.linked(&arrow.label)) }
                                 @if !arrow.reply.is_empty() { " → " (arrow.reply) }
                                 (marks(arrow))
-                                @if !arrow.detail.is_empty() { " " code.faint { (self.linked(&arrow.detail)) } }
+                                @if !arrow.detail.is_empty() { " " code.faint { (self.detail(arrow)) } }
                             }
                         }
                     }

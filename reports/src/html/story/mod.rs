@@ -9,8 +9,10 @@ mod output;
 use maud::{Markup, html};
 
 pub(super) use self::ids::Ids;
-use super::run::sentence;
-use crate::{ApplicationRecord, RunRecord};
+use ferret_record::RunRecord;
+
+use super::{prose::prose_with, run::sentence};
+use crate::ApplicationRecord;
 
 /// The part of the first screen that shows the story. Empty without one.
 pub(super) fn section(run: &RunRecord, application: &ApplicationRecord) -> Markup {
@@ -22,7 +24,7 @@ pub(super) fn section(run: &RunRecord, application: &ApplicationRecord) -> Marku
         section.story.alone[story.without_faults.is_empty()] #story {
             header {
                 h3 { "What happened to " (ids.linked(&story.subject)) }
-                @if !story.summary.is_empty() { " " p { (ids.linked(&sentence(&story.summary))) } }
+                @if !story.summary.is_empty() { " " p { (prose_with(&sentence(&story.summary), |part| ids.linked(part))) } }
             }
             (diagram::sides(run, story, ids))
             (output::near_fault(run, story, &application.processes, ids))

@@ -1,10 +1,11 @@
 //! The output of the processes near the fault. A traceback is shown whole or not at all; the log has every line.
 
+use ferret_record::RunRecord;
 use maud::{Markup, html};
 
 use super::Ids;
 use crate::{
-    Arrow, OutputLine, ProcessRecord, RunRecord, WorkStory,
+    Arrow, OutputLine, ProcessRecord, WorkStory,
     html::{join, time_link},
     quantity::plural,
 };

@@ -34,7 +34,7 @@ pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::
         "scenario": record.scenario.name,
         "seed": record.seed,
         "trace_hash": record.trace_hash,
-        "verdict": record.verdict,
+        "verdict": record.verdict(),
         "replay": record.replay,
     });
     trace.write(out, &about)
@@ -64,7 +64,7 @@ fn run(trace: &mut Trace, record: &RunRecord) {
             lanes[lanes.len() - 1]
         });
         let args = json!({
-            "fault": fault.description, "effect": fault.effect, "nodes": fault.nodes, "step": fault.step, "line": fault.line,
+            "fault": fault.description, "effect": fault.effect_text(), "nodes": fault.nodes, "step": fault.step, "line": fault.line,
         });
         let ended = fault.ended_ns.unwrap_or(timeline.end_ns).max(began);
         trace.slice(lane, &fault.kind, began..ended, args);

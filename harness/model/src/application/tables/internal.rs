@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use ferret_text::internal::secret_names::is_secret_header;
+
 use super::Env;
 use crate::{
     application::{Command, Process},
@@ -14,9 +16,6 @@ use crate::{
 };
 
 const PREFIX: [&str; 2] = ["${FERRET_PROGRAM}", "internal"];
-
-/// The value of a header with one of these in its name is a secret.
-const CREDENTIALS: [&str; 7] = ["auth", "cookie", "token", "secret", "password", "api-key", "apikey"];
 
 impl Command {
     /// Returns the verb, if this is a command of `ferret internal`.
@@ -78,7 +77,7 @@ impl Checker<'_> {
                 let label = "its name must be ASCII, without spaces or `:`";
                 self.problems.add(&value.span, format!("the header `{name}` is not valid"), label, None);
             }
-            let is_secret = CREDENTIALS.iter().any(|word| name.to_lowercase().replace('_', "-").contains(word));
+            let is_secret = is_secret_header(name);
             let variable = format!("FERRET_HEADER_{}{}", command.env.len(), if is_secret { "_SECRET" } else { "" });
             command.add("header", format!("{name}={variable}"));
             command.env.insert(variable, value.clone());

@@ -6,16 +6,16 @@ mod sites;
 use std::collections::BTreeSet;
 
 use ferret_flow::{Call, Flow, Protocol};
-use ferret_model::{
-    application::{Application, Process, RequestFilter, RequestPart, RequestTrigger, Restart, Role as ProcessRole},
-    faults::format_duration,
+use ferret_model::application::{
+    AimedStep, Application, ApplicationTrigger, Process, RequestFilter, RequestPart, RequestTrigger, Restart,
+    Role as ProcessRole,
 };
 
 use self::{
     probes::{Probe, Role, Wording},
     sites::{Site, Sites},
 };
-use super::{Point, Round};
+use super::point::{Point, Round};
 
 /// The rows of requests follow those of AMQP events.
 const FIRST_ROW: usize = usize::MAX / 2;
@@ -65,13 +65,14 @@ impl<'a> RequestPlanner<'a> {
     /// Returns a sentence for each kind of request that the plan leaves out.
     pub fn untested(&self) -> Vec<String> {
         let flow = self.flow;
-        let mut notes = Sites::of(flow).gaps;
+        let Sites { gaps: mut notes, mut start_up_links, .. } = Sites::of(flow);
+
         let mut links = BTreeSet::new();
         for call in flow.calls.iter().filter(|it| links.insert((&it.client.group, &it.server.group, it.protocol))) {
             let client = &call.client.group;
             let server = &call.server.group;
             if let Some(why) = self.why_spared(call) {
-                notes.retain(|note| !note.contains(&format!("{client} makes to {server} ")));
+                start_up_links.remove(&(client.clone(), server.clone()));
                 notes.insert(format!("the requests of {client} to {server}, because {why}"));
                 continue;
             }
@@ -86,6 +87,10 @@ impl<'a> RequestPlanner<'a> {
                 }
             }
         }
+        for (client, server) in start_up_links {
+            notes.insert(format!("some requests that {client} makes to {server} only during the start-up"));
+        }
+
         let is_used = |name: &String| flow.calls.iter().any(|call| call.server.group == *name);
         for helper in
             self.application.processes.iter().filter(|it| it.role == ProcessRole::Helper && !is_used(&it.name))
@@ -158,6 +163,7 @@ impl<'a> RequestPlanner<'a> {
         // Within a transaction, a lost request mostly repeats what its commit and its first read show.
         let is_unlikely =
             site.is_rare || (probe == Probe::LoseRequest && !matches!(site.role, Role::Effect | Role::Read));
+
         let (moment, part) = probe.start();
         let matching = self.flow.calls.iter().enumerate().filter(|(_, other)| filter.accepts(other.labels()));
         let is_counted = |(position, other): &(usize, &Call)| match part {
@@ -167,20 +173,21 @@ impl<'a> RequestPlanner<'a> {
         let nth = matching.filter(is_counted).count() as u64;
         let trigger = RequestTrigger { moment, part, nth, filter };
         let action = probe.action(client, &call.server.process);
-        let lasts = probe.lasts().map(|lasts| format!(", for = \"{}\"", format_duration(lasts)));
+        let step = AimedStep { lasts: probe.lasts(), ..AimedStep::new(ApplicationTrigger::Request(trigger), action) };
+
         let wording =
             Wording { client, server, request: &site.request, place: site.work.as_deref().unwrap_or_default() };
         Point {
-            steps: vec![format!("{{ {}, {}{} }}", trigger.to_toml(), action.to_toml(), lasts.unwrap_or_default())],
-            event: site.row.clone(),
+            steps: vec![step],
+            event: format!("{}: {}", site.row.work, site.row.label),
+            request: Some(site.row.clone()),
             condition: probe.condition(&wording),
             group: client.clone(),
             row,
             subject: server.clone(),
-            label: probe.label(),
+            fault: probe.column(),
             rank: probe.rank() + if is_unlikely { UNLIKELY_RANK } else { 0 },
             round: Round::Typical,
-            situation: None,
             follow_up: None,
             site: None,
         }

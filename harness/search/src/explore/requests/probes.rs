@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ferret_flow::{ServerError, scenario_error};
 use ferret_model::application::{LinkFault, Moment, ProcessAction, ProcessFault, RequestPart};
+use ferret_record::PointFault;
 
 /// A late reply waits at most this long. That is past the usual timeout of 30 s.
 const LATE_REPLY: Duration = Duration::from_secs(35);
@@ -63,17 +64,17 @@ impl Probe {
     }
 
     /// Returns the column of the matrix.
-    pub fn label(self) -> &'static str {
+    pub fn column(self) -> PointFault {
         match self {
-            Self::LoseReply => "lose reply",
-            Self::LoseRequest => "lose request",
-            Self::Hold(_) => "hold",
-            Self::Error(_) => "error",
-            Self::CrashAfter => "crash after",
-            Self::LateReply => "late reply",
-            Self::CrashBefore => "crash before",
-            Self::Restart => "restart",
-            Self::Down => "down",
+            Self::LoseReply => PointFault::LoseReply,
+            Self::LoseRequest => PointFault::LoseRequest,
+            Self::Hold(_) => PointFault::Hold,
+            Self::Error(_) => PointFault::FailRequest,
+            Self::CrashAfter => PointFault::KillAfter,
+            Self::LateReply => PointFault::DelayReply,
+            Self::CrashBefore => PointFault::KillBefore,
+            Self::Restart => PointFault::KillServer,
+            Self::Down => PointFault::KillServerLong,
         }
     }
 

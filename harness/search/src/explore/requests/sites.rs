@@ -12,6 +12,7 @@ use ferret_flow::{
     Call, Flow, Outcome, Protocol, RequestKind, Transaction,
     classes::{Statement, WorkClass},
 };
+use ferret_reports::RequestRow;
 
 use super::probes::Role;
 use crate::explore::planner::steady_position;
@@ -41,7 +42,7 @@ pub(super) struct Site {
     /// Names its class of work: " in `charge_order`".
     pub work: Option<String>,
     /// The row of the matrix.
-    pub row: String,
+    pub row: RequestRow,
 }
 
 pub(super) struct Sites<'a> {
@@ -51,6 +52,8 @@ pub(super) struct Sites<'a> {
     pub all: Vec<Site>,
     /// A sentence for each kind of request that has no site.
     pub gaps: BTreeSet<String>,
+    /// The client and the server of the requests that have no site because they precede the load.
+    pub start_up_links: BTreeSet<(String, String)>,
 }
 
 impl<'a> Sites<'a> {
@@ -60,7 +63,8 @@ impl<'a> Sites<'a> {
         for (index, call) in flow.calls.iter().enumerate().filter(|(_, call)| may_write(call)) {
             first_writes.entry(call.transaction).or_insert(index);
         }
-        let mut sites = Self { flow, first_writes, all: Vec::new(), gaps: BTreeSet::new() };
+        let mut sites =
+            Self { flow, first_writes, all: Vec::new(), gaps: BTreeSet::new(), start_up_links: BTreeSet::new() };
         let calls = flow.calls_by_work();
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for class in flow.work_classes() {
@@ -115,7 +119,7 @@ impl<'a> Sites<'a> {
                     .clamp(*HOLD.start(), *HOLD.end()),
                 role: self.role(&flow.calls[call]),
                 is_rare: !difference.is_empty(),
-                row: format!("{group} in {place}: {request} to {server}"),
+                row: row(format!("{group} in {place}"), &request, server),
                 request,
                 work: Some(if class.is_unnamed { format!(" in {place}") } else { format!(" in `{name}`") }),
             });
@@ -175,7 +179,7 @@ impl<'a> Sites<'a> {
             let count = counts.entry((group, server.clone())).or_default();
             *count += usize::from(!calls.is_empty());
             if calls.is_empty() {
-                self.gaps.insert(format!("some requests that {group} makes to {server} only during the start-up"));
+                self.start_up_links.insert((group.to_owned(), server));
                 continue;
             } else if *count > SITES_MAX {
                 self.gaps.insert(format!("{group} makes more than {SITES_MAX} kinds of requests to {server}"));
@@ -192,7 +196,7 @@ impl<'a> Sites<'a> {
                 overtaking: *HOLD.start(),
                 role: self.role(&flow.calls[typical]),
                 is_rare: false,
-                row: format!("{group}, outside its handlers: {request} to {server}"),
+                row: row(format!("{group}, outside its handlers"), &request, &server),
                 request,
                 work: None,
             });
@@ -215,6 +219,13 @@ impl<'a> Sites<'a> {
             _ => Role::Control,
         }
     }
+}
+
+fn row(work: String, request: &str, server: &str) -> RequestRow {
+    let mut row = RequestRow::default();
+    row.work = work;
+    row.label = format!("{request} to {server}");
+    row
 }
 
 /// Returns the word that precedes the name of a request, if others have the same name.

@@ -3,8 +3,10 @@
 mod results;
 mod situations;
 
-use ferret_model::{MessageCounter, Scenario};
-use ferret_reports::Verdict;
+use ferret_model::{
+    MessageCounter, Scenario,
+    application::{ProtocolEvent, Situation},
+};
 use warren_platform::NodeId;
 
 use super::{
@@ -12,8 +14,8 @@ use super::{
     causes::{Explored, causes},
     coverage::Coverage,
     planner::Planner,
+    point::{Point, Round},
     warnings::warnings,
-    *,
 };
 
 fn scenario(restart: &str) -> Scenario {
@@ -59,7 +61,7 @@ fn every_planned_timeline_is_valid() {
     let pairs = planner.second_faults(&points[0], &events, events[50].at_ns);
     assert!(!pairs.is_empty());
     for point in points.iter().filter(|point| point.round == Round::Typical).chain(&pairs) {
-        assert_eq!(scenario.with_steps(&point.steps, 1).unwrap().steps.len(), point.steps.len());
+        assert_eq!(scenario.with_steps(&point.timeline(), 1).unwrap().steps.len(), point.steps.len());
     }
 }
 
@@ -68,7 +70,7 @@ fn faults_that_cannot_be_tried_are_left_out_and_named() {
     let planner =
         Planner { application: &scenario("never").application, can_kill_nodes: false, fsyncs: &[], flow: None };
     let events = events(3, |_| String::new());
-    assert!(planner.first_faults(&events).iter().all(|point| !point.steps[0].contains("kill")));
+    assert!(planner.first_faults(&events).iter().all(|point| !point.timeline()[0].contains("kill")));
     let notes = planner.untested(&events).concat();
     assert!(["relay was not crashed", "no node was killed", "no `[[checks]]`"].iter().all(|it| notes.contains(it)));
 }
@@ -80,14 +82,30 @@ fn failures_that_differ_only_in_ids_have_one_cause() {
         .first_faults(&events(3, |_| String::new()));
     let runs =
         ["order-1 was never billed", "order-2, order-3 were never billed", "order-1 was billed twice"].map(|why| {
-            ferret_reports::RunRecord {
-                verdict: Verdict::Undecided,
-                reasons: vec![why.into()],
+            ferret_record::RunRecord {
+                reasons: vec![ferret_record::Reason::Violated { invariant: "billed".to_owned() }],
+                invariants: vec![results::failed_check(why)],
                 ..ferret_engine::sample_record()
             }
         });
     let diagnosis = &Diagnosis::default();
-    let causes = causes(points.iter().zip(&runs).map(|(point, run)| Explored { point, run, diagnosis }), application);
+    let causes = causes(points.iter().zip(&runs).map(|(point, run)| Explored { point, run, diagnosis }));
     assert_eq!(causes.iter().map(|cause| cause.points.len()).collect::<Vec<_>>(), [2, 1]);
-    assert_eq!(causes[0].sentence, format!("If {}, order-1 was never billed.", points[0].condition));
+    assert_eq!(causes[0].sentence, format!("If {}, billed fails: order-1 was never billed.", points[0].condition));
+}
+
+#[test]
+fn a_released_point_keeps_its_names_and_the_steps_that_its_caller_gave_it() {
+    let scenario = ferret_scenario::Scenario::from(scenario("always"));
+    let planner = super::Planner { application: &scenario.application(), can_kill_nodes: true, fsyncs: &[] };
+    let events = events(3, |_| String::new());
+    let mut points = planner.first_faults(&events);
+
+    let node = points.iter().find(|point| point.slug() == "relay-publish-node").unwrap();
+    assert_eq!(node.steps, [r#"{ after = { published = 2, process = "relay" }, kill = { node = "n1" }, for = "1s" }"#]);
+    assert_eq!(points[0].fault(), "cut");
+
+    points[0].steps = vec!["one".to_owned(), "two".to_owned()];
+    let pair = &planner.second_faults(&points[0], &events, 0)[0];
+    assert_eq!(pair.steps[..pair.steps.len() - 1], points[0].steps);
 }

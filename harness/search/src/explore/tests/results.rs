@@ -1,8 +1,12 @@
 //! Tests of what an exploration concludes from its runs: warnings, gaps and advice.
 
+use ferret_flow::Flow;
 use ferret_model::application::Application;
-use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
-use ferret_reports::{FaultRecord, InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind};
+use ferret_record::{
+    FaultRecord, InvariantResult, Remedy, RunRecord, Severity, Source,
+    traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic},
+};
+use ferret_reports::{InvariantVerdict, WitnessEvent, WitnessKind};
 
 use super::*;
 
@@ -28,51 +32,45 @@ fn point(slug: &str) -> Point {
     planner.first_faults(&relay_events()).into_iter().find(|point| point.slug() == format!("relay-{slug}")).unwrap()
 }
 
-fn result(name: &str, verdict: InvariantVerdict, lost: &str, explanation: &str) -> InvariantResult {
-    InvariantResult {
-        name: name.to_owned(),
-        promise: String::new(),
-        verdict,
-        required: false,
-        checked: 10,
-        unit: "messages".to_owned(),
-        lost: Some(lost.to_owned()),
-        explanation: Some(explanation.to_owned()),
-        witness: Vec::new(),
-    }
+fn violation(name: &str, lost: &str) -> InvariantResult {
+    let holding = InvariantResult::holding(name, "", 10, "messages");
+    InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost.to_owned()), ..holding }
+}
+
+pub(super) fn failed_check(last_line: &str) -> InvariantResult {
+    let mut result = violation("billed", last_line);
+    result.finding.source = Source::Check;
+    result
 }
 
 fn run(invariants: Vec<InvariantResult>) -> RunRecord {
-    let fault = FaultRecord {
-        step: 1,
-        line: 1,
-        kind: String::new(),
-        description: String::new(),
-        began_ns: Some(FAULT_MS * MILLISECOND),
-        ended_ns: None,
-        nodes: Vec::new(),
-        effect: String::new(),
-        bit: true,
-        may_miss: true,
-    };
-    RunRecord { verdict: Verdict::Pass, invariants, faults: vec![fault], ..ferret_engine::sample_record() }
+    let fault = FaultRecord { began_ns: Some(FAULT_MS * MILLISECOND), bit: true, ..FaultRecord::default() };
+    RunRecord { invariants, faults: vec![fault], ..ferret_engine::sample_record() }
+}
+
+fn warning(name: &str, kind: &str, cases: u64, process: &str) -> InvariantResult {
+    let mut result = violation(name, "something happened");
+    result.set_severity(Severity::Warn);
+    result.finding.kind = kind.to_owned();
+    result.finding.cases = cases;
+    result.finding.subjects.clients.insert(process.to_owned());
+    result
 }
 
 #[test]
 fn a_warning_of_the_run_without_faults_counts_again_only_if_it_is_worse() {
-    let warning = |name, lost, explanation| result(name, InvariantVerdict::Holds, lost, explanation);
-    let baseline = run(vec![warning("app-x", "3 messages were dropped", "at 1 s, relay sent m-1")]);
+    let baseline = run(vec![warning("app-x", "dropped", 3, "relay")]);
     let is_added = |result| {
         let all = warnings(&baseline, [(&point("ack-cut"), &run(vec![result]))].into_iter(), &application());
         assert!(all[0].without_faults && all[0].points.is_empty());
         all.get(1).is_some_and(|added| added.points == [0])
     };
-    assert!(!is_added(warning("app-x", "1 message was dropped", "at 2 s, relay sent m-7")));
-    assert!(!is_added(InvariantResult { checked: 11, ..warning("app-x", "4 messages were dropped", "relay") }));
-    assert!(is_added(warning("app-x", "4 messages were dropped", "at 1 s, relay sent m-1")));
-    assert!(is_added(warning("app-x", "3 messages were dropped", "at 1 s, web sent m-1")));
-    assert!(is_added(warning("app-x", "3 consumers stalled", "at 1 s, relay sent m-1")));
-    assert!(is_added(warning("app-y", "3 messages were dropped", "at 1 s, relay sent m-1")));
+    assert!(!is_added(warning("app-x", "dropped", 1, "relay")));
+    assert!(!is_added(InvariantResult { checked: 11, ..warning("app-x", "dropped", 4, "relay") }));
+    assert!(is_added(warning("app-x", "dropped", 4, "relay")));
+    assert!(is_added(warning("app-x", "dropped", 3, "web")));
+    assert!(is_added(warning("app-x", "stalled", 3, "relay")));
+    assert!(is_added(warning("app-y", "dropped", 3, "relay")));
 }
 
 fn connection(received_from: &[&str], subscribed_ms: u64) -> ConnectionTraffic {
@@ -141,86 +139,122 @@ fn output(id: &str, published_ms: u64) -> MessageTraffic {
     MessageTraffic { publisher: "relay".to_owned(), published_ns: published_ms * MILLISECOND, ..input(id, &[]) }
 }
 
-/// Returns the advice, or an empty text. Without faults, the relay acks m-1 and m-2, and publishes e-1 and e-2.
-fn advice(slug: &str, violated: Vec<InvariantResult>, traffic: &Traffic) -> String {
+/// Without faults, the relay acks m-1 and m-2, forwards f-1, and publishes e-0 to e-2.
+fn remedy(slug: &str, run: &RunRecord, traffic: &Traffic) -> Option<Remedy> {
     let messages = vec![
         input("m-1", &[(90, Some(100))]),
         input("m-2", &[(200, Some(210))]),
+        input("f-1", &[(90, Some(100))]),
+        output("f-1", 95),
+        output("e-0", 98),
         output("e-1", 99),
         output("e-2", 200),
     ];
     let failed = FailedRun {
-        story: None,
         application: &application(),
         point: &point(slug),
-        run: &run(violated),
+        run,
         events: &relay_events(),
         traffic,
         baseline: &Traffic { messages, ..Traffic::default() },
+        flow: &Flow::default(),
+        processes: &[],
     };
-    failed.usual_fix().unwrap_or_default()
+    failed.diagnose().advice.map(|advice| advice.remedy)
 }
 
-fn check_advice(slug: &str, line: &str, messages: &[MessageTraffic]) -> String {
-    let traffic = Traffic { messages: messages.to_vec(), ..Traffic::default() };
-    advice(slug, vec![result("billed", InvariantVerdict::Violated, line, "")], &traffic)
+fn remedy_for_check(slug: &str, line: &str, messages: &[MessageTraffic]) -> Option<Remedy> {
+    remedy(slug, &run(vec![failed_check(line)]), &Traffic { messages: messages.to_vec(), ..Traffic::default() })
 }
 
 #[test]
 fn a_repeat_is_blamed_only_if_the_check_names_the_repeated_message_and_no_other() {
     let messages = [input("m-1", &[(90, Some(100)), (300, Some(310))]), input("m-2", &[(200, Some(210))])];
-    assert!(
-        check_advice("ack-cut", "m-1 was billed twice", &messages)
-            .ends_with("2 deliveries of m-1 from queue in were acked")
-    );
+    assert_eq!(remedy_for_check("ack-cut", "m-1 was billed twice", &messages), Some(Remedy::SkipRepeats));
     for line in ["the balance is wrong", "m-2 was never billed", "m-1 came after m-2"] {
-        assert_eq!(check_advice("ack-cut", line, &messages), "", "{line}");
+        assert_eq!(remedy_for_check("ack-cut", line, &messages), None, "{line}");
     }
 }
 
 #[test]
 fn an_early_ack_is_blamed_only_after_a_crash() {
     let messages = [input("m-1", &[(90, Some(100))]), input("m-2", &[(200, Some(210))])];
-    assert!(check_advice("ack-crash-after", "m-1 was never billed", &messages).starts_with("Ack only after"));
-    assert_eq!(check_advice("ack-crash-after", "m-2 was never billed", &messages), "");
-    assert_eq!(check_advice("delivery-node", "m-1 was never billed", &messages), "");
+    assert_eq!(remedy_for_check("ack-crash-after", "m-1 was never billed", &messages), Some(Remedy::AckAfterWork));
+    assert_eq!(remedy_for_check("ack-crash-after", "m-2 was never billed", &messages), None);
+    assert_eq!(remedy_for_check("delivery-node", "m-1 was never billed", &messages), None);
 }
 
 #[test]
 fn interrupted_work_is_not_blamed_if_order_or_a_stale_tag_could_be_the_cause() {
     let messages =
         |next_acked| [input("m-1", &[(90, None), (300, Some(310))]), input("m-2", &[(95, Some(next_acked))])];
-    assert!(check_advice("delivery-crash-later", "m-1 is wrong", &messages(320)).starts_with("If the work was"));
-    assert_eq!(check_advice("delivery-crash-later", "m-1 is wrong", &messages(200)), "");
-    assert_eq!(check_advice("delivery-cut", "m-1 is wrong", &messages(320)), "");
+    assert_eq!(remedy_for_check("delivery-crash-later", "m-1 is wrong", &messages(320)), Some(Remedy::SkipRepeats));
+    assert_eq!(remedy_for_check("delivery-crash-later", "m-1 is wrong", &messages(200)), None);
+    assert_eq!(remedy_for_check("delivery-cut", "m-1 is wrong", &messages(320)), None);
+}
+
+#[test]
+fn the_handler_of_sigterm_is_blamed_only_if_the_process_stopped_by_itself() {
+    let after_stop = |has_orderly_stop| {
+        let messages = vec![input("m-1", &[(90, None), (300, Some(310))])];
+        let traffic = Traffic { messages, has_orderly_stop, ..Traffic::default() };
+        remedy("delivery-stop", &run(vec![failed_check("m-1 is wrong")]), &traffic)
+    };
+    assert_eq!(after_stop(true), Some(Remedy::FinishOnSigterm));
+    assert_eq!(after_stop(false), Some(Remedy::SkipRepeats));
 }
 
 #[test]
 fn a_missing_publish_is_blamed_only_if_the_publisher_went_on() {
-    assert!(check_advice("publish-crash-before", "e-1 is missing", &[output("e-2", 200)]).starts_with("Store the"));
-    assert_eq!(check_advice("publish-crash-before", "e-1 is missing", &[]), "");
-    assert_eq!(check_advice("publish-node", "e-1 is missing", &[output("e-1", 150), output("e-2", 200)]), "");
+    let after_crash = |messages: &[_]| remedy_for_check("publish-crash-before", "e-1 is missing", messages);
+    assert_eq!(after_crash(&[output("e-2", 200)]), Some(Remedy::Outbox));
+    assert_eq!(after_crash(&[]), None);
+    assert_eq!(after_crash(&[output("e-0", 200)]), None, "a delayed message is not a later one");
+    assert_eq!(after_crash(&[output("e-1", 150), output("e-2", 200)]), None);
+}
+
+#[test]
+fn a_relay_is_blamed_only_for_a_message_that_it_acked() {
+    let after_nack = |deliveries: &[_]| {
+        remedy_for_check("publish-nack", "f-1 is missing", &[input("f-1", deliveries), output("e-2", 200)])
+    };
+    assert_eq!(after_nack(&[(90, Some(95))]), Some(Remedy::AckAfterConfirm));
+    assert_eq!(after_nack(&[]), None);
+}
+
+#[test]
+fn a_missing_fsync_is_blamed_only_if_the_fault_undid_a_write() {
+    let after_losing = |bytes| {
+        let mut run = run(vec![failed_check("the file is empty")]);
+        run.faults[0].lost_writes.bytes = bytes;
+        remedy("ack-crash-after", &run, &Traffic::default())
+    };
+    assert_eq!(after_losing(1), Some(Remedy::SyncFirst));
+    assert_eq!(after_losing(0), None);
 }
 
 #[test]
 fn a_cancel_is_blamed_only_if_the_process_did_not_subscribe_again() {
     let after_cancel = |subscribed_ms| {
         let traffic = Traffic { connections: vec![connection(&[], subscribed_ms)], ..Traffic::default() };
-        advice("delivery-cancel", vec![result("billed", InvariantVerdict::Violated, "wrong", "")], &traffic)
+        remedy("delivery-cancel", &run(vec![failed_check("wrong")]), &traffic)
     };
-    assert!(after_cancel(0).starts_with("Handle `basic.cancel`"));
-    assert_eq!(after_cancel(FAULT_MS + 1), "");
+    assert_eq!(after_cancel(0), Some(Remedy::SubscribeAfterCancel));
+    assert_eq!(after_cancel(FAULT_MS + 1), None);
 }
 
 #[test]
 fn a_finding_gives_its_remedy_only_if_it_is_alone_and_its_process_went_on() {
-    let finding = |name: &str, who: &str| InvariantResult {
-        witness: vec![WitnessEvent { at_ns: 0, who: who.into(), what: "sent m-1".into(), kind: WitnessKind::Client }],
-        ..result(name, InvariantVerdict::Violated, "1 was lost", "at 0 s, it sent m-1. Retry")
+    let finding = |name: &str, who: &str| {
+        let mut result = violation(name, "1 was lost");
+        result.witness =
+            vec![WitnessEvent { at_ns: 0, who: who.into(), what: String::new(), kind: WitnessKind::Client }];
+        result.finding.advice = Some(Remedy::PublishUntilConfirmed.into());
+        result
     };
-    let advice = |findings| advice("publish-nack", findings, &Traffic::default());
-    assert_eq!(advice(vec![finding("app-x", "relay")]), "Retry. Evidence: 1 was lost (app-x)");
-    assert_eq!(advice(vec![finding("app-x", "web")]), "");
-    assert_eq!(advice(vec![finding("app-x", "relay"), finding("app-y", "relay")]), "");
-    assert_eq!(advice(vec![finding("no-confirmed-loss", "relay")]), "");
+    let after_nack = |findings| remedy("publish-nack", &run(findings), &Traffic::default());
+    assert_eq!(after_nack(vec![finding("app-retries", "relay")]), Some(Remedy::PublishUntilConfirmed));
+    assert_eq!(after_nack(vec![finding("app-retries", "web")]), None);
+    assert_eq!(after_nack(vec![finding("app-retries", "relay"), finding("app-resumes", "relay")]), None);
+    assert_eq!(after_nack(vec![finding("no-confirmed-loss", "relay")]), None);
 }

@@ -4,8 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ferret_flow::Flow;
 use ferret_model::application::{FrameEvent, Role};
-use ferret_record::traffic::{DeliveryTraffic, MessageTraffic, Traffic};
-use ferret_reports::RunRecord;
+use ferret_record::{
+    Advice, PointFault, Reason, Remedy, RunRecord,
+    traffic::{DeliveryTraffic, MessageTraffic, Traffic},
+};
 
 use super::{
     super::{
@@ -68,7 +70,7 @@ fn follow_ups(points: &[Point]) -> Vec<Point> {
 }
 
 fn situations(points: &[Point]) -> BTreeSet<Situation> {
-    points.iter().filter_map(|point| point.situation).collect()
+    points.iter().filter_map(|point| point.situation()).collect()
 }
 
 #[test]
@@ -79,16 +81,20 @@ fn every_situation_is_planned_with_a_valid_timeline() {
     assert_eq!(situations(&points), Situation::ALL.into());
     assert_eq!(notes, [""; 0]);
     for point in &points {
-        assert_eq!(scenario.with_steps(&point.steps, 1).unwrap().steps.len(), point.steps.len());
-        assert!(ferret_reports::internal::describe_fault(point.fault()).is_some(), "{}", point.fault());
+        assert_eq!(scenario.with_steps(&point.timeline(), 1).unwrap().steps.len(), point.steps.len());
+
+        let is_key = |word: &str| point.timeline().concat().contains(&format!(", {word} = {{"));
+        let is_named_after_step = point.fault.name().split(' ').any(is_key);
+        assert!(is_named_after_step || point.situation() == Some(Situation::SlowJob), "{point:?}");
     }
 }
 
 #[test]
 fn a_second_cut_comes_at_the_frames_of_the_reconnect_and_at_the_next_message() {
     let points = follow_ups(&plan(&scenario("always"), true).0);
-    let cuts = points.iter().filter(|point| point.situation == Some(Situation::SecondCut));
-    let starts: BTreeSet<&str> = cuts.filter_map(|point| point.steps[1].split("}, ").next()).collect();
+    let cuts = points.iter().filter(|point| point.situation() == Some(Situation::SecondCut));
+    let steps: Vec<String> = cuts.map(|point| point.steps[1].to_toml()).collect();
+    let starts: BTreeSet<&str> = steps.iter().filter_map(|step| step.split("}, ").next()).collect();
     let (starts, first_uses): (Vec<&str>, Vec<&str>) = starts.into_iter().partition(|start| start.contains("frame"));
     assert_eq!(first_uses.len(), 2, "{first_uses:?}");
     let expected = [(1, "basic.qos-ok"), (2, "channel.open-ok")];
@@ -140,14 +146,13 @@ fn count_causes(failures: &[(&str, Diagnosis)]) -> usize {
     let (mut points, _) = plan(&scenario, true);
     let other_group = Point { group: "other".into(), ..points[0].clone() };
     points.push(other_group);
-    let run =
-        &RunRecord { verdict: Verdict::Undecided, reasons: vec!["wrong".into()], ..ferret_engine::sample_record() };
+    let run = &RunRecord { reasons: vec![Reason::NothingPublished], ..ferret_engine::sample_record() };
     let explored = failures.iter().map(|(slug, diagnosis)| Explored {
         point: points.iter().find(|point| point.slug() == *slug).unwrap(),
         run,
         diagnosis,
     });
-    causes(explored, &scenario.application).len()
+    causes(explored).len()
 }
 
 #[test]
@@ -155,8 +160,14 @@ fn failures_have_one_cause_only_if_one_mistake_explains_them() {
     let plain = Diagnosis::default;
     let repeated = || Diagnosis { is_repeated: true, ..plain() };
     let orderly = || Diagnosis { is_orderly_stop: true, ..repeated() };
-    let fix = |fix: &str| Diagnosis { usual_fix: Some(format!("{fix}. Evidence: {}", fix.len())), ..plain() };
+    let fix = |remedy: Remedy| Diagnosis { advice: Some(remedy.into()), ..plain() };
+    let at = |site: &str| Diagnosis {
+        advice: Some(Advice { site: Some(site.to_owned()), ..Remedy::IdempotencyKey.into() }),
+        ..plain()
+    };
     for (first, second, count) in [
+        (("relay-ack-cut", at("POST /a")), ("other-ack-cut", at("POST /a")), 1),
+        (("relay-ack-cut", at("POST /a")), ("relay-ack-crash-after", at("POST /b")), 2),
         (("relay-ack-cut", plain()), ("relay-consumer-outage", plain()), 1),
         (("relay-ack-cut", plain()), ("relay-publish-nack", plain()), 2),
         (("relay-publisher-blocked-cut", plain()), ("relay-consumer-outage", plain()), 2),
@@ -164,8 +175,8 @@ fn failures_have_one_cause_only_if_one_mistake_explains_them() {
         (("relay-ack-cut", repeated()), ("other-ack-cut", repeated()), 1),
         (("relay-ack-cut", repeated()), ("relay-delivery-stop", repeated()), 1),
         (("relay-ack-cut", repeated()), ("relay-delivery-stop", orderly()), 2),
-        (("relay-publish-cut", fix("Keep")), ("relay-publish-nack", fix("Keep")), 1),
-        (("relay-publish-cut", fix("Keep")), ("relay-ack-crash-after", fix("Ack last")), 2),
+        (("relay-publish-cut", fix(Remedy::SkipRepeats)), ("relay-publish-nack", fix(Remedy::SkipRepeats)), 1),
+        (("relay-publish-cut", fix(Remedy::SkipRepeats)), ("relay-ack-crash-after", fix(Remedy::AckAfterWork)), 2),
     ] {
         let slugs = [first.0, second.0];
         assert_eq!(count_causes(&[first, second]), count, "{slugs:?}");
@@ -182,7 +193,7 @@ fn the_processes_that_share_files_lose_power_together_unless_a_crash_has_failed(
     ]";
     let scenario = Scenario::parse("s.toml", text).unwrap();
     let power_losses = |points: &[Point]| {
-        let own = points.iter().filter(|point| point.situation == Some(Situation::PowerLoss));
+        let own = points.iter().filter(|point| point.situation() == Some(Situation::PowerLoss));
         Vec::from_iter(own.map(|point| point.condition.split_once(" and then ").unwrap().1.to_owned()))
     };
     assert_eq!(power_losses(&plan_with_files(&scenario, true, &[]).0), [""; 0]);
@@ -195,7 +206,7 @@ fn the_processes_that_share_files_lose_power_together_unless_a_crash_has_failed(
     let mut schedule = Schedule::default();
     schedule.add(points);
     let typical = schedule.next_round();
-    schedule.record_failure(typical.iter().find(|point| point.label == "crash later").unwrap());
+    schedule.record_failure(typical.iter().find(|point| point.fault == PointFault::KillLater).unwrap());
     assert_eq!(power_losses(&[typical, schedule.next_round()].concat()), [""; 0]);
     assert_eq!(schedule.untested().unwrap(), "power losses, because a crash already fails");
 }

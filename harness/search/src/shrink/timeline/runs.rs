@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_model::{Scenario, Step, application::ProtocolEvent};
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 
 /// Runs scenarios for [`shrink_timeline`](super::shrink_timeline).
 pub trait TimelineRunner {
@@ -43,7 +43,8 @@ pub(in crate::shrink) struct Fired {
 impl TimelineRun {
     pub fn new(goal: &str, record: &RunRecord, events: Vec<ProtocolEvent>, load_began_ns: u64) -> Self {
         let violation = record.violated().find(|result| result.name == goal);
-        let failure = violation.map(|it| Failure { reason: it.reason(), trace_hash: record.trace_hash.clone() });
+        let failure =
+            violation.map(|it| Failure { reason: it.violation().to_string(), trace_hash: record.trace_hash.clone() });
         let faults = record.faults.iter().map(|fault| Fired {
             step: (fault.step as usize).saturating_sub(1),
             began_ns: fault.began_ns.filter(|_| fault.bit),

@@ -13,6 +13,7 @@ use ferret_live::internal::output_of;
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
 use ferret_search::internal::Planner;
+use ferret_text::internal::toml_writer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -110,7 +111,7 @@ impl<S: Simulate> Bench<'_, S> {
     fn copy(&self, text: &str) -> Result<Application, Skipped> {
         let folder = tempfile::tempdir()?;
         PROGRAMS.into_iter().try_for_each(|(name, program)| fs::write(folder.path().join(name), program))?;
-        let text = text.replace("\"python3\"", &toml::Value::from(self.python.as_str()).to_string());
+        let text = text.replace("\"python3\"", &toml_writer::string(&self.python));
         let path = folder.path().join("bench.toml");
         let scenario = Scenario::parse(&path.to_string_lossy(), &text).expect("the built-in scenarios are valid");
         simulation::check_support(&scenario)?;
@@ -128,7 +129,7 @@ impl<S: Simulate> Bench<'_, S> {
             fsyncs: &seen.fsyncs,
             flow: Some(&seen.flow),
         };
-        let points = planner.first_faults(&seen.events).into_iter().map(|point| point.steps);
+        let points = planner.first_faults(&seen.events).into_iter().map(|point| point.timeline());
         Ok([Vec::new()].into_iter().chain(points).collect())
     }
 
@@ -146,7 +147,7 @@ impl<S: Simulate> Bench<'_, S> {
         let run = |steps: &Vec<String>| {
             let scenario = with_fault_steps(&copy.scenario, steps, self.seed).expect("the planner's steps are valid");
             let request = RunRequest { reuse, ..RunRequest::new(&scenario, self.seed) };
-            simulate_on_new_thread(&meter, request, self.interrupt).record.verdict
+            simulate_on_new_thread(&meter, request, self.interrupt).record.verdict()
         };
         let next = AtomicUsize::new(1);
         let take = || timelines.get(next.fetch_add(1, Relaxed)).filter(|_| !self.interrupt.asked());

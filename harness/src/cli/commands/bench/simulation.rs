@@ -7,7 +7,8 @@ use std::{
 
 use ferret_engine::RunOptions;
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::{RunRecord, Verdict, grouped};
+use ferret_record::RunRecord;
+use ferret_reports::{Verdict, grouped};
 use ferret_run::Bare;
 use serde_json::{Value, json};
 
@@ -98,7 +99,7 @@ impl Measurement<'_> {
     }
 
     pub(crate) fn failed(&self) -> bool {
-        self.record.verdict == Verdict::Internal
+        self.record.verdict() == Verdict::Internal
     }
 
     /// Returns the virtual seconds simulated per second of wall time.
@@ -116,7 +117,8 @@ impl Measurement<'_> {
     }
 
     pub(crate) fn row(&self) -> String {
-        let RunRecord { virtual_seconds, wall_seconds, verdict, messages, .. } = &self.record;
+        let RunRecord { virtual_seconds, wall_seconds, messages, .. } = &self.record;
+        let verdict = &self.record.verdict();
         format!(
             "{:<16}{:>6}{virtual_seconds:>8.1} s{wall_seconds:>7.2} s{:>8.1}x{:>9}{:>10}{:>12}{:>9}  {}",
             format!("{}, {}", self.figure.name, self.figure.client.name()),
@@ -145,7 +147,7 @@ impl Measurement<'_> {
             "messages": self.record.messages.published,
             "messages_per_wall_second": self.messages_per_second(),
             "peak_memory_bytes": self.peak_bytes,
-            "verdict": self.record.verdict,
+            "verdict": self.record.verdict(),
         })
     }
 }

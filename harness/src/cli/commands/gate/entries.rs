@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ferret_app::internal::{CodeVersion, check_programs};
+use ferret_app::internal::{CodeVersion, program_problems};
 use ferret_live::{
     Broker, Commands,
     internal::{unsupported, unsupported_thresholds},
@@ -13,8 +13,9 @@ use ferret_search::{
     gate::{
         Policy,
         entry::{Entry, EntryBroker, Mode},
-        unit::{Unit, UnitState},
+        unit::UnitState,
     },
+    internal::Unit,
     results::text_hash,
 };
 use ferret_text::visible::escape_line;
@@ -175,7 +176,7 @@ impl Task<'_> {
     fn obstacles(&self, broker: &Broker) -> Vec<String> {
         let scenario = &self.scenario;
         let path = &self.scenario.path;
-        let mut found = Vec::from_iter(check_programs(scenario).err().map(|error| error.to_string()));
+        let mut found = Vec::from_iter(program_problems(scenario).iter().map(ToString::to_string));
         let mut has_app = scenario.has_processes();
         match &self.entry.mode {
             Mode::Live { command, .. } => {

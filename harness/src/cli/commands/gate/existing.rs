@@ -6,14 +6,12 @@ use std::{
     path::Path,
 };
 
-use ferret_app::internal::CodeVersion;
+use ferret_app::internal::{CodeVersion, Difference};
 use ferret_model::Scenario;
 use ferret_reports::SweptScenario;
 use ferret_search::{
-    gate::{
-        Policy,
-        unit::{Unit, UnitState},
-    },
+    gate::{Policy, unit::UnitState},
+    internal::Unit,
     results,
 };
 use warren_types::text::quoted;
@@ -38,7 +36,7 @@ use crate::cli::{
 /// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
 pub(super) fn load_existing_runs(from: &Path, policy: &Policy) -> Result<StoredRuns, StoredRunsError> {
     let stored = stored_runs::read_complete(from)?;
-    stored_runs::check_no_overrides(from, &stored.sweep)?;
+    stored_runs::check_no_overrides(from, &stored.options)?;
     // The planted bugs run on this build, so catching them proves nothing about runs from another build.
     let current = build_id::build_label();
     let is_same_build = stored.sweep.build == current && !current.ends_with("unknown");
@@ -68,7 +66,7 @@ pub(super) fn unknown_code_note(
 /// Builds a sweep result from existing runs, in plan order, and copies their files to the output folder. Runs that are
 /// not in the plan are ignored.
 pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, artifacts: &Artifacts) -> SweepResult {
-    let StoredRuns { sweep: earlier, records: made, applications, .. } = stored;
+    let StoredRuns { sweep: earlier, records: made, applications, options, .. } = stored;
     let earlier_names: Vec<&str> = earlier.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let earlier_folders = folder_names(&earlier_names);
     let mut by_seed: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
@@ -83,6 +81,8 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     let mut present = Vec::new();
     let mut missing = Vec::new();
     let mut edited = BTreeSet::new();
+    // A comparison reads files, so it is made once for all seeds.
+    let mut changes = BTreeMap::new();
     for planned in &sweep.plan {
         let scenario = planned.scenario as usize;
         let path = &sweep.scenarios[scenario].path;
@@ -91,12 +91,21 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
             let SweptScenario { text_hash, .. } = &earlier.scenarios[earlier.runs[*index].scenario as usize];
             *text_hash == hashes[scenario]
         };
-        let has_same_code = |index: &usize| !applications.has_changed(folder_of(*index), code[scenario].as_ref());
+        let has_same_code = |index: &usize| {
+            let folder = folder_of(*index);
+            changes
+                .entry((scenario, folder))
+                .or_insert_with(|| applications.change(folder, code[scenario].as_ref()))
+                .is_none()
+        };
         let candidates = by_seed.get(&(names[scenario], planned.seed)).map(Vec::as_slice).unwrap_or_default();
         let Some(index) = candidates.iter().copied().filter(has_same_text).find(has_same_code) else {
             missing.push(*planned);
-            if candidates.iter().any(has_same_text) {
-                edited.insert(format!("the application of {path}"));
+            if let Some(index) = candidates.iter().copied().find(has_same_text) {
+                edited.insert(match &changes[&(scenario, folder_of(index))] {
+                    Some(Difference::Sources) | None => format!("the application of {path}"),
+                    Some(input) => format!("the application of {path} ({})", input.to_string().shown()),
+                });
             } else if !candidates.is_empty() {
                 edited.insert(path.clone());
             }
@@ -112,6 +121,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     sometimes::judge_all(&present, &mut records, &folders, artifacts);
     let mut record = sweep.record(&records, &present, &folders, None, earlier.build);
     record.request = earlier.request;
+    artifacts.set_options(options);
     record.verdict = sweep::verdict(&records, sweep.plan.len(), None, false);
     artifacts.write_sweep(&record);
     let mut unmade = sweep.skipped_runs(&missing, earlier.stopped);
@@ -126,10 +136,21 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     SweepResult { records, record, planned: sweep.plan.len(), skipped_runs: unmade, verified_runs: 0, edited }
 }
 
-/// Gives each of `units` its result from `earlier`, unless its input has changed, and copies its files.
-pub(super) fn import_units(tasks: &[Task<'_>], units: &mut [Unit], stored: &StoredRuns, from: &Path, to: &Artifacts) {
+/// Gives each of `units` its result from `earlier`, unless its input has changed, and copies its files. Returns a
+/// note for each application that has changed.
+pub(super) fn import_units(
+    tasks: &[Task<'_>],
+    units: &mut [Unit],
+    stored: &StoredRuns,
+    from: &Path,
+    to: &Artifacts,
+) -> Vec<String> {
+    let mut notes = Vec::new();
     for task in tasks {
-        let has_same_code = !stored.applications.has_changed(&task.name, task.code.as_ref());
+        let change = stored.applications.change(&task.name, task.code.as_ref());
+        let has_same_code = change.is_none();
+        notes.extend(change.map(|input| format!("note: {input} of {} has changed", task.name).shown()));
+
         for unit in units.iter_mut().filter(|unit| unit.name == task.name) {
             match stored.units.iter().find(|made| made.name == unit.name && made.seed == unit.seed) {
                 Some(made) if made.input_hash == unit.input_hash && has_same_code => {
@@ -144,6 +165,7 @@ pub(super) fn import_units(tasks: &[Task<'_>], units: &mut [Unit], stored: &Stor
             }
         }
     }
+    notes
 }
 
 /// Writes the scenario of each run of an exploration again. The copies refer to the application by a path from the

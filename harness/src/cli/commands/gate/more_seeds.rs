@@ -3,24 +3,17 @@
 //! A few runs cannot distinguish a regression from random variation, which is the more common cause. A gate therefore
 //! runs a few seeds of every scenario, and adds seeds only for suspected regressions.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
-    thread,
-};
+use std::collections::BTreeMap;
 
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
         baseline::name_in_baseline,
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    results::slim,
+    internal::{measure_run, slim},
 };
 
 use crate::cli::runner::{
@@ -29,6 +22,7 @@ use crate::cli::runner::{
     run_thread::simulate_on_new_thread,
     simulate::{RunRequest, Simulate},
     trial_runner::PanicSilencer,
+    workers::Workers,
 };
 
 /// The number of extra seeds per scenario in the first round. This is usually enough to rule out a regression.
@@ -60,7 +54,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
     ) -> FinalComparison {
         let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
-        let mut runs: Vec<_> = records.iter().map(|record| known.measured(record)).collect();
+        let mut runs: Vec<_> = records.iter().map(|record| measure_run(&known, record)).collect();
         let mut more: Vec<RunRecord> = Vec::new();
         let mut made: BTreeMap<String, usize> = BTreeMap::new();
         loop {
@@ -91,7 +85,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
             if fresh.is_empty() {
                 return FinalComparison { comparison, records: more };
             }
-            runs.extend(fresh.iter().map(|record| known.measured(record)));
+            runs.extend(fresh.iter().map(|record| measure_run(&known, record)));
             more.extend(fresh);
         }
     }
@@ -99,22 +93,11 @@ impl<S: Simulate> MoreSeeds<'_, S> {
     /// Runs `jobs` in parallel and returns their records in order. Jobs that did not start within the budget are
     /// omitted.
     fn run(&self, jobs: &[RunRequest<'_>]) -> Vec<RunRecord> {
-        let next = AtomicUsize::new(0);
-        let done = Mutex::new(BTreeMap::new());
-        thread::scope(|scope| {
-            for _ in 0..self.workers.min(jobs.len()) {
-                scope.spawn(|| {
-                    while !self.interrupt.asked() && !self.limits.is_past_deadline() {
-                        let index = next.fetch_add(1, Ordering::Relaxed);
-                        let Some(request) = jobs.get(index) else { break };
-                        let simulated = simulate_on_new_thread(self.simulate, *request, self.interrupt);
-                        if !self.interrupt.asked() {
-                            done.lock().expect("no holder panics").insert(index, slim(simulated.record));
-                        }
-                    }
-                });
-            }
+        let may_start = || !self.interrupt.asked() && !self.limits.is_past_deadline();
+        let records = Workers::new(self.workers, jobs.len()).map(may_start, |index| {
+            let simulated = simulate_on_new_thread(self.simulate, jobs[index], self.interrupt);
+            (!self.interrupt.asked()).then(|| slim(simulated.record))
         });
-        done.into_inner().expect("no holder panics").into_values().collect()
+        records.into_iter().flatten().collect()
     }
 }

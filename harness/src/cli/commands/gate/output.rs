@@ -2,10 +2,11 @@
 
 use std::io;
 
-use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
+use ferret_record::RunRecord;
+use ferret_reports::{GATE_VERSION, GateRecord, internal::render_annotations};
 use ferret_search::{
-    gate::{Policy, unit, unit::Unit},
-    internal::warning_examples,
+    gate::Policy,
+    internal::{Unit, check_units, warning_examples},
 };
 use ferret_text::{internal::write_own_commands, visible::escape_line};
 use serde_json::json;
@@ -19,6 +20,7 @@ use crate::cli::{
     terminal::{
         exploration::exploration,
         outcome,
+        outcome::Listing,
         streams::{MessageFormat, Streams},
     },
 };
@@ -43,10 +45,14 @@ pub(super) fn print_verdict(
         MessageFormat::Human => {
             // Runs that this command made have printed their warnings already.
             if args.from.is_some() {
-                write!(streams.out, "{}", outcome::warnings(listed_runs(simulated, units), true, streams.out_style))?;
+                write!(
+                    streams.out,
+                    "{}",
+                    outcome::warnings(listed_runs(simulated, units), Listing::Named, streams.out_style)
+                )?;
                 for record in units.iter().filter_map(Unit::exploration) {
-                    write!(streams.out, "\nexploration of {}", escape_line(&record.scenario))?;
-                    write!(streams.out, "{}", exploration(record, streams.out_style))?;
+                    writeln!(streams.out, "\nexploration of {}", escape_line(&record.scenario))?;
+                    write!(streams.out, "{}", exploration(record, false, streams.out_style))?;
                 }
             }
             write!(streams.out, "\n{}", table::table(record, streams.out_style))?;
@@ -72,7 +78,7 @@ pub(super) fn print_partition(
         policy: policy.path.clone(),
         build: simulated.record.build.clone(),
         verdict: simulated.verdict(),
-        checks: unit::checks(&own),
+        checks: check_units(&own),
         moves: Vec::new(),
         results_hash: simulated.record.results_hash.clone(),
     };

@@ -1,20 +1,13 @@
 //! Runs each planted bug of a policy with successive seeds until an expected invariant detects it.
 
-use std::{
-    sync::{
-        atomic::{AtomicUsize, Ordering},
-        mpsc,
-        mpsc::RecvTimeoutError,
-    },
-    thread,
-};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::Stopped;
 use ferret_search::{
     gate::{judge, judge::PlantedBugResult, policy::Planted},
-    hunt,
+    internal::catch,
 };
 
 use crate::cli::{
@@ -22,11 +15,10 @@ use crate::cli::{
         determinism,
         interrupt::Interrupt,
         limits::Limits,
-        pool::TICK,
         reporter::HEARTBEAT,
         simulate::{RunRequest, Simulate},
-        ticker::Ticker,
         trial_runner::PanicSilencer,
+        workers::{Event, TICK, Workers},
     },
     terminal::{escape::CLEAR_LINE, streams::Streams},
 };
@@ -56,46 +48,32 @@ pub(crate) fn hunt_all<S: Simulate>(
 ) -> Vec<PlantedBugResult> {
     let _silence = PanicSilencer::install();
     let context = HuntContext { interrupt, limits, runs: AtomicUsize::new(0) };
-    let next = AtomicUsize::new(0);
     let mut found = vec![PlantedBugResult::default(); bugs.len()];
-    let mut ticker = Ticker::every(if streams.progress { TICK } else { HEARTBEAT });
+    let workers = Workers::new(workers, bugs.len()).with_tick(if streams.progress { TICK } else { HEARTBEAT });
     // A failure to write the progress line must not stop the hunt.
     let mut show = |line: &str| {
         let _ =
             if streams.progress { write!(streams.err, "{CLEAR_LINE}{line}") } else { writeln!(streams.err, "{line}") };
         let _ = streams.err.flush();
     };
-    thread::scope(|scope| {
-        let (sender, receiver) = mpsc::channel();
-        for _ in 0..workers.min(bugs.len()) {
-            let sender = sender.clone();
-            let context = &context;
-            let next = &next;
-            scope.spawn(move || {
-                loop {
-                    let index = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(bug) = bugs.get(index) else { break };
-                    sender.send((index, hunt_bug(bug, simulate, context))).expect("the receiver waits for all");
-                }
-            });
-        }
-        drop(sender);
+
+    let work = |bug| hunt_bug(bug, simulate, &context);
+    workers.run(work, |queue| {
         let mut done = 0;
-        loop {
-            match receiver.recv_timeout(ticker.remaining()) {
-                Ok((index, result)) => {
+        while let Some(event) = queue.next(|index| bugs.get(index)) {
+            match event {
+                Event::Finished { index, result } => {
                     found[index] = result;
                     done += 1;
                 }
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => break,
-            }
-            if ticker.poll_tick() {
-                let runs = context.runs.load(Ordering::Relaxed);
-                show(&format!("{done}/{} planted bugs | {runs} runs", bugs.len()));
+                Event::Tick => {
+                    let runs = context.runs.load(Ordering::Relaxed);
+                    show(&format!("{done}/{} planted bugs | {runs} runs", bugs.len()));
+                }
             }
         }
     });
+
     if streams.progress {
         let _ = write!(streams.err, "{CLEAR_LINE}");
     }
@@ -122,7 +100,7 @@ fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntConte
             .record;
             result.runs += 1;
             context.runs.fetch_add(1, Ordering::Relaxed);
-            let Some(catch) = hunt::catch(&record) else { continue };
+            let Some(catch) = catch(&record) else { continue };
             if judge::is_expected_catch(bug.planted, &catch) {
                 result.catch = Some(catch);
                 return result;

@@ -5,10 +5,11 @@
 
 use std::path::Path;
 
-use ferret_reports::{RunRecord, SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
 use ferret_search::{
-    gate::unit::Unit,
-    results::{results_hash, text_hash},
+    internal::{Unit, results_hash},
+    results::text_hash,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ use crate::cli::{
         code_versions::CodeVersions,
         layout::seed_folder,
         stored_runs::copy_run,
+        sweep_options::SweepOptions,
     },
     runner::sometimes,
 };
@@ -36,6 +38,9 @@ pub(crate) struct SweepFile {
     /// The versions of the applications' code. Absent if no scenario has commands.
     #[serde(default, skip_serializing_if = "CodeVersions::is_empty")]
     pub(crate) applications: CodeVersions,
+    /// The options in `request`. Absent in the results of an older Ferret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) options: Option<SweepOptions>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -85,7 +90,7 @@ pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunRecor
             scenario: sweep.scenarios.len() as u32 - 1,
             seed: run.seed,
             folder: folder_of(run),
-            verdict: run.verdict,
+            verdict: run.verdict(),
             trace_hash: run.trace_hash.clone(),
         });
     }

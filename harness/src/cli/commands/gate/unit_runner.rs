@@ -11,10 +11,11 @@ use std::{
 
 use ferret_live::{App, Broker, LiveError};
 use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
-use ferret_search::gate::{
-    entry::Mode,
-    unit::{Unit, UnitState},
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
+use ferret_search::{
+    gate::{entry::Mode, unit::UnitState},
+    internal::Unit,
 };
 use warren_types::text::quoted;
 
@@ -39,6 +40,7 @@ use crate::cli::{
     terminal::{
         escape::CLEAR_LINE,
         exploration::exploration,
+        failure::failure,
         outcome,
         run_object::run_object,
         streams::{MessageFormat, Streams},
@@ -96,6 +98,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let scenario = &Scenario { name: task.name.clone(), ..task.scenario.clone() };
         let trial = |seed| Trial {
             reference: None,
+            exploration: None,
             scenario,
             seed,
             backend: Backend::Live(broker),
@@ -161,13 +164,14 @@ impl<S: Simulate> UnitRunner<'_, S> {
             }
             Err(error) => unit.state = self.state_after(&error),
         }
-        let is_crossed = unit.runs.iter().any(|run| run.verdict == Verdict::Pass && self.sweep.limits.is_failure(run));
+        let is_crossed =
+            unit.runs.iter().any(|run| run.verdict() == Verdict::Pass && self.sweep.limits.is_failure(run));
         self.count(unit.verdict() != Verdict::Pass || is_crossed);
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
         match unit.exploration().filter(|_| self.format == MessageFormat::Human) {
-            Some(record) => write!(streams.out, "{}", exploration(record, streams.out_style)),
+            Some(record) => write!(streams.out, "{}", exploration(record, false, streams.out_style)),
             None => Ok(()),
         }
     }
@@ -203,7 +207,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
             MessageFormat::Json => format!("{}\n", run_object(run, &folder.join(REPORT_FILE).to_string_lossy())),
             MessageFormat::Human => {
                 let line = outcome::run_line(run, 0, style);
-                let failure = outcome::failure(run, style);
+                let failure = failure(run, "", false, style);
                 format!("{line}\n{failure}{}", outcome::invariants(&[run], false, style))
             }
         };

@@ -90,7 +90,7 @@ pub(super) struct Trial {
     /// clients.
     pub simulated: Option<Scenario>,
     /// The command that repeats this run, although not with identical timing.
-    pub rerun_command: String,
+    pub rerun_command: RerunCommand,
     /// Why this version of the broker cannot run the scenario, if it cannot.
     pub unsupported: Option<String>,
 }
@@ -165,11 +165,12 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
     Ok(trials)
 }
 
-fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> String {
+fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> RerunCommand {
     if let Some(command) = &args.rerun_with {
-        return ferret_app::mask_command(command);
+        return RerunCommand::Given(ferret_app::mask_command(command));
     }
-    let mut words = vec!["ferret live".to_owned(), quoted(&scenario.path)];
+
+    let mut words = vec![quoted(&scenario.path)];
     let needs_broker = scenario.uses_rabbitmq() || !matches!(broker_arg, BrokerArg::Warren);
     let broker = needs_broker.then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
@@ -193,22 +194,42 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
         words.push("--".to_owned());
         words.extend(args.command.iter().map(|word| quoted(&word.to_string_lossy())));
     }
-    ferret_app::mask_command(&words.join(" "))
+    RerunCommand::Live { arguments: ferret_app::mask_command(&words.join(" ")) }
 }
 
-/// Adds `--seed` to a rerun command, before the application's own arguments. Seed 1 is the default.
-pub(super) fn with_seed(command: &str, seed: u64) -> String {
-    if seed == 1 {
-        command.to_owned()
-    } else {
-        command.replacen("ferret live", &format!("ferret live --seed {seed}"), 1)
+/// The command that repeats the runs of a trial. Its passwords are masked.
+pub(super) enum RerunCommand {
+    Live {
+        arguments: String,
+    },
+    /// A test runner's command, from `--rerun-with`.
+    Given(String),
+}
+
+impl RerunCommand {
+    pub fn with_seed(&self, seed: u64) -> String {
+        match self {
+            // Seed 1 is the default.
+            Self::Live { arguments } if seed == 1 => format!("ferret live {arguments}"),
+            Self::Live { arguments } => format!("ferret live --seed {seed} {arguments}"),
+            Self::Given(command) => command.clone(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn a_rerun_uses_the_seed_of_its_run() {
-        assert_eq!(super::with_seed("ferret live a.toml -- app", 7), "ferret live --seed 7 a.toml -- app");
+        let command = RerunCommand::Live { arguments: "a.toml -- app".to_owned() };
+        assert_eq!(command.with_seed(7), "ferret live --seed 7 a.toml -- app");
+    }
+
+    #[test]
+    fn the_command_of_a_test_runner_is_not_edited() {
+        let given = "pytest -k 'ferret live'";
+        assert_eq!(RerunCommand::Given(given.to_owned()).with_seed(7), given);
     }
 }

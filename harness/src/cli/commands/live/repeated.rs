@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use ferret_engine::metric_time;
 use ferret_model::{Metric, Quantile};
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::Verdict;
 use warren_types::text::quoted;
 
 use crate::cli::terminal::escape::Shown;
@@ -18,7 +19,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
     let width = scenarios.keys().map(|name| name.len()).max().unwrap_or(0);
     let mut text = String::new();
     for (name, records) in scenarios {
-        let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count();
+        let failed = records.iter().filter(|record| record.verdict() != Verdict::Pass).count();
         let mut parts = vec![format!("{failed} of {} failed", records.len())];
         let mut violated: BTreeMap<&str, usize> = BTreeMap::new();
         for result in records.iter().flat_map(|record| record.violated()) {
@@ -36,7 +37,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
             Some(format!("{what}: median {median:.1?}, worst {worst:.1?}"))
         }));
         text += &format!("{name:<width$}  {}\n", parts.join("; "));
-        let one = |fails: bool| records.iter().find(|record| (record.verdict != Verdict::Pass) == fails);
+        let one = |fails: bool| records.iter().find(|record| (record.verdict() != Verdict::Pass) == fails);
         if let Some(failed) = one(true)
             && let Some(passed) = one(false)
         {
@@ -59,7 +60,7 @@ mod tests {
         let record = |(verdict, seconds): (Verdict, u64)| {
             let mut record = sample_record();
             let nanos = seconds * 1_000_000_000;
-            record.verdict = verdict;
+            record.reasons = vec![ferret_record::Reason::Untyped { verdict, text: String::new() }];
             record.latency.unavailable_max_ns = nanos;
             record.latency.confirm =
                 Some(Quantiles { count: 1, p50_ns: nanos, p90_ns: nanos, p99_ns: nanos, max_ns: nanos });

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 
 use crate::cli::runner::{
     interrupt::Interrupt,
@@ -39,7 +39,8 @@ mod tests {
 
     use ferret_engine::{RunOptions, blank_record, progress::Progress};
     use ferret_events::History;
-    use ferret_reports::{InvariantResult, InvariantVerdict};
+    use ferret_record::InvariantResult;
+    use ferret_reports::InvariantVerdict;
     use ferret_run::Bare;
 
     use super::*;
@@ -56,6 +57,7 @@ mod tests {
             unit: String::new(),
             lost: None,
             explanation: None,
+            finding: Default::default(),
             witness: Vec::new(),
         }];
         record

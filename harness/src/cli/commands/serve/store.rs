@@ -10,8 +10,10 @@ use std::{
 };
 
 use ferret_app::mask_command;
+use ferret_record::RunRecord;
 use ferret_reports::{
     GateRecord, StoreDetails, StoredInvocation, StoredLiveRun, StoredRun, SweepRecord, SweptRun, Verdict,
+    internal::RunFailure,
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -65,6 +67,7 @@ enum ReadError {
 struct RunSummary {
     run: StoredRun,
     broker: BrokerFields,
+    failure: Option<RunFailure>,
 }
 
 /// The fields about the broker. They are read separately, because [`StoredRun`] is released and cannot grow.
@@ -88,7 +91,11 @@ impl TryFrom<serde_json::Value> for RunSummary {
     type Error = serde_json::Error;
 
     fn try_from(record: serde_json::Value) -> Result<Self, Self::Error> {
-        Ok(Self { run: StoredRun::deserialize(&record)?, broker: BrokerFields::deserialize(&record)? })
+        let run = StoredRun::deserialize(&record)?;
+
+        // Most runs pass, and the whole record is slow to read.
+        let typed = if run.reasons.is_empty() { None } else { RunRecord::deserialize(&record).ok() };
+        Ok(Self { run, broker: BrokerFields::deserialize(&record)?, failure: typed.as_ref().map(RunFailure::of) })
     }
 }
 
@@ -198,7 +205,7 @@ impl Store {
         call
     }
 
-    /// Reads the run in `folder`, and adds its broker to `details`. `folder` must be a canonical path.
+    /// Reads the run in `folder`, and adds its broker and failure to `details`. `folder` must be a canonical path.
     fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, Rc<ReadError>> {
         let summary = self.read_cached(folder)?;
         let name = relative(&self.root, folder).to_string_lossy().into_owned();
@@ -209,6 +216,10 @@ impl Store {
         } else if scenario.broker.is_some() {
             let broker = format!("RabbitMQ {}", scenario.broker_version.as_deref().unwrap_or_default());
             details.simulated_brokers.insert(name.clone(), broker.trim_end().to_owned());
+        }
+
+        if let Some(failure) = &summary.failure {
+            details.failures.insert(name.clone(), failure.clone());
         }
         Ok(StoredRun { folder: name, page: self.has_page(folder), ..summary.run.clone() })
     }

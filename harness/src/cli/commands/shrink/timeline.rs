@@ -4,7 +4,6 @@
 use std::{
     io,
     path::Path,
-    thread,
     time::{Duration, Instant},
 };
 
@@ -14,6 +13,7 @@ use ferret_reports::Verdict;
 use ferret_search::internal::{
     ShrunkScenario, ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline, shrink_with_few_runs,
 };
+use ferret_text::internal::toml_writer;
 use warren_types::text::quoted;
 
 use super::{Search, Shrunk, prepare_reproducer, unshrinkable_reason};
@@ -25,6 +25,7 @@ use crate::cli::{
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate, Simulated},
         ticker::now,
+        workers::Workers,
     },
     terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
 };
@@ -46,11 +47,13 @@ impl Search<'_> {
         else {
             let why = match record.violated().next() {
                 Some(other) => format!("another invariant is violated: shrink it with --invariant {}", other.name),
-                None if record.verdict == Verdict::Pass => "nothing is violated, there is nothing to shrink".to_owned(),
-                None => format!("{}: {}", unshrinkable_reason(record.verdict), record.reasons.join("; ")),
+                None if record.verdict() == Verdict::Pass => {
+                    "nothing is violated, there is nothing to shrink".to_owned()
+                }
+                None => format!("{}: {}", unshrinkable_reason(record.verdict()), record.reason_texts().join("; ")),
             };
             writeln!(streams.out, "{name} with seed {seed}: {why}")?;
-            return Ok(Shrunk::NoFailure(record.verdict));
+            return Ok(Shrunk::NoFailure(record.verdict()));
         };
         let mut runner = Runner {
             simulate,
@@ -128,7 +131,7 @@ impl Search<'_> {
         let values = [goal, trace_hash, build_id(), &programs, self.found_by];
         for (key, value) in ["violates", "trace", "build", "programs", "found-by"].into_iter().zip(values) {
             if key != "programs" || scenario.has_processes() {
-                text += &format!("{key} = {}\n", toml::Value::from(value));
+                text += &format!("{key} = {}\n", toml_writer::string(value));
             }
         }
         let faults = pluralize(scenario.steps.len() as u64, "fault");
@@ -201,14 +204,11 @@ impl<S: Simulate> TimelineRunner for Runner<'_, S> {
             return None;
         }
         self.runs += scenarios.len();
-        let runner = &*self;
-        let runs: Option<Vec<_>> = thread::scope(|scope| {
-            let threads: Vec<_> = scenarios.iter().map(|it| scope.spawn(move || runner.run_one(it))).collect();
-            threads.into_iter().map(|thread| thread.join().ok()).collect()
-        });
+        let runs = Workers::new(self.workers, scenarios.len()).map(|| true, |index| self.run_one(&scenarios[index]));
+
         // An interrupted run may fail only because it was cut short.
         self.has_stopped = self.interrupt.asked();
-        runs.filter(|_| !self.has_stopped)
+        if self.has_stopped { None } else { Some(runs) }
     }
 }
 

@@ -1,0 +1,107 @@
+//! Masks secrets in the results of a run. An application can put one wherever it supplies text: in a message's body or
+//! id, in a routing key, or in the name of a queue or a connection.
+
+use std::mem;
+
+use ferret_environment::passwords::Secrets;
+use ferret_events::{EventKind, History};
+use ferret_record::traffic::Traffic;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use warren_platform::Observation;
+
+use crate::run::{Judged, Observations};
+
+/// Masks every text of `judged` that the application can influence. The scenario's text must be masked already.
+pub fn mask_results(secrets: &Secrets, judged: &mut Judged) {
+    let record = &mut judged.output.record;
+    // If the password `postgres` is also the name of a process, the name must stay readable.
+    let secrets = secrets.without_words(|word| record.scenario.text.contains(word));
+    if secrets.is_empty() {
+        return;
+    }
+    record.mask_results(&|text| secrets.mask_values(text));
+    mask_fields(&secrets, &mut record.thresholds);
+    mask_fields(&secrets, &mut record.timeline);
+    mask_fields(&secrets, &mut record.latency);
+    mask_fields(&secrets, &mut record.growth);
+    mask_history(&secrets, &mut judged.output.history);
+    mask_observations(&secrets, &mut judged.observations);
+}
+
+fn mask_history(secrets: &Secrets, history: &mut History) {
+    let History { clients, queues, exchanges, faults, events, .. } = history;
+    let of_events = events.iter_mut().filter_map(|event| match &mut event.kind {
+        EventKind::ChannelLost { reason, .. } | EventKind::DrainEnded { reason, .. } => Some(reason),
+        EventKind::Observed { observation, .. } => match observation {
+            Observation::GroupOpened { queue, .. } => Some(queue),
+            Observation::ChannelOpened { client, .. } => Some(client),
+            Observation::Fatal { reason } => Some(reason),
+            _ => None,
+        },
+        _ => None,
+    });
+    for text in [clients, queues, exchanges, faults].into_iter().flatten().chain(of_events) {
+        *text = secrets.mask_values(text);
+    }
+}
+
+fn mask_observations(secrets: &Secrets, observations: &mut Observations) {
+    mask_fields(secrets, &mut observations.ledger);
+    // The traffic has no JSON form, so `mask_fields` would drop it.
+    let mut traffic = mem::take(&mut observations.application.traffic);
+    mask_fields(secrets, &mut observations.application);
+    mask_traffic(secrets, &mut traffic);
+    observations.application.traffic = traffic;
+    // An exploration writes these names into its steps.
+    observations.flow.mask(|text| secrets.mask_values(text));
+    for event in &mut observations.events {
+        let address = event.address.iter_mut().flat_map(|(exchange, key)| [exchange, key]);
+        event.queues.iter_mut().chain(address).for_each(|name| *name = secrets.mask_values(name));
+    }
+}
+
+fn mask_traffic(secrets: &Secrets, traffic: &mut Traffic) {
+    let mask = |text: &mut String| *text = secrets.mask_values(text);
+    for connection in &mut traffic.connections {
+        connection.name.iter_mut().for_each(mask);
+        connection.subscriptions.iter_mut().for_each(|subscription| mask(&mut subscription.queue));
+        connection.received_from = connection.received_from.iter().map(|queue| secrets.mask_values(queue)).collect();
+        let addresses = connection.published_to.iter();
+        connection.published_to =
+            addresses.map(|(exchange, key)| (secrets.mask_values(exchange), secrets.mask_values(key))).collect();
+    }
+    for message in &mut traffic.messages {
+        message.id.iter_mut().for_each(mask);
+        message.deliveries.iter_mut().for_each(|delivery| mask(&mut delivery.queue));
+    }
+}
+
+/// Masks the strings that `value` has in its JSON form, so that a new field is covered too.
+fn mask_fields<T: Serialize + DeserializeOwned>(secrets: &Secrets, value: &mut T) {
+    let Ok(original) = serde_json::to_value(&*value) else { return };
+    let mut json = original.clone();
+    mask_json(secrets, &mut json);
+    // This fails only if a secret equals a keyword of the format.
+    if json != original
+        && let Ok(masked) = serde_json::from_value(json)
+    {
+        *value = masked;
+    }
+}
+
+fn mask_json(secrets: &Secrets, json: &mut Value) {
+    match json {
+        Value::String(text) => *text = secrets.mask_values(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| mask_json(secrets, item)),
+        Value::Object(fields) => {
+            for (key, mut field) in mem::take(fields) {
+                mask_json(secrets, &mut field);
+                // The ledger's counts are keyed by the names of queues. Other keys belong to the format.
+                let is_name = field.is_object();
+                fields.insert(if is_name { secrets.mask_values(&key) } else { key }, field);
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}

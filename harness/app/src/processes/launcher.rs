@@ -1,0 +1,81 @@
+//! Starts the scenario's commands with their variables, and collects their output.
+
+use std::{
+    cell::RefCell, ffi::OsString, io, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
+};
+
+use ferret_environment::{Environment, Variables, passwords::Secrets};
+use ferret_ledger::recording::Recorder;
+use ferret_model::application::Command;
+use ferret_proxy::machine::Child;
+
+use super::output::Output;
+use crate::{Launch, assertions::Assertions, host::Host, hosts::HostNames};
+
+pub type SharedOutput = Rc<RefCell<Output>>;
+
+pub struct Launcher {
+    pub recorder: Rc<Recorder>,
+    pub hosts: Rc<HostNames>,
+    pub folder: PathBuf,
+    pub environment: Environment,
+    /// The variables of every command. A process has its own addresses of the nodes.
+    pub variables: Variables,
+    /// Further values of `${NAME}` in the words of a command. They are not exported.
+    pub placeholders: Variables,
+    pub secrets: Rc<Secrets>,
+    pub assertions: RefCell<Assertions>,
+}
+
+impl Launcher {
+    pub fn new_output(&self) -> SharedOutput {
+        Rc::new(Output::new(&self.secrets).into())
+    }
+
+    pub fn prepare(&self, name: &str, command: &Command, own: &Variables, output: &SharedOutput) -> Launch {
+        let mut variables = self.variables.clone();
+        variables.extend(own.clone());
+        variables.extend(self.assertions.borrow_mut().prepare_start(name));
+        let of_ferret = variables.clone();
+        variables.extend(self.environment.exported(command, &of_ferret));
+        let mut of_words = variables.clone();
+        of_words.extend(self.placeholders.clone());
+        of_words.insert("FERRET_ADDRESS".to_owned(), self.hosts.listening_address(name).to_string());
+        let words = command.words.iter().map(|word| OsString::from(self.environment.expand_word(word, &of_words)));
+        let recorder = Rc::clone(&self.recorder);
+        let output = Rc::clone(output);
+        let mut launch = Launch {
+            name: name.to_owned(),
+            words: words.collect(),
+            env: variables,
+            folder: command.working_directory(&self.folder),
+            is_attached: false,
+            output: Rc::new(move |bytes| output.borrow_mut().write(recorder.now(), bytes)),
+        };
+        self.hosts.adapt(&mut launch, &of_ferret);
+        launch
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start `{}` for {name}: {source}", program.display())]
+pub struct SpawnError {
+    program: OsString,
+    /// The process or the check that the command belongs to.
+    name: String,
+    source: io::Error,
+}
+
+pub fn spawn(host: &mut impl Host, launch: Launch) -> Result<Rc<dyn Child>, SpawnError> {
+    let program = launch.words[0].clone();
+    let name = launch.name.clone();
+    host.spawn(launch).map_err(|source| SpawnError { program, name, source })
+}
+
+/// Describes an exit as a predicate: "exited with status 1".
+pub fn describe_exit(status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) => format!("exited with status {code}"),
+        None => format!("was ended by signal {}", status.signal().unwrap_or(0)),
+    }
+}

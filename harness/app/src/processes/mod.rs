@@ -1,0 +1,309 @@
+//! Starts the application's processes in order, and restarts them by their policy.
+//!
+//! The helpers start first, then the application's `setup` runs, and then the other processes start. Each group also
+//! waits for its `depends-on`, and runs its own `setup`.
+
+pub mod code;
+pub mod instance;
+pub mod launcher;
+mod output;
+pub mod programs;
+pub mod ready_made;
+mod replacement;
+
+use std::{ffi::OsString, ops::Range, process::ExitStatus, rc::Rc};
+
+use ferret_environment::Variables;
+use ferret_ledger::recording::{MILLISECOND, SECOND, Time};
+use ferret_model::application::{Application, Command, Process, Ready, Role};
+use ferret_proxy::{
+    links::Links,
+    machine::Child,
+    proxy::{
+        Proxy,
+        interceptor::{Interceptor, Owner},
+    },
+};
+use ferret_record::{ProcessRecord, QuotedOutput};
+
+use self::{
+    instance::{FaultState, Instance, State},
+    launcher::{Launcher, SharedOutput, SpawnError, describe_exit, spawn},
+};
+use crate::host::Host;
+
+/// The time for a group's setup and start.
+const READY_TIMEOUT: Time = 120 * SECOND;
+const PROBE_INTERVAL: Time = 100 * MILLISECOND;
+const PORT_PREFIX: &str = "FERRET_PORT_";
+
+/// Why the application could not start. Each `output` is a sentence with the last lines of output, or empty.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+    /// A process failed before its group was ready. `failure` is its [`Instance::failure`].
+    #[error("{failure}")]
+    ProcessFailed { failure: String, output: QuotedOutput },
+    #[error("{name} was not ready after {} s", READY_TIMEOUT / SECOND)]
+    Timeout { name: String, output: QuotedOutput },
+    #[error("the setup of {name} {}", describe_exit(*status))]
+    SetupFailed { name: String, status: ExitStatus, output: QuotedOutput },
+    #[error("{name} exited before it was ready")]
+    Exited { name: String, output: QuotedOutput },
+}
+
+impl StartError {
+    pub fn output(&self) -> QuotedOutput {
+        match self {
+            Self::Spawn(_) => QuotedOutput::default(),
+            Self::ProcessFailed { output, .. }
+            | Self::Timeout { output, .. }
+            | Self::SetupFailed { output, .. }
+            | Self::Exited { output, .. } => output.clone(),
+        }
+    }
+}
+
+pub struct Services {
+    pub launcher: Launcher,
+    pub instances: Vec<Instance>,
+    pub start_failure: Option<StartError>,
+    /// Whether the connections between the processes are relayed.
+    pub has_links: bool,
+    /// One for each of the scenario's processes, then one for the application's setup, then one for a command.
+    groups: Vec<Group>,
+}
+
+struct Group {
+    name: String,
+    instances: Range<usize>,
+    depends_on: Vec<usize>,
+    setup: Option<Command>,
+    setup_output: SharedOutput,
+    ready: Ready,
+    stage: Stage,
+    deadline: Time,
+}
+
+#[derive(Clone)]
+enum Stage {
+    Waiting,
+    SettingUp(Rc<dyn Child>),
+    /// The readiness is tested next at this time.
+    Starting(Time),
+    Probing(Rc<dyn Child>),
+    Ready,
+}
+
+impl Services {
+    /// Opens the ports of every process. Nothing starts before [`Self::poll`].
+    pub async fn new<H: Host>(
+        host: &mut H,
+        application: &Application,
+        launcher: Launcher,
+        interceptor: &Rc<Interceptor>,
+    ) -> Result<Self, H::Error> {
+        let mut services =
+            Self { launcher, instances: Vec::new(), start_failure: None, has_links: false, groups: Vec::new() };
+        let processes = &application.processes;
+        let early = application.early_processes();
+        for spec in processes.iter().cloned().map(Rc::new) {
+            let ports = host.free_ports(spec.count as usize).await?;
+            for (name, free_port) in spec.instances().into_iter().zip(ports) {
+                let port = services.assign_port(&spec, &name, free_port);
+                let owner = Owner::new(&name, &spec.name, true);
+                let mut variables =
+                    host.open_ports(Proxy { interceptor: Rc::clone(interceptor), owner: Rc::clone(&owner) })?;
+                variables.extend([("FERRET_PROCESS".to_owned(), name), ("FERRET_PORT".to_owned(), port.to_string())]);
+                let output = services.launcher.new_output();
+                if let Ready::Output(text) = &spec.ready {
+                    output.borrow_mut().awaited = Some(text.clone());
+                }
+                services.instances.push(Instance::new(&spec, owner, variables, output));
+            }
+            let after_setup = (!early.contains(&services.groups.len())).then_some(processes.len());
+            services.add_group(&spec, spec.depends_on.iter().copied().chain(after_setup).collect());
+        }
+        let mut setup = Process::named("the application");
+        setup.setup.clone_from(&application.setup);
+        services.add_group(&setup, early.into_iter().collect());
+        Ok(services)
+    }
+
+    /// Returns the `FERRET_PORT` of a process, and sets the variable with which the others reach it at 127.0.0.1.
+    fn assign_port(&mut self, spec: &Process, name: &str, free_port: u16) -> u16 {
+        let hosts = &self.launcher.hosts;
+        // In a live run, a program of the user's probably ignores `FERRET_PORT`.
+        let is_fixed = spec.command.internal_verb().is_none() && name == spec.name;
+        let own = spec.port.filter(|_| hosts.has_addresses() || is_fixed).unwrap_or(free_port);
+        // Several processes can have one usual port.
+        let is_forwarded = hosts.has_addresses() && own != free_port;
+        if is_forwarded {
+            hosts.forward(free_port, name, own);
+        }
+        self.launcher.variables.insert(port_variable(name), if is_forwarded { free_port } else { own }.to_string());
+        own
+    }
+
+    /// Makes the connections between the processes pass through `links`. With `opens_ports`, a host that cannot see
+    /// them gives each process its own port for each of the others.
+    pub fn open_links<H: Host>(&mut self, host: &mut H, links: &Rc<Links>, opens_ports: bool) -> Result<(), H::Error> {
+        self.instances.iter().for_each(|instance| links.add_process(&instance.owner));
+        self.has_links = host.intercept_links(links) || opens_ports;
+        let may_serve = |instance: &&Instance| opens_ports && instance.spec.role != Role::Load;
+        let with_port = |it: &Instance| Some((Rc::clone(&it.owner), it.variables.get("FERRET_PORT")?.parse().ok()?));
+        let servers: Vec<(Rc<Owner>, u16)> = self.instances.iter().filter(may_serve).filter_map(with_port).collect();
+        for client in &mut self.instances {
+            for (server, port) in servers.iter().filter(|(server, _)| server.group != client.owner.group) {
+                let link = links.between(&client.owner.name, &server.name).expect("both processes have been added");
+                let own_port = host.open_link(link, *port)?;
+                client.variables.extend(own_port.map(|port| (port_variable(&server.name), port.to_string())));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the command after `--`. It starts when all processes are ready.
+    pub fn add_command(&mut self, words: &[OsString], owner: Rc<Owner>, variables: Variables) {
+        let spec = Rc::new(Process::named(&owner.name));
+        let mut instance = Instance::new(&spec, owner, variables, self.launcher.new_output());
+        instance.attached = Some(words.to_vec());
+        self.instances.push(instance);
+        self.add_group(&spec, (0..self.groups.len()).collect());
+    }
+
+    pub fn command(&mut self) -> Option<&mut Instance> {
+        self.instances.iter_mut().find(|instance| instance.attached.is_some())
+    }
+
+    /// Makes a group of the instances that are in none yet.
+    fn add_group(&mut self, spec: &Process, depends_on: Vec<usize>) {
+        self.groups.push(Group {
+            name: spec.name.clone(),
+            instances: self.groups.last().map_or(0, |last| last.instances.end)..self.instances.len(),
+            depends_on,
+            setup: spec.setup.clone(),
+            setup_output: self.launcher.new_output(),
+            ready: spec.ready.clone(),
+            stage: Stage::Waiting,
+            deadline: Time::MAX,
+        });
+    }
+
+    pub fn are_ready(&self) -> bool {
+        self.groups.iter().all(|group| matches!(group.stage, Stage::Ready))
+    }
+
+    /// Returns the processes other than helpers and jobs.
+    pub fn under_test(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.iter().filter(|instance| instance.spec.role.is_under_test())
+    }
+
+    pub fn poll(&mut self, host: &mut impl Host, faults: FaultState) {
+        self.launcher.assertions.get_mut().poll(self.launcher.recorder.now());
+        for index in 0..self.groups.len() {
+            if self.start_failure.is_none() && !matches!(self.groups[index].stage, Stage::Ready) {
+                match self.next_stage(host, index) {
+                    Ok(stage) => self.groups[index].stage = stage,
+                    Err(why) => self.start_failure = Some(why),
+                }
+            }
+        }
+        self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, faults));
+    }
+
+    /// Returns when the passing of time alone can change the state of a process. A start is polled at every tick.
+    pub fn next_deadline(&self, now: Time) -> Option<Time> {
+        if self.start_failure.is_none() && !self.are_ready() {
+            return Some(now);
+        }
+        self.instances.iter().filter_map(|instance| instance.next_deadline(now)).min()
+    }
+
+    /// Kills the setup commands and probes, and starts no further group.
+    pub fn cancel_start(&mut self) {
+        self.groups.iter_mut().for_each(|group| group.stage = Stage::Ready);
+    }
+
+    fn next_stage(&mut self, host: &mut impl Host, index: usize) -> Result<Stage, StartError> {
+        let now = self.launcher.recorder.now();
+        let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
+        let may_start = may_start && !self.is_early_load(index);
+        let Group { name, instances, setup, setup_output, ready, stage, deadline, .. } = &mut self.groups[index];
+        let members = &mut self.instances[instances.clone()];
+        // A setup command or a probe gets the process's port, but its connections are not the process's.
+        let own = members.iter().take(1).flat_map(|it| it.variables.clone());
+        let own: Variables = own.filter(|(it, _)| !it.starts_with("AMQP") && !it.starts_with(PORT_PREFIX)).collect();
+        let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
+        if let Some(member) = members.iter().find(|member| member.failure.is_some()) {
+            let failure = member.failure.clone().unwrap_or_default();
+            return Err(StartError::ProcessFailed { failure, output: member.failure_output.clone() });
+        }
+        if now > *deadline {
+            let output =
+                members.first().filter(|it| it.state != State::Waiting).map_or(&*setup_output, |it| &it.output);
+            return Err(StartError::Timeout { name: name.clone(), output: output.borrow().tail() });
+        }
+        let start = |members: &mut [Instance]| {
+            members.iter_mut().filter(|it| it.state == State::Waiting).for_each(|it| it.state = State::Due(now));
+            Stage::Starting(now)
+        };
+        Ok(match (&*stage, &*ready) {
+            (Stage::Waiting, _) if may_start => {
+                *deadline = now + READY_TIMEOUT;
+                match setup {
+                    Some(command) => Stage::SettingUp(run(command, setup_output)?),
+                    None => start(members),
+                }
+            }
+            (Stage::SettingUp(child), _) => match child.status() {
+                Some(status) if status.success() => start(members),
+                Some(status) => {
+                    let output = setup_output.borrow().tail();
+                    return Err(StartError::SetupFailed { name: name.clone(), status, output });
+                }
+                None => stage.clone(),
+            },
+            (Stage::Starting(at), Ready::Command(probe)) if *at <= now => {
+                Stage::Probing(run(probe, &self.launcher.new_output())?)
+            }
+            (Stage::Probing(child), _) => match child.status() {
+                Some(status) if status.success() => Stage::Ready,
+                Some(_) => Stage::Starting(now + PROBE_INTERVAL),
+                None => stage.clone(),
+            },
+            (Stage::Starting(_), _) if members.iter().all(|member| is_ready(member, &self.launcher)) => Stage::Ready,
+            (Stage::Starting(_), _) if members.iter().all(Instance::is_over) => {
+                return Err(StartError::Exited { name: name.clone(), output: members[0].output.borrow().tail() });
+            }
+            _ => stage.clone(),
+        })
+    }
+
+    pub fn records(&self) -> Vec<ProcessRecord> {
+        let setups = self.groups.iter().filter(|group| group.setup.is_some());
+        let setups = setups.map(|it| {
+            ProcessRecord::new(format!("setup of {}", it.name), Vec::new(), it.setup_output.borrow().lines())
+        });
+        setups.chain(self.instances.iter().map(Instance::record)).collect()
+    }
+}
+
+/// Returns the name of the variable with a process's port.
+pub(crate) fn port_variable(process: &str) -> String {
+    format!("{PORT_PREFIX}{}", process.to_uppercase().replace(['-', '.'], "_"))
+}
+
+fn is_ready(instance: &Instance, launcher: &Launcher) -> bool {
+    let recording = launcher.recorder.read();
+    match &instance.spec.ready {
+        Ready::Started => instance.spec.role != Role::Job || instance.state == State::Finished,
+        Ready::Output(_) => instance.output.borrow().awaited.is_none(),
+        Ready::Consumes(queue) => recording.consumers.iter().any(|consumer| {
+            let is_subscribed = consumer.attached.is_some() && *recording.queue(consumer.queue).name == **queue;
+            is_subscribed && recording.client_name(consumer.channel) == instance.owner.name
+        }),
+        Ready::Command(_) => false,
+    }
+}

@@ -1,9 +1,0 @@
-//! Tests of the ledger and the findings: scripted conversations between clients and a broker.
-
-mod differences;
-mod fates;
-mod findings;
-mod incidents;
-mod policies;
-pub(crate) mod script;
-mod verdicts;

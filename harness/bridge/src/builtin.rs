@@ -1,0 +1,176 @@
+//! Runs and evaluates one seed of a scenario whose built-in clients use RabbitMQ.
+
+use std::{
+    path::Path,
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+    time::Instant,
+};
+
+use ferret_engine::{
+    BuiltinClients, Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, completed, evaluate,
+    progress::{Phase, Progress},
+    run_phases,
+};
+use ferret_model::Scenario;
+use ferret_rabbitmq::{
+    features::is_at_least_4,
+    policies::{default_limit_note, with_default_limit},
+};
+use ferret_rabbitmq_nodes::{
+    BOOT_SEED, Cluster, Installation, Remains, add_logs, add_replicas, add_unfinished_boot,
+    search::{self, Guide, GuidedClients},
+};
+use ferret_record::InvariantResult;
+use ferret_run::internal::{RunSeeds, SimBackend};
+use ferret_supervisor::internal::Reuse;
+
+use crate::{
+    error::{Error, node_error, simulation_error},
+    run::{Sharing, abandon, combined, report_late_wakeups},
+    support::{check_support, rabbitmq_for},
+};
+
+/// Runs a scenario without processes on RabbitMQ, on a dedicated thread, until it finishes or `stop` is set.
+///
+/// All events stay in memory. `sharing` changes only the cost of the run. `home` is a changed copy of the installation
+/// to run in its place.
+pub fn run_builtin(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    home: Option<&Path>,
+    sharing: &Sharing,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> RunOutput {
+    #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
+    let began = Instant::now();
+    let scenario = &options.applied_to(scenario);
+    let attempt = |scenario: &Scenario, guide: Option<Guide>, reuse| {
+        check_support(scenario)?;
+        let installation = rabbitmq_for(scenario)?.copied_to(home);
+        let sharing = Sharing { reuse, ..sharing.clone() };
+        let scenario = with_default_limit(scenario, &installation.version);
+        let trial = Trial { scenario, installation, seed, options: *options, sharing };
+        let work = move |stop: &_, progress: &_| {
+            let mut guide = guide;
+            execute(&trial, guide.as_mut(), stop, progress).map(|output| (output, guide))
+        };
+        ferret_run::on_simulation_thread(BOOT_SEED, stop, progress, work).map_err(Error::Simulation)?
+    };
+    let result =
+        search::run_seed(scenario, seed, |scenario, guide| match attempt(scenario, guide.clone(), sharing.reuse) {
+            Err(Error::Diverged) => attempt(scenario, guide, Reuse::Nothing),
+            result => result,
+        });
+    let mut output = result.unwrap_or_else(|error| {
+        let mut output =
+            evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients: Clients::Builtin });
+        abandon(&mut output.record, error);
+        output
+    });
+    output.record.wall_seconds = began.elapsed().as_secs_f64();
+    progress.enter(Phase::Done);
+    output
+}
+
+/// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
+struct Trial {
+    scenario: Scenario,
+    installation: Installation,
+    seed: u64,
+    options: RunOptions,
+    sharing: Sharing,
+}
+
+fn execute(
+    trial: &Trial,
+    mut guide: Option<&mut Guide>,
+    stop: &Arc<AtomicBool>,
+    progress: &Progress,
+) -> Result<RunOutput, Error> {
+    let Trial { ref scenario, ref installation, seed, ref options, ref sharing } = *trial;
+    let cluster = Cluster::new(scenario, installation.clone(), seed, &sharing.clusters, sharing.reuse, stop);
+    let seeds = RunSeeds { start: BOOT_SEED, run: seed };
+    let mut backend = SimBackend::build_with_broker(scenario, seeds, options, progress, Some(Rc::clone(&cluster) as _));
+    let (result, _) = ferret_run::drive(options, async {
+        progress.enter(Phase::Starting);
+        cluster.boot(&mut backend, scenario, stop).await.map_err(node_error)?;
+        // A swarm varies the clients, so the runs share nothing after the boot.
+        backend.reseed(seed);
+        cluster.begin_timeline();
+        cluster.set_up(&mut backend, scenario, stop).await.map_err(node_error)?;
+        let state = backend.start_clients(stop).await.map_err(simulation_error)?;
+        let mut clients = BuiltinClients { scenario, state, stop };
+        let is_complete = match guide.as_deref_mut() {
+            Some(guide) => {
+                run_phases(&mut backend, &mut GuidedClients { clients, guide, cluster: &cluster, seed }, progress).await
+            }
+            None => run_phases(&mut backend, &mut clients, progress).await,
+        };
+        if is_complete.map_err(Error::Simulation)? { Ok(()) } else { Err(Halt::Interrupted) }
+    });
+    let Remains { logs, leaders, replicas, summaries } = cluster.finish();
+    let programs = combined(summaries);
+    if programs.must_repeat {
+        return Err(Error::Diverged);
+    }
+    progress.enter(Phase::Judging);
+    let booting = backend.booting_nodes();
+    let mut raw = backend.into_raw_run();
+    let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.version));
+    let scenario = with_steps.as_ref().unwrap_or(scenario);
+    let mut start_error = None;
+    match completed(result) {
+        Ok(is_complete) => raw.stopped = !is_complete,
+        Err(Error::Simulation(error)) => raw.failure = Some(error),
+        Err(error) => start_error = Some(error),
+    }
+    let is_complete = !raw.stopped && raw.failure.is_none();
+    raw.sampled_leaders = leaders.since(raw.load_began);
+    add_logs(&mut raw, logs, scenario);
+    ferret_sim::without_watchdog(|| add_replicas(&mut raw, &replicas, scenario));
+    let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
+    let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
+    output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
+    if is_complete {
+        booting.into_iter().for_each(|(node, lasted)| add_unfinished_boot(&mut output, node, lasted, scenario));
+    }
+    let record = &mut output.record;
+    let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
+    record.invariants.extend(untested_limit.map(untested_limit_warning));
+    record.invariants.extend(left_out_warning(scenario, installation));
+    if !programs.outside.is_empty() {
+        abandon(
+            record,
+            Error::Supervisor { reason: format!("the run is not replayable: {}", programs.outside.join(", ")) },
+        );
+    }
+    start_error.into_iter().for_each(|error| abandon(record, error));
+    let late_wakeups = report_late_wakeups(record, programs.late_wakeups);
+    record.invariants.extend(late_wakeups.into_iter().next().map(late_wakeup_warning));
+    Ok(output)
+}
+
+fn untested_limit_warning(explanation: String) -> InvariantResult {
+    let promise = "the queues have RabbitMQ's defaults";
+    warning("not-checked", promise, "this run did not test the default delivery limit", explanation)
+}
+
+fn left_out_warning(scenario: &Scenario, installation: &Installation) -> Option<InvariantResult> {
+    let entries = [&scenario.rabbitmq.left_out[..], &installation.settings.left_out].concat();
+    if entries.is_empty() {
+        return None;
+    }
+    let promise = "the nodes have all of the scenario's definitions, settings and plugins";
+    Some(warning("left-out", promise, "the nodes ran without a part of your configuration", entries.join("; ")))
+}
+
+fn late_wakeup_warning(explanation: String) -> InvariantResult {
+    warning("supervisor", "each thread runs when Linux would run it", "a thread of a node was woken late", explanation)
+}
+
+fn warning(name: &str, promise: &str, lost: &str, explanation: String) -> InvariantResult {
+    InvariantResult::warning(name, promise, lost.to_owned(), explanation)
+}

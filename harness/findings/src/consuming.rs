@@ -1,0 +1,82 @@
+//! Findings about consumers: acks, order, poison messages, and messages that are left or discarded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_ledger::{Evidence, Ledger, Loss, Outcome, message::Properties};
+use ferret_record::{InvariantResult, Remedy};
+
+use super::{
+    Case,
+    fates::{Finding, Verdicts, automatic_deliveries},
+    holds, quoted, violated_by, were,
+};
+
+pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>) -> [InvariantResult; 6] {
+    let recording = ledger.evidence.recording;
+    let in_flight = ledger.with(|outcome| *outcome == Outcome::Lost(Loss::AutoAck)).len();
+    let automatic = automatic_deliveries(ledger.evidence).count() + in_flight;
+    let manual = recording.consumed().filter(|delivery| !delivery.no_ack).count();
+    let deliveries = recording.consumed().count();
+    let publishes = ledger.accounts.len();
+    let acks = holds(
+        "app-acks",
+        "the broker keeps a message until its consumer has finished it",
+        automatic,
+        "deliveries with automatic acks",
+    );
+    let poison =
+        holds("app-poison", "a message that always fails ends in a dead-letter queue", deliveries, "deliveries");
+    let drops = holds("app-drops", "queues discard no message", publishes, "publishes");
+    let unacked = holds("app-unacked", "a consumer acks or rejects every delivery", manual, "deliveries");
+    let unconsumed = holds("app-unconsumed", "consumers empty their queues", publishes, "publishes");
+    [
+        verdicts.report(Finding::Acks, acks),
+        order(ledger.evidence),
+        verdicts.report(Finding::Poison, poison),
+        verdicts.report(Finding::Drops, drops),
+        verdicts.report(Finding::Unacked, unacked),
+        verdicts.report(Finding::Unconsumed, unconsumed),
+    ]
+}
+
+/// Checks that messages are acked in publish order. Applies only to queues with a single active consumer, because
+/// competing consumers always finish out of order.
+fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult {
+    let ordered = recording
+        .consumed()
+        .filter(|delivery| delivery.deaths.is_empty() && topology.rules(delivery.queue, delivery.at).single_active);
+    let mut acks: Vec<_> =
+        ordered.filter_map(|delivery| Some((delivery.acked()?, delivery.publish?, delivery))).collect();
+    acks.sort_by_key(|(at, index, _)| (*at, *index));
+    let mut finished = BTreeSet::new();
+    let mut latest = BTreeMap::new();
+    let mut cases = Vec::new();
+    for (at, index, delivery) in
+        acks.into_iter().filter(|(_, index, delivery)| finished.insert((delivery.queue, *index)))
+    {
+        let publish = &recording.publishes[index];
+        let properties = Properties::decode(&publish.properties);
+        let latest = latest
+            .entry((delivery.queue, publish.channel, properties.priority, properties.number("x-delay")))
+            .or_insert(index);
+        if *latest > index {
+            let message = quoted(recording, index);
+            let queue = recording.queue(delivery.queue);
+            let text = format!("acked {message} of queue {queue} after the later {}", recording.message_name(*latest));
+            cases.push(Case { at, channel: delivery.channel, publish: Some(index), text });
+        }
+        *latest = index.max(*latest);
+    }
+    violated_by(
+        holds(
+            "app-order",
+            "a single active consumer finishes messages in the order of their publishes",
+            finished.len(),
+            "acks of single active consumers",
+        ),
+        recording,
+        cases,
+        |count| format!("{} acked out of order", were(count)),
+        Some(Remedy::FinishInOrder),
+    )
+}

@@ -1,0 +1,326 @@
+//! The state of a RabbitMQ cluster in one run: each node's process and files, the logs, and the queues' leaders.
+
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    collections::BTreeMap,
+    process::ExitStatus,
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use ferret_events::{ClusterView, Nanos};
+use ferret_model::{Scenario, chain::Situation};
+use ferret_rabbitmq::{
+    LeaderSpans,
+    leaders::{Row, Tracker},
+    log::{Crash, Line},
+    ra::{Replicas, Visibility},
+};
+use ferret_run::internal::ExternalBroker;
+use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH, internal::WakeSignal};
+use ferret_supervisor::internal::{Disk, Reuse, Session, Setup, Summary};
+use warren_platform::{NodeId, Platform};
+use warren_types::ROOT;
+
+use super::{
+    Clusters,
+    agent::{AgentError, Request},
+    findings::{LOG_LINES_MAX, NodeLog},
+    installation::Installation,
+    node::{self, Node},
+    vm::{self, AMQP_PORT, LEAD_TIME, Vm, VmError},
+};
+
+/// How often a node that waits for its first start looks at its predecessor.
+const TURN_INTERVAL: Duration = Duration::from_millis(50);
+pub struct Cluster {
+    pub installation: Installation,
+    /// The `rabbitmq.conf` of every node.
+    pub(super) configuration: String,
+    pub(super) shared: Arc<Clusters>,
+    pub(super) reuse: Reuse,
+    stop: Arc<AtomicBool>,
+    seed: u64,
+    nodes: RefCell<BTreeMap<NodeId, NodeState>>,
+    /// The modules that the first node has loaded, one on each line. Later VMs load them in advance.
+    pub(super) modules: OnceCell<String>,
+    /// The nodes up to this one may have their first start.
+    pub(super) last_started: Cell<NodeId>,
+    has_timeline_begun: Cell<bool>,
+    /// Set once the simulation exists.
+    pub(super) world: OnceCell<WorldAccess>,
+    view: Rc<RefCell<ClusterView>>,
+    pub(super) tracker: RefCell<Tracker>,
+    leaders: RefCell<LeaderSpans>,
+    pub(super) replicas: RefCell<Replicas>,
+    summaries: RefCell<Vec<Summary>>,
+    failure: OnceCell<String>,
+}
+
+pub(super) struct WorldAccess {
+    pub clock: Box<dyn Fn() -> Nanos>,
+    pub wake_signal: WakeSignal,
+}
+
+struct NodeState {
+    process: Option<Rc<Node>>,
+    /// The node's files at the end of its last process.
+    disk: Disk,
+    starts: u32,
+    /// Drawn by its last process, for a power loss.
+    loss_seed: u64,
+    /// The clock of its last process, which a fault may have skewed.
+    clock: Option<SimPlatform>,
+    log: Vec<LogLine>,
+    exits: Vec<Crash>,
+    /// The index in `log` at which its last process began.
+    first_line: usize,
+}
+
+/// The nodes' logs, leaders and summaries at the end of a run.
+#[derive(Default)]
+pub struct Remains {
+    /// Each node's lines, with the times of the simulation.
+    pub logs: BTreeMap<NodeId, NodeLog>,
+    pub leaders: LeaderSpans,
+    pub replicas: Replicas,
+    /// One for each start of a node.
+    pub summaries: Vec<Summary>,
+}
+
+impl Cluster {
+    pub fn new(
+        scenario: &Scenario,
+        installation: Installation,
+        seed: u64,
+        shared: &Arc<Clusters>,
+        reuse: Reuse,
+        stop: &Arc<AtomicBool>,
+    ) -> Rc<Self> {
+        let lines = [
+            format!("listeners.tcp.1 = 127.0.0.1:{AMQP_PORT}"),
+            "log.console = true".to_owned(),
+            "log.console.use_colors = off".to_owned(),
+            "log.file = false".to_owned(),
+        ];
+        let configuration = installation.settings.configuration(scenario, &lines);
+        let disk = vm::first_disk(&configuration, &installation.settings);
+        let state = || NodeState {
+            process: None,
+            disk: disk.clone(),
+            starts: 0,
+            loss_seed: 0,
+            clock: None,
+            log: Vec::new(),
+            exits: Vec::new(),
+            first_line: 0,
+        };
+        let view = Rc::default();
+        Rc::new(Self {
+            replicas: Replicas::new(Visibility::of(&installation.version)).into(),
+            installation,
+            configuration,
+            shared: Arc::clone(shared),
+            reuse,
+            stop: Arc::clone(stop),
+            seed,
+            nodes: RefCell::new(scenario.cluster.node_ids().map(|node| (node, state())).collect()),
+            modules: OnceCell::new(),
+            last_started: Cell::new(NodeId(1)),
+            has_timeline_begun: Cell::new(false),
+            world: OnceCell::new(),
+            tracker: Tracker::new(&view, ROOT, scenario.cluster.node_ids().collect()).into(),
+            view,
+            leaders: RefCell::default(),
+            summaries: RefCell::default(),
+            failure: OnceCell::new(),
+        })
+    }
+
+    /// Makes the run's seed decide all further draws of the nodes.
+    pub fn begin_timeline(&self) {
+        self.has_timeline_begun.set(true);
+        self.for_each_session(|NodeId(node), session| session.reseed(self.seed.wrapping_mul(16).wrapping_add(node)));
+    }
+
+    /// Ends the nodes.
+    pub fn finish(&self) -> Remains {
+        let mut logs = BTreeMap::new();
+        for (id, NodeState { process, log, exits, .. }) in self.nodes.take() {
+            process.into_iter().for_each(|node| self.add_summary(node.driver.call(Session::finish)));
+            logs.insert(id, NodeLog { lines: log, exits });
+        }
+        Remains { logs, leaders: self.leaders.take(), replicas: self.replicas.take(), summaries: self.summaries.take() }
+    }
+
+    /// Returns the lines of a node's log that best explain why its last start has failed: those from its first error
+    /// on, or else the last ones.
+    pub(super) fn log_excerpt(&self, node: NodeId) -> Vec<String> {
+        const LINES: usize = 12;
+        let NodeState { log, first_line, .. } = &self.nodes.borrow()[&node];
+        let log = &log[*first_line..];
+        let first = log.iter().position(|line| line.level == "ERROR").unwrap_or(log.len().saturating_sub(LINES));
+        log[first..].iter().take(LINES).map(|line| line.text.clone()).collect()
+    }
+
+    /// Sends a request to a node's agent.
+    pub(super) fn ask(
+        &self,
+        node: NodeId,
+        request: &Request<'_>,
+    ) -> impl Future<Output = Result<String, AgentError>> + use<> {
+        let reply = self.process(node).map(|node| node.agent.ask(request));
+        self.world().wake_signal.raise();
+        async { reply.ok_or(AgentError::NoAnswer)?.await }
+    }
+
+    pub(super) fn situations(&self) -> Vec<Situation> {
+        self.replicas.borrow().situations((self.world().clock)())
+    }
+
+    pub(super) fn for_each_session(&self, act: impl Fn(NodeId, &mut Session)) {
+        for (id, state) in &*self.nodes.borrow() {
+            state.process.iter().for_each(|node| node.driver.call(|session| act(*id, session)));
+        }
+    }
+
+    fn process(&self, node: NodeId) -> Option<Rc<Node>> {
+        self.nodes.borrow().get(&node)?.process.clone()
+    }
+
+    fn world(&self) -> &WorldAccess {
+        self.world.get().expect("the boot has begun")
+    }
+
+    fn note_leaders(&self) {
+        let nodes = self.nodes.borrow();
+        let down: Vec<NodeId> = nodes.iter().filter(|(_, state)| state.process.is_none()).map(|(id, _)| *id).collect();
+        let mut view = self.view.borrow_mut();
+        // A node can still name one that has ended.
+        down.iter().for_each(|node| view.node_down(*node));
+        self.leaders.borrow_mut().sample(&view, &down, (self.world().clock)());
+    }
+}
+
+/// The interface for the nodes' processes.
+impl Cluster {
+    /// The nodes first start one after the other, so that each joins a complete cluster.
+    pub(super) async fn wait_for_turn(&self, platform: &SimPlatform) {
+        while self.last_started.get() < platform.node() {
+            platform.sleep(TURN_INTERVAL).await;
+        }
+    }
+
+    pub(super) fn new_session(&self) -> Session {
+        let setup =
+            Setup { start_seed: 0, run_seed: self.seed, epoch: EPOCH - LEAD_TIME, stop: Arc::clone(&self.stop) };
+        Session::new(setup, &self.shared.snapshots, &self.installation.server.to_string_lossy(), self.reuse)
+    }
+
+    pub(super) fn start_vm(&self, session: &mut Session) -> Result<Vm, VmError> {
+        vm::start(session, &self.installation, self.modules.get().map_or("", String::as_str))
+    }
+
+    /// Returns the number of the node's earlier starts.
+    pub(super) fn count_start(&self, node: NodeId) -> u32 {
+        let mut nodes = self.nodes.borrow_mut();
+        let state = nodes.get_mut(&node).expect("the node is a member");
+        state.starts += 1;
+        state.starts - 1
+    }
+
+    /// Returns the files with which the process starts.
+    pub(super) fn begin_life(&self, id: NodeId, process: &Rc<Node>, platform: &SimPlatform) -> Disk {
+        let mut nodes = self.nodes.borrow_mut();
+        let state = nodes.get_mut(&id).expect("the node is a member");
+        state.process = Some(Rc::clone(process));
+        state.first_line = state.log.len();
+        state.loss_seed = platform.random();
+        state.clock = Some(platform.clone());
+        state.disk.clone()
+    }
+
+    /// Keeps the files of the node's process, and kills it. This has no effect after the end of the run.
+    pub(super) fn end_life(&self, id: NodeId) {
+        let Some(node) = self.nodes.borrow_mut().get_mut(&id).and_then(|state| state.process.take()) else { return };
+        match node.driver.call(Session::export_disk) {
+            Some(disk) => _ = self.nodes.borrow_mut().entry(id).and_modify(|state| state.disk = disk),
+            None => self.fail(format!("the files of {id} could not be read")),
+        }
+        self.add_summary(node.driver.call(Session::finish));
+        self.replicas.borrow_mut().end_node(id, (self.world().clock)());
+        self.note_leaders();
+    }
+
+    pub(super) fn has_timeline_begun(&self) -> bool {
+        self.has_timeline_begun.get()
+    }
+
+    pub(super) fn add_log_line(&self, platform: &SimPlatform, line: &str) {
+        let Line { level, text } = Line::parse(line);
+        let at = platform.nanos();
+        if let Some(state) = self.nodes.borrow_mut().get_mut(&platform.node())
+            && state.log.len() < LOG_LINES_MAX
+            && !text.is_empty()
+        {
+            state.log.push(LogLine { at, machine: platform.machine(), level, text: text.to_owned() });
+        }
+        // A fault can skew the node's own timestamps.
+        self.tracker.borrow_mut().read_log_line(platform.node(), &format!("{:020} {text}", at.0));
+        self.note_leaders();
+    }
+
+    /// Notes that a node has exited, although no step has asked it to.
+    pub(super) fn add_exit(&self, platform: &SimPlatform, status: ExitStatus) {
+        let mut nodes = self.nodes.borrow_mut();
+        let Some(state) = nodes.get_mut(&platform.node()) else { return };
+        let line = state.log.len();
+        state.exits.push(Crash { line, initial_call: "beam.smp".to_owned(), reason: status.to_string() });
+
+        // As an error, the line would displace the cause in the excerpt of a failed boot.
+        let text = format!("Ferret: the Erlang VM has ended with {status}");
+        state.log.push(LogLine { at: platform.nanos(), machine: platform.machine(), level: "WARN", text });
+    }
+
+    pub(super) fn read_queues(&self, rows: Vec<Row>) {
+        self.tracker.borrow_mut().read_rows(rows);
+        self.note_leaders();
+    }
+
+    pub(super) fn add_summary(&self, summary: Summary) {
+        self.summaries.borrow_mut().push(summary);
+    }
+
+    pub(super) fn fail(&self, reason: String) {
+        // An interruption ends the sessions too.
+        if !self.stop.load(std::sync::atomic::Ordering::Relaxed) {
+            self.failure.get_or_init(|| reason);
+        }
+    }
+}
+
+impl ExternalBroker for Cluster {
+    fn run_node(self: Rc<Self>, platform: SimPlatform) -> LocalBoxFuture<'static, ()> {
+        Box::pin(node::run(self, platform))
+    }
+
+    fn has_booted(&self, node: NodeId) -> bool {
+        self.process(node).is_some_and(|node| node.has_booted.get())
+    }
+
+    fn lose_power(&self, node: NodeId) -> u64 {
+        let mut nodes = self.nodes.borrow_mut();
+        let state = nodes.get_mut(&node).expect("the node is a member");
+        let now = state.clock.as_ref().map_or(Duration::ZERO, Platform::now);
+        state.disk.lose_power(self.seed ^ state.loss_seed, EPOCH + now)
+    }
+
+    fn view(&self) -> Rc<RefCell<ClusterView>> {
+        Rc::clone(&self.view)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+}

@@ -1,0 +1,65 @@
+//! Runs unmodified RabbitMQ nodes as the processes of simulated machines. `docs/design/rabbitmq.md` has the design.
+//!
+//! - `vm` starts an Erlang VM under a separate supervisor, and `agent` controls it.
+//! - `node` connects a VM to its machine's network, disk and clock.
+//! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster.
+//! - `findings` reads the nodes' logs.
+//! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
+
+mod agent;
+mod boot;
+mod cluster;
+mod error;
+mod findings;
+mod installation;
+mod node;
+mod plant;
+pub mod search;
+mod vm;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use ferret_supervisor::internal::{Counts, Snapshots};
+
+pub use self::{
+    boot::BOOT_SEED,
+    cluster::{Cluster, Remains},
+    error::Error,
+    findings::{NodeLog, add_logs, add_replicas, add_unfinished_boot, forgotten_replica_note},
+    installation::{Installation, InstallationError},
+    plant::{PlantError, plant},
+};
+
+/// The usual number of sessions in a run: three nodes and a restart.
+const SESSIONS_PER_RUN: usize = 4;
+
+/// The boots that the runs of one command share. It must not outlive the command.
+pub struct Clusters {
+    snapshots: Arc<Snapshots>,
+    /// For each kind of cluster, whether one has booted. The run that boots the first holds the lock.
+    gates: Mutex<BTreeMap<String, Arc<Mutex<bool>>>>,
+}
+
+impl Default for Clusters {
+    fn default() -> Self {
+        Self { snapshots: Arc::new(Snapshots::for_sessions_per_run(SESSIONS_PER_RUN)), gates: Mutex::default() }
+    }
+}
+
+impl Clusters {
+    /// Returns the reasons why nodes booted without a snapshot. Each comes once.
+    pub fn take_reasons(&self) -> Vec<String> {
+        self.snapshots.take_reasons()
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.snapshots.counts()
+    }
+
+    fn gate(&self, key: String) -> Arc<Mutex<bool>> {
+        Arc::clone(self.gates.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default())
+    }
+}

@@ -1,0 +1,302 @@
+//! One life of a node, from the start of its Erlang VM to its end, as the process of a simulated machine.
+//!
+//! The machine's faults reach the VM through the tasks of this process. A pause stops them, so the VM is not stepped.
+//! A kill drops them, and the cluster keeps the node's files. Each fsync lasts as long as one of the machine's disk.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    future::pending,
+    io,
+    os::unix::process::ExitStatusExt,
+    rc::Rc,
+};
+
+use ferret_driver::{Connection, Driver, Observer, relay};
+use ferret_events::{Nanos, nanos};
+use ferret_rabbitmq::{epmd::PortMapper, settings::node_name};
+use ferret_sim::{SimPlatform, without_watchdog};
+use ferret_supervisor::{
+    ConnectionId, Event, Signal,
+    internal::{Session, SyncOutcome},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::Notify,
+};
+use warren_platform::{Disk, Listener, NodeId, Platform, Sabotage};
+
+use super::{
+    agent::{Agent, Request},
+    cluster::Cluster,
+    vm::{self, DISTRIBUTION_PORT, LEAD_TIME, Vm, VmError},
+};
+
+pub(super) struct Node {
+    pub driver: Rc<Driver>,
+    pub agent: Agent,
+    pub has_booted: Cell<bool>,
+    id: NodeId,
+    cluster: Rc<Cluster>,
+    platform: SimPlatform,
+    vm: Vm,
+    mapper: RefCell<PortMapper>,
+    /// The ports on which the machine accepts connections.
+    open_ports: RefCell<BTreeSet<u16>>,
+    /// The number of fsyncs that have begun.
+    syncs: Cell<u64>,
+    /// While the disk is stalled: the number of calls that had waited for it at the last step.
+    stalled_calls: Cell<Option<u64>>,
+    /// The output after the last complete line.
+    partial_line: RefCell<Vec<u8>>,
+    /// The probe's bytes after its last complete report.
+    partial_report: RefCell<Vec<u8>>,
+    was_told_to_stop: Cell<bool>,
+    exited: Notify,
+}
+
+/// Runs the node of `platform` until it exits.
+pub(super) async fn run(cluster: Rc<Cluster>, platform: SimPlatform) {
+    cluster.wait_for_turn(&platform).await;
+    let mut session = cluster.new_session();
+    let vm = match without_watchdog(|| cluster.start_vm(&mut session)) {
+        Ok(vm) => vm,
+        Err(error) => {
+            cluster.add_summary(without_watchdog(|| session.finish()));
+            return fail(&cluster, platform.node(), error).await;
+        }
+    };
+    let life = Life(Node::new(cluster, platform, session, vm));
+    let node = &life.0;
+    node.begin();
+    tokio::select! {
+        biased;
+        () = node.exited.notified() => {}
+        error = node.driver.run(&node.platform, node) => fail(&node.cluster, node.id, error.into()).await,
+    }
+}
+
+/// Reports an error that ends the run. The node must not appear to have exited meanwhile.
+async fn fail(cluster: &Cluster, node: NodeId, error: VmError) {
+    if !matches!(error, VmError::Supervisor(ferret_supervisor::Error::Stopped)) {
+        cluster.fail(format!("{node}: {error}"));
+    }
+    pending().await
+}
+
+/// Gives the node's files to the cluster when the process ends, however it ends.
+struct Life(Rc<Node>);
+
+impl Drop for Life {
+    fn drop(&mut self) {
+        let Self(node) = self;
+        node.cluster.end_life(node.id);
+    }
+}
+
+impl Node {
+    fn new(cluster: Rc<Cluster>, platform: SimPlatform, session: Session, vm: Vm) -> Rc<Self> {
+        let id = platform.node();
+        let port_of =
+            |(peer, port): (&NodeId, &u16)| (peer.to_string(), if *peer == id { DISTRIBUTION_PORT } else { *port });
+        let mut mapper = PortMapper::new(vm.mapper_port, vm.peer_ports.iter().map(port_of).collect());
+        mapper.skip_registrations(cluster.count_start(id));
+        let clock = platform.clone();
+        Rc::new(Self {
+            driver: Driver::new(session, move || Nanos(nanos(LEAD_TIME + clock.now()))),
+            agent: Agent::new(),
+            has_booted: Cell::new(false),
+            mapper: mapper.into(),
+            open_ports: RefCell::default(),
+            syncs: Cell::new(0),
+            stalled_calls: Cell::new(None),
+            partial_line: RefCell::default(),
+            partial_report: RefCell::default(),
+            was_told_to_stop: Cell::new(false),
+            exited: Notify::new(),
+            id,
+            cluster,
+            platform,
+            vm,
+        })
+    }
+
+    /// Gives the VM the node's files, and boots RabbitMQ.
+    fn begin(self: &Rc<Self>) {
+        let disk = self.cluster.begin_life(self.id, self, &self.platform);
+        let seed = self.platform.random();
+        self.driver.call(|session| {
+            if self.cluster.has_timeline_begun() {
+                session.reseed(seed);
+            } else {
+                session.branch(seed);
+            }
+            session.set_hosts(vm::hosts(self.id));
+            session.import_disk(&disk);
+            session.hold_syncs(self.vm.command);
+        });
+        self.spawn("agent", async |node| {
+            let connection = node.connection(node.vm.agent);
+            // The connection ends with the VM.
+            let _ = node.agent.serve(connection, |rows| node.cluster.read_queues(rows)).await;
+        });
+        self.spawn("boot", async |node| {
+            let reply = node.agent.ask(&Request::Boot(&node_name(node.id))).await;
+            node.has_booted.set(reply.is_ok());
+        });
+        self.spawn("stop", async |node| {
+            node.platform.told_to_stop().await;
+            node.was_told_to_stop.set(true);
+            node.driver.change(|session| session.signal(node.vm.command, Signal::Terminate));
+        });
+    }
+
+    fn spawn(self: &Rc<Self>, name: &'static str, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
+        let node = Rc::clone(self);
+        self.platform.spawn(name, async move { task(node).await });
+    }
+
+    fn connection(&self, id: ConnectionId) -> Connection {
+        Connection::new(&self.driver, id, &self.platform)
+    }
+
+    /// Serves a connection that the VM has opened to one of its bridged ports, or to the address of another node.
+    async fn serve_outgoing(&self, port: u16, id: ConnectionId) -> io::Result<()> {
+        if port == self.vm.mapper_port {
+            let connection = self.connection(id);
+            self.driver.change(|session| session.accept(id));
+            return self.map_port(connection).await;
+        }
+
+        let address = match self.vm.peer_ports.iter().find(|(_, of_peer)| **of_peer == port) {
+            Some((peer, _)) => format!("{peer}:{DISTRIBUTION_PORT}"),
+            None => {
+                let dial = self.driver.call(|session| session.dial(id));
+                let peer = dial.and_then(|dial| vm::node_at(dial.server.ip())).ok_or(io::ErrorKind::HostUnreachable)?;
+                format!("{peer}:{port}")
+            }
+        };
+        self.connection(id).relay_to(&address).await
+    }
+
+    async fn map_port(&self, mut connection: Connection) -> io::Result<()> {
+        let mut request = vec![0; usize::from(connection.read_u16().await?)];
+        connection.read_exact(&mut request).await?;
+        let reply = self.mapper.borrow_mut().answer(&request);
+        connection.write_all(&reply.bytes).await?;
+        if reply.is_registration {
+            connection.read_u8().await?;
+        }
+        Ok(())
+    }
+
+    /// Passes the machine's connections to the VM, until it no longer listens. A `close` is not reported, so the first
+    /// connection after it is accepted and then closed.
+    async fn listen(self: &Rc<Self>, port: u16) -> io::Result<()> {
+        let mut listener = self.platform.listen(&format!("{}:{port}", self.id)).await?;
+        loop {
+            let (stream, _) = listener.accept().await?;
+            let id = self.driver.change(|session| session.connect(port))?;
+            self.driver.share_timeouts(id, &stream);
+            let connection = self.connection(id);
+            self.platform.spawn("relay", async { drop(relay(connection, stream).await) });
+        }
+    }
+
+    async fn sync(&self, ticket: u64) {
+        let is_skipped = self.cluster.has_timeline_begun() && self.platform.sabotaged(Sabotage::SkipSync);
+        let outcome = match self.platform.disk().sync_names().await {
+            Ok(()) if is_skipped => SyncOutcome::Skipped,
+            Ok(()) => SyncOutcome::Done,
+            Err(_) => SyncOutcome::Failed,
+        };
+        self.driver.change(|session| session.finish_sync(self.vm.command, ticket, outcome));
+    }
+
+    fn add_output(&self, bytes: &[u8]) {
+        let mut line = self.partial_line.borrow_mut();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            line.extend(part);
+            if line.ends_with(b"\n") {
+                self.cluster.add_log_line(&self.platform, String::from_utf8_lossy(&line).trim_end());
+                line.clear();
+            }
+        }
+    }
+}
+
+impl Observer for Node {
+    fn on_event(self: &Rc<Self>, event: Event) {
+        match event {
+            // The VM has seen the error that ends a connection.
+            Event::Connected { port, connection } => {
+                self.spawn("relay", async move |node| drop(node.serve_outgoing(port, connection).await));
+            }
+            Event::Synced(_) => {
+                let ticket = self.syncs.replace(self.syncs.get() + 1);
+                self.spawn("fsync", async move |node| node.sync(ticket).await);
+            }
+            Event::Output(_, bytes) => self.add_output(&bytes),
+            Event::Exited(_, status) => {
+                self.add_output(b"\n");
+                if !self.was_told_to_stop.get() {
+                    self.cluster.add_exit(&self.platform, status);
+                }
+                self.platform.trace(0, status.into_raw().cast_unsigned().into());
+                self.exited.notify_one();
+            }
+            Event::Readable(_) => {}
+        }
+    }
+
+    fn on_listen(self: &Rc<Self>, port: u16) {
+        if self.open_ports.borrow_mut().insert(port) {
+            self.spawn("listener", async move |node| {
+                let _ = node.listen(port).await;
+                node.open_ports.borrow_mut().remove(&port);
+            });
+        }
+    }
+
+    /// The probe is read at once and not by a task, so that no fault can delay or lose a report.
+    fn on_readable(&self, connection: ConnectionId) {
+        if Some(connection) != self.vm.probe {
+            return;
+        }
+        let mut reports = self.partial_report.borrow_mut();
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = self.driver.call(|session| session.read(connection, &mut buffer)) {
+            reports.extend(&buffer[..length]);
+        }
+
+        let complete = reports.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        for report in reports[..complete].split_inclusive(|byte| *byte == b'\n') {
+            self.cluster.replicas.borrow_mut().read(self.id, report, self.platform.nanos());
+        }
+        reports.drain(..complete);
+    }
+
+    fn before_step(&self) {
+        let is_stalled = self.platform.disk().is_stalled();
+        if is_stalled != self.stalled_calls.get().is_some() {
+            let calls = self.driver.call(|session| {
+                session.set_disk_stalled(self.vm.command, is_stalled);
+                session.stalled_calls(self.vm.command)
+            });
+            self.stalled_calls.set(is_stalled.then_some(calls));
+        }
+    }
+
+    fn after_step(self: &Rc<Self>) {
+        let Some(before) = self.stalled_calls.get() else { return };
+        let calls = self.driver.call(|session| session.stalled_calls(self.vm.command));
+        self.stalled_calls.set(Some(calls));
+        for _ in before..calls {
+            // An operation of the machine's disk counts as the fault's effect, and ends with the stall.
+            self.spawn("stalled call", async |node| {
+                let _ = node.platform.disk().list().await;
+                node.driver.change(|_| ());
+            });
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Makes a baseline from the records of runs, and compares records with a baseline.
+
+use ferret_record::RunRecord;
+
+use super::{
+    baseline::{BASELINE_VERSION, Baseline, BaselineRun, Tolerance},
+    comparison::{Comparison, KnownTexts, compare_runs},
+    edits::Edits,
+};
+
+pub fn baseline_of(build: &str, records: &[RunRecord]) -> Baseline {
+    let mut runs: Vec<BaselineRun> = records.iter().map(BaselineRun::of).collect();
+    runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+    Baseline { version: BASELINE_VERSION, build: build.to_owned(), runs }
+}
+
+/// Compares the metrics of `records` with the baseline.
+pub fn compare_with_baseline(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
+    let known = KnownTexts::of(baseline);
+    compare_runs(baseline, &records.iter().map(|record| measure_run(&known, record)).collect::<Vec<_>>(), tolerance)
+}
+
+/// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
+pub fn measure_run(known: &KnownTexts<'_>, record: &RunRecord) -> BaselineRun {
+    let text_hash = known.hash(&record.scenario.name, &record.scenario.text);
+    BaselineRun { text_hash, ..BaselineRun::of(record) }
+}
+
+/// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts.
+pub fn resolve_edits(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Edits {
+    Edits::find(baseline, records, compare)
+}

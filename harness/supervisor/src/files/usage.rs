@@ -1,0 +1,50 @@
+//! Records the files that the programs depend on. The caller uses them to detect stale results.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// A runtime opens thousands of files in these folders, and every snapshot would have to keep their paths.
+const SYSTEM_FOLDERS: [&str; 7] = ["/dev", "/lib", "/proc", "/sys", "/usr/lib", "/usr/local/lib", "/usr/share"];
+const LIBRARY_FOLDERS: [&str; 3] = ["__pycache__", "node_modules", "site-packages"];
+
+/// Absolute paths outside the data folder, the system's folders and installed libraries. They may contain `..` and
+/// symbolic links. Snapshots share the sets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileUsage {
+    /// The paths that were opened, executed, or looked for without success.
+    pub read: Arc<BTreeSet<PathBuf>>,
+    /// The paths that were created, removed, or opened for writing.
+    pub changed: Arc<BTreeSet<PathBuf>>,
+}
+
+impl FileUsage {
+    pub(super) fn note_read(&mut self, path: &Path) {
+        insert(&mut self.read, path);
+    }
+
+    pub(super) fn note_change(&mut self, path: &Path) {
+        insert(&mut self.changed, path);
+    }
+
+    /// Adds the paths of saved programs, which do not repeat the calls of their start-up.
+    pub(super) fn adopt(&mut self, saved: &Self) {
+        if self.read.is_empty() && self.changed.is_empty() {
+            return self.clone_from(saved);
+        }
+
+        saved.read.iter().for_each(|path| self.note_read(path));
+        saved.changed.iter().for_each(|path| self.note_change(path));
+    }
+}
+
+fn insert(paths: &mut Arc<BTreeSet<PathBuf>>, path: &Path) {
+    let is_installed = SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
+        || path.iter().any(|name| LIBRARY_FOLDERS.iter().any(|folder| name == *folder));
+    if !is_installed && !paths.contains(path) {
+        Arc::make_mut(paths).insert(path.to_owned());
+    }
+}

@@ -1,0 +1,220 @@
+//! Converts between the released types and the typed ones.
+
+use super::{
+    FaultRecord, InvariantResult, RunRecord, is_reason, parse_passage,
+    sentences::{liveness_check, split_first_case},
+};
+use crate::{self as model, Finding, LostWrites, Reason, Remedy, Severity, Source, Verdict, sentences::NO_EFFECT};
+
+impl From<model::RunRecord> for RunRecord {
+    fn from(record: model::RunRecord) -> Self {
+        Self {
+            verdict: record.verdict(),
+            reasons: record.reason_texts(),
+            invariants: record.invariants.into_iter().map(Into::into).collect(),
+            faults: record.faults.into_iter().map(Into::into).collect(),
+            version: record.version,
+            scenario: record.scenario,
+            seed: record.seed,
+            sabotage: record.sabotage,
+            client: record.client,
+            broker: record.broker,
+            trace_hash: record.trace_hash,
+            trace_events: record.trace_events,
+            replay: record.replay,
+            chaos: record.chaos,
+            sometimes: record.sometimes,
+            thresholds: record.thresholds,
+            messages: record.messages,
+            virtual_seconds: record.virtual_seconds,
+            wall_seconds: record.wall_seconds,
+            timeline: record.timeline,
+            latency: record.latency,
+            growth: record.growth,
+        }
+    }
+}
+
+impl From<RunRecord> for model::RunRecord {
+    fn from(record: RunRecord) -> Self {
+        let mut converted = Self {
+            selected_rabbitmq: record.selected_rabbitmq(),
+            reasons: Vec::new(),
+            invariants: record.invariants.into_iter().map(Into::into).collect(),
+            faults: record.faults.into_iter().map(Into::into).collect(),
+            version: record.version,
+            scenario: record.scenario,
+            seed: record.seed,
+            sabotage: record.sabotage,
+            client: record.client,
+            broker: record.broker,
+            trace_hash: record.trace_hash,
+            trace_events: record.trace_events,
+            replay: record.replay,
+            chaos: record.chaos,
+            sometimes: record.sometimes,
+            thresholds: record.thresholds,
+            messages: record.messages,
+            virtual_seconds: record.virtual_seconds,
+            wall_seconds: record.wall_seconds,
+            timeline: record.timeline,
+            latency: record.latency,
+            growth: record.growth,
+        };
+
+        let verdict = record.verdict;
+        converted.reasons = record.reasons.into_iter().map(|text| reason(text, verdict, &converted)).collect();
+        if converted.verdict() != verdict {
+            converted.reasons.push(Reason::Untyped { verdict, text: String::new() });
+        }
+        converted
+    }
+}
+
+/// Recognises a sentence that only repeats one of the record's results.
+fn reason(text: String, verdict: Verdict, record: &model::RunRecord) -> Reason {
+    let mut candidates = record.invariants.iter().flat_map(|result| {
+        let name = || result.name.clone();
+        [
+            Reason::Violated { invariant: name() },
+            Reason::Undecided { invariant: name() },
+            Reason::NothingToCheck { invariant: name() },
+        ]
+    });
+    let typed = candidates.find(|reason| reason.verdict() <= verdict && record.describe(reason).to_string() == text);
+    typed.unwrap_or(Reason::Untyped { verdict, text })
+}
+
+impl Reason {
+    /// Returns whether this reason reports a violation of the invariant, also in a record that has only sentences.
+    pub fn reports_violation_of(&self, name: &str) -> bool {
+        match self {
+            Self::Violated { invariant } => invariant == name,
+            Self::Untyped { text, .. } => is_reason(text, name),
+            _ => false,
+        }
+    }
+}
+
+impl From<model::InvariantResult> for InvariantResult {
+    fn from(result: model::InvariantResult) -> Self {
+        let explanation = result.details().map(|details| details.to_string());
+        // A result that holds and has this field is a warning.
+        let lost = if result.is_warning() {
+            Some(result.lost.unwrap_or_default())
+        } else if result.is_note() {
+            None
+        } else {
+            result.lost
+        };
+        Self {
+            explanation,
+            lost,
+            name: result.name,
+            promise: result.promise,
+            verdict: result.verdict,
+            required: result.required,
+            checked: result.checked,
+            unit: result.unit,
+            witness: result.witness,
+        }
+    }
+}
+
+impl From<InvariantResult> for model::InvariantResult {
+    fn from(result: InvariantResult) -> Self {
+        let mut finding = Finding::default();
+        if result.is_warning() {
+            finding.severity = Severity::Warn;
+        }
+        if result.unit == "run of the check" {
+            finding.source = Source::Check;
+        }
+
+        let mut explanation = None;
+        if let Some(passage) = result.explanation.as_deref().map(parse_passage) {
+            finding.kind = liveness_check(&passage.prose).unwrap_or_default().to_owned();
+            finding.subjects.are_in_sentences = true;
+            finding.output = passage.output;
+            explanation = Some(match split_first_case(&passage.prose, &result.witness) {
+                Some(first) => {
+                    finding.lists_cases = true;
+                    finding.advice = first.remedy.map(|text| Remedy::Untyped(text.to_owned()).into());
+                    first.case.to_owned()
+                }
+                None => passage.prose,
+            });
+        }
+
+        let lost = result.lost.filter(|lost| !lost.is_empty());
+        Self {
+            explanation,
+            lost,
+            finding,
+            name: result.name,
+            promise: result.promise,
+            verdict: result.verdict,
+            required: result.required,
+            checked: result.checked,
+            unit: result.unit,
+            witness: result.witness,
+        }
+    }
+}
+
+impl From<model::FaultRecord> for FaultRecord {
+    fn from(fault: model::FaultRecord) -> Self {
+        Self {
+            effect: fault.effect_text(),
+            step: fault.step,
+            line: fault.line,
+            kind: fault.kind,
+            description: fault.description,
+            began_ns: fault.began_ns,
+            ended_ns: fault.ended_ns,
+            nodes: fault.nodes,
+            bit: fault.bit,
+            may_miss: fault.may_miss,
+        }
+    }
+}
+
+impl From<FaultRecord> for model::FaultRecord {
+    fn from(fault: FaultRecord) -> Self {
+        Self {
+            effect: fault.effect.strip_prefix(NO_EFFECT).unwrap_or(&fault.effect).to_owned(),
+            processes: Vec::new(),
+            lost_writes: LostWrites::default(),
+            step: fault.step,
+            line: fault.line,
+            kind: fault.kind,
+            description: fault.description,
+            began_ns: fault.began_ns,
+            ended_ns: fault.ended_ns,
+            nodes: fault.nodes,
+            bit: fault.bit,
+            may_miss: fault.may_miss,
+        }
+    }
+}
+
+impl RunRecord {
+    #[doc(hidden)]
+    pub fn to_model(&self) -> model::RunRecord {
+        self.clone().into()
+    }
+}
+
+impl InvariantResult {
+    #[doc(hidden)]
+    pub fn to_model(&self) -> model::InvariantResult {
+        self.clone().into()
+    }
+}
+
+impl FaultRecord {
+    #[doc(hidden)]
+    pub fn to_model(&self) -> model::FaultRecord {
+        self.clone().into()
+    }
+}

@@ -1,0 +1,91 @@
+//! The form of a record in `run.json`: the released fields, and the typed facts behind their sentences.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Finding, LostWrites, Reason, RunRecord, Verdict};
+
+/// The result of running one scenario with one seed.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct StoredRecord {
+    #[serde(flatten)]
+    released: super::RunRecord,
+    /// The facts from which the sentences of this record were made. Absent in records of earlier versions.
+    #[serde(default)]
+    details: Option<Details>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Details {
+    reasons: Vec<Reason>,
+    /// One for each of `invariants` that has something to report.
+    findings: Vec<FindingDetails>,
+    /// One for each of `faults`.
+    faults: Vec<FaultDetails>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct FindingDetails {
+    name: String,
+    impact: Option<String>,
+    evidence: Option<String>,
+    #[serde(flatten)]
+    finding: Finding,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct FaultDetails {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    processes: Vec<String>,
+    #[serde(default, skip_serializing_if = "LostWrites::is_empty")]
+    lost_writes: LostWrites,
+}
+
+impl From<RunRecord> for StoredRecord {
+    fn from(record: RunRecord) -> Self {
+        let mut findings = Vec::new();
+        for result in &record.invariants {
+            if result.explanation.is_some() || result.finding != Finding::default() {
+                findings.push(FindingDetails {
+                    name: result.name.clone(),
+                    impact: result.lost.clone(),
+                    evidence: result.explanation.clone(),
+                    finding: result.finding.clone(),
+                });
+            }
+        }
+
+        let faults = record.faults.iter();
+        let faults = faults.map(|it| FaultDetails { processes: it.processes.clone(), lost_writes: it.lost_writes });
+        let details = Details { reasons: record.reasons.clone(), findings, faults: faults.collect() };
+        Self { released: record.into(), details: Some(details) }
+    }
+}
+
+impl From<StoredRecord> for RunRecord {
+    fn from(stored: StoredRecord) -> Self {
+        let mut record = Self::from(stored.released);
+        let Some(details) = stored.details else { return record };
+
+        // A program that knows only the released fields may have changed the verdict.
+        if Verdict::of(&details.reasons) == record.verdict() {
+            record.reasons = details.reasons;
+        }
+
+        // Both lists have the same order. A known bug can have several results of one name.
+        let mut results = record.invariants.iter_mut();
+        for FindingDetails { name, impact, evidence, finding } in details.findings {
+            if let Some(result) = results.find(|result| result.name == name) {
+                result.lost = impact;
+                result.explanation = evidence;
+                result.finding = finding;
+            }
+        }
+
+        for (fault, details) in record.faults.iter_mut().zip(details.faults) {
+            fault.processes = details.processes;
+            fault.lost_writes = details.lost_writes;
+        }
+        record
+    }
+}

@@ -1,0 +1,64 @@
+//! Tests that a record keeps its facts in `run.json`, and its sentences in the released form.
+
+use serde_json::{Value, json};
+
+use crate::*;
+
+fn record() -> RunRecord {
+    let mut lost = InvariantResult::holding("app-retries", "", 3, "publishes");
+    lost.set_severity(Severity::Fail);
+    lost.lost = Some("1 message was lost".to_owned());
+    lost.explanation = Some("at 1 s, api published m-1".to_owned());
+    lost.finding.advice = Some(Remedy::Outbox.into());
+    lost.finding.output.lines.push("Error: closed".to_owned());
+
+    let mut note = InvariantResult::warning("app-repeats", "", "1 came twice".to_owned(), "it came again".to_owned());
+    note.set_severity(Severity::Note);
+
+    let empty = json!({
+        "version": 1, "seed": 1, "trace_hash": "", "trace_events": 0, "replay": "", "verdict": "pass", "reasons": [],
+        "scenario": { "name": "s", "description": "", "path": "s.toml", "text": "", "tags": [] },
+        "invariants": [], "faults": [], "sometimes": [], "thresholds": [], "virtual_seconds": 0, "wall_seconds": 0,
+        "messages": MessageCounts::default(), "timeline": Timeline::default(), "latency": Latency::default(),
+    });
+    RunRecord {
+        reasons: vec![Reason::Violated { invariant: lost.name.clone() }, Reason::NoEffect { fault: 0 }],
+        invariants: vec![lost, note],
+        faults: vec![FaultRecord { began_ns: Some(1), effect: "n1 was down".to_owned(), ..FaultRecord::default() }],
+        ..serde_json::from_value(empty).unwrap()
+    }
+}
+
+fn read(file: Value) -> RunRecord {
+    serde_json::from_value(file).unwrap()
+}
+
+#[test]
+fn the_facts_of_a_file_do_not_depend_on_the_words_of_its_reasons_and_remedies() {
+    let mut file = json!(record());
+    assert!(file["invariants"][0]["explanation"].as_str().unwrap().contains(Remedy::Outbox.text()));
+    file["reasons"] = json!(["other words"]);
+    file["invariants"][0]["explanation"] = json!("other words. Another remedy");
+    assert_eq!(read(file), record());
+}
+
+#[test]
+fn a_file_without_details_keeps_its_verdict_and_its_sentences() {
+    let released = compat::RunRecord::from(record());
+    let opened = read(json!(released));
+    assert_eq!(opened.reasons[0], record().reasons[0]);
+    assert_eq!(compat::RunRecord::from(opened), released);
+}
+
+#[test]
+fn a_note_is_no_warning_for_an_older_reader() {
+    let released: compat::RunRecord = serde_json::from_value(json!(record())).unwrap();
+    assert_eq!(released.warnings().count(), 0);
+}
+
+#[test]
+fn a_stored_verdict_counts_although_no_reason_states_it() {
+    let mut file = json!(RunRecord { reasons: Vec::new(), ..record() });
+    file["verdict"] = json!("undecided");
+    assert_eq!(read(file).verdict(), Verdict::Undecided);
+}

@@ -1,0 +1,52 @@
+//! A fault of a run: its action, its targets and its effect.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A fault from the timeline, with its measured effect.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FaultRecord {
+    /// 1-based position among the timeline's steps.
+    pub step: u32,
+    /// The 1-based line of the step in the scenario file; 0 if the fault was requested during the run.
+    pub line: u32,
+    /// The action's name, such as `partition`.
+    pub kind: String,
+    /// The step in words, with targets resolved: "isolate n2 (leader of orders) from n1, n3 for 6s".
+    pub description: String,
+    pub began_ns: Option<u64>,
+    pub ended_ns: Option<u64>,
+    /// The affected nodes.
+    pub nodes: Vec<String>,
+    /// The affected processes of the application.
+    pub processes: Vec<String>,
+    pub lost_writes: LostWrites,
+    /// A description of the effect, such as "dropped 1,204 packets", or of the reason for none.
+    pub effect: String,
+    /// Whether the fault had any effect.
+    pub bit: bool,
+    /// Whether the step is allowed to have no effect.
+    pub may_miss: bool,
+}
+
+impl FaultRecord {
+    /// The line of the step in the scenario file, if the fault comes from the file.
+    #[must_use]
+    pub fn written_at(&self) -> Option<u32> {
+        (self.line > 0).then_some(self.line)
+    }
+}
+
+/// The unsynced writes of an application that a power loss has undone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LostWrites {
+    pub bytes: u64,
+    /// The number of other file operations, such as renames.
+    pub changes: u64,
+}
+
+impl LostWrites {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}

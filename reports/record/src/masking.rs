@@ -1,0 +1,57 @@
+//! Lists the texts of the typed results in which an application can have put a secret.
+
+use crate::{Finding, InvariantResult, MessageReference, Reason, RunRecord, Subjects};
+
+impl RunRecord {
+    /// Passes the texts of the reasons, the results and the faults through `mask`.
+    pub fn mask_results(&mut self, mask: &dyn Fn(&str) -> String) {
+        for reason in &mut self.reasons {
+            match reason {
+                Reason::Abandoned { error: text }
+                | Reason::Internal { error: text }
+                | Reason::RunsDiffer { difference: text }
+                | Reason::Untyped { text, .. }
+                | Reason::Violated { invariant: text }
+                | Reason::Undecided { invariant: text }
+                | Reason::NothingToCheck { invariant: text } => *text = mask(text),
+                _ => {}
+            }
+        }
+        for result in &mut self.invariants {
+            result.mask(mask);
+        }
+        for fault in &mut self.faults {
+            fault.description = mask(&fault.description);
+            fault.effect = mask(&fault.effect);
+        }
+    }
+}
+
+impl InvariantResult {
+    fn mask(&mut self, mask: &dyn Fn(&str) -> String) {
+        // No pattern has `..`, so that a new field cannot be forgotten here.
+        let Self { name, promise, lost, explanation, witness, finding, verdict: _, required: _, checked: _, unit: _ } =
+            self;
+        let Finding { kind, subjects, circumstances, output, advice, source: _, severity: _, cases: _, lists_cases: _ } =
+            finding;
+        let Subjects { clients, messages, nodes, queues, references, releases: _, are_in_sentences: _ } = subjects;
+
+        let mut texts = vec![name, promise, kind];
+        texts.extend(lost.iter_mut().chain(explanation).chain(circumstances).chain(messages).chain(&mut output.lines));
+        texts.extend(witness.iter_mut().flat_map(|event| [&mut event.who, &mut event.what]));
+        texts.extend(advice.iter_mut().flat_map(|advice| advice.evidence.iter_mut().chain(&mut advice.site)));
+        for reference in references {
+            match reference {
+                MessageReference::Published { publisher, sequence: _ } => texts.push(publisher),
+                MessageReference::Numbered { .. } | MessageReference::Entry { .. } => {}
+            }
+        }
+
+        for text in texts {
+            *text = mask(text);
+        }
+        for names in [clients, nodes, queues] {
+            *names = names.iter().map(|name| mask(name)).collect();
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The faults that an exploration tries, which are the columns of its matrix.
+
+use crate::Situation::{self, *};
+
+/// The fault of a failure point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PointFault {
+    KillBefore,
+    KillAfter,
+    KillLater,
+    Reset,
+    LoseConfirm,
+    LoseAck,
+    Nack,
+    Block,
+    Cancel,
+    Stop,
+    KillNode,
+    LoseRequest,
+    LoseReply,
+    DelayReply,
+    FailRequest,
+    Hold,
+    KillServer,
+    KillServerLong,
+    Situation(Situation),
+}
+
+impl PointFault {
+    /// The faults at AMQP events. The first two are also tried at requests.
+    const OF_EVENTS: [Self; 11] = [
+        Self::KillBefore,
+        Self::KillAfter,
+        Self::KillLater,
+        Self::Reset,
+        Self::LoseConfirm,
+        Self::LoseAck,
+        Self::Nack,
+        Self::Block,
+        Self::Cancel,
+        Self::Stop,
+        Self::KillNode,
+    ];
+
+    /// The faults that only a request has, in the order of their columns.
+    pub const OF_REQUESTS: [Self; 7] = [
+        Self::LoseRequest,
+        Self::LoseReply,
+        Self::DelayReply,
+        Self::FailRequest,
+        Self::Hold,
+        Self::KillServer,
+        Self::KillServerLong,
+    ];
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::OF_EVENTS.into_iter().chain(Situation::ALL.map(Self::Situation)).chain(Self::OF_REQUESTS)
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::all().find(|fault| fault.name() == name)
+    }
+
+    /// Returns whether the fault kills the process whose event or request triggers it.
+    pub fn kills_client(self) -> bool {
+        matches!(self, Self::KillBefore | Self::KillAfter | Self::KillLater)
+    }
+
+    /// Returns the name that users read. It is the key of the step, with a qualifier if several faults share that key.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::KillBefore => "kill before",
+            Self::KillAfter => "kill after",
+            Self::KillLater => "kill later",
+            Self::Reset => "reset",
+            Self::LoseConfirm => "lose-confirm",
+            Self::LoseAck => "lose-ack",
+            Self::Nack => "nack",
+            Self::Block => "block",
+            Self::Cancel => "cancel",
+            Self::Stop => "stop",
+            Self::KillNode => "kill node",
+            Self::LoseRequest => "lose-request",
+            Self::LoseReply => "lose-reply",
+            Self::DelayReply => "delay-reply",
+            Self::FailRequest => "fail-request",
+            Self::Hold => "hold",
+            Self::KillServer => "kill server",
+            Self::KillServerLong => "kill server 5s",
+            Self::Situation(Outage) => "refuse",
+            Self::Situation(LongOutage) => "long refuse",
+            Self::Situation(Silence) => "black-hole",
+            Self::Situation(Balancer) => "close-on-accept",
+            Self::Situation(NoDns) => "fail-dns",
+            Self::Situation(SecondCut) => "second reset",
+            Self::Situation(Forgotten) => "forget",
+            Self::Situation(SlowJob) => "slow job",
+            Self::Situation(Deploy) => "deploy",
+            Self::Situation(PowerLoss) => "power-loss",
+            Self::Situation(LongNack) => "long nack",
+            Self::Situation(LongBlock) => "long block",
+            Self::Situation(BlockedCut) => "blocked reset",
+            Self::Situation(SlowQueue) => "delay-publish",
+        }
+    }
+
+    /// Returns the text for a legend.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::KillBefore => "the process is killed before its frame or request is forwarded",
+            Self::KillAfter => "the process is killed just after the event",
+            Self::KillLater => "the process is killed during the work that follows the event",
+            Self::Reset => "the connections break; a publish is lost with them, and a delivery arrives first",
+            Self::LoseConfirm => "the connection breaks before the confirm arrives",
+            Self::LoseAck => "the connection breaks before the ack reaches the broker",
+            Self::Nack => "the broker refuses the message",
+            Self::Block => "the broker blocks the connection for a second",
+            Self::Cancel => "the broker cancels the consumer",
+            Self::Stop => "the process gets SIGTERM during the work",
+            Self::KillNode => "the node of the connection is killed for a second",
+            Self::LoseRequest => "the connection breaks before the request arrives",
+            Self::LoseReply => "the connection breaks after the request took effect, before its reply",
+            Self::DelayReply => "the reply comes after the client's timeout, or after 35 s",
+            Self::FailRequest => "the server answers with an error such as 503, a deadlock or LOADING",
+            Self::Hold => "the request waits while other work goes on",
+            Self::KillServer => "the server is killed and restarts at once",
+            Self::KillServerLong => "the server is down for 5 s",
+            Self::Situation(Outage) => "the connections break, and new ones are refused for 30 s",
+            Self::Situation(LongOutage) => "the connections break, and new ones are refused for 5 min",
+            Self::Situation(Silence) => "no data passes for 4 min, so heartbeats time out",
+            Self::Situation(Balancer) => "the connections break, and for 12 s each new one is accepted and closed",
+            Self::Situation(NoDns) => "the connections break, and for 12 s no host name resolves",
+            Self::Situation(SecondCut) => "the connection breaks, and again during or just after the reconnect",
+            Self::Situation(Forgotten) => "the network forgets the idle connection, without a sign to the process",
+            Self::Situation(SlowJob) => {
+                "a hold or a disk-stall makes a job outlast a reset, a consumer-timeout or three heartbeats"
+            }
+            Self::Situation(Deploy) => "a new process starts, and the old one gets SIGTERM at once or after 2 s",
+            Self::Situation(PowerLoss) => {
+                "the process, or a server, loses power and its unsynced writes just after an ack or a publish"
+            }
+            Self::Situation(LongNack) => "the broker refuses every message for 3 s",
+            Self::Situation(LongBlock) => "the broker blocks the connection for 30 s",
+            Self::Situation(BlockedCut) => "the connection breaks while the broker blocks it",
+            Self::Situation(SlowQueue) => {
+                "a later publish to another queue is confirmed first, with and without a reset"
+            }
+        }
+    }
+}
