@@ -77,6 +77,8 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     }
 
     async fn drain(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
+        backend.wait_for_dead_letters(self.stop).await?;
+
         self.state.phase.set(Phase::Drain);
         let is_drained = |_: &B| self.state.recorder.milestones().drained;
         backend.wait(self.stop, drain_duration_max(self.scenario), Faults::Off, is_drained).await?;

@@ -105,6 +105,11 @@ pub trait Backend {
         false
     }
 
+    /// Before the drain, waits for dead letters that a queue still has to forward. No client can receive those.
+    async fn wait_for_dead_letters(&mut self, _stop: &AtomicBool) -> PhaseResult<Self::Error> {
+        Ok(())
+    }
+
     /// After the drain, waits until the replicas agree, if the backend can see them.
     async fn wait_for_replicas(&mut self, _stop: &AtomicBool) -> PhaseResult<Self::Error> {
         Ok(())

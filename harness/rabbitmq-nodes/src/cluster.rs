@@ -309,6 +309,10 @@ impl ExternalBroker for Cluster {
         self.process(node).is_some_and(|node| node.has_booted.get())
     }
 
+    fn has_pending_dead_letters(&self) -> bool {
+        self.replicas.borrow().has_pending_dead_letters()
+    }
+
     fn lose_power(&self, node: NodeId) -> u64 {
         let mut nodes = self.nodes.borrow_mut();
         let state = nodes.get_mut(&node).expect("the node is a member");

@@ -408,6 +408,10 @@ impl Backend for SimBackend<'_> {
         self.sees_replicas() && self.liveness_at_rest() == Some(InvariantVerdict::Undecided)
     }
 
+    async fn wait_for_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait_for_external_dead_letters(stop).await
+    }
+
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         if !self.sees_replicas() {
             return Ok(());

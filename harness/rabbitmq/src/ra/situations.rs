@@ -25,6 +25,12 @@ impl Replicas {
         }
         situations
     }
+
+    /// Returns whether a leader holds dead letters that their target has not confirmed.
+    pub fn has_pending_dead_letters(&self) -> bool {
+        let mut leaders = self.running.values().filter(|replica| replica.elected_at.is_some());
+        leaders.any(|leader| leader.state.is_some_and(|state| state.dead_letters > 0))
+    }
 }
 
 fn states(replica: &Replica, leader: Option<&Replica>, now: Nanos) -> Vec<ReplicaState> {

@@ -246,3 +246,15 @@ fn a_wait_is_attributed_to_a_snapshot_only_if_that_ends_within_the_followers_tai
     assert_eq!(waits(9), 1);
     assert_eq!(waits(10), 0);
 }
+
+#[test]
+fn dead_letters_are_pending_while_the_leader_holds_them() {
+    let holding = |count: u64| json!({ "state": { "hash": 7, "unacked": 0, "dead_letters": count } });
+    let mut queue = Queue::new();
+
+    (1..=3).for_each(|node| queue.step(node, &holding(1)));
+    assert!(queue.replicas.has_pending_dead_letters());
+
+    queue.step(1, &holding(0));
+    assert!(!queue.replicas.has_pending_dead_letters());
+}

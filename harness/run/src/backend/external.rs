@@ -46,6 +46,16 @@ impl SimBackend<'_> {
         self.wait(stop, BOOT_TIMEOUT, Faults::Off, is_over).await
     }
 
+    pub(super) async fn wait_for_external_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        /// RabbitMQ checks its unconfirmed dead letters every 180 s, and resends those that have waited for that long.
+        const RESEND_TIMEOUT: Duration = Duration::from_secs(370);
+
+        let are_forwarded = |backend: &Self| {
+            backend.nemesis.external.as_ref().is_none_or(|external| !external.broker.has_pending_dead_letters())
+        };
+        self.wait(stop, RESEND_TIMEOUT, Faults::Off, are_forwarded).await
+    }
+
     /// Returns the nodes whose process has ended by itself, and has not been started again.
     #[doc(hidden)]
     pub fn exited_nodes(&self) -> impl Iterator<Item = NodeId> {
