@@ -3,7 +3,11 @@
 //! An application dials a port of the proxy, not the node's own. That [`Port`] listens only while the node does, so a
 //! TCP health check or a client's failover sees what it would see without Ferret.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::{Shutdown, SocketAddr},
+    os::fd::OwnedFd,
+};
 
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
@@ -112,16 +116,24 @@ impl Port {
 
     /// Closes the port until `is_refusing` no longer holds. The next [`Self::accept`] opens it again.
     pub async fn refuse_while(&mut self, is_refusing: impl Fn() -> bool) {
-        self.listener = None;
+        self.stop_listening();
         while is_refusing() {
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// A child process has a copy of the listener between its fork and its exec, so closing it is not enough.
+    fn stop_listening(&mut self) {
+        if let Some(Ok(listener)) = self.listener.take().map(TcpListener::into_std) {
+            // Other systems than Linux refuse this call for a listener.
+            let _ = std::net::TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both);
         }
     }
 
     fn follow_node(&mut self) -> io::Result<()> {
         let is_listening = *self.node.borrow_and_update();
         if !is_listening {
-            self.listener = None;
+            self.stop_listening();
         } else if self.listener.is_none() {
             self.listener = Some(bound_to(self.address)?.listen(BACKLOG)?);
         }
@@ -139,7 +151,7 @@ fn bound_to(address: SocketAddr) -> io::Result<TcpSocket> {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
+    use std::{os::fd::AsFd, rc::Rc};
 
     use tokio::{sync::Notify, task::LocalSet};
 
@@ -152,6 +164,8 @@ mod tests {
             let mut listening = Listening::new(node.local_addr().unwrap().to_string());
             let mut port = listening.open_port().unwrap();
             let address = port.address;
+            let listener = port.listener.as_ref().unwrap();
+            let _copy_in_child = cfg!(target_os = "linux").then(|| listener.as_fd().try_clone_to_owned().unwrap());
             let closed = Rc::new(Notify::new());
             let notify = Rc::clone(&closed);
             spawn(async move { while port.accept(|| notify.notify_one()).await.is_ok() {} });
