@@ -33,7 +33,7 @@ while read -r scenario mistake expected; do
     cat "$out/log"
     wrong=1
   fi
-  rm -rf "$out/run"
+  rm -rf "${out:?}/run"
 done <<'TABLE'
 demo/shop.toml            ack-early         ack-after-work
 demo/shop.toml            twice             skip-repeats

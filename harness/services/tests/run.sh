@@ -15,7 +15,7 @@ trap 'rm -r "$work"' EXIT
 # expect STATUS SCENARIO TEXT...: the scenario ends with this exit status, and prints each text.
 expect() {
   local status=0 output text
-  output=$("$ferret" run "$2" --jobs 1 --out "$work/out" 2>&1) || status=$?
+  output=$("$ferret" run "$2" --jobs 1 --verbose --out "$work/out" 2>&1) || status=$?
   output=$(tr -s ' \n' ' ' <<<"$output")
   [ "$status" = "$1" ] || { echo "$2 ended with $status, not $1: $output" >&2; return 1; }
   for text in "${@:3}"; do
