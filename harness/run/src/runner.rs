@@ -15,7 +15,7 @@ use ferret_engine::{
     progress::{Phase, Progress},
 };
 use ferret_model::Scenario;
-use ferret_record::Verdict;
+use ferret_record::{Reason, Verdict};
 use ferret_sim::SimError;
 
 use crate::{
@@ -34,9 +34,12 @@ const TICK_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
     let output = run_once(scenario, seed, options, stop, progress);
 
-    // Every fault of a swarm can hit an idle target. Only such a seed is drawn again, so stored seeds keep their steps.
+    // The faults of a swarm can all hit idle targets, or leave an invariant nothing to check. Only such a seed is drawn
+    // again, so stored seeds keep their steps.
     let record = &output.record;
-    let has_tested_nothing = record.verdict() == Verdict::Vacuous && record.faults.iter().all(|fault| !fault.bit);
+    let has_no_effect = record.faults.iter().all(|fault| !fault.bit);
+    let lacks_evidence = record.reasons.iter().any(|reason| matches!(reason, Reason::NothingToCheck { .. }));
+    let has_tested_nothing = record.verdict() == Verdict::Vacuous && (has_no_effect || lacks_evidence);
     if has_tested_nothing && let Some(scenario) = scenario.with_certain_faults() {
         return run_once(&scenario, seed, options, stop, progress);
     }

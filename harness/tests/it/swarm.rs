@@ -453,8 +453,23 @@ fn an_admin_that_redeclares_a_queue_also_rebinds_it() {
 
 #[test]
 #[ignore = "second tier: slow"]
-fn a_seed_with_idle_targets_or_idle_tenants_still_tests_something() {
-    for (name, seed) in [("hunt-quiet-queues", 8_800_013), ("hunt-virtual-hosts", 8_800_009)] {
+fn a_seed_whose_first_faults_test_nothing_is_drawn_again() {
+    assert_swarms_pass(&[
+        ("hunt-quiet-queues", 8_800_013),
+        ("hunt-virtual-hosts", 8_800_009),
+        ("hunt-virtual-hosts", 9_950_003),
+        ("hunt-model", 9_950_007),
+    ]);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_lapin_client_reports_the_cancel_and_the_returns_of_a_deleted_queue() {
+    assert_swarms_pass(&[("lapin-leader-change", 9_950_004), ("lapin-leader-change", 9_950_008)]);
+}
+
+fn assert_swarms_pass(runs: &[(&str, u64)]) {
+    for &(name, seed) in runs {
         let mut scenario = all_scenarios().into_iter().find(|scenario| scenario.name == name).unwrap();
         scenario.enable_swarm();
         let record = run(&scenario, seed).record;

@@ -7,7 +7,7 @@ use std::{rc::Rc, time::Duration};
 
 use ::lapin::{
     Channel, Confirmation,
-    message::Delivery,
+    message::{BasicReturnMessage, Delivery},
     options::{
         BasicAckOptions, BasicConsumeOptions, BasicGetOptions, BasicNackOptions, BasicPublishOptions, BasicQosOptions,
         BasicRejectOptions, ConfirmSelectOptions, QueueDeclareOptions,
@@ -170,9 +170,14 @@ impl<P: Platform> Worker<P> {
                 let sink = self.sink.clone();
                 self.platform.spawn("lapin confirm", async move {
                     let event = match confirm.await {
-                        Ok(Confirmation::Ack(None)) => LinkEvent::Outcome { tag, outcome: PublishOutcome::Confirmed },
-                        Ok(Confirmation::Ack(Some(_))) => LinkEvent::Outcome { tag, outcome: PublishOutcome::Returned },
-                        Ok(Confirmation::Nack(_)) => LinkEvent::Outcome { tag, outcome: PublishOutcome::Nacked },
+                        Ok(Confirmation::Ack(returned)) => {
+                            report_return(returned, &sink).await;
+                            LinkEvent::Outcome { tag, outcome: PublishOutcome::Confirmed }
+                        }
+                        Ok(Confirmation::Nack(returned)) => {
+                            report_return(returned, &sink).await;
+                            LinkEvent::Outcome { tag, outcome: PublishOutcome::Nacked }
+                        }
                         Ok(Confirmation::NotRequested) => return,
                         Err(error) => LinkEvent::Closed(error.to_string()),
                     };
@@ -183,7 +188,7 @@ impl<P: Platform> Worker<P> {
                 let options = BasicConsumeOptions { no_ack, ..BasicConsumeOptions::default() };
                 let consumer =
                     self.channel.basic_consume(queue.into(), "ferret".into(), options, FieldTable::default()).await?;
-                self.platform.spawn("lapin consumer", forward(consumer, self.sink.clone()));
+                self.platform.spawn("lapin consumer", forward(consumer, self.channel.clone(), self.sink.clone()));
             }
             Command::Get { queue, no_ack } => {
                 let got = self.channel.basic_get(queue.into(), BasicGetOptions { no_ack }).await?;
@@ -206,13 +211,28 @@ impl<P: Platform> Worker<P> {
     }
 }
 
+/// lapin attaches a returned message to the next confirm that it completes, which may be that of another publish. So
+/// the publisher must identify the message by its body.
+async fn report_return(returned: Option<BasicReturnMessage>, sink: &mpsc::UnboundedSender<LinkEvent>) {
+    let Some(returned) = returned else { return };
+    let _ = sink.send(LinkEvent::Returned(returned.delivery.data));
+
+    // Another confirm of the same `basic.ack` may have the return of this task's own publish.
+    tokio::task::yield_now().await;
+}
+
 /// Forwards a consumer's deliveries to `sink` until the consumer ends.
-async fn forward(mut consumer: ::lapin::Consumer, sink: mpsc::UnboundedSender<LinkEvent>) {
+async fn forward(mut consumer: ::lapin::Consumer, channel: Channel, sink: mpsc::UnboundedSender<LinkEvent>) {
     loop {
         let event = match lapin::next(&mut consumer).await {
             Some(Ok(delivery)) => LinkEvent::Delivered(incoming(delivery)),
             Some(Err(error)) => LinkEvent::Closed(error.to_string()),
-            None => LinkEvent::Closed("the consumer ended".into()),
+            None if !channel.status().connected() => LinkEvent::Closed("the consumer ended".into()),
+            // On an open channel, only the broker's `basic.cancel` ends the stream.
+            None => {
+                let _ = sink.send(LinkEvent::Cancelled(0));
+                LinkEvent::Closed(CloseReason::ConsumerCancelled.to_string())
+            }
         };
         let closed = matches!(event, LinkEvent::Closed(_));
         if sink.send(event).is_err() || closed {

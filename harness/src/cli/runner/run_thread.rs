@@ -34,7 +34,7 @@ pub(crate) fn with_drawn_steps<S: Simulate>(
     interrupt: &Interrupt,
 ) -> Scenario {
     let run = || simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt);
-    // Such a seed is drawn again if its first faults have no effect, so only its run shows the steps.
+    // Such a seed is drawn again if its first faults test nothing, so only its run shows the steps.
     let is_swarm_on_warren = scenario.swarm.is_some() && !scenario.has_processes() && !scenario.uses_rabbitmq();
     let aimed = if scenario.needs_survey(seed) {
         run().observations.and_then(|observations| observations.drawn)
