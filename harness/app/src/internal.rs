@@ -14,6 +14,7 @@ pub use ferret_proxy::{
     machine::Sleep,
 };
 
+pub use crate::result_files::ResultFile;
 pub use crate::{
     assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
     comparison::{compare_runs, needs_reference},

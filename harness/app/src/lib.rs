@@ -20,6 +20,7 @@ mod hosts;
 pub mod internal;
 mod masking;
 mod processes;
+mod result_files;
 mod run;
 mod stacks;
 mod standalone;

@@ -141,11 +141,8 @@ fn execute(
     let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
     record.invariants.extend(untested_limit.map(untested_limit_warning));
     record.invariants.extend(left_out_warning(scenario, installation));
-    if !programs.outside.is_empty() {
-        abandon(
-            record,
-            Error::Supervisor { reason: format!("the run is not replayable: {}", programs.outside.join(", ")) },
-        );
+    if let Some(contact) = programs.isolation.contacts.first() {
+        abandon(record, Error::Supervisor { reason: format!("the run is not replayable: {contact}") });
     }
     start_error.into_iter().for_each(|error| abandon(record, error));
     let late_wakeups = report_late_wakeups(record, programs.late_wakeups);

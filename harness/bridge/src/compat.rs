@@ -12,12 +12,16 @@ use crate::internal;
 /// Like [`ferret_run::run`], for a scenario with processes or on RabbitMQ. All events stay in memory.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
     let scenario = scenario.to_model();
-    let sharing = internal::Sharing::nothing();
+    let sharing = internal::Sharing { leaves_results: true, ..internal::Sharing::nothing() };
     if scenario.uses_rabbitmq() && !scenario.has_processes() {
         let output = internal::run_builtin(&scenario, seed, options, None, &sharing, stop, progress);
         return ferret_app::internal::Judged { output, observations: Default::default() }.into();
     }
-    internal::run(&scenario, seed, options, &sharing, stop, progress).into()
+
+    let mut judged = internal::run(&scenario, seed, options, &sharing, stop, progress);
+    let errors = judged.observations.result_files.iter().filter_map(|file| file.write().err());
+    judged.observations.application.notes.extend(errors.map(|error| error.to_string()));
+    judged.into()
 }
 
 /// Marks a run as not replayable, with a warning that gives the reason.

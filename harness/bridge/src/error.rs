@@ -31,6 +31,15 @@ pub(crate) enum Error {
     /// The run is repeated from its start.
     #[error("the processes did not continue as in an earlier run")]
     Diverged,
+    #[error("cannot resolve `{name}` of `outside`: {source}. Correct the name, or remove it")]
+    UnknownHost { name: String, source: io::Error },
+    #[error("the run saw {path} after another run had changed it. {remedy}")]
+    FileOfOtherRun { path: String, remedy: String },
+    #[error(
+        "the run violated {invariant} when it continued from a snapshot, but not from a cold start. Either the \
+         application is not deterministic, or the snapshot has lost some of its state. Run it with FERRET_NO_SNAPSHOTS=1"
+    )]
+    Unconfirmed { invariant: String },
     /// `reason` contains none of the file's secrets.
     #[error("cannot load `[cluster] definitions`: {reason}")]
     Definitions { reason: String },

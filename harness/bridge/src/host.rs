@@ -5,7 +5,10 @@ use std::{
     io, mem,
     path::{Path, PathBuf},
     rc::Rc,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -29,6 +32,7 @@ use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
     error::{Error, node_error, simulation_error},
+    isolation::Announcer,
     programs::{Ports, Programs, Route},
 };
 
@@ -48,6 +52,7 @@ pub(crate) struct SimHost<'a> {
     admin: Rc<Machine>,
     data: PathBuf,
     setup: Setup,
+    announcer: Arc<Announcer>,
     /// When the cluster became ready.
     zero: Nanos,
     /// The number of faults that have been noted for stacks.
@@ -62,8 +67,11 @@ impl<'a> SimHost<'a> {
         rabbitmq: Option<Rc<Cluster>>,
         mut supervisor: Session,
         setup: Setup,
+        announcer: Arc<Announcer>,
     ) -> Result<Self, Error> {
         let data = supervisor.data_folder().map_err(|error| Error::Supervisor { reason: error.to_string() })?;
+        announcer.announce(&supervisor.isolation(), scenario);
+
         let declared =
             DeclaredDefinitions::of(scenario).map_err(|error| Error::Definitions { reason: error.to_string() })?;
         let admin = Machine::add(&mut backend, "the harness");
@@ -83,6 +91,7 @@ impl<'a> SimHost<'a> {
             admin,
             data,
             setup,
+            announcer,
             zero: Nanos(0),
             started_faults: 0,
         })
@@ -174,6 +183,10 @@ impl Host for SimHost<'_> {
     async fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<Error> {
         self.backend.advance_up_to(faults, limit).map_err(simulation_error)?;
         self.note_started_faults();
+        if !self.has_virtual_time() {
+            self.announcer.announce(&self.programs.call(|supervisor| supervisor.isolation()), self.scenario);
+        }
+
         match &*self.programs.failure.borrow() {
             _ if self.setup.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
             Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),

@@ -8,8 +8,10 @@
 mod assertions;
 mod builtin;
 mod compat;
+mod confirmation;
 mod error;
 mod host;
+mod isolation;
 mod probe;
 mod programs;
 mod reference;
@@ -25,11 +27,13 @@ pub mod internal {
     pub use ferret_rabbitmq::planted::{PATCHES, Patch};
     pub use ferret_rabbitmq_nodes::{Clusters, InstallationError, PlantError, plant};
     pub use ferret_stacks::no_stacks_at;
-    pub use ferret_supervisor::internal::{Counts, Reuse, Snapshots};
+    pub use ferret_supervisor::internal::{Counts, NoLayer, Reuse, Snapshots};
 
     pub use crate::{
         builtin::run_builtin,
-        probe::{ProbeError, probe, probe_snapshots},
+        confirmation::Confirmations,
+        isolation::{ALLOW_NAMESPACES, ALLOW_OVERLAYS, Announcer, OUTSIDE},
+        probe::{ProbeError, probe, probe_isolation, probe_snapshots},
         reference::References,
         run::{REPLAYABLE, Sharing, mark_unreplayable, run, run_for_stacks},
         support::{SupportError, check_support, installed_rabbitmq, left_out},

@@ -2,7 +2,7 @@
 
 use std::{
     cell::Cell,
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Instant,
@@ -27,29 +27,35 @@ use ferret_rabbitmq_nodes::{
 use ferret_record::{InvariantResult, REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
 use ferret_stacks::stacks_at;
-use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots, Summary};
+use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Snapshots, Summary};
 
 use crate::{
+    confirmation::Confirmations,
     error::Error,
     host::SimHost,
+    isolation::{Announcer, add_isolation, add_written_files, allowed_servers},
     reference::{Reference, References},
     start_seed::{first_of_block, start_seed},
     support::{check_support, rabbitmq_for},
 };
 
 /// What a run may take over from other runs.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Sharing {
     pub snapshots: Arc<Snapshots>,
     pub references: Arc<References>,
     pub clusters: Arc<Clusters>,
+    pub confirmations: Arc<Confirmations>,
+    pub announcer: Arc<Announcer>,
     pub reuse: Reuse,
+    /// Whether this is the only run of its command. Its observations then have its result files.
+    pub leaves_results: bool,
 }
 
 impl Sharing {
     /// Returns the value for a run that stands alone.
     pub fn nothing() -> Self {
-        Self { snapshots: Arc::default(), references: Arc::default(), clusters: Arc::default(), reuse: Reuse::Nothing }
+        Self { reuse: Reuse::Nothing, ..Self::default() }
     }
 }
 
@@ -80,18 +86,48 @@ pub fn run(
     let scenario = options.applied_to(scenario);
     let surveyed = scenario.needs_survey(seed).then(|| reference_of(&scenario)).flatten();
     let scenario = scenario.drawn_with_survey(seed, surveyed.as_ref().map(|reference| &reference.survey));
-    let mut judged = run_once(&scenario, seed, options, sharing, None, stop, progress);
+    let run_and_compare = |sharing: &Sharing| {
+        let mut judged = run_once(&scenario, seed, options, sharing, None, stop, progress);
+        let Judged { output, observations } = &mut judged;
+        // A further run would write to a server outside.
+        let is_self_contained = observations.application.replayable != Some(false);
+        let is_wanted = is_self_contained && needs_reference(&output.record, observations, &scenario);
+        let reference = is_wanted.then(|| surveyed.clone().or_else(|| reference_of(&scenario))).flatten();
+        compare_runs(&mut output.record, observations, &scenario, reference.as_ref().map(|reference| &reference.flow));
+        judged
+    };
+    let mut judged = run_and_compare(sharing);
+    confirm_failure(&mut judged, &scenario, sharing, run_and_compare);
+
     let Judged { output, observations } = &mut judged;
-    // A further run would write to a server outside.
-    let is_self_contained = observations.application.replayable != Some(false);
-    let is_wanted = is_self_contained && needs_reference(&output.record, observations, &scenario);
-    let reference = is_wanted.then(|| surveyed.or_else(|| reference_of(&scenario))).flatten();
-    compare_runs(&mut output.record, observations, &scenario, reference.as_ref().map(|reference| &reference.flow));
     observations.drawn = scenario.swarm.is_some().then_some(scenario);
     output.cpu = output.cpu.map(|own| own + reference_cpu.get().unwrap_or_default());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     judged
+}
+
+/// Repeats the first failure of each cause from a cold start. If that passes, the run is undecided.
+fn confirm_failure(judged: &mut Judged, scenario: &Scenario, sharing: &Sharing, run: impl Fn(&Sharing) -> Judged) {
+    let Judged { output, observations } = judged;
+    let application = application_key(scenario);
+    if !observations.has_reused {
+        return sharing.confirmations.add(&application, &output.record);
+    }
+    if observations.application.replayable == Some(false) || !sharing.confirmations.lack(&application, &output.record) {
+        return;
+    }
+
+    let cold = run(&Sharing { reuse: Reuse::Nothing, ..sharing.clone() }).output;
+    output.cpu = output.cpu.map(|own| own + cold.cpu.unwrap_or_default());
+    sharing.confirmations.add(&application, &cold.record);
+    if matches!(cold.record.verdict(), Verdict::Violated | Verdict::Incomplete) {
+        return;
+    }
+
+    sharing.snapshots.switch_off(&application, "a failure did not repeat from a cold start".to_owned());
+    let invariant = output.record.violated().next().map(|result| result.name.clone()).unwrap_or_default();
+    abandon(&mut output.record, Error::Unconfirmed { invariant });
 }
 
 /// Repeats a run up to one of its instants. The result has the stacks there, unless the run differed before. The rest
@@ -123,6 +159,7 @@ fn run_once(
         release_of(scenario)?;
         check_support(scenario)?;
         let rabbitmq = scenario.uses_rabbitmq().then(|| rabbitmq_for(scenario)).transpose()?;
+        let allowed = allowed_servers(&scenario.application)?;
         // The name must be drawn on this thread, whose randomness is real.
         let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
@@ -132,6 +169,7 @@ fn run_once(
             let trial = Trial {
                 scenario: scenario.clone(),
                 rabbitmq: rabbitmq.clone(),
+                allowed: allowed.clone(),
                 seeds,
                 options: *options,
                 sharing,
@@ -174,6 +212,8 @@ struct Trial {
     scenario: Scenario,
     /// `None` if the nodes run Warren.
     rabbitmq: Option<Installation>,
+    /// `None` if the processes may reach any server.
+    allowed: Option<Allowed>,
     seeds: RunSeeds,
     options: RunOptions,
     sharing: Sharing,
@@ -184,10 +224,16 @@ struct Trial {
 }
 
 fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
-    let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, ref kept_data, ref stack_point } = *trial;
+    let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, ref kept_data, ref stack_point, .. } =
+        *trial;
     let seed = seeds.run;
-    let setup =
-        Setup { start_seed: seeds.start, run_seed: seed, epoch: ferret_sim::entropy::EPOCH, stop: Arc::clone(stop) };
+    let setup = Setup {
+        start_seed: seeds.start,
+        run_seed: seed,
+        epoch: ferret_sim::entropy::EPOCH,
+        stop: Arc::clone(stop),
+        has_layer: true,
+    };
     let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
     let cluster = rabbitmq
         .clone()
@@ -196,7 +242,10 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         Some(cluster) => boot_rabbitmq(trial, cluster, stop, progress)?,
         None => SimBackend::build_with_start_seed(scenario, seeds, options, progress),
     };
-    let mut host = SimHost::new(backend, scenario, cluster.clone(), supervisor, setup)?;
+    let mut host = SimHost::new(backend, scenario, cluster.clone(), supervisor, setup, Arc::clone(&sharing.announcer))?;
+    if let Some(allowed) = trial.allowed.clone() {
+        host.programs.call(|supervisor| supervisor.close_network(allowed));
+    }
     host.programs.stack_points.borrow_mut().wanted.clone_from(stack_point);
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
@@ -206,12 +255,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
-    if let Some(folder) = kept_data {
-        host.notes.push(match host.programs.call(|supervisor| supervisor.copy_data_to(folder)) {
-            Ok(()) => format!("FERRET_DATA is kept in {}", folder.display()),
-            Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
-        });
-    }
+    host.notes.extend(kept_data.as_ref().map(|folder| keep_data(&host, folder)));
+    let written = sharing.leaves_results.then(|| host.programs.call(Session::written_files));
     let Remains { logs, leaders, replicas, summaries } =
         cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
     let programs = combined([host.programs.finish()].into_iter().chain(summaries));
@@ -259,20 +304,13 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.used_files.read = programs.file_usage.read;
     observations.used_files.changed = programs.file_usage.changed;
     observations.caveats = programs.caveats;
+    observations.has_reused = programs.has_reused;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };
     observations.stack_points = points.noted.into_values().map(rebase).collect();
     observations.stack_points.sort_by_key(|point| point.at_ns);
     if let Some((point, dumps)) = stack_point.as_ref().zip(points.dumps) {
         observations.application.stacks = stacks_at(point, scenario, dumps);
-    }
-    if !programs.outside.is_empty() {
-        let remedy = match programs.outside.iter().all(|contact| contact.ends_with(":53")) {
-            true => "That is a lookup of a name outside the scenario. Correct the name, or add it under `[hosts]`",
-            false => "Start that server in `[[processes]]`, with `role = \"helper\"`",
-        };
-        let why = format!("{}. {remedy}", programs.outside.join(", "));
-        mark_unreplayable(&mut output.record, &mut observations, why);
     }
     // The evaluation has already reported a failure of the simulation.
     match result {
@@ -284,7 +322,20 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         Err(error) => abandon(&mut output.record, error),
     }
     observations.application.notes.extend(report_late_wakeups(&mut output.record, programs.late_wakeups));
-    Ok(Judged { output, observations })
+
+    let mask = run.masker();
+    add_written_files(&mut observations, written.unwrap_or_default(), scenario, &mask);
+    let mut judged = Judged { output, observations };
+    add_isolation(&mut judged, &programs.isolation, scenario, &mask);
+    Ok(judged)
+}
+
+/// Copies the run's files into `folder`, and returns a note.
+fn keep_data(host: &SimHost<'_>, folder: &Path) -> String {
+    match host.programs.call(|supervisor| supervisor.copy_data_to(folder)) {
+        Ok(()) => format!("FERRET_DATA is kept in {}", folder.display()),
+        Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
+    }
 }
 
 /// Returns a simulation whose RabbitMQ nodes have booted, with the start seed of `trial`.
@@ -310,7 +361,8 @@ fn boot_rabbitmq<'a>(
 pub(crate) fn combined(summaries: impl IntoIterator<Item = Summary>) -> Summary {
     let join = |mut all: Summary, next: Summary| {
         all.cpu_time += next.cpu_time;
-        all.outside.extend(next.outside);
+        all.isolation.contacts.extend(next.isolation.contacts);
+        all.has_reused |= next.has_reused;
         all.late_wakeups.extend(next.late_wakeups);
         all.must_repeat |= next.must_repeat;
         all

@@ -156,7 +156,9 @@ fn add_servers(values: &Values, names: &mut Names, draft: &mut Draft) -> Env {
         let is_ambiguous = names.is_taken(&endpoint.host) && endpoint.host != own_host
             || draft.hosts.get(&endpoint.host).is_some_and(|targets| targets[0] != target);
         let has_other_port = is_broker && ![5671, 5672].contains(&endpoint.port);
-        if has_other_port || endpoint.host.is_empty() || !is_local && (is_address || is_ambiguous) {
+        // For MySQL's clients, `localhost` means the Unix socket of the machine's server.
+        let is_socket = endpoint.host.is_empty() || endpoint.kind == ServerKind::MySql && endpoint.host == "localhost";
+        if has_other_port || is_socket || !is_local && (is_address || is_ambiguous) {
             let end = url.port.filter(|_| has_other_port).map_or(url.host.end, |port| port.end);
             let replaced = format!("{}{own_host}{}", &value[..url.host.start], &value[end..]);
             overrides.insert(variable.clone(), Template::literal(&replaced));

@@ -260,6 +260,7 @@ impl Writer<'_> {
 
     fn application(&mut self, variables: &[String], shared: &Shared) {
         self.line("\n[application]");
+        self.line("outside = []  # the real servers that a run may reach, such as \"localhost:5432\"");
         let files = list(variables.iter().cloned()).unwrap_or_else(|| "[]".to_owned());
         self.line(&format!("variables = {files}  # files with values for ${{NAME}}; the environment wins"));
         self.entry("env-file", self.paths(&shared.env_files));

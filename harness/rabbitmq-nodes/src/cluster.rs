@@ -213,8 +213,13 @@ impl Cluster {
     }
 
     pub(super) fn new_session(&self) -> Session {
-        let setup =
-            Setup { start_seed: 0, run_seed: self.seed, epoch: EPOCH - LEAD_TIME, stop: Arc::clone(&self.stop) };
+        let setup = Setup {
+            start_seed: 0,
+            run_seed: self.seed,
+            epoch: EPOCH - LEAD_TIME,
+            stop: Arc::clone(&self.stop),
+            has_layer: false,
+        };
         Session::new(setup, &self.shared.snapshots, &self.installation.server.to_string_lossy(), self.reuse)
     }
 

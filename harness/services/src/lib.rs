@@ -11,6 +11,7 @@
 //! | `stub` | Answers HTTP requests, and records them. |
 //! | `request`, `publish` | Send a load. |
 //! | `query` | Runs an SQL check. |
+//! | `exercise` | Is the program that `ferret doctor` tries. |
 //! | `demo-worker`, `demo-check` | Are the application of `ferret demo --system`. |
 //!
 //! These programs run beside the application, also under the supervisor. So they use the clock and blocking calls as
@@ -23,6 +24,7 @@
 mod amqp;
 mod demo;
 mod error;
+mod exercise;
 mod http;
 mod installation;
 mod load;
@@ -73,6 +75,11 @@ pub fn program() -> &'static str {
     PROGRAM.get().map_or("ferret", String::as_str)
 }
 
+/// Returns whether [`program`] is this executable.
+pub fn is_own_program() -> bool {
+    PROGRAM.get().is_some()
+}
+
 fn run_verb(verb: &str, options: &Options) -> Result<ExitCode, Error> {
     let result = match verb {
         "init" => server::initialize(options),
@@ -81,6 +88,7 @@ fn run_verb(verb: &str, options: &Options) -> Result<ExitCode, Error> {
         "stub" => stub::serve(options),
         "request" => load::request(options),
         "publish" => load::publish(options),
+        "exercise" => exercise::run(options),
         "demo-worker" => demo::work(options),
         "demo-check" => return demo::check(options),
         "query" => return query::check(options),

@@ -13,7 +13,7 @@ pub(crate) mod runner;
 mod terminal;
 
 use std::{
-    io::{IsTerminal, stderr, stdout},
+    io::{IsTerminal, Write, stderr, stdout},
     process::ExitCode,
 };
 
@@ -55,7 +55,16 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
         progress: stderr().is_terminal(),
     };
     register_builtin_scenarios(scenarios);
-    execute(std::env::args_os(), &Simulator::default(), &interrupt, &mut streams).into()
+    execute(std::env::args_os(), &Simulator::with_warnings(print_warning), &interrupt, &mut streams).into()
+}
+
+/// Prints a warning from the thread of a run. On a terminal, it replaces the line of progress.
+fn print_warning(warning: &str) {
+    let style = Style::of_stderr();
+    let clear_line = if stderr().is_terminal() { "\r\x1b[K" } else { "" };
+    let text = terminal::style::wrapped("warning: ", &ferret_text::visible::escape_line(warning), style.width);
+    // If the stream is closed, the error cannot be reported.
+    let _ = writeln!(stderr(), "{clear_line}{}", style.warning(&text));
 }
 
 /// Returns the names of the subcommands that `ferret --help` lists.

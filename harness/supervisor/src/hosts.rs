@@ -53,6 +53,8 @@ pub(crate) struct Hosts {
     /// Every address that has been in the table.
     simulated: BTreeSet<IpAddr>,
     lookups: BTreeMap<String, Lookups>,
+    /// The names of the allowed servers outside.
+    pub outside_names: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 impl Hosts {
@@ -85,6 +87,29 @@ impl Hosts {
         self.table.overrides.get(command).is_some_and(|names| names.values().any(Vec::is_empty))
     }
 
+    /// Returns whether the hosts file has the whole answer for `name`, so that no name server may be asked. A resolver
+    /// would ask one for the IPv6 address of a name that has only an IPv4 address.
+    pub fn is_own_name(&self, name: &str) -> bool {
+        let commands = self.lookups.keys().chain(self.table.addresses.keys()).map(|command| host_name(command));
+        let mut names = self.table.names.keys().chain(self.outside_names.keys()).cloned().chain(commands);
+        let is_local = name == "localhost"
+            || [".127.in-addr.arpa", "0.0.0.0.in-addr.arpa", ".0.0.0.0.ip6.arpa"].iter().any(|end| name.ends_with(end));
+        is_local || names.any(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns a name as the program has asked for it, before its resolver appended a domain.
+    pub fn without_search_domain(&self, name: &str) -> String {
+        if self.is_own_name(name) {
+            return name.to_owned();
+        }
+
+        let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default().to_lowercase();
+        let lists = settings.lines().filter_map(|line| line.strip_prefix("search").or(line.strip_prefix("domain")));
+        let domains = lists.flat_map(str::split_whitespace).map(|domain| domain.trim_end_matches('.'));
+        let short_names = domains.filter_map(|domain| name.strip_suffix(domain)?.strip_suffix('.'));
+        short_names.min_by_key(|name| name.len()).unwrap_or(name).to_owned()
+    }
+
     pub fn lookups(&self, command: &str) -> Lookups {
         self.lookups.get(command).copied().unwrap_or_default()
     }
@@ -103,7 +128,12 @@ impl Hosts {
         names.extend(self.table.overrides.get(command).cloned().unwrap_or_default());
         names.insert(host_name(command), vec![self.table.addresses.get(command).copied().unwrap_or(DEFAULT_ADDRESS)]);
         names.remove("localhost");
-        describe(&names, &fs::read_to_string(HOSTS_FILE).unwrap_or_default())
+
+        let mut real_file = fs::read_to_string(HOSTS_FILE).unwrap_or_default();
+        for (name, addresses) in &self.outside_names {
+            addresses.iter().for_each(|address| _ = write!(real_file, "\n{address} {name}"));
+        }
+        describe(&names, &real_file)
     }
 }
 
@@ -124,7 +154,7 @@ fn describe(names: &Names, real_file: &str) -> String {
     text
 }
 
-fn host_name(command: &str) -> String {
+pub(crate) fn host_name(command: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
     command.chars().map(allowed).take(NAME_BYTES - 1).collect()
 }

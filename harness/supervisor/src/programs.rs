@@ -67,6 +67,8 @@ pub(crate) struct Command<O = File> {
     shares_descriptors: bool,
     watches_files: bool,
     gets_kernel_signals: bool,
+    /// A call of it whose effect no snapshot can save.
+    pub unsaved_call: Option<&'static str>,
 }
 
 #[derive(Clone)]
@@ -118,6 +120,7 @@ impl Programs {
             shares_descriptors: false,
             watches_files: false,
             gets_kernel_signals: false,
+            unsaved_call: None,
         });
         self.add_process(main, id);
         id
@@ -135,6 +138,13 @@ impl Programs {
     }
 
     pub fn save(&self, saver: &mut Saver) -> Result<SavedPrograms, Obstacle> {
+        for command in &self.commands {
+            // A command that has ended counts too, because an effect such as a mount remains.
+            if let Some(call) = command.unsaved_call {
+                return Err(Obstacle::Call(call).in_command(&command.name));
+            }
+        }
+
         let commands = self.commands.iter().map(|command| command.map_output(|output| saver.keep(output)));
         let commands = commands.collect::<Result<_, _>>()?;
         Ok(Programs {
@@ -228,6 +238,7 @@ impl<O> Command<O> {
             shares_descriptors: self.shares_descriptors,
             watches_files: self.watches_files,
             gets_kernel_signals: self.gets_kernel_signals,
+            unsaved_call: self.unsaved_call,
         })
     }
 }

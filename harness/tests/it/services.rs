@@ -4,6 +4,7 @@
 mod answers;
 mod assertions;
 mod hosts;
+mod isolation;
 mod links;
 mod power_loss;
 mod recovery;

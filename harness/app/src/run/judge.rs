@@ -50,12 +50,16 @@ pub struct Observations {
     pub drawn: Option<Scenario>,
     /// The time and the process of each fsync. A live run does not see them.
     pub fsyncs: Vec<(u64, String)>,
-    /// For each file in `FERRET_DATA` that was written after the timeline began, the commands that have had it open for
+    /// For each file that was written after the timeline began, the commands that have had it open for
     /// writing. A live run does not see them.
     pub file_writers: BTreeSet<BTreeSet<String>>,
     pub used_files: crate::processes::code::UsedFiles,
+    /// The files that a single run in virtual time is to leave.
+    pub result_files: Vec<crate::result_files::ResultFile>,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
+    /// Whether the run has continued from a snapshot or a recording of another.
+    pub has_reused: bool,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
     /// The instants at which a replay can take stacks. A live run has none.
@@ -90,6 +94,11 @@ impl AppRun<'_> {
         application.notes.extend(raw.faults.iter().find_map(|fault| self.shortened(fault)));
         application.notes.extend(self.services.notes());
         application.notes.extend(self.services.launcher.environment.unset_note(&self.scenario.application));
+        if self.scenario.application.outside.is_some() && !self.services.launcher.hosts.has_addresses() {
+            application
+                .notes
+                .push("`outside` has no effect in real time, so the processes could reach any server".into());
+        }
         let has_failed_check = self.checks.iter().any(CheckRun::has_failed);
         application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
@@ -149,6 +158,14 @@ impl AppRun<'_> {
         };
         crate::masking::mask_results(&self.services.launcher.secrets, &mut judged);
         judged
+    }
+
+    /// Returns a function that replaces the application's secrets in a text.
+    #[doc(hidden)]
+    pub fn masker(&self) -> impl Fn(&str) -> String + use<> {
+        let text = mask_scenario(&self.scenario.text, &self.scenario.application);
+        let secrets = self.services.launcher.secrets.without_words(|word| text.contains(word));
+        move |text| secrets.mask_values(text)
     }
 
     /// Takes the writes to [`Host::assertion_file`](crate::host::Host::assertion_file).

@@ -336,7 +336,7 @@ impl Child for Process {
         let notes = &mut *self.programs.kept_files.borrow_mut();
         for (process, path) in &loss.outside {
             notes.insert(format!(
-                "`power-loss` undoes writes only in FERRET_DATA, and {process} has also changed {}",
+                "`power-loss` undoes writes only in the run's own files, and {process} has also changed your own {}",
                 path.display()
             ));
         }

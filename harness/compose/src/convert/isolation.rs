@@ -1,4 +1,4 @@
-//! Keeps a process from changing files of the host, which would make runs differ and rule out snapshots.
+//! Keeps a process from changing files of the host, in a live run or on a machine without private files.
 
 use std::path::Path;
 

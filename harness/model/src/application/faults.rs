@@ -143,7 +143,7 @@ impl ProcessFault {
                     ..LASTING
                 },
                 verb: "cut the power of",
-                summary: "the process is killed, and loses its unsynced writes in FERRET_DATA; only in virtual \
+                summary: "the process is killed, and loses its unsynced writes; only in virtual \
                           time",
             },
             Self::Stop => &Descriptor {

@@ -119,7 +119,7 @@ fn check_targets(problems: &mut Problems, targets: &[At<String>], known: &[Strin
     targets.iter().map(|at| check_name(problems, at, known, "not `cluster`, a node or a process")).collect()
 }
 
-fn is_host_name(name: &str) -> bool {
+pub(super) fn is_host_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_address = name.chars().all(|c| c.is_ascii_digit() || c == '.');
     name.len() <= HOST_BYTES_MAX && name.chars().all(is_allowed) && !is_address && name != "localhost"

@@ -8,6 +8,7 @@ mod frame;
 pub(crate) mod hosts;
 pub(crate) mod link;
 mod login;
+mod outside;
 mod request;
 pub(crate) mod tables;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use self::{
     hosts::{DnsOptions, Hosts, Machine},
     link::{LOSS_SCALE, LinkFault, LinkOptions, RequestError},
     login::{Credentials, GUEST},
+    outside::OutsideServer,
     request::{RequestFilter, RequestLabels, RequestPart, RequestTrigger},
     trigger::{ApplicationTrigger, EventFilter, Moment, ProtocolEvent, ProtocolTrigger, name_pattern},
 };
@@ -61,6 +63,8 @@ pub struct Application {
     /// The application is quiet after this time without a publish, a confirm, a delivery or an ack.
     pub quiet: Duration,
     pub keeps_data: bool,
+    /// The key `outside`. Without it, a run may reach any server.
+    pub outside: Option<Vec<OutsideServer>>,
     /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
     /// exploration. If it is true, it always does.
     pub links: Option<bool>,
@@ -236,6 +240,7 @@ impl Default for Application {
             setup: None,
             quiet: QUIET,
             keeps_data: false,
+            outside: None,
             links: None,
             tls: None,
             unexplored: BTreeSet::new(),

@@ -58,8 +58,12 @@ pub(crate) struct ApplicationTable {
     setup: Field<Vec<String>>,
     /// The checks run after this time without a publish, a confirm, a delivery or an ack. Default 1s.
     quiet: Field<DurationText>,
-    /// Whether the folder `FERRET_DATA` is kept after the run. Default false.
+    /// Whether a copy of `FERRET_DATA` and of the other changed files is kept after the run. Default false.
     keep_data: Field<bool>,
+    /// The only servers outside the scenario that a run in virtual time may reach: hosts with a port, and the paths of
+    /// Unix sockets. Without this key, it may reach all.
+    #[schemars(extend("examples" = [["localhost:5432"]]))]
+    outside: Field<Vec<At<String>>>,
     /// Whether Ferret relays the connections between processes, and aims faults at their requests. Default: it does,
     /// except that a live run relays them only for a step that needs it.
     links: Field<bool>,
@@ -184,6 +188,7 @@ impl Checker<'_> {
             setup: self.command(&table.setup, &settings),
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
+            outside: table.outside.value().map(|entries| self.outside_servers(entries)),
             links: table.links.value().copied(),
             tls: table.tls.value().copied(),
             unexplored: table.unexplored.iter().filter_map(|name| Situation::from_name(&name.value.text)).collect(),

@@ -38,6 +38,10 @@ impl Application {
             ("env", self.setup.as_ref().and_then(env)),
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
+            (
+                "outside",
+                self.outside.as_ref().map(|servers| Vec::from_iter(servers.iter().map(ToString::to_string)).into()),
+            ),
             ("links", self.links.map(Value::from)),
             ("tls", self.tls.map(Value::from)),
             ("unexplored", (!unexplored.is_empty()).then(|| unexplored.into())),

@@ -266,6 +266,7 @@ pub(crate) fn gate<S: Simulate>(
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
     let thresholds = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
     let sweep = Sweep {
+        leaves_results: false,
         scenarios: &selection.scenarios,
         plan,
         open: false,

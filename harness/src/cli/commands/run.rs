@@ -333,6 +333,7 @@ pub(crate) fn run<S: Simulate>(
     broker::announce_left_out(&selection.scenarios, streams)?;
     broker::announce_boot(&selection.scenarios, streams)?;
     let sweep = Sweep {
+        leaves_results: plan.len() == 1 && !args.shrink,
         scenarios: &selection.scenarios,
         plan,
         open: is_open,

@@ -84,10 +84,10 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
                 .unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
             let source = match &observations.caveats[..] {
                 [] if request.scenario.uses_rabbitmq() => {
-                    "state outside FERRET_DATA, or the RabbitMQ nodes, if a run with built-in clients differs too"
+                    "a file that changed meanwhile, or the RabbitMQ nodes, if a run with built-in clients differs too"
                         .to_owned()
                 }
-                [] => "state outside FERRET_DATA that differs between runs".to_owned(),
+                [] => "a file or other state of the machine that changed meanwhile".to_owned(),
                 caveats => caveats.join("; "),
             };
             let why = format!("A second run differed. The likely source: {source}. The first difference: {difference}");

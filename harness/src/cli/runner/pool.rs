@@ -69,6 +69,8 @@ pub(crate) struct Pool<'a, S> {
     pub(crate) artifacts: &'a Artifacts,
     /// Whether to drop chart data from the returned records of passing runs, to save memory.
     pub(crate) slim: bool,
+    /// Whether a run leaves the result files of its application.
+    pub(crate) leaves_results: bool,
 }
 
 /// A job in progress.
@@ -165,10 +167,15 @@ impl<S: Simulate> Pool<'_, S> {
         let spool = Some(self.artifacts.folder());
         let options = RunOptions { sabotage, spool, ..self.request };
         let request = RunRequest::new(job.scenario, job.seed).with_options(options);
-        let mut first = simulate_and_verify(self.simulate, request, job.verify, self.interrupt, progress);
+        let with_results = RunRequest { leaves_results: self.leaves_results, ..request };
+        let mut first = simulate_and_verify(self.simulate, with_results, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
         self.artifacts.code().add_run(job.scenario_folder, first.observations.as_ref());
         add_stacks(self.simulate, request, &mut first, self.interrupt);
+        for file in first.observations.iter().flat_map(|observations| &observations.result_files) {
+            self.artifacts.record_write(file.write());
+        }
+
         let run = RunFiles {
             record: &first.record,
             observations: first.observations.as_ref(),

@@ -23,6 +23,8 @@ pub struct RunRequest<'a> {
     pub stacks_at: Option<&'a StackPoint>,
     /// A copy of the installed RabbitMQ with a planted bug, for a run with built-in clients.
     pub planted_home: Option<&'a Path>,
+    /// Whether the observations get the result files of the application.
+    pub leaves_results: bool,
 }
 
 impl<'a> RunRequest<'a> {
@@ -35,6 +37,7 @@ impl<'a> RunRequest<'a> {
             reuse: Reuse::Everything,
             stacks_at: None,
             planted_home: None,
+            leaves_results: false,
         }
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_app::internal::Judged;
-use ferret_bridge::internal::{Clusters, References, Sharing, Snapshots, SupportError};
+use ferret_bridge::internal::{Announcer, Sharing, SupportError};
 use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_run::{Bare, internal::ReleaseError};
@@ -20,14 +20,7 @@ pub struct Simulation;
 /// Simulates the runs of one command. Those of an application share their start-up.
 pub struct Simulator {
     /// `None` if each run stands alone.
-    shared: Option<Mutex<Shared>>,
-}
-
-#[derive(Default)]
-struct Shared {
-    snapshots: Arc<Snapshots>,
-    references: Arc<References>,
-    clusters: Arc<Clusters>,
+    shared: Option<Mutex<Sharing>>,
 }
 
 impl Default for Simulator {
@@ -37,11 +30,16 @@ impl Default for Simulator {
 }
 
 impl Simulator {
+    /// `print` gets the warnings that cannot wait for the end of a run.
+    pub(crate) fn with_warnings(print: fn(&str)) -> Self {
+        Self { shared: Some(Mutex::new(Sharing { announcer: Arc::new(Announcer::new(print)), ..Sharing::default() })) }
+    }
+
     pub fn without_snapshots() -> Self {
         Self { shared: None }
     }
 
-    fn shared(&self) -> Option<MutexGuard<'_, Shared>> {
+    fn shared(&self) -> Option<MutexGuard<'_, Sharing>> {
         self.shared.as_ref().map(|shared| shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -50,15 +48,9 @@ impl Simulate for Simulator {
     type Event = TraceEvent;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
-        let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home } = request;
-        let sharing = || {
-            self.shared().map_or_else(Sharing::nothing, |it| Sharing {
-                snapshots: Arc::clone(&it.snapshots),
-                references: Arc::clone(&it.references),
-                clusters: Arc::clone(&it.clusters),
-                reuse,
-            })
-        };
+        let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home, leaves_results } = request;
+        let sharing =
+            || self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse, leaves_results, ..it.clone() });
         let (output, observations) = if scenario.has_processes() {
             let sharing = sharing();
             let Judged { output, observations } = match stacks_at {
@@ -88,7 +80,10 @@ impl Simulate for Simulator {
 
     fn end_command(&self) -> Vec<String> {
         // The application's files may change before the next command, as they do in the demo.
-        let ended = self.shared().map(|mut shared| mem::take(&mut *shared));
+        let ended = self.shared().map(|mut shared| {
+            let next = Sharing { announcer: Arc::clone(&shared.announcer), ..Sharing::default() };
+            mem::replace(&mut *shared, next)
+        });
         let reasons = ended.iter().flat_map(|it| [it.snapshots.take_reasons(), it.clusters.take_reasons()]).flatten();
         reasons.map(|reason| format!("each run repeated the start-up, without a snapshot, because {reason}")).collect()
     }

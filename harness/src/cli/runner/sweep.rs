@@ -77,6 +77,8 @@ pub(crate) struct Sweep<'a> {
     pub(crate) keep: Keep,
     /// Whether to list every invariant, including invariants that hold.
     pub(crate) verbose: bool,
+    /// Whether the plan is a single run, which leaves the result files of its application.
+    pub(crate) leaves_results: bool,
 }
 
 /// The results of a sweep.
@@ -162,6 +164,7 @@ impl Sweep<'_> {
             verbose: self.verbose,
             artifacts,
             slim: jobs.len() > FULL_RECORDS_MAX,
+            leaves_results: self.leaves_results,
         };
         let mut records = match format {
             MessageFormat::Human => reporter::run_with_text_output(&pool, &jobs, self.open, streams)?,

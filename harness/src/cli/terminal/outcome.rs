@@ -180,13 +180,15 @@ pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, lis
     text
 }
 
-/// Names the warnings and notes of failed runs. Only the reason why a replay will differ is shown in full.
+/// Names the warnings and notes of failed runs. Only a refused server, and the reason why a replay will differ, are
+/// shown in full.
 pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
     let results = records.iter().flat_map(|record| record.warnings().chain(record.notes()));
-    let (unreplayable, others): (Vec<_>, Vec<_>) = results.partition(|result| result.name == REPLAYABLE);
+    let in_full = [ferret_bridge::internal::OUTSIDE, REPLAYABLE];
+    let (shown, others): (Vec<_>, Vec<_>) = results.partition(|result| in_full.contains(&result.name.as_str()));
 
     let mut text = String::new();
-    if let Some(result) = unreplayable.first() {
+    for result in in_full.iter().filter_map(|name| shown.iter().find(|result| result.name == *name)) {
         let lines = escaped(result.warning_text(), false);
         let _ = writeln!(text, "{}", style.warning(&wrapped("  warning: ", &lines, style.width)));
     }

@@ -59,7 +59,7 @@ pub struct PowerLoss {
     pub changes: u64,
     /// Files with unsynced writes were kept, because these other commands use them too.
     pub shared_with: BTreeSet<String>,
-    /// For each of the commands that has changed files outside the data folder, the first of those. They were kept.
+    /// For each of the commands that has changed the machine's own files, the first of those. They were kept.
     pub outside: BTreeMap<String, PathBuf>,
 }
 

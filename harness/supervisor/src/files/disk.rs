@@ -3,7 +3,7 @@
 //! The data folder and `TMPDIR` count as a disk, although they are in memory. Writes through a shared mapping make no
 //! call, so they continue.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use super::{absolute, reach_argument, read_path};
 use crate::guest::{
@@ -41,12 +41,9 @@ fn is_stored(metadata: &fs::Metadata) -> bool {
 }
 
 fn is_on_disk(caller: &Caller, at: PathAt) -> bool {
-    let path = if at.path.is_null() { Ok(Path::new("").to_owned()) } else { read_path(caller, at) };
-    let Ok(path) = path else { return false };
+    let Ok(path) = read_path(caller, at) else { return false };
     let path = absolute(caller, at.base, &path);
     let is_below = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
     let is_in_memory = is_below(&VIRTUAL_FOLDERS) || path.to_string_lossy().starts_with("/memfd:");
-    // Whether an import writes a cache depends on earlier runs.
-    let is_python_cache = path.iter().any(|name| name == "__pycache__");
-    (!is_in_memory || is_below(&[DATA, TEMPORARY])) && !is_python_cache
+    !is_in_memory || is_below(&[DATA, TEMPORARY])
 }

@@ -82,7 +82,7 @@ impl Files {
     pub fn lose_power(&mut self, names: &[String], clock: &Clock) -> io::Result<PowerLoss> {
         let Some(unsynced) = &mut self.unsynced else { return Ok(PowerLoss::default()) };
         let loss = unsynced.lose_power(names, &self.volume, &mut self.times, clock.wall())?;
-        let outside = self.writers.outside.clone().into_iter().filter(|(command, _)| names.contains(command));
+        let outside = self.shared.changed.clone().into_iter().filter(|(command, _)| names.contains(command));
         Ok(PowerLoss { outside: outside.collect(), ..loss })
     }
 
@@ -97,8 +97,8 @@ impl Files {
     /// Notes that a command writes the regular file `fd`, or has opened it for that.
     pub fn note_writer(&mut self, context: &Context, fd: u64, file: FileId) {
         let command = context.command.name();
-        let is_in_data_folder = || self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))).is_some();
-        if !self.writers.knows(file, command) && is_in_data_folder() {
+        let is_of_run = || self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))).is_some();
+        if !self.writers.knows(file, command) && is_of_run() {
             self.writers.note(file, command);
         }
     }
@@ -194,12 +194,15 @@ fn mapped_files(caller: &Caller) -> Vec<FileId> {
     let hexadecimal = |text| u64::from_str_radix(text, 16).ok();
     let maps = caller.proc_file("maps");
     let files = maps.lines().filter_map(|line| {
-        let mut fields = line.split_whitespace();
+        let mut fields = line.splitn(6, ' ');
         let (start, end) = fields.next()?.split_once('-')?;
-        let (major, minor) = fields.nth(2)?.split_once(':')?;
-        let device = libc::makedev(hexadecimal(major)? as u32, hexadecimal(minor)? as u32);
-        let overlaps = hexadecimal(start)? < synced.end && synced.start < hexadecimal(end)?;
-        overlaps.then_some((device, fields.next()?.parse().ok()?))
+        if hexadecimal(start)? >= synced.end || synced.start >= hexadecimal(end)? {
+            return None;
+        }
+
+        // For a file of an overlay, the line has another device than `stat` shows.
+        let path = fields.nth(4)?.trim_start();
+        super::reach(caller, libc::AT_FDCWD, path.as_ref()).metadata().ok().as_ref().map(file_id)
     });
     files.collect()
 }

@@ -6,19 +6,21 @@
 //! - `importlib.metadata` opens a folder as a zip file if it cannot list it. A copy of the process is given that error,
 //!   and is killed at its next system call.
 
-use std::{collections::BTreeSet, fs, io, os::unix::ffi::OsStrExt, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
 
-use super::reach;
-use crate::{
-    guest::{
-        Caller, FileId, Sysno, Tracee,
-        call::{Call, FileCall, PathAt},
-        failure, file_id,
-        sys::Request,
-        tracee::Stop,
-        x86_64::decode,
-    },
-    kernel::Restored,
+use super::{reach, resolve};
+use crate::guest::{
+    Caller, Sysno, Tracee,
+    call::{Call, FileCall},
+    failure,
+    sys::Request,
+    tracee::Stop,
+    x86_64::decode,
 };
 
 /// The importer calls `stat` in each of two path hooks, and in the finder.
@@ -41,15 +43,15 @@ pub(super) struct Importer {
     is_python: bool,
     skips_caches: bool,
     /// The application's likely part of `sys.path`: the working directory, the script's folder and `PYTHONPATH`.
-    roots: BTreeSet<FileId>,
+    roots: BTreeSet<PathBuf>,
     /// The folders that the importer has listed.
-    imported_from: BTreeSet<FileId>,
-    last_stat: Option<FileId>,
+    imported_from: BTreeSet<PathBuf>,
+    last_stat: Option<PathBuf>,
     /// How often in a row `last_stat` was the subject of a `stat`.
     stats: u32,
     probes: u32,
     /// The folder that the process has opened last, if Python searches it.
-    search: Option<(FileId, Search)>,
+    search: Option<(PathBuf, Search)>,
 }
 
 impl Importer {
@@ -60,30 +62,17 @@ impl Importer {
         if !program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"python")) {
             return Self { command_line, ..Self::default() };
         }
-        let locate = |path: &str| reach(tracee, libc::AT_FDCWD, Path::new(path));
         let arguments = command_line.split('\0').skip(1);
         let skips_caches = !arguments.clone().any(|word| matches!(word, "compileall" | "py_compile"));
-        let script = arguments.map(locate).find(|path| path.is_file());
+        let script = arguments.map(Path::new).find(|path| reach(tracee, libc::AT_FDCWD, path).is_file());
         let environment = tracee.proc_file("environ");
         let python_path = environment.split('\0').find_map(|variable| variable.strip_prefix("PYTHONPATH="));
 
-        let mut roots = vec![locate(".")];
+        let mut roots = vec![PathBuf::from(".")];
         roots.extend(script.map(|script| script.with_file_name(".")));
-        roots.extend(python_path.unwrap_or_default().split(':').map(locate));
-        let roots = roots.into_iter().flat_map(fs::metadata).map(|metadata| file_id(&metadata)).collect();
+        roots.extend(python_path.unwrap_or_default().split(':').map(PathBuf::from));
+        let roots = roots.iter().flat_map(|root| resolve(tracee, root)).collect();
         Self { command_line, is_python: true, skips_caches, roots, ..Self::default() }
-    }
-
-    /// Returns the state of a saved process's copy.
-    pub fn restore(&self, restored: &Restored) -> Self {
-        let copies = |files: &BTreeSet<FileId>| files.iter().filter_map(|file| restored.file(*file)).collect();
-        Self {
-            roots: copies(&self.roots),
-            imported_from: copies(&self.imported_from),
-            last_stat: self.last_stat.and_then(|file| restored.file(file)),
-            search: self.search.and_then(|(folder, search)| Some((restored.file(folder)?, search))),
-            ..self.clone()
-        }
     }
 
     /// Returns whether the program was started with a file of this name among its arguments.
@@ -96,23 +85,22 @@ impl Importer {
         self.skips_caches
     }
 
-    pub fn note_stat(&mut self, file: FileId) {
-        self.stats = if self.last_stat == Some(file) { self.stats.saturating_add(1) } else { 1 };
-        self.last_stat = Some(file);
+    pub fn note_stat(&mut self, path: Option<PathBuf>) {
+        self.stats = if self.last_stat == path { self.stats.saturating_add(1) } else { 1 };
+        self.last_stat = path;
     }
 
     /// Classifies the listing of a folder that the caller is about to open.
-    pub fn note_open(&mut self, caller: &Caller, at: PathAt, path: &Path) -> io::Result<()> {
+    pub fn note_open(&mut self, caller: &Caller, path: &Path, resolved: &Path) -> io::Result<()> {
         self.search = None;
         let Some(folder) = self.last_stat.take().filter(|_| self.is_python && !is_library(path)) else { return Ok(()) };
-        let reached = reach(caller, at.base, path);
-        if !reached.metadata().is_ok_and(|metadata| file_id(&metadata) == folder) {
+        if folder != resolved {
             return Ok(());
         }
         let is_root = self.roots.contains(&folder);
-        let has_modules = is_root || reached.join("__init__.py").exists();
+        let has_modules = is_root || reach(caller, libc::AT_FDCWD, resolved).join("__init__.py").exists();
         let looks_like_import = has_modules && self.stats >= IMPORTER_STATS && path.is_absolute();
-        if looks_like_import && self.imported_from.insert(folder) {
+        if looks_like_import && self.imported_from.insert(folder.clone()) {
             self.search = Some((folder, Search::Modules));
         } else if is_root && self.probes < PROBES_MAX {
             self.probes += 1;
@@ -121,9 +109,9 @@ impl Importer {
         Ok(())
     }
 
-    /// Returns the search that lists the descriptor `fd`, if any.
-    pub fn search_in(&self, caller: &Caller, fd: u64) -> Option<Search> {
-        self.search.filter(|(folder, _)| caller.fd_id(fd) == Some(*folder)).map(|(_, search)| search)
+    /// Returns the search that lists `folder`, if any.
+    pub fn search_in(&self, folder: &Path) -> Option<Search> {
+        self.search.as_ref().filter(|(searched, _)| searched == folder).map(|(_, search)| *search)
     }
 }
 

@@ -19,59 +19,86 @@ use std::{
 };
 
 use super::{
+    Files, Place,
+    bytecode::CACHE_FOLDER,
     importer::{Importer, Search, is_library},
-    inodes::Inodes,
     reach,
+    root::name_of_link,
+    shared::Look,
 };
 use crate::{
-    guest::{abi::FolderEntry, memory::GuestType},
+    guest::{FileId, abi::FolderEntry, file_id, memory::GuestType},
     programs::Context,
 };
 
-const PYTHON_CACHE: &str = "__pycache__";
+impl Files {
+    /// Handles `getdents64`.
+    pub(super) fn list_folder(&mut self, context: &mut Context) -> io::Result<()> {
+        let caller = context.caller;
+        let fd = caller.args[0];
+        let buffer = caller.pointer(1);
+        let folder = name_of_link(caller.fd_path(fd)).unwrap_or_default();
+        let search = self.importer(caller).search_in(&folder);
+        let (device, _) = caller.fd_id(fd).unwrap_or_default();
 
-/// Handles `getdents64`.
-pub(super) fn list_folder(context: &mut Context, importer: &Importer, inodes: &mut Inodes) -> io::Result<()> {
-    let caller = context.caller;
-    let fd = caller.args[0];
-    let buffer = caller.pointer(1);
-    let folder = PathBuf::from(caller.fd_path(fd));
-    let search = importer.search_in(caller, fd);
-    let (device, _) = caller.fd_id(fd).unwrap_or_default();
-    let is_hidden = |context: &Context, name: &Path| {
-        let is_irrelevant = || search.is_some_and(|search| !is_relevant(search, &folder, name));
-        let is_cache = || name == Path::new(PYTHON_CACHE) && is_hidden_cache(context, importer, fd as i32, name);
-        is_ferrets(&folder, name) || is_irrelevant() || is_cache()
-    };
-    while let Ok(length @ 1..) = usize::try_from(caller.execute()?) {
-        let entries = caller.read_bytes(buffer, length)?;
-        let mut shown = Vec::new();
-        let mut rest = &entries[..];
-        while rest.len() >= size_of::<FolderEntry>() {
-            let header = FolderEntry::decode(rest);
-            let (entry, following) = rest.split_at(header.length.into());
-            let name = entry[size_of::<FolderEntry>()..].split(|byte| *byte == 0).next().unwrap_or_default();
-            if !is_hidden(context, Path::new(OsStr::from_bytes(name))) {
-                let start = shown.len();
-                shown.extend_from_slice(entry);
-                let (_, inode) = inodes.shown((device, header.inode), context.command);
-                FolderEntry { inode, ..header }.encode(&mut shown[start..]);
+        while let Ok(length @ 1..) = usize::try_from(caller.execute()?) {
+            let entries = caller.read_bytes(buffer, length)?;
+            let mut shown = Vec::new();
+            let mut rest = &entries[..];
+            while rest.len() >= size_of::<FolderEntry>() {
+                let header = FolderEntry::decode(rest);
+                let (entry, following) = rest.split_at(header.length.into());
+                let name = entry[size_of::<FolderEntry>()..].split(|byte| *byte == 0).next().unwrap_or_default();
+                let name = Path::new(OsStr::from_bytes(name));
+                if !self.is_hidden(context, search, name) {
+                    let start = shown.len();
+                    shown.extend_from_slice(entry);
+                    let (_, inode) = self.show_entry(context, &folder.join(name), (device, header.inode));
+                    FolderEntry { inode, ..header }.encode(&mut shown[start..]);
+                }
+                rest = following;
             }
-            rest = following;
+
+            if !shown.is_empty() {
+                caller.write_bytes(buffer, &shown)?;
+                return caller.answer(shown.len() as i64);
+            }
+            // An empty result would end the listing.
+            caller.reenter()?;
         }
-        if !shown.is_empty() {
-            caller.write_bytes(buffer, &shown)?;
-            return caller.answer(shown.len() as i64);
-        }
-        // An empty result would end the listing.
-        caller.reenter()?;
+        Ok(())
     }
-    Ok(())
+
+    fn is_hidden(&self, context: &Context, search: Option<Search>, name: &Path) -> bool {
+        let caller = context.caller;
+        let fd = caller.args[0];
+        let folder = PathBuf::from(caller.fd_path(fd));
+        let importer = &self.importers[&caller.pid];
+        is_ferrets(&folder, name)
+            || search.is_some_and(|search| !is_relevant(search, &folder, name))
+            || (name == Path::new(CACHE_FOLDER) && is_hidden_cache(context, importer, fd as i32, name))
+    }
+
+    /// Notes that the program sees an entry, and returns the numbers to show.
+    fn show_entry(&mut self, context: &mut Context, path: &Path, listed: FileId) -> FileId {
+        let is_in_layer = self.place_of(path) == Place::Layer;
+        if is_in_layer && !self.changed.contain(path) {
+            return self.inodes.shown_in_layer(None, path);
+        }
+
+        self.note_look(context, path, Look::Existence);
+        if !is_in_layer {
+            return self.inodes.shown(listed, context.command);
+        }
+        // An overlay lists other numbers than its `stat` shows.
+        let file = self.root.reach(path).symlink_metadata().ok().as_ref().map(file_id);
+        self.inodes.shown_in_layer(file, path)
+    }
 }
 
 /// Returns whether the caller is Python, and `path` is in a `__pycache__` of the application's own code.
 pub(super) fn is_hidden_cache(context: &Context, importer: &Importer, base: i32, path: &Path) -> bool {
-    let cache = path.ancestors().find(|folder| folder.ends_with(PYTHON_CACHE));
+    let cache = path.ancestors().find(|folder| folder.ends_with(CACHE_FOLDER));
     let Some(sources) = cache.and_then(Path::parent) else { return false };
     if !importer.skips_caches() || is_library(sources) {
         return false;

@@ -1,15 +1,19 @@
-//! The calls that change files, and the detection of files that can make two runs differ. File contents are real.
+//! The calls that name files, and the detection of files that can make two runs differ. File contents are real.
 //!
-//! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows.
+//! - [`changing`] handles the calls that change a file, and [`status`] those that look for one.
+//! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows. [`bytecode`] adapts Python's caches.
+//! - [`results`] takes files out of the layer, and [`shared`] watches the files outside it.
 //! - [`disk`] recognises the calls that wait for a stalled disk.
 //! - [`durability`], [`unsynced`] and [`volume`] record the changes that a power loss can undo.
 //! - [`machines`] and [`rollback`] undo those of some commands, and [`writers`] notes which commands write files.
 //! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
-//! - [`symlinks`] follows the symbolic links in a path.
+//! - [`root`] follows the symbolic links in a path.
 //! - [`usage`] records the paths that the programs depend on.
 
+mod bytecode;
+mod changing;
 mod disk;
 mod durability;
 mod fixed;
@@ -19,8 +23,11 @@ mod listing;
 mod machines;
 mod named_pipe;
 mod resolver;
+mod results;
 mod rollback;
-mod symlinks;
+mod root;
+mod shared;
+mod status;
 mod times;
 mod unsynced;
 mod usage;
@@ -33,12 +40,14 @@ use std::{
     fs, io,
     os::unix::{
         ffi::{OsStrExt, OsStringExt},
-        fs::{FileTypeExt, MetadataExt, PermissionsExt},
+        fs::{FileTypeExt, PermissionsExt},
     },
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 pub(crate) use self::{
+    changing::ChangedPaths,
     disk::changes_disk,
     durability::{SyncEnd, WriteMode},
     named_pipe::PipeOpen,
@@ -48,41 +57,46 @@ use self::{
     fixed::FixedFiles,
     importer::Importer,
     inodes::Inodes,
-    times::{FileTimes, NewTimes, Shown, Status, is_cached_source},
+    results::Results,
+    root::{LastLink, Root},
+    shared::{Look, SharedFiles},
+    times::FileTimes,
     unsynced::Unsynced,
     volume::Volume,
     writers::Writers,
 };
-pub use self::{usage::FileUsage, writers::FileWriters};
+pub use self::{
+    results::{ResultFile, WrittenFiles},
+    usage::FileUsage,
+    writers::FileWriters,
+};
 use crate::{
     clock::{Clock, Nanos},
     dotnet,
     guest::{
-        Caller, FileId, GuestPtr, Pid, Tracee,
-        abi::{Statx, Time},
-        call::{FileCall, PathAt, StatLayout, Unit},
+        Caller, FileId, Pid, Tracee,
+        call::{FileCall, PathAt},
         failure, file_id,
         launch::{Init, PRIVATE},
-        x86_64::Stat,
     },
     hosts::{HOSTS_FILE, Hosts},
     kernel::{PrivateDevices, Restored},
+    layer::Layer,
     programs::Context,
-    terminal::Terminal,
     wait::{Outcome, Wait},
 };
 
 /// Files whose contents differ between runs.
 const VOLATILE: [&str; 2] = ["/proc/sys/kernel/random/uuid", "/proc/uptime"];
-/// The JVM keeps a file here for each process id, which runs in different pid namespaces would share. It works without.
+/// The JVM maps a file of counters here, which would end its prelude. It works without.
 const JVM_COUNTERS: &str = "/tmp/hsperfdata_";
 
 /// The supervisor's knowledge of the programs' files.
 pub(crate) struct Files {
     /// The folders that are empty at the start of each run.
     fresh_folders: Vec<PathBuf>,
-    /// Their devices.
-    fresh_devices: [u64; 2],
+    root: Root,
+    layer: Option<Rc<Layer>>,
     fixed: FixedFiles,
     times: FileTimes,
     inodes: Inodes,
@@ -92,8 +106,13 @@ pub(crate) struct Files {
     has_named_pipes: bool,
     /// By process.
     importers: BTreeMap<Pid, Importer>,
-    /// The first file outside the fresh folders that a program has changed.
-    outside_change: Option<PathBuf>,
+    changed: ChangedPaths,
+    results: Results,
+    shared: SharedFiles,
+    /// The number of bytecode files that Python has written.
+    pub compiled_modules: usize,
+    /// When the caller last changed the host names.
+    hosts_changed_at: Option<Nanos>,
     volume: Volume,
     /// `None` unless the caller has asked for tracking.
     unsynced: Option<Unsynced>,
@@ -102,8 +121,24 @@ pub(crate) struct Files {
     usage: FileUsage,
 }
 
+/// Where the changes of a path are stored.
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    /// A fresh folder, such as the data folder.
+    Private,
+    Layer,
+    /// The machine's own files, which other runs see.
+    Shared,
+    /// Devices, shared memory and the files of `/proc`.
+    Kernel,
+}
+
 #[derive(Clone)]
 pub(crate) struct SavedFiles {
+    compiled_modules: usize,
+    changed: ChangedPaths,
+    results: Results,
+    hosts_changed_at: Option<Nanos>,
     times: FileTimes,
     inodes: BTreeMap<FileId, u64>,
     named_pipes: BTreeSet<FileId>,
@@ -123,15 +158,20 @@ impl Files {
         let fresh_folder = if init.has_namespaces { Path::new(PRIVATE) } else { data };
         Ok(Self {
             fresh_folders: vec![fresh_folder.to_owned()],
-            fresh_devices: [init.reach(fresh_folder).metadata()?.dev(), init.reach(data).metadata()?.dev()],
+            root: Root::of(init.caller())?,
+            layer: init.layer().cloned(),
             fixed: FixedFiles::new(&init.exports, clock)?,
             times,
             inodes: Inodes::new(PrivateDevices::of(init)?),
             named_pipes: BTreeSet::new(),
             has_named_pipes: false,
             importers: BTreeMap::new(),
-            outside_change: None,
-            volume: Volume { shown: data.to_owned(), reached: init.reach(data) },
+            changed: ChangedPaths::default(),
+            results: Results::default(),
+            shared: SharedFiles::new(),
+            compiled_modules: 0,
+            hosts_changed_at: None,
+            volume: Volume { shown: data.to_owned(), reached: init.reach(data), layer: init.layer().cloned() },
             unsynced: None,
             pending_syncs: Vec::new(),
             writers: Writers::default(),
@@ -154,8 +194,18 @@ impl Files {
         Ok(path)
     }
 
-    pub fn outside_change(&self) -> Option<&Path> {
-        self.outside_change.as_deref()
+    /// Returns a file of the machine that a program has changed.
+    pub fn shared_change(&self) -> Option<&Path> {
+        self.shared.changed.values().next().map(PathBuf::as_path)
+    }
+
+    /// Returns a file that a program has seen after another run had changed it.
+    pub fn file_of_other_run(&self) -> Option<&Path> {
+        self.shared.seen.keys().next().map(PathBuf::as_path)
+    }
+
+    pub fn changed_paths(&self) -> &ChangedPaths {
+        &self.changed
     }
 
     pub fn usage(&self) -> FileUsage {
@@ -164,6 +214,10 @@ impl Files {
 
     pub fn save(&self) -> SavedFiles {
         SavedFiles {
+            compiled_modules: self.compiled_modules,
+            changed: self.changed.clone(),
+            results: self.results.clone(),
+            hosts_changed_at: self.hosts_changed_at,
             times: self.times.clone(),
             inodes: self.inodes.numbers.clone(),
             named_pipes: self.named_pipes.clone(),
@@ -184,20 +238,28 @@ impl Files {
         self.has_named_pipes |= saved.has_named_pipes;
         self.writers.adopt(&saved.writers, restored);
         self.usage.adopt(&saved.usage);
-        // An image tracks nothing.
+        self.results.adopt(&saved.results);
+        self.compiled_modules += saved.compiled_modules;
+
+        // An image has none of the following.
+        if !saved.changed.entries.is_empty() {
+            self.changed.clone_from(&saved.changed);
+        }
+        if let Some(time) = saved.hosts_changed_at {
+            self.note_new_hosts(time);
+        }
         if let Some(unsynced) = &saved.unsynced {
             self.unsynced = Some(unsynced.restore(restored));
             self.pending_syncs.clone_from(&saved.pending_syncs);
         }
         for (pid, importer) in &saved.importers {
-            self.importers.insert(restored.thread(*pid).pid, importer.restore(restored));
+            self.importers.insert(restored.thread(*pid).pid, importer.clone());
         }
     }
 
     /// Returns whether reading the path `at` shows nothing that another process of the run can have changed.
-    pub fn is_constant(&self, caller: &Caller, at: PathAt, socket_paths: &BTreeSet<PathBuf>) -> bool {
-        let path = if at.path.is_null() { Ok(PathBuf::new()) } else { read_path(caller, at) };
-        let Ok(path) = path else { return false };
+    pub fn is_constant(&self, caller: &Caller, at: PathAt, changed: &ChangedPaths) -> bool {
+        let Ok(path) = read_path(caller, at) else { return false };
         // The call is about a descriptor, which has passed this check when it was opened.
         if path.as_os_str().is_empty() {
             return true;
@@ -205,68 +267,40 @@ impl Files {
         let path = absolute(caller, at.base, &path);
         let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
         let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
-        let is_shared =
-            |path: &Path| self.is_fresh(path) || socket_paths.contains(path) || path == Path::new(HOSTS_FILE);
-        // The links in `/proc` lead elsewhere for the supervisor.
-        let leads_to_shared = !path.starts_with("/proc") && symlinks::lead_to(&path, is_shared);
-        !shows_processes && !is_shared(&path) && !leads_to_shared
+
+        let may_vary = |path: &Path| self.is_fresh(path) || changed.affect(path) || path == Path::new(HOSTS_FILE);
+        let mut has_varying_link = false;
+        let resolved = self.root.follow(&path, &mut |link| has_varying_link |= may_vary(link));
+        !shows_processes && !has_varying_link && !may_vary(&path) && !may_vary(&resolved)
     }
 
     /// The program resolves the names of `hosts`.
     pub fn handle(&mut self, context: &mut Context, call: FileCall, hosts: &mut Hosts) -> io::Result<Outcome> {
         let caller = context.caller;
-        let now = context.clock.wall();
-        let is_socket = |at| reach_argument(caller, at)?.symlink_metadata().map(|it| it.file_type().is_socket());
-        let removes_socket = matches!(call, FileCall::Remove(at) if is_socket(at).unwrap_or(false));
         match call {
             FileCall::Open(at, flags) => return self.open(context, at, flags, hosts),
-            FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
+            FileCall::List => self.list_folder(context)?,
             FileCall::Create(at) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::EACCES))?,
             FileCall::Stat(at, _) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::ENOENT))?,
-            _ if self.execute(context, call)? != 0 => {
-                // The program may behave differently once this file exists.
-                if let FileCall::Stat(at, _) = call
-                    && let Ok(path) = read_path(caller, at)
-                {
-                    self.note_read(&absolute(caller, at.base, &path));
-                }
+            FileCall::Stat(at, layout) => self.stat(context, at, layout)?,
+            FileCall::Enter(at) => {
+                self.root.locate(caller, at, LastLink::Follow)?.iter().for_each(|it| self.prepare_folder(it))
             }
-            FileCall::Create(at) => {
-                if let Ok(metadata) = reach_argument(caller, at)?.symlink_metadata() {
-                    self.times.note_creation(file_id(&metadata), now);
-                    self.note_pipe(&metadata);
-                }
-                self.note_change(context, at.base, &read_path(caller, at)?, true);
-            }
-            // A socket's file has no contents, and its server replaces it at each start.
-            FileCall::Remove(at) if removes_socket => self.note_entry(context, at.base, &read_path(caller, at)?),
-            FileCall::Remove(at) | FileCall::ChangeEntry(at) => {
-                self.note_change(context, at.base, &read_path(caller, at)?, true)
-            }
-            FileCall::Resize(at) => {
-                if let Ok(metadata) = reach_argument(caller, at)?.metadata() {
-                    self.times.note_write(file_id(&metadata), now);
-                }
-                if !at.path.is_null() {
-                    self.note_change(context, at.base, &read_path(caller, at)?, false);
-                }
-            }
-            FileCall::SetTimes { at, times, unit, follows_links } => {
-                let new_times = read_new_times(caller, times, unit, now)?;
-                let path = reach_argument(caller, at)?;
-                if let Ok(metadata) = if follows_links { path.metadata() } else { path.symlink_metadata() } {
-                    self.times.note_set_times(file_id(&metadata), new_times, now);
-                }
-                if follows_links && !at.path.is_null() {
-                    self.note_change(context, at.base, &read_path(caller, at)?, false);
-                }
-            }
-            FileCall::Stat(at, layout) => {
-                let file = self.patch_status(context, at, layout)?;
-                self.importer(caller).note_stat(file);
+            FileCall::Access(at) => self.access(context, at)?,
+            FileCall::Create(at) => self.create(context, at)?,
+            FileCall::Remove(at) => self.remove(context, at)?,
+            FileCall::ChangeEntry(at) => self.change_entry(context, at)?,
+            FileCall::Resize(at) => self.modify(context, call, at, LastLink::Follow)?,
+            FileCall::SetTimes { at, follows_links, .. } | FileCall::SetAttributes { at, follows_links } => {
+                self.modify(context, call, at, if follows_links { LastLink::Follow } else { LastLink::Keep })?;
             }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Returns whether a regular file is in the private file system, or is anonymous.
+    pub fn is_private(&self, file: FileId) -> bool {
+        self.inodes.is_private(file)
     }
 
     /// Records that a program writes to a regular file.
@@ -300,33 +334,6 @@ impl Files {
         self.importers.get_mut(&tracee.pid).expect("every process has executed a program or was cloned")
     }
 
-    /// Replaces the times and numbers in the result of a successful `stat` of `at`, and returns the real file.
-    fn patch_status(&mut self, context: &mut Context, at: PathAt, layout: StatLayout) -> io::Result<FileId> {
-        let caller = context.caller;
-        let is_cached_source = || is_cached_source(caller, at, &self.importers[&caller.pid]);
-        match layout {
-            StatLayout::Stat(output) => {
-                let mut stat = caller.read(output)?;
-                let file = (stat.device, stat.inode);
-                let Stat { mode, ref mut accessed, ref mut modified, ref mut changed, .. } = stat;
-                self.times.patch(Status { file, mode, accessed, modified, changed, born: None }, is_cached_source);
-                (stat.device, stat.inode) = self.inodes.shown(file, context.command);
-                caller.write(output, stat).map(|()| file)
-            }
-            StatLayout::Statx(output) => {
-                let mut stat = caller.read(output)?;
-                let file = (libc::makedev(stat.device_major, stat.device_minor), stat.inode);
-                let Statx { mode, ref mut accessed, ref mut modified, ref mut changed, ref mut born, .. } = stat;
-                let status = Status { file, mode: mode.into(), accessed, modified, changed, born: Some(born) };
-                self.times.patch(status, is_cached_source);
-                let (device, inode) = self.inodes.shown(file, context.command);
-                let stat =
-                    Statx { inode, device_major: libc::major(device), device_minor: libc::minor(device), ..stat };
-                caller.write(output, stat).map(|()| file)
-            }
-        }
-    }
-
     fn names_hidden_cache(&mut self, context: &Context, at: PathAt) -> bool {
         let importer = self.importer(context.caller);
         importer.skips_caches()
@@ -344,8 +351,14 @@ impl Files {
         if listing::is_hidden_cache(context, self.importer(caller), at.base, &path) {
             return Outcome::answer(caller, failure(libc::ENOENT));
         }
+
+        let full_path = absolute(caller, at.base, &path);
+        let resolved = self.root.resolve(&full_path, LastLink::Follow);
         if flags & libc::O_DIRECTORY != 0 {
-            self.importer(caller).note_open(caller, at, &path)?;
+            self.importer(caller).note_open(caller, &path, &resolved)?;
+            if !importer::is_library(&resolved) {
+                self.prepare_folder(&resolved);
+            }
         }
         if let Some(outcome) = self.fixed.open(context, &path, flags)? {
             return Ok(outcome);
@@ -356,46 +369,33 @@ impl Files {
         if VOLATILE.contains(&&*text) {
             context.add_caveat(&format!("read {text}"));
         }
-        if let Some(wait) = named_pipe::begin_open(&self.named_pipes, caller, at, &path, flags) {
+        if let Some(wait) = named_pipe::begin_open(&self.named_pipes, caller, at, &resolved, flags) {
             let wait = if dotnet::is_debugger_pipe(&path) { Wait::endless(caller) } else { wait };
             return Ok(Outcome::Waits(wait));
         }
-        self.note_open(context, at);
-        let full_path = absolute(caller, at.base, &path);
+
         self.note_read(&full_path);
+        if flags & libc::O_ACCMODE != libc::O_WRONLY && flags & (libc::O_TRUNC | libc::O_DIRECTORY) == 0 {
+            self.note_look(
+                context,
+                &resolved,
+                if flags & libc::O_EXCL == 0 { Look::Contents } else { Look::Existence },
+            );
+        }
+
+        let is_of_run = self.is_fresh(&resolved) || self.changed.contain(&resolved);
+        if is_of_run {
+            self.note_open(context, at);
+        }
         if flags & (libc::O_ACCMODE | libc::O_CREAT) != 0 {
-            self.open_for_writing(context, at, &path, flags)?;
-        } else if self.is_fresh(&full_path)
-            && let Ok(metadata) = reach(caller, at.base, &path).metadata()
+            self.open_for_writing(context, at, &resolved, flags)?;
+        } else if is_of_run
+            && let Ok(metadata) = self.root.reach(&resolved).metadata()
             && metadata.is_file()
         {
             self.writers.note_reader(file_id(&metadata), context.command.name());
         }
         Ok(Outcome::Done)
-    }
-
-    fn open_for_writing(&mut self, context: &mut Context, at: PathAt, path: &Path, flags: i32) -> io::Result<()> {
-        let caller = context.caller;
-        let is_new = !reach(caller, at.base, path).exists();
-        let result = self.execute(context, FileCall::Open(at, flags))?;
-        let Ok(fd) = u64::try_from(result) else { return Ok(()) };
-        let metadata = fs::metadata(caller.fd_path(fd))?;
-        if metadata.is_file() {
-            if is_new || flags & libc::O_TMPFILE == libc::O_TMPFILE {
-                self.times.note_creation(file_id(&metadata), context.clock.wall());
-                self.writers.note_creation(file_id(&metadata));
-            } else if flags & libc::O_TRUNC != 0 {
-                self.times.note_write(file_id(&metadata), context.clock.wall());
-            }
-            self.note_writer(context, fd, file_id(&metadata));
-            self.note_change(context, at.base, path, is_new);
-        }
-        self.note_pipe(&metadata);
-        if Terminal::of(&metadata).is_some() {
-            context.add_caveat("used a pseudo-terminal");
-            context.command.note_kernel_signals();
-        }
-        Ok(())
     }
 
     fn note_read(&mut self, path: &Path) {
@@ -404,38 +404,29 @@ impl Files {
         }
     }
 
-    fn note_pipe(&mut self, metadata: &fs::Metadata) {
-        if metadata.file_type().is_fifo() {
-            self.named_pipes.insert(file_id(metadata));
-            self.has_named_pipes = true;
+    fn note_look(&mut self, context: &Context, path: &Path, look: Look) {
+        match self.place_of(path) {
+            Place::Layer => self.results.note_look(path, context.command.name(), look),
+            Place::Shared => self.shared.note_look(path, look),
+            Place::Private | Place::Kernel => {}
         }
     }
 
-    /// Records that a program can change `path`. With `entry`, it has created, replaced or removed it.
-    fn note_change(&mut self, context: &mut Context, base: i32, path: &Path, entry: bool) {
-        if entry {
-            self.note_entry(context, base, path);
-        }
-        // A symbolic link or `..` can lead out of a fresh folder.
-        let reached = reach(context.caller, base, path);
-        let changed = if entry { reached.parent().unwrap_or(&reached) } else { &reached };
-        let is_elsewhere = changed.metadata().is_ok_and(|metadata| !self.fresh_devices.contains(&metadata.dev()));
-        let path = absolute(context.caller, base, path);
-        let is_outside = is_elsewhere || !self.is_fresh(&path);
-        if is_outside && !path.starts_with("/proc") {
-            let folder = path.parent().unwrap_or(&path).display();
-            context.add_caveat(&format!("changed files outside the data folder, in {folder}"));
-            self.writers.note_outside(&path, context.command.name());
-            self.usage.note_change(&path);
-            self.outside_change.get_or_insert(path);
+    /// `path` must be resolved.
+    fn place_of(&self, path: &Path) -> Place {
+        if self.layer_of(path).is_some() {
+            Place::Layer
+        } else if self.is_fresh(path) {
+            Place::Private
+        } else if path.starts_with("/proc") || path.starts_with("/dev") || path.is_relative() {
+            Place::Kernel
+        } else {
+            Place::Shared
         }
     }
 
-    /// Records the change of the folder that has the entry `path`.
-    fn note_entry(&mut self, context: &Context, base: i32, path: &Path) {
-        if let Some(Ok(folder)) = reach(context.caller, base, path).parent().map(fs::metadata) {
-            self.times.note_write(file_id(&folder), context.clock.wall());
-        }
+    fn layer_of(&self, path: &Path) -> Option<&Layer> {
+        self.layer.as_deref().filter(|layer| layer.covers(path))
     }
 
     fn is_fresh(&self, path: &Path) -> bool {
@@ -458,24 +449,16 @@ pub(crate) fn can_sync(caller: &Caller) -> bool {
     metadata.is_ok_and(|it| it.is_file() || it.is_dir() || it.file_type().is_block_device())
 }
 
-/// Interprets the argument of a call such as `utimensat`.
-fn read_new_times(caller: &Caller, times: GuestPtr<[Time; 2]>, unit: Unit, now: Nanos) -> io::Result<NewTimes> {
-    let both = |shown| NewTimes { accessed: Some(shown), modified: Some(shown) };
-    if times.is_null() {
-        return Ok(both(Shown::Virtual(now)));
-    }
-    if unit == Unit::Micros {
-        return Ok(both(Shown::Real));
-    }
-    let [accessed, modified] = caller.read(times)?.map(|time| match time.fraction as _ {
-        libc::UTIME_NOW => Some(Shown::Virtual(now)),
-        libc::UTIME_OMIT => None,
-        _ => Some(Shown::Real),
-    });
-    Ok(NewTimes { accessed, modified })
+/// Returns a path of the program as an absolute one, without symbolic links.
+pub(crate) fn resolve(caller: &Tracee, path: &Path) -> io::Result<PathBuf> {
+    Ok(Root::of(caller)?.resolve(&absolute(caller, libc::AT_FDCWD, path), LastLink::Follow))
 }
 
+/// The path is empty if the argument names a descriptor.
 fn read_path(caller: &Caller, at: PathAt) -> io::Result<PathBuf> {
+    if at.path.is_null() {
+        return Ok(PathBuf::new());
+    }
     Ok(OsString::from_vec(caller.read_string(at.path)?).into())
 }
 
@@ -485,7 +468,7 @@ fn base_link(caller: &Tracee, base: i32) -> String {
 
 /// Translates a path argument into a path for the supervisor.
 fn reach_argument(caller: &Caller, at: PathAt) -> io::Result<PathBuf> {
-    let path = if at.path.is_null() { PathBuf::new() } else { read_path(caller, at)? };
+    let path = read_path(caller, at)?;
     Ok(if path.as_os_str().is_empty() { base_link(caller, at.base).into() } else { reach(caller, at.base, &path) })
 }
 

@@ -1,10 +1,10 @@
 //! Replaces the files from which programs resolve host names.
 
-use std::{fs, io, path::Path};
+use std::{io, path::Path};
 
-use super::Files;
+use super::{Files, root::LastLink};
 use crate::{
-    clock::Clock,
+    clock::Nanos,
     guest::file_id,
     hosts::{HOSTS_FILE, Hosts},
     programs::Context,
@@ -36,9 +36,10 @@ impl Files {
     }
 
     /// Makes the hosts file look changed. Go's resolver reads it again only then.
-    pub fn note_new_hosts(&mut self, clock: &Clock) {
-        if let Ok(metadata) = fs::metadata(HOSTS_FILE) {
-            self.times.note_write(file_id(&metadata), clock.wall());
+    pub fn note_new_hosts(&mut self, time: Nanos) {
+        self.hosts_changed_at = Some(time);
+        if let Ok(metadata) = self.root.reach(&self.root.resolve(HOSTS_FILE.as_ref(), LastLink::Follow)).metadata() {
+            self.times.note_write(file_id(&metadata), time);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Applies the steps of a power loss to the real data folder, so that the other programs keep their open files.
+//! Applies the steps of a power loss to the real files, so that the other programs keep their open files.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ impl Rollback<'_> {
         for step in of_contents {
             let (Undo::Resize { file, .. } | Undo::Write { file, .. }) = &step else { continue };
             let Some(entry) = entries.get(file) else { continue };
-            let file = open_despite_mode(&self.volume.reached.join(entry))?;
+            let file = open_despite_mode(&self.volume.reach(entry))?;
             match step {
                 Undo::Resize { size, .. } => file.set_len(size)?,
                 Undo::Write { offset, mut bytes, .. } => {
@@ -50,7 +50,7 @@ impl Rollback<'_> {
             Undo::Remove(entry) => volume.remove(&entry),
             // The removal of a socket or a named pipe is not recorded, so the entry may be gone.
             Undo::Move { from, .. } if volume.metadata(&from).is_none() => Ok(()),
-            Undo::Move { from, to } => fs::rename(volume.reached.join(from), volume.reached.join(to)),
+            Undo::Move { from, to } => fs::rename(volume.reach(&from), volume.reach(&to)),
             Undo::Restore(entry, Removed { inode, node }) => {
                 let may_have_name = self.inodes.values().any(|known| *known == inode);
                 if may_have_name && let Some(existing) = self.entries()?.get(&inode) {
@@ -65,7 +65,7 @@ impl Rollback<'_> {
 
     /// Returns a name of each file that the journal may mention.
     fn entries(&self) -> io::Result<BTreeMap<Inode, PathBuf>> {
-        let entries = self.volume.list()?.into_iter();
+        let entries = self.volume.list()?.into_iter().chain(self.volume.list_layer());
         Ok(entries.filter_map(|(entry, metadata)| Some((*self.inodes.get(&file_id(&metadata))?, entry))).collect())
     }
 }

@@ -4,22 +4,22 @@
 //! time, which is later than the start of the virtual clock. Such times are moved into the minute before the start, in
 //! their real order, so that `make` still works. Folders show a fixed time, which a new entry does not change.
 //!
-//! Source files keep their real times. Interpreters store the time in their compiled caches, so they would compile each
-//! library again or miss an edit. A script on the command line has no such cache.
+//! Without a [layer](crate::layer), source files keep their real times. Interpreters store the time in their compiled
+//! caches, which would outlive the run and could hide an edit. A script on the command line has no such cache.
 
 use std::{
     collections::BTreeMap,
     ffi::OsStr,
     fs,
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
-use super::{importer::Importer, reach_argument};
+use super::{bytecode::CACHE_FOLDER, importer::Importer};
 use crate::{
     clock::{Nanos, SECOND},
     disk::NodeTimes,
-    guest::{Caller, FileId, abi::Time, call::PathAt, file_id},
+    guest::{FileId, abi::Time, file_id},
     kernel::Restored,
 };
 
@@ -114,6 +114,23 @@ impl FileTimes {
         self.changed.insert(file, Times { accessed, modified, changed });
     }
 
+    /// Returns whether a program has written the file, or has set its time.
+    pub fn is_written(&self, metadata: &fs::Metadata) -> bool {
+        self.changed.get(&file_id(metadata)).is_some_and(|times| !matches!(times.modified, Shown::Earlier))
+    }
+
+    /// Returns the time that programs see for a regular file from before the run, if that is not its real time.
+    pub fn moved_seconds(&self, metadata: &fs::Metadata) -> Option<u32> {
+        let modified = to_nanos(Time { seconds: metadata.mtime() as u64, fraction: metadata.mtime_nsec() as u64 });
+        let is_moved = modified > self.start.saturating_sub(WINDOW) && !self.is_written(metadata);
+        is_moved.then(|| (self.moved(modified) / SECOND) as u32)
+    }
+
+    fn moved(&self, real: Nanos) -> Nanos {
+        let window_start = self.start.saturating_sub(WINDOW);
+        self.start.min(window_start + real.saturating_sub(window_start) / COMPRESSION)
+    }
+
     /// Replaces the times in the result of a successful `stat`.
     pub fn patch(&self, status: Status, is_cached_source: impl FnOnce() -> bool) {
         let times = self.changed.get(&status.file).copied().unwrap_or_default();
@@ -126,8 +143,7 @@ impl FileTimes {
             return;
         }
         // Reads change the access time, so all three times derive from the modification time.
-        let offset = if is_regular { modified.saturating_sub(window_start) / COMPRESSION } else { 0 };
-        let moved = self.start.min(window_start + offset);
+        let moved = if is_regular { self.moved(modified) } else { window_start };
         // No program can set the time of birth.
         let of_birth = if matches!(times.accessed, Shown::Real) { Shown::Earlier } else { times.accessed };
         let fields =
@@ -150,18 +166,16 @@ fn to_nanos(time: Time) -> Nanos {
 }
 
 /// Returns whether an interpreter may compare the file's time with that in a compiled cache.
-pub(super) fn is_cached_source(caller: &Caller, at: PathAt, importer: &Importer) -> bool {
-    let Ok(path) = reach_argument(caller, at) else { return false };
-    let path: PathBuf = if path.extension().is_some() { path } else { fs::read_link(&path).unwrap_or(path) };
+pub(super) fn is_cached_source(path: &Path, importer: &Importer) -> bool {
     if !CACHED_SOURCES.iter().any(|extension| path.extension() == Some(extension.as_ref())) {
         return false;
     }
-    !importer.is_argument(&path) || has_python_cache(&path)
+    !importer.is_argument(path) || has_python_cache(path)
 }
 
 /// A script can also be imported as a module.
 fn has_python_cache(source: &Path) -> bool {
     let prefix = [source.file_stem().map_or(&[][..], OsStr::as_bytes), b"."].concat();
-    let mut caches = fs::read_dir(source.with_file_name("__pycache__")).into_iter().flatten().flatten();
+    let mut caches = fs::read_dir(source.with_file_name(CACHE_FOLDER)).into_iter().flatten().flatten();
     caches.any(|cache| cache.file_name().as_bytes().starts_with(&prefix))
 }

@@ -1,4 +1,4 @@
-//! Records the programs' changes of the data folder in a [`Journal`].
+//! Records the programs' changes of the data folder and of the layer in a [`Journal`].
 //!
 //! Each call is inspected before it runs, while the bytes that it destroys can still be copied, and is recorded once it
 //! has succeeded. A change that the journal cannot express makes the earlier changes durable, which a real file system
@@ -171,7 +171,7 @@ impl Unsynced {
 
     /// Notes that a machine has the descriptor at `link`.
     pub fn note_descriptor(&mut self, volume: &Volume, link: &Path, machine: Machine) {
-        let Some(entry) = volume.entry_of_descriptor(link) else { return };
+        let Some(entry) = volume.entry_of_descriptor(link).filter(|entry| !volume.is_unchanged(entry)) else { return };
         let Some(file) = fs::metadata(link).ok().and_then(|it| self.inode_of_descriptor(volume, link, &it)) else {
             return;
         };
@@ -208,7 +208,12 @@ impl Unsynced {
             FileCall::Resize(at) => {
                 return self.plan_resize(volume, &follow(caller, at)?.path(), decode_new_size(caller));
             }
-            FileCall::SetTimes { .. } | FileCall::Stat(..) | FileCall::List => return None,
+            FileCall::SetTimes { .. }
+            | FileCall::SetAttributes { .. }
+            | FileCall::Access(_)
+            | FileCall::Enter(_)
+            | FileCall::Stat(..)
+            | FileCall::List => return None,
         };
         Some(planned.unwrap_or(Planned::SyncAll))
     }

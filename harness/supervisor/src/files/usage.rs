@@ -41,10 +41,14 @@ impl FileUsage {
     }
 }
 
+/// Returns whether `path` belongs to the system or to an installed library.
+pub(super) fn is_installed(path: &Path) -> bool {
+    SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
+        || path.iter().any(|name| LIBRARY_FOLDERS.iter().any(|folder| name == *folder))
+}
+
 fn insert(paths: &mut Arc<BTreeSet<PathBuf>>, path: &Path) {
-    let is_installed = SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
-        || path.iter().any(|name| LIBRARY_FOLDERS.iter().any(|folder| name == *folder));
-    if !is_installed && !paths.contains(path) {
+    if !is_installed(path) && !paths.contains(path) {
         Arc::make_mut(paths).insert(path.to_owned());
     }
 }

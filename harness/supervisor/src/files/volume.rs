@@ -1,4 +1,6 @@
-//! The real data folder: finds its entries from a program's paths, and converts its files to and from [`Node`]s.
+//! The data folder and the layer: finds their entries from a program's paths, and converts files to and from [`Node`]s.
+//!
+//! An entry of the data folder is a relative path, and one of the layer is absolute.
 
 use std::{
     fs::{self, File, Metadata, Permissions},
@@ -8,17 +10,19 @@ use std::{
         unix::fs::{MetadataExt, PermissionsExt, lchown, symlink},
     },
     path::{Path, PathBuf},
+    rc::Rc,
     sync::Arc,
 };
 
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
-use super::{absolute, reach, read_path, times::FileTimes};
+use super::{absolute, bytecode::is_bytecode, reach, read_path, root::name_of_link, times::FileTimes};
 use crate::{
     assertions::ASSERTION_FILE,
     clock::Nanos,
     disk::{Attributes, Contents, Node},
     guest::{Caller, FileId, call::PathAt, file_id},
+    layer::Layer,
 };
 
 pub(super) struct Volume {
@@ -26,13 +30,14 @@ pub(super) struct Volume {
     pub shown: PathBuf,
     /// Its path for the supervisor.
     pub reached: PathBuf,
+    pub layer: Option<Rc<Layer>>,
 }
 
 /// A file or folder that the supervisor has looked up for a program.
 pub(super) struct Resolved(File);
 
 impl Volume {
-    /// Returns the entry that `at` names, relative to the data folder and without links. It need not exist.
+    /// Returns the entry that `at` names, without links. It need not exist.
     pub fn entry(&self, caller: &Caller, at: PathAt) -> Option<PathBuf> {
         let path = absolute(caller, at.base, &read_path(caller, at).ok()?);
         let folder = Resolved::find(caller, path.parent()?)?;
@@ -41,19 +46,44 @@ impl Volume {
 
     /// Returns the entry through which a descriptor was opened. `link` is its path in `/proc`.
     pub fn entry_of_descriptor(&self, link: &Path) -> Option<PathBuf> {
-        Some(fs::read_link(link).ok()?.strip_prefix(&self.shown).ok()?.to_owned()).filter(|entry| is_covered(entry))
+        let path = name_of_link(link)?;
+        let entry = match path.strip_prefix(&self.shown) {
+            Ok(relative) => relative.to_owned(),
+            Err(_) if self.layer.as_ref()?.covers(&path) => path,
+            Err(_) => return None,
+        };
+        is_covered(&entry).then_some(entry)
+    }
+
+    /// Returns the path of an entry for the supervisor.
+    pub fn reach(&self, entry: &Path) -> PathBuf {
+        match &self.layer {
+            Some(layer) if entry.is_absolute() => layer.reach(entry),
+            _ => self.reached.join(entry),
+        }
+    }
+
+    /// Returns whether the entry is still the machine's own file.
+    pub fn is_unchanged(&self, entry: &Path) -> bool {
+        entry.is_absolute() && self.layer.as_ref().is_some_and(|layer| !layer.has_copy(entry))
+    }
+
+    /// Lists the entries of which the layer has its own version.
+    pub fn list_layer(&self) -> Vec<(PathBuf, Metadata)> {
+        let entries = self.layer.iter().flat_map(|layer| layer.entries());
+        entries.filter_map(|entry| self.metadata(&entry).map(|metadata| (entry, metadata))).collect()
     }
 
     pub fn metadata(&self, entry: &Path) -> Option<Metadata> {
-        self.reached.join(entry).symlink_metadata().ok()
+        self.reach(entry).symlink_metadata().ok()
     }
 
-    /// Lists all entries. A folder comes before its own entries, and names are sorted.
+    /// Lists the data folder. A folder comes before its own entries, and names are sorted.
     pub fn list(&self) -> io::Result<Vec<(PathBuf, Metadata)>> {
         let mut entries = Vec::new();
         let mut folders = vec![PathBuf::new()];
         while let Some(folder) = folders.pop() {
-            for child in fs::read_dir(self.reached.join(&folder))? {
+            for child in fs::read_dir(self.reach(&folder))? {
                 let child = child?;
                 let entry = folder.join(child.file_name());
                 let metadata = child.metadata()?;
@@ -67,7 +97,7 @@ impl Volume {
 
     /// Returns `None` for a socket, a named pipe or a device.
     pub fn load(&self, entry: &Path, metadata: &Metadata, times: &FileTimes) -> io::Result<Option<Node>> {
-        let path = self.reached.join(entry);
+        let path = self.reach(entry);
         let contents = match metadata.file_type() {
             kind if kind.is_dir() => Contents::Folder,
             kind if kind.is_file() => Contents::File(Arc::new(fs::read(path)?)),
@@ -80,7 +110,7 @@ impl Volume {
 
     /// Creates an entry, or replaces it unless both are folders. It still needs [`Self::set_permissions`].
     pub fn store(&self, entry: &Path, node: &Node, times: &mut FileTimes, now: Nanos) -> io::Result<FileId> {
-        let path = self.reached.join(entry);
+        let path = self.reach(entry);
         if node.contents != Contents::Folder || !self.metadata(entry).is_some_and(|old| old.is_dir()) {
             self.remove(entry)?;
         }
@@ -98,7 +128,7 @@ impl Volume {
     }
 
     pub fn set_permissions(&self, entry: &Path, node: &Node) -> io::Result<()> {
-        let path = self.reached.join(entry);
+        let path = self.reach(entry);
         if let Some(Attributes { user, group, .. }) = node.attributes {
             lchown(&path, Some(user), Some(group))?;
         }
@@ -111,14 +141,14 @@ impl Volume {
     /// Makes `entry` another name of the file `existing`.
     pub fn link(&self, existing: &Path, entry: &Path) -> io::Result<()> {
         self.remove(entry)?;
-        fs::hard_link(self.reached.join(existing), self.reached.join(entry))
+        fs::hard_link(self.reach(existing), self.reach(entry))
     }
 
     /// Removes an entry and those below it, if it exists.
     pub fn remove(&self, entry: &Path) -> io::Result<()> {
         match self.metadata(entry) {
-            Some(metadata) if metadata.is_dir() => fs::remove_dir_all(self.reached.join(entry)),
-            Some(_) => fs::remove_file(self.reached.join(entry)),
+            Some(metadata) if metadata.is_dir() => fs::remove_dir_all(self.reach(entry)),
+            Some(_) => fs::remove_file(self.reach(entry)),
             None => Ok(()),
         }
     }
@@ -144,7 +174,7 @@ impl Resolved {
     }
 }
 
-/// The file of assertions belongs to Ferret, so a power loss does not affect it.
+/// The file of assertions belongs to Ferret, and bytecode to Python. A power loss affects neither.
 fn is_covered(entry: &Path) -> bool {
-    entry != Path::new(ASSERTION_FILE)
+    entry != Path::new(ASSERTION_FILE) && !is_bytecode(entry)
 }

@@ -1,13 +1,10 @@
 //! Notes which commands write files. Unlike the tracking of unsynced changes, this is always on.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{guest::FileId, kernel::Restored};
 
-/// For each file of the data folder that was written after the start-up, the names of the commands that have ever
+/// For each file of the run that was written after the start-up, the names of the commands that have ever
 /// opened it.
 pub type FileWriters = BTreeSet<BTreeSet<String>>;
 
@@ -16,8 +13,6 @@ pub(super) struct Writers {
     files: BTreeMap<FileId, FileUse>,
     /// This is kept apart from `files`, because a snapshot drops the ids of deleted files.
     pub sets: FileWriters,
-    /// By the name of a command, the first file outside the fresh folders that it has changed.
-    pub outside: BTreeMap<String, PathBuf>,
 }
 
 #[derive(Clone, Default)]
@@ -33,7 +28,7 @@ impl Writers {
         self.files.get(&file).is_some_and(|known| known.is_listed && known.commands.contains(command))
     }
 
-    /// Notes that a command writes a file of the data folder, or opens it for that.
+    /// Notes that a command writes a file of the run, or opens it for that.
     pub fn note(&mut self, file: FileId, command: &str) {
         let known = self.files.entry(file).or_default();
         known.commands.insert(command.to_owned());
@@ -41,7 +36,7 @@ impl Writers {
         self.sets.insert(known.commands.clone());
     }
 
-    /// Notes that a command opens a file of the data folder for reading.
+    /// Notes that a command opens a file of the run for reading.
     pub fn note_reader(&mut self, file: FileId, command: &str) {
         let known = self.files.entry(file).or_default();
         if known.commands.insert(command.to_owned()) && known.is_listed {
@@ -54,13 +49,6 @@ impl Writers {
         self.files.remove(&file);
     }
 
-    pub fn note_outside(&mut self, path: &Path, command: &str) {
-        // Python writes the cache of a library only in the first run that imports it.
-        if !path.iter().any(|name| name == "__pycache__") {
-            self.outside.entry(command.to_owned()).or_insert_with(|| path.to_owned());
-        }
-    }
-
     pub fn end_start_up(&mut self) {
         self.sets.clear();
         self.files.values_mut().for_each(|known| known.is_listed = false);
@@ -69,6 +57,5 @@ impl Writers {
     pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
         self.files.extend(restored.files(&saved.files));
         self.sets.extend(saved.sets.iter().cloned());
-        self.outside.extend(saved.outside.clone());
     }
 }

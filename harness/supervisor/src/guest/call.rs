@@ -18,6 +18,8 @@ pub(crate) type Args = [u64; 6];
 pub(crate) enum Call {
     /// The kernel executes the call unchanged. It does not block.
     Plain,
+    /// Like [`Self::Plain`], but no snapshot can save its effect.
+    Unsavable(&'static str),
     /// The call is skipped, with this result.
     Skip(i64),
     Unsupported,
@@ -132,6 +134,15 @@ pub(crate) enum FileCall {
         unit: Unit,
         follows_links: bool,
     },
+    /// Sets a file's mode, its owner or an extended attribute.
+    SetAttributes {
+        at: PathAt,
+        follows_links: bool,
+    },
+    /// Changes the working directory.
+    Enter(PathAt),
+    /// Tests whether a file exists and can be accessed.
+    Access(PathAt),
     Stat(PathAt, StatLayout),
     List,
 }

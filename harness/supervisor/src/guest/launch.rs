@@ -28,6 +28,7 @@ use super::{
     vdso::Vdso,
     x86_64::{Registers, Sysno, TRAP_COUNTER},
 };
+use crate::layer::Layer;
 
 /// A file system that is private to one supervisor's mount namespace.
 pub(crate) const PRIVATE: &str = "/dev/shm";
@@ -38,6 +39,9 @@ pub(crate) const CURRENT_FOLDER: u64 = libc::AT_FDCWD as u64;
 /// The last id that the pid namespace has given out. Writing it needs [`CAP_SYS_ADMIN`] in the user namespace.
 const LAST_ID: &str = "/proc/sys/kernel/ns_last_pid";
 const CAP_SYS_ADMIN: u32 = 21;
+/// An overlay uses the capabilities of the process that has mounted it: `CAP_CHOWN`, `CAP_DAC_OVERRIDE`,
+/// `CAP_DAC_READ_SEARCH`, `CAP_FOWNER`, `CAP_FSETID` and `CAP_MKNOD`.
+const KEPT_CAPABILITIES: [u32; 7] = [0, 1, 2, 3, 4, 27, CAP_SYS_ADMIN];
 
 pub(crate) struct Init {
     process: InitProcess,
@@ -47,6 +51,17 @@ pub(crate) struct Init {
     pub has_fixed_addresses: bool,
     /// Whether the process has the shared memory, and so can execute a batch.
     has_vdso: bool,
+    /// `None` unless the caller has asked for a layer.
+    layer: Option<Result<Rc<Layer>, NoLayer>>,
+}
+
+/// Why the programs share the machine's files.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoLayer {
+    #[error("this machine refuses namespaces")]
+    Namespaces,
+    #[error("this machine refuses overlay mounts ({0})")]
+    Overlays(String),
 }
 
 /// A traced process with the seccomp filter. Dropping it kills it, and all processes of its pid namespace.
@@ -85,7 +100,25 @@ impl Init {
         let exports = Exports::new(has_namespaces.then_some(init.pid))?;
         let vdso = Vdso::new(&exports)?;
         let has_vdso = vdso.map(init)?;
-        Ok(Self { process, exports, vdso, has_namespaces, has_fixed_addresses, has_vdso })
+        Ok(Self { process, exports, vdso, has_namespaces, has_fixed_addresses, has_vdso, layer: None })
+    }
+
+    /// Tries to give the programs a layer, before the first of them starts. See [`Layer::create`] for `fill`.
+    pub fn add_layer(&mut self, fill: impl FnOnce(&Layer) -> io::Result<()>) {
+        if !self.has_namespaces || !self.has_vdso {
+            self.layer = Some(Err(NoLayer::Namespaces));
+            return;
+        }
+        let layer = Layer::create(self.caller(), self.process.has_user_namespace(), fill);
+        self.layer = Some(layer.map(Rc::new).map_err(|error| NoLayer::Overlays(error.to_string())));
+    }
+
+    pub fn layer(&self) -> Option<&Rc<Layer>> {
+        self.layer.as_ref()?.as_ref().ok()
+    }
+
+    pub fn why_no_layer(&self) -> Option<&NoLayer> {
+        self.layer.as_ref()?.as_ref().err()
     }
 
     pub fn caller(&self) -> &Caller {
@@ -229,10 +262,12 @@ impl InitProcess {
     /// Discards what the process inherited from Ferret: memory, descriptors, the terminal and ignored signals.
     fn reset(&mut self) -> io::Result<()> {
         if self.has_user_namespace() {
-            // An ambient capability survives `execve`. Without it, only snapshots are impossible.
-            set_inheritable_capabilities(&self.caller, 1 << CAP_SYS_ADMIN)?;
-            let args = [libc::PR_CAP_AMBIENT as u64, libc::PR_CAP_AMBIENT_RAISE as u64, CAP_SYS_ADMIN.into()];
-            self.caller.inject(Sysno::prctl, &args)?;
+            // An ambient capability survives `execve`. Without these, only snapshots and the layer are impossible.
+            set_inheritable_capabilities(&self.caller, KEPT_CAPABILITIES.iter().map(|number| 1 << number).sum())?;
+            for capability in KEPT_CAPABILITIES {
+                let args = [libc::PR_CAP_AMBIENT as u64, libc::PR_CAP_AMBIENT_RAISE as u64, capability.into()];
+                self.caller.inject(Sysno::prctl, &args)?;
+            }
         }
         let program = put_strings(&self.caller, &["/proc/self/exe", "ferret-init"])?;
         self.caller.inject_exec([program[0], put_array(&self.caller, &program[1..])?, 0])?;

@@ -279,9 +279,11 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
         pkey_alloc => Call::Skip(failure(libc::ENOSPC)),
         // The supervisor could not read the memory of a process that is not dumpable.
         prctl if args[0] as i32 == libc::PR_SET_DUMPABLE => Call::Skip(0),
-        clock_settime | settimeofday => Call::Skip(failure(libc::EPERM)),
+        // These would change the machine.
+        clock_settime | settimeofday | sethostname | setdomainname => Call::Skip(failure(libc::EPERM)),
         io_uring_setup | io_setup | rseq | openat2 | futex_waitv => Call::Skip(failure(libc::ENOSYS)),
         ptrace | mq_timedsend | mq_timedreceive | mq_notify => Call::Unsupported,
+        _ if crate::kernel::changes_unsaved_state(call, args) => Call::Unsavable(call.name()),
         _ => decode_time(call)
             .or_else(|| decode_transfer(call, args))
             .or_else(|| decode_wait(call, args))
@@ -299,8 +301,8 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
     let clones = |flags: u64| if flags & libc::CLONE_THREAD as u64 == 0 { Reach::Others } else { Reach::Itself };
     let Some(call) = Sysno::new(caller.registers.number() as usize) else { return Ok(Reach::Others) };
     Ok(match call {
-        access | readlink | statfs | execve => path(libc::AT_FDCWD, 0),
-        faccessat | faccessat2 | readlinkat => path(args[0] as i32, 1),
+        readlink | statfs | execve => path(libc::AT_FDCWD, 0),
+        readlinkat => path(args[0] as i32, 1),
         clone => clones(args[0]),
         clone3 => clones(caller.read(caller.pointer(0))?),
         fcntl if matches!(args[1] as i32, libc::F_SETFL | libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => Reach::Itself,
@@ -315,12 +317,19 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
 /// Decodes a [`FileCall::ChangeEntry`] further. Returns `None` if it creates a hard link.
 pub(crate) fn decode_rename(caller: &Caller) -> Option<Rename> {
     let call = Sysno::new(caller.registers.number() as usize)?;
-    let from = match call {
-        Sysno::rename => PathAt { base: libc::AT_FDCWD, path: caller.pointer(0) },
-        Sysno::renameat | Sysno::renameat2 => PathAt { base: caller.args[0] as i32, path: caller.pointer(1) },
-        _ => return None,
-    };
+    if !matches!(call, Sysno::rename | Sysno::renameat | Sysno::renameat2) {
+        return None;
+    }
+    let from = decode_source(caller);
     Some(Rename { from, exchanges: call == Sysno::renameat2 && caller.args[4] as u32 & libc::RENAME_EXCHANGE != 0 })
+}
+
+/// Returns the existing name in a [`FileCall::ChangeEntry`].
+pub(crate) fn decode_source(caller: &Caller) -> PathAt {
+    match Sysno::new(caller.registers.number() as usize) {
+        Some(Sysno::rename | Sysno::link) => PathAt { base: libc::AT_FDCWD, path: caller.pointer(0) },
+        _ => PathAt { base: caller.args[0] as i32, path: caller.pointer(1) },
+    }
 }
 
 /// Decodes a [`FileCall::Resize`] further.
@@ -447,7 +456,7 @@ fn decode_file(call: Sysno, args: &Args) -> Option<Call> {
         |at, address| FileCall::SetTimes { at, times: GuestPtr::new(address), unit: Unit::Micros, follows_links: true };
     Some(Call::File(match call {
         open => FileCall::Open(path(0), args[1] as i32),
-        creat => FileCall::Open(path(0), libc::O_CREAT | libc::O_TRUNC),
+        creat => FileCall::Open(path(0), libc::O_WRONLY | libc::O_CREAT | libc::O_TRUNC),
         openat => FileCall::Open(path_at(0), args[2] as i32),
         mkdir | mknod => FileCall::Create(path(0)),
         mkdirat | mknodat => FileCall::Create(path_at(0)),
@@ -466,6 +475,16 @@ fn decode_file(call: Sysno, args: &Args) -> Option<Call> {
             let follows_links = args[3] as i32 & libc::AT_SYMLINK_NOFOLLOW == 0;
             FileCall::SetTimes { at: path_at(0), times: GuestPtr::new(args[2]), unit: Unit::Nanos, follows_links }
         }
+        chmod | chown | setxattr | removexattr => FileCall::SetAttributes { at: path(0), follows_links: true },
+        lchown | lsetxattr | lremovexattr => FileCall::SetAttributes { at: path(0), follows_links: false },
+        fchmod | fchown | fsetxattr | fremovexattr => FileCall::SetAttributes { at: descriptor, follows_links: true },
+        fchmodat | fchmodat2 => FileCall::SetAttributes { at: path_at(0), follows_links: true },
+        fchownat => {
+            FileCall::SetAttributes { at: path_at(0), follows_links: args[4] as i32 & libc::AT_SYMLINK_NOFOLLOW == 0 }
+        }
+        chdir => FileCall::Enter(path(0)),
+        access => FileCall::Access(path(0)),
+        faccessat | faccessat2 => FileCall::Access(path_at(0)),
         stat | lstat => FileCall::Stat(path(0), StatLayout::Stat(GuestPtr::new(args[1]))),
         fstat => FileCall::Stat(descriptor, StatLayout::Stat(GuestPtr::new(args[1]))),
         newfstatat => FileCall::Stat(path_at(0), StatLayout::Stat(GuestPtr::new(args[2]))),

@@ -114,7 +114,9 @@ impl Saver<'_> {
         let is_stateless_device =
             metadata.file_type().is_char_device() && libc::major(metadata.rdev()) == MEMORY_DEVICES;
         // Such a position counts the entries that were ever created.
-        let is_amid_listing = metadata.is_dir() && position != 0 && self.state.files.devices.contains(file);
+        let is_in_layer = || self.init.layer().is_some_and(|layer| layer.has_copy(&target));
+        let is_amid_listing =
+            metadata.is_dir() && position != 0 && (self.state.files.devices.contains(file) || is_in_layer());
         let is_ordinary_file = (metadata.is_file() || metadata.is_dir()) && !target.starts_with("/proc");
         let kind = match &*name {
             _ if flags.contains(OFlags::ASYNC) || is_amid_listing => return Err(refusal()),

@@ -25,6 +25,10 @@ const QUERY_PAGES: u64 = 1 << 16;
 const HUGE_PAGE: u64 = 2 << 20;
 const PAGE_PRESENT_OR_SWAPPED: u64 = 3 << 62;
 const PAGE_OF_FILE: u64 = 1 << 61;
+const PAGE_SWAPPED: u64 = 1 << 62;
+const MADV_GUARD_INSTALL: u64 = 102;
+/// Older kernels do not flag the mappings that have guard pages. An untouched one up to this size is searched for them.
+const UNTOUCHED_BYTES_MAX: u64 = 16 << 20;
 /// The `VmFlags` that `mmap` sets, and those that `madvise` sets.
 const MAP_FLAGS: [(&str, i32); 2] = [("gd", libc::MAP_GROWSDOWN), ("nr", libc::MAP_NORESERVE)];
 const ADVICE: [(&str, i32); 2] = [("dc", libc::MADV_DONTFORK), ("wf", libc::MADV_WIPEONFORK)];
@@ -45,6 +49,8 @@ struct Area {
     access: i32,
     flags: i32,
     advice: Vec<i32>,
+    /// The pages that fault at every access, such as those below a thread's stack since glibc 2.42.
+    guards: Vec<Range<u64>>,
     backing: Backing,
     /// Whether [`Memory::pages`] has any of its pages.
     has_pages: bool,
@@ -57,6 +63,13 @@ enum Backing {
     Anonymous,
     File { path: PathBuf, offset: u64, is_writable: bool },
     SystemV { id: u64 },
+}
+
+/// The pages of a mapping that differ from its backing.
+#[derive(Default)]
+struct OwnPages {
+    written: Vec<Range<u64>>,
+    guards: Vec<Range<u64>>,
 }
 
 /// An entry of `/proc/PID/maps` or `smaps`.
@@ -106,11 +119,17 @@ impl Memory {
         let backing = save_backing(saver, reader.tracee, mapping, is_shared)?;
         let is_deleted_file = backing == Backing::Anonymous && mapping.name.starts_with('/');
         let has_own_pages = !is_shared && mapping.kibibytes("Anonymous:") + mapping.kibibytes("Swap:") > 0;
-        let ranges = match has_own_pages {
-            _ if is_deleted_file => vec![addresses.clone()],
-            true => reader.own_pages(&addresses)?,
-            false => Vec::new(),
-        };
+        let is_small_and_anonymous =
+            backing == Backing::Anonymous && addresses.end - addresses.start <= UNTOUCHED_BYTES_MAX;
+        let may_have_guards = mapping.has_flag("gu") || (is_small_and_anonymous && mapping.access() != 0);
+        let OwnPages { written: mut ranges, guards } =
+            if has_own_pages || may_have_guards { reader.own_pages(&addresses)? } else { OwnPages::default() };
+        if is_deleted_file {
+            ranges = vec![addresses.clone()];
+        } else if !has_own_pages {
+            ranges.clear();
+        }
+
         let zeros = if backing == Backing::Anonymous { Zeros::Omit } else { Zeros::Keep };
         let pages_before = self.pages.len();
         for range in &ranges {
@@ -125,6 +144,7 @@ impl Memory {
             access: mapping.access(),
             flags: sharing | values(MAP_FLAGS).into_iter().flatten().sum::<i32>(),
             advice: values(ADVICE).into_iter().flatten().collect(),
+            guards,
             backing,
             has_pages: !ranges.is_empty(),
             is_dense,
@@ -163,6 +183,9 @@ impl Memory {
         for area in &self.areas {
             if area.access != area.first_access() {
                 batch.require(Sysno::mprotect, &[area.addresses.start, area.length(), area.access as u64]);
+            }
+            for guard in &area.guards {
+                batch.require(Sysno::madvise, &[guard.start, guard.end - guard.start, MADV_GUARD_INSTALL]);
             }
             for advice in &area.advice {
                 batch.require(Sysno::madvise, &[area.addresses.start, area.length(), *advice as u64]);
@@ -286,18 +309,27 @@ impl<'a> Reader<'a> {
         sys::read_memory(self.tracee.pid, address, buffer).or_else(|_| self.memory.read_exact_at(buffer, address))
     }
 
-    /// Returns the pages that the process has written.
-    fn own_pages(&self, addresses: &Range<u64>) -> io::Result<Vec<Range<u64>>> {
+    fn own_pages(&self, addresses: &Range<u64>) -> io::Result<OwnPages> {
         let map = File::open(format!("/proc/{}/pagemap", self.tracee.pid))?;
-        let mut ranges = Vec::new();
+        let mut pages = OwnPages::default();
         for part in query_parts(addresses) {
             let mut entries = vec![0; ((part.end - part.start) / PAGE * 8) as usize];
             map.read_exact_at(&mut entries, part.start / PAGE * 8)?;
-            let is_own = |entry: u64| entry & PAGE_PRESENT_OR_SWAPPED != 0 && entry & PAGE_OF_FILE == 0;
-            let own: Vec<_> = entries.as_chunks().0.iter().map(|entry| is_own(u64::from_ne_bytes(*entry))).collect();
-            ranges.extend(chosen_ranges(part.start, &own));
+
+            let mut is_written = vec![false; entries.len() / 8];
+            for (index, entry) in entries.as_chunks().0.iter().enumerate() {
+                let entry = u64::from_ne_bytes(*entry);
+                let address = part.start + index as u64 * PAGE;
+                // A guard page is shown as swapped. Its own bit is newer than guard pages.
+                if entry & PAGE_SWAPPED != 0 && self.read(address, &mut [0]).is_err() {
+                    pages.guards.push(address..address + PAGE);
+                } else {
+                    is_written[index] = entry & PAGE_PRESENT_OR_SWAPPED != 0 && entry & PAGE_OF_FILE == 0;
+                }
+            }
+            pages.written.extend(chosen_ranges(part.start, &is_written));
         }
-        Ok(ranges)
+        Ok(pages)
     }
 }
 

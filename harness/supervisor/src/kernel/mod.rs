@@ -8,7 +8,9 @@
 //! | [`process`] | the tree of processes, their signal handlers, limits and descriptor tables |
 //! | [`thread`] | registers, signal masks and credentials |
 //! | [`memory`] | mappings |
-//! | [`files`] | the private file system, and files without a name |
+//! | [`files`] | the private file system, the layer, and files without a name |
+//! | [`tree`] | one folder of those |
+//! | [`settings`] | priorities and other numbers of a thread |
 //! | [`descriptions`] | open files, pipes, and descriptors for events |
 //! | [`unix_sockets`] | sockets, including those that stand for TCP |
 //! | [`system_v`] | System V shared memory and semaphores |
@@ -20,9 +22,11 @@ mod memory;
 mod obstacle;
 mod pages;
 mod process;
+mod settings;
 mod system_v;
 mod table;
 mod thread;
+mod tree;
 mod unix_sockets;
 
 use std::{
@@ -33,11 +37,8 @@ use std::{
 
 pub use self::pages::PageStore;
 pub(crate) use self::{
-    descriptions::Handle,
-    files::{PrivateDevices, Tree},
-    obstacle::Obstacle,
-    system_v::SystemVUse,
-    unix_sockets::SocketNames,
+    descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, settings::changes_unsaved_state,
+    system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames,
 };
 use self::{
     descriptions::{Descriptions, Opened},
@@ -45,7 +46,10 @@ use self::{
     process::Process,
     system_v::SystemVObjects,
 };
-use crate::guest::{FileId, GuestPtr, Pid, Tracee, launch::Init};
+use crate::{
+    guest::{FileId, GuestPtr, Pid, Tracee, launch::Init},
+    layer::Layer,
+};
 
 #[derive(Clone)]
 pub(crate) struct KernelState {
@@ -77,8 +81,6 @@ pub(crate) struct LiveProcess<'a> {
 pub(crate) struct Restored {
     threads: BTreeMap<Pid, Tracee>,
     files: BTreeMap<FileId, FileId>,
-    /// The private devices of the original.
-    devices: PrivateDevices,
     opened: Opened,
 }
 
@@ -136,6 +138,7 @@ impl KernelState {
     ///
     /// After an error, the processes that were created so far stay stopped until `init` ends.
     pub fn restore(&self, init: &Init, socket_prefix: &str) -> io::Result<Restored> {
+        self.files.check_layer(init)?;
         self.files.restore_contents(init)?;
         self.system_v.restore(init)?;
         let opened = self.descriptions.open(init, socket_prefix)?;
@@ -144,7 +147,12 @@ impl KernelState {
         init.replace_next_id(self.next_id)?;
         let mut files = self.files.restore_attributes(init)?;
         files.extend(self.descriptions.new_ids(&opened)?);
-        Ok(Restored { threads, files, devices: self.files.devices.clone(), opened })
+        Ok(Restored { threads, files, opened })
+    }
+
+    /// Writes the saved changes into a layer that is not mounted yet.
+    pub fn fill(&self, layer: &Layer) -> io::Result<()> {
+        self.files.fill(layer)
     }
 
     /// Drops the private file system, so that the processes can be added to other programs.
@@ -172,10 +180,9 @@ impl Restored {
         self.threads.get(&original).map(|tracee| tracee.tid)
     }
 
-    /// Returns the copy of a file, or `None` if the file had ceased to exist. A file of the machine is not copied.
+    /// Returns the copy of a file, or `None` if the file had ceased to exist or is the machine's.
     pub fn file(&self, original: FileId) -> Option<FileId> {
-        let is_shared = !self.devices.contains(original);
-        self.files.get(&original).copied().or(is_shared.then_some(original))
+        self.files.get(&original).copied()
     }
 
     /// Returns a map with the keys of `original` replaced, and without the files that had ceased to exist.

@@ -15,7 +15,7 @@ pub(crate) enum Obstacle {
     NoIds(io::Error),
     #[error("the data folder is not in memory")]
     DataOnDisk,
-    #[error("a process changed `{}`, which is outside FERRET_DATA", .0.display())]
+    #[error("a process changed `{}`, of which runs have no private copy", .0.display())]
     OutsideChange(PathBuf),
     #[error("{0}, which is not one of the processes")]
     OutsideContact(String),
@@ -29,6 +29,8 @@ pub(crate) enum Obstacle {
     Handshake,
     #[error("a thread is starting, ending, or opening a named pipe")]
     Transition,
+    #[error("the effect of the system call `{0}` cannot be saved")]
+    Call(&'static str),
     #[error("a signal is pending")]
     PendingSignal,
     #[error("an edge-triggered event is pending")]

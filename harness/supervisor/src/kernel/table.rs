@@ -22,11 +22,11 @@ use super::{
     unix_sockets::Binding,
 };
 use crate::{
-    files::reach,
+    files::resolve,
     guest::{
         Batch, Sysno, Tracee,
         abi::{FileLock, IoVector, MessageHeader},
-        launch::{CURRENT_FOLDER, PRIVATE},
+        launch::{CURRENT_FOLDER, Init, PRIVATE},
         tracee::proc_field,
         x86_64::EpollEvent,
     },
@@ -81,7 +81,12 @@ impl Table {
             let description = saver.save_description(tracee, fd, &info)?;
             let closes_on_exec = proc_field(&info, "flags:", 8) as i32 & libc::O_CLOEXEC != 0;
             table.entries.push(Entry { fd, description, closes_on_exec });
-            if saver.state.descriptions.binding(description).is_some_and(|binding| has_moved(tracee, binding)) {
+            if saver
+                .state
+                .descriptions
+                .binding(description)
+                .is_some_and(|binding| has_moved(saver.init, tracee, binding))
+            {
                 return Err(Obstacle::Resource("a socket whose file has been moved or removed"));
             }
             let has_epoll = |table: &Self| table.epolls.iter().any(|epoll| epoll.description == description);
@@ -191,12 +196,11 @@ impl Epoll {
     }
 }
 
-/// Returns whether a socket's path no longer leads to it. Outside the private file system, any run may replace the
-/// file.
-fn has_moved(tracee: &Tracee, binding: &Binding) -> bool {
+/// Returns whether a socket's path no longer leads to it. Without a layer, any run may replace the file.
+fn has_moved(init: &Init, tracee: &Tracee, binding: &Binding) -> bool {
     let path = Path::new(OsStr::from_bytes(&binding.path));
-    let is_shared = path.is_absolute() && !path.starts_with(PRIVATE);
-    let metadata = reach(tracee, libc::AT_FDCWD, path).metadata();
+    let is_shared = init.layer().is_none() && path.is_absolute() && !path.starts_with(PRIVATE);
+    let metadata = resolve(tracee, path).and_then(|path| init.reach(path).metadata());
     !is_shared && !metadata.is_ok_and(|metadata| metadata.ino() as u32 == binding.inode)
 }
 

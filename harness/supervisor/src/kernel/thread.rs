@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::Obstacle;
+use super::{Obstacle, settings::Settings};
 use crate::guest::{
     Batch, Pid, Sysno, Tracee,
     abi::SignalStack,
@@ -43,6 +43,7 @@ pub(super) struct Thread {
     parent_death_signal: u32,
     name: [u8; NAME_BYTES],
     status: Vec<String>,
+    settings: Settings,
 }
 
 impl Thread {
@@ -72,11 +73,14 @@ impl Thread {
             parent_death_signal: results.read(parent_death_signal),
             name: results.read(name),
             status: compared_lines(&status),
+            settings: Settings::read(tracee)?,
         })
     }
 
     /// Gives the state to a new thread of a process that is otherwise complete.
     pub fn restore(&self, tracee: &Tracee) -> io::Result<()> {
+        self.settings.restore(tracee)?;
+
         let mut batch = Batch::default();
         let flags = self.signal_stack.flags & !libc::SS_ONSTACK;
         let signal_stack = batch.put(SignalStack { flags, ..self.signal_stack });

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     env,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::{
     Supervisor,
-    kernel::{Obstacle, PageStore},
+    kernel::PageStore,
     log::log_folder,
     supervisor::{Snapshot, SnapshotError, prelude::Start},
 };
@@ -195,13 +194,13 @@ impl Snapshots {
         self.with_application(name, |application| application.id = id);
     }
 
-    /// Records that a run has changed a file that later runs see. Their start-up may then differ from the recorded one.
-    pub(super) fn note_outside_change(&self, name: &str, path: &Path) {
+    /// Makes all further runs of an application start cold.
+    pub fn switch_off(&self, name: &str, reason: String) {
         self.discard(name);
-        // Python writes each of a library's caches once.
-        if !path.iter().any(|part| part == "__pycache__") {
-            self.note_setback(name, Obstacle::OutsideChange(path.to_owned()).to_string());
-        }
+        self.with_application(name, |application| {
+            application.setbacks = application.setbacks.max(SETBACKS_MAX);
+            application.reason = Some(reason);
+        });
     }
 
     /// Finds a recording that continues from `position` with `request`.

@@ -16,12 +16,12 @@ use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
     disk::{Disk, PowerLoss, SyncOutcome},
-    files::{FileUsage, FileWriters},
+    files::{FileUsage, FileWriters, WrittenFiles},
     hosts::{HostTable, Lookups},
     programs::Program,
-    sockets::{BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
+    sockets::{Allowed, BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
-    supervisor::{SnapshotError, TimedWait},
+    supervisor::{Isolation, SnapshotError, TimedWait},
 };
 
 /// What the supervisor knows about a run, besides its events.
@@ -30,7 +30,9 @@ use crate::{
 pub struct Summary {
     /// The real CPU time of the programs that this run has executed.
     pub cpu_time: Duration,
-    pub outside: Vec<String>,
+    pub isolation: Isolation,
+    /// Whether the run has taken over any work of another.
+    pub has_reused: bool,
     pub caveats: Vec<String>,
     pub late_wakeups: Vec<String>,
     pub assertions: AssertionWrites,
@@ -160,6 +162,20 @@ impl Session {
         self.call(Request::SetHosts(Box::new(table)));
     }
 
+    pub fn close_network(&mut self, allowed: Allowed) {
+        self.call(Request::CloseNetwork(Box::new(allowed)));
+    }
+
+    pub fn written_files(&mut self) -> WrittenFiles {
+        let Reply::WrittenFiles(files) = self.call(Request::WrittenFiles) else { return WrittenFiles::default() };
+        files
+    }
+
+    /// Returns what the run has touched so far. That is empty while the run is replayed.
+    pub fn isolation(&self) -> Isolation {
+        self.supervisor.as_ref().map(Supervisor::isolation).unwrap_or_default()
+    }
+
     pub fn lookups(&mut self, command: &str) -> Lookups {
         let Reply::Lookups(lookups) = self.call(Request::Lookups(command.to_owned())) else {
             return Lookups::default();
@@ -254,16 +270,25 @@ impl Session {
     /// Ends the run, and kills its programs. Later calls have no effect.
     pub fn finish(&mut self) -> Summary {
         let mut summary = Summary::default();
-        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers, file_usage } = self.call(Request::Notes)
+        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers, file_usage, isolation } =
+            self.call(Request::Notes)
         {
-            summary = Summary { caveats, late_wakeups, assertions, file_writers, file_usage, ..summary };
+            summary = Summary {
+                caveats,
+                late_wakeups,
+                assertions,
+                file_writers,
+                file_usage,
+                isolation: *isolation,
+                ..summary
+            };
         }
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {
-            summary.outside = supervisor.outside();
+            summary.isolation = supervisor.isolation();
             summary.cpu_time = supervisor.end() + self.image_cpu_time;
         }
-        Summary { must_repeat: self.must_repeat, ..summary }
+        Summary { must_repeat: self.must_repeat, has_reused: self.has_reused, ..summary }
     }
 
     fn port(&mut self, request: Request) -> io::Result<u16> {

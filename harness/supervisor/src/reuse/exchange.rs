@@ -6,11 +6,11 @@ use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
     assertions::AssertionWrites,
     disk::{Disk, PowerLoss, SyncOutcome},
-    files::{FileUsage, FileWriters},
+    files::{FileUsage, FileWriters, WrittenFiles},
     hosts::{HostTable, Lookups},
     programs::Program,
-    sockets::{Dial, LinkEnds, TcpTimeouts},
-    supervisor::TimedWait,
+    sockets::{Allowed, Dial, LinkEnds, TcpTimeouts},
+    supervisor::{Isolation, TimedWait},
 };
 
 /// A call and its result.
@@ -48,6 +48,8 @@ pub(super) enum Request {
     FinishSync(ProcessId, u64, SyncOutcome),
     TimedWaits(ProcessId),
     SetHosts(Box<HostTable>),
+    CloseNetwork(Box<Allowed>),
+    WrittenFiles,
     Lookups(String),
     Dial(ConnectionId),
     Link(ProcessId),
@@ -82,12 +84,14 @@ pub(super) enum Reply {
     Disk(Option<Box<Disk>>),
     PowerLoss(Box<PowerLoss>),
     Timeouts(TcpTimeouts),
+    WrittenFiles(WrittenFiles),
     Notes {
         caveats: Vec<String>,
         late_wakeups: Vec<String>,
         assertions: AssertionWrites,
         file_writers: FileWriters,
         file_usage: FileUsage,
+        isolation: Box<Isolation>,
     },
     Refused(Refusal),
     /// The supervisor cannot continue.
@@ -148,6 +152,8 @@ impl Request {
             Self::FinishSync(command, ticket, outcome) => done(|| supervisor.finish_sync(command, ticket, outcome)),
             Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
             Self::SetHosts(ref table) => done(|| supervisor.set_hosts(table)),
+            Self::CloseNetwork(ref allowed) => done(|| supervisor.close_network(allowed)),
+            Self::WrittenFiles => Ok(Reply::WrittenFiles(supervisor.written_files())),
             Self::Lookups(ref command) => Ok(Reply::Lookups(supervisor.lookups(command))),
             Self::Dial(id) => Ok(Reply::Dial(supervisor.dial(id))),
             Self::Link(command) => done(|| supervisor.link(command)),
@@ -169,6 +175,7 @@ impl Request {
                 assertions: supervisor.assertion_writes(),
                 file_writers: supervisor.file_writers(),
                 file_usage: supervisor.file_usage(),
+                isolation: Box::new(supervisor.isolation()),
             }),
         };
         result.unwrap_or_else(|error| Reply::Refused(Refusal::from(error)))
@@ -192,6 +199,7 @@ impl Exchange {
             (Request::ImportDisk(disk), _) | (_, Reply::Disk(Some(disk))) => disk.stored_bytes() as usize,
             (_, Reply::Step(step, _)) => step.events.iter().map(event_bytes).sum(),
             (_, Reply::TimedWaits(waits)) => size_of_val(&waits[..]),
+            (_, Reply::WrittenFiles(files)) => files.results.iter().map(|file| file.contents.len()).sum(),
             (_, Reply::Notes { assertions, .. }) => assertions.bytes(),
             _ => 0,
         };

@@ -2,7 +2,6 @@
 
 use std::{
     mem,
-    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -37,16 +36,18 @@ pub struct Session {
     pub(super) supervisor: Option<Supervisor>,
     /// `None` if the run neither takes over nor records anything more.
     sharing: Option<Sharing>,
-    /// Reports the run's first change of a file outside, even if the run shares nothing. It is then `None`.
+    /// Reports the run's first change of a file of the machine, even if the run shares nothing. It is then `None`.
     report_outside_change: Option<ReportChange>,
     /// Why the session cannot continue.
     pub(super) failure: Option<Error>,
     pub(super) must_repeat: bool,
+    /// Whether the run has taken over any work of another.
+    pub(super) has_reused: bool,
     /// The real CPU time of building images.
     pub(super) image_cpu_time: Duration,
 }
 
-type ReportChange = Box<dyn FnOnce(&Path)>;
+type ReportChange = Box<dyn FnOnce(Obstacle)>;
 
 struct Sharing {
     cache: Arc<Snapshots>,
@@ -96,7 +97,8 @@ impl Session {
         let report_outside_change: ReportChange = {
             let cache = Arc::clone(cache);
             let application = application.to_owned();
-            Box::new(move |path| cache.note_outside_change(&application, path))
+            // The start-up of a later run may then differ from the recorded one.
+            Box::new(move |obstacle| cache.switch_off(&application, obstacle.to_string()))
         };
         Self {
             setup,
@@ -105,6 +107,7 @@ impl Session {
             report_outside_change: Some(report_outside_change),
             failure: None,
             must_repeat: false,
+            has_reused: false,
             image_cpu_time: Duration::ZERO,
         }
     }
@@ -112,6 +115,7 @@ impl Session {
     pub(super) fn call(&mut self, request: Request) -> Reply {
         if self.supervisor.is_none() && self.failure.is_none() {
             if let Some(reply) = self.sharing.as_mut().and_then(|sharing| sharing.replay(&request)) {
+                self.has_reused = true;
                 return reply;
             }
             self.failure = self.catch_up().err();
@@ -231,10 +235,11 @@ impl Session {
         };
         let supervisor = self.supervisor.as_mut().expect("the session has caught up");
         let reply = from_image.unwrap_or_else(|| request.apply(supervisor));
-        if let Some(path) = supervisor.outside_change()
+        if supervisor.outside_change().is_some()
+            && let Err(obstacle) = supervisor.check_self_contained()
             && let Some(report) = self.report_outside_change.take()
         {
-            report(path);
+            report(obstacle);
         }
         let Some(sharing) = &mut self.sharing else { return reply };
         // An interruption or a limit of real time may have cut the call short.
@@ -273,6 +278,7 @@ impl Session {
             }
         };
         cache.count(|counts| &mut counts.image_starts);
+        self.has_reused = true;
         Some(match supervisor.run_start(&start, Some(&image), &mut |_, _| {}) {
             Ok(command) => Reply::Process(command),
             Err(error) => {

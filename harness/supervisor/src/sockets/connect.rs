@@ -16,7 +16,7 @@ use rustix::{
 };
 
 use super::{
-    Direction, Phase, Sockets, TcpSocket,
+    Direction, Phase, Sockets, Target, TcpSocket,
     address::{read_address, unix_address, write_address},
     bridge::Handshake,
     descriptors::replace_descriptor,
@@ -65,6 +65,9 @@ impl Sockets {
                 }
                 if self.is_inside(server) {
                     self.start_handshake(context, id, server)?;
+                } else if !self.firewall.allows_address(server) {
+                    self.firewall.note_refusal(context, Target::Tcp(server));
+                    self.set_error(id, libc::ECONNREFUSED);
                 } else {
                     match self.connect_outside(context, file, id, server)? {
                         Connection::Started(outcome) => return Ok(outcome),

@@ -11,6 +11,7 @@
 //! - [`errors`] reports a socket's pending error to its program.
 //! - [`options`] and [`address`] emulate options and addresses.
 //! - [`outside`] tracks real sockets, and [`descriptors`] replaces a program's descriptor.
+//! - [`firewall`] decides what may leave the run. [`lookup`] and [`contact`] describe that.
 //! - [`saving`] copies all of this for a snapshot.
 //!
 //! Not modelled: `TIME_WAIT` and a full listen backlog.
@@ -18,9 +19,12 @@
 mod address;
 mod bridge;
 mod connect;
+mod contact;
 mod descriptors;
 mod errors;
+mod firewall;
 mod links;
+mod lookup;
 mod options;
 mod outside;
 mod ports;
@@ -41,6 +45,7 @@ use std::{
 use self::{
     address::{read_address, wildcard, write_address},
     bridge::Bridge,
+    firewall::Firewall,
     options::Options,
     outside::Outside,
     ports::Ports,
@@ -48,16 +53,18 @@ use self::{
 };
 pub use self::{
     bridge::Dial,
+    contact::{Contact, Target},
+    firewall::Allowed,
     links::LinkEnds,
     options::{KeepAlive, TcpTimeouts},
 };
-pub(crate) use self::{bridge::Handshake, relay::BRIDGE_BUFFER_BYTES, saving::SavedSockets};
+pub(crate) use self::{bridge::Handshake, outside::socket_path, relay::BRIDGE_BUFFER_BYTES, saving::SavedSockets};
 use crate::{
     ConnectionId, ProcessId,
     clock::{Clock, Deadline, Nanos},
     guest::{
         Caller, FileId,
-        call::{SocketCall, Transfer, WaitKind},
+        call::{SocketCall, WaitKind},
         failure, invalid, sys,
     },
     hosts::Hosts,
@@ -83,6 +90,7 @@ pub(crate) struct Sockets {
     /// `SO_RCVTIMEO` and `SO_SNDTIMEO` of sockets of any kind.
     timeouts: BTreeMap<(FileId, Direction), Nanos>,
     outside: Outside,
+    firewall: Firewall,
 }
 
 /// The changes of sockets that may end a wait.
@@ -205,6 +213,7 @@ impl Sockets {
             wakeups: Wakeups::default(),
             timeouts: BTreeMap::new(),
             outside: Outside::default(),
+            firewall: Firewall::default(),
         })
     }
 
@@ -272,11 +281,6 @@ impl Sockets {
         &self.outside
     }
 
-    /// Detects a datagram that has left the supervisor.
-    pub fn after_send(&mut self, context: &mut Context, transfer: Transfer, file: FileId) -> io::Result<()> {
-        self.outside.after_send(context, transfer, file, &self.hosts)
-    }
-
     pub fn outside_mut(&mut self) -> &mut Outside {
         &mut self.outside
     }
@@ -284,6 +288,9 @@ impl Sockets {
     fn create(&mut self, context: &Context) -> io::Result<Outcome> {
         let caller = context.caller;
         let [family, kind, protocol, ..] = caller.args.map(|arg| arg as i32);
+        if !self.firewall.allows_kind(family, kind) {
+            return Outcome::answer(caller, failure(libc::EPERM));
+        }
         if !matches!(family, libc::AF_INET | libc::AF_INET6) {
             return Ok(Outcome::Done);
         }

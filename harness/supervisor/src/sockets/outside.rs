@@ -8,41 +8,48 @@ use std::{
     ffi::OsStr,
     fs, io,
     net::SocketAddr,
-    os::unix::ffi::OsStrExt,
+    os::unix::{ffi::OsStrExt, fs::FileTypeExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
+use rustix::net::{SocketAddrUnix, connect};
+
 use super::{
-    Direction, Sockets,
+    Contact, Direction, Sockets, Target,
     address::{is_local, read_address},
     descriptors::replace_descriptor,
+    lookup::DNS_PORT,
 };
 use crate::{
     ConnectionId,
     clock::{Clock, Nanos, SECOND},
-    files::reach,
+    files::{reach, resolve},
     guest::{
         Caller, FileId, GuestPtr, Sysno,
-        abi::{MessageHeader, PollEntry, Time},
-        call::{Buffers, Transfer, WaitKind},
+        abi::{PollEntry, Time},
+        call::WaitKind,
         failure, file_id,
         launch::Init,
         memory::{field, guest_structs},
         sys,
     },
-    hosts::Hosts,
     programs::Context,
     readiness::{Interest, epoll_registrations},
     report::NOTES_MAX,
     wait::{Outcome, Wait},
 };
 
+/// The C library tries these daemons of its own accord, and works without them. They would resolve names outside.
+const NAME_DAEMONS: [&str; 3] = ["/run/nscd", "/run/systemd/resolve", "/run/avahi-daemon"];
+/// The C library asks the sockets in this folder for unknown users. A refusal there is not reported.
+const USER_DAEMONS: &str = "/run/systemd/userdb";
+
 /// The real sockets of the programs, and their contacts with servers outside.
 #[derive(Clone, Default)]
 pub(crate) struct Outside {
-    notes: BTreeSet<String>,
+    contacts: BTreeSet<Contact>,
     sockets: BTreeSet<FileId>,
     /// Internet datagram sockets, with the address that each is connected to.
     datagrams: BTreeMap<FileId, Option<SocketAddr>>,
@@ -57,17 +64,27 @@ pub(crate) struct Outside {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Endpoint {
+pub(super) enum Endpoint {
     File(Option<FileId>),
     Abstract(Vec<u8>),
     UdpPort(u16),
 }
 
 /// A `sockaddr_un`.
-struct UnixAddress {
-    endpoint: Endpoint,
+pub(super) struct UnixAddress {
+    pub endpoint: Endpoint,
     /// The path, or `@` and the abstract name.
-    name: String,
+    pub name: String,
+    /// Like `name`, but a path is absolute and has no symbolic link.
+    pub resolved: PathBuf,
+}
+
+impl UnixAddress {
+    /// Returns whether it is a socket of the machine that an overlay shows. The kernel does not connect through that.
+    pub fn is_behind_overlay(&self) -> bool {
+        let Endpoint::File(Some(shown)) = self.endpoint else { return false };
+        self.resolved.metadata().is_ok_and(|real| real.file_type().is_socket() && file_id(&real) != shown)
+    }
 }
 
 /// The result of [`Sockets::connect_outside`].
@@ -93,9 +110,28 @@ guest_structs! {
 }
 
 impl Outside {
-    /// Describes each contact with a server outside.
-    pub fn notes(&self) -> Vec<String> {
-        self.notes.iter().cloned().collect()
+    pub fn contacts(&self) -> &BTreeSet<Contact> {
+        &self.contacts
+    }
+
+    pub(super) fn is_bound(&self, endpoint: &Endpoint) -> bool {
+        self.bound.contains(endpoint)
+    }
+
+    /// Returns whether a program has bound the UDP port of `peer`.
+    pub(super) fn is_bound_port(&self, peer: SocketAddr) -> bool {
+        self.is_bound(&Endpoint::UdpPort(peer.port())) && is_local(peer.ip())
+    }
+
+    pub(super) fn was_bound_name(&self, name: &str) -> bool {
+        match name.strip_prefix('@') {
+            Some(name) => self.is_bound(&Endpoint::Abstract(name.into())),
+            None => self.bound_paths.iter().any(|path| path.ends_with(name)),
+        }
+    }
+
+    pub(super) fn connected_peer(&self, datagram_socket: FileId) -> Option<SocketAddr> {
+        self.datagrams.get(&datagram_socket).copied().flatten()
     }
 
     /// Returns the state for a copy of programs that have no contacts, once the copy has bound its sockets.
@@ -167,44 +203,7 @@ impl Outside {
         } else if let Some(peer) = read_unix_address(caller, address, length)?
             && !self.bound.contains(&peer.endpoint)
         {
-            self.add_contact(context, file, &format!("connected to {}", peer.name));
-        }
-        Ok(())
-    }
-
-    /// Detects a datagram that has left the supervisor.
-    pub(super) fn after_send(
-        &mut self,
-        context: &mut Context,
-        transfer: Transfer,
-        file: FileId,
-        hosts: &Hosts,
-    ) -> io::Result<()> {
-        let caller = context.caller;
-        let (address, length) = match transfer.buffers {
-            Buffers::Addressed => (caller.pointer(4), caller.args[5]),
-            Buffers::Message | Buffers::Messages => {
-                let header: MessageHeader = caller.read(caller.pointer(1))?;
-                (header.name, header.name_length.into())
-            }
-            _ => (GuestPtr::NULL, 0),
-        };
-        let (is_inside, name) = if let Some(connected) = self.datagrams.get(&file) {
-            let peer = if address.is_null() { *connected } else { read_address(caller, address, length)? };
-            let Some(peer) = peer else { return Ok(()) };
-            let is_bound = self.bound.contains(&Endpoint::UdpPort(peer.port())) && is_local(peer.ip());
-            (is_bound || hosts.is_simulated(peer.ip()), peer.to_string())
-        } else if !address.is_null()
-            && let Some(peer) = read_unix_address(caller, address, length)?
-        {
-            (self.bound.contains(&peer.endpoint), peer.name)
-        } else {
-            return Ok(());
-        };
-        if is_inside {
-            context.command.note_shared_descriptor();
-        } else {
-            self.add_contact(context, file, &format!("sent a datagram to {name}"));
+            self.add_contact(context, file, Target::Unix(peer.name));
         }
         Ok(())
     }
@@ -226,8 +225,8 @@ impl Outside {
             read_local_address(context, caller.args[0])?.map(|local| Endpoint::UdpPort(local.port()))
         } else {
             let local = read_unix_address(caller, address, length)?;
-            if let Some(UnixAddress { endpoint: Endpoint::File(_), name }) = &local {
-                self.bound_paths.insert(fs::read_link(format!("/proc/{}/cwd", caller.tid))?.join(name));
+            if let Some(UnixAddress { endpoint: Endpoint::File(_), resolved, .. }) = &local {
+                self.bound_paths.insert(resolved.clone());
             }
             local.map(|local| local.endpoint)
         };
@@ -238,11 +237,11 @@ impl Outside {
         Ok(result)
     }
 
-    fn add_contact(&mut self, context: &Context, file: FileId, action: &str) {
+    pub(super) fn add_contact(&mut self, context: &Context, file: FileId, target: Target) {
         self.sockets.insert(file);
         self.note_advance();
-        if self.notes.len() < NOTES_MAX {
-            self.notes.insert(format!("{} {action}", context.command.name()));
+        if self.contacts.len() < NOTES_MAX {
+            self.contacts.insert(Contact::new(context, target));
         }
     }
 }
@@ -276,7 +275,7 @@ impl Sockets {
         replace_descriptor(context, fd, real)?;
         let real = file_id(&fs::metadata(caller.fd_path(fd))?);
         self.copy_timeouts(file, real);
-        self.outside.add_contact(context, real, &format!("connected to {peer}"));
+        self.outside.add_contact(context, real, Target::Tcp(peer));
         let outcome = if !caller.is_blocking(fd) {
             Outcome::answer(caller, failure(libc::EINPROGRESS))?
         } else if result == 0 {
@@ -290,30 +289,64 @@ impl Sockets {
     /// Handles `connect` on a socket that is not emulated.
     pub(super) fn connect_real(&mut self, context: &mut Context, file: FileId) -> io::Result<Outcome> {
         let caller = context.caller;
-        if self.hosts.has_failing_name(context.command.name()) && is_name_server(caller)? {
-            self.hosts.fail_lookup(context.command.name());
-            return Outcome::answer(caller, failure(libc::ECONNREFUSED));
+        let [_, _, length, ..] = caller.args;
+        if let Some(peer) = read_address(caller, caller.pointer(1), length)?.filter(|peer| peer.port() == DNS_PORT) {
+            if self.hosts.has_failing_name(context.command.name()) {
+                self.hosts.fail_lookup(context.command.name());
+                return Outcome::answer(caller, failure(libc::ECONNREFUSED));
+            }
+            // Only the query has the name. Without a route to the name server, the program would not get that far.
+            if !self.firewall.allows_address(peer) && !self.outside.is_bound_port(peer) {
+                self.outside.datagrams.insert(file, Some(peer));
+                return Outcome::answer(caller, 0);
+            }
         }
-        if let Some(peer) = read_unix_address(caller, caller.pointer(1), caller.args[2])? {
-            // Without its cache daemon, the C library resolves names itself.
-            if peer.name.ends_with("/run/nscd/socket") {
-                return Outcome::answer(caller, failure(libc::ENOENT));
-            }
-            if self.outside.bound.contains(&peer.endpoint) {
-                context.command.note_shared_descriptor();
-            }
+
+        if let Some(peer) = read_unix_address(caller, caller.pointer(1), length)?
+            && let Some(result) = self.connect_unix(context, file, peer)?
+        {
+            return Outcome::answer(caller, result);
         }
         let deadline = self.deadline(file, Direction::Send, context.clock);
         Ok(Outcome::Waits(Wait::new(caller, WaitKind::Connect, deadline)))
     }
+
+    /// Returns the result, unless the kernel is to make the call.
+    fn connect_unix(&mut self, context: &mut Context, file: FileId, peer: UnixAddress) -> io::Result<Option<i64>> {
+        if self.outside.is_bound(&peer.endpoint) {
+            context.command.note_shared_descriptor();
+            return Ok(None);
+        }
+        if NAME_DAEMONS.iter().any(|folder| peer.resolved.starts_with(folder)) {
+            return Ok(Some(failure(libc::ENOENT)));
+        }
+        if peer.endpoint == Endpoint::File(None) {
+            return Ok(None);
+        }
+
+        if !self.firewall.allows_socket(&peer) {
+            if !peer.resolved.starts_with(USER_DAEMONS) {
+                self.firewall.note_refusal(context, Target::Unix(peer.name));
+            }
+            return Ok(Some(failure(libc::ECONNREFUSED)));
+        }
+        if !peer.is_behind_overlay() {
+            return Ok(None);
+        }
+
+        let socket = context.caller.duplicate(context.caller.args[0])?;
+        if let Err(errno) = SocketAddrUnix::new(&peer.resolved).and_then(|address| connect(socket, &address)) {
+            return Ok(Some(failure(errno.raw_os_error())));
+        }
+        self.outside.add_contact(context, file, Target::Unix(peer.name));
+        Ok(Some(0))
+    }
 }
 
-/// Returns whether the address argument of `connect` is that of DNS or of systemd-resolved.
-fn is_name_server(caller: &Caller) -> io::Result<bool> {
-    const DNS_PORT: u16 = 53;
-    let is_dns = read_address(caller, caller.pointer(1), caller.args[2])?.is_some_and(|it| it.port() == DNS_PORT);
-    let unix = read_unix_address(caller, caller.pointer(1), caller.args[2])?;
-    Ok(is_dns || unix.is_some_and(|peer| peer.name.starts_with("/run/systemd/resolve/")))
+/// Returns the resolved path in the address argument of `bind`, if it has one.
+pub(crate) fn socket_path(caller: &Caller) -> Option<PathBuf> {
+    let address = read_unix_address(caller, caller.pointer(1), caller.args[2]).ok()??;
+    matches!(address.endpoint, Endpoint::File(_)).then_some(address.resolved)
 }
 
 /// Waits for up to a second of real time. Returns whether the socket is ready.
@@ -336,16 +369,24 @@ fn read_local_address(context: &mut Context, fd: u64) -> io::Result<Option<Socke
 }
 
 /// Reads a `sockaddr`, if it is a Unix address.
-fn read_unix_address(caller: &Caller, address: GuestPtr<u8>, length: u64) -> io::Result<Option<UnixAddress>> {
+pub(super) fn read_unix_address(
+    caller: &Caller,
+    address: GuestPtr<u8>,
+    length: u64,
+) -> io::Result<Option<UnixAddress>> {
     let bytes = caller.read_bytes(address, (length as u32 as usize).min(size_of::<libc::sockaddr_un>()))?;
-    Ok(bytes.strip_prefix(&(libc::AF_UNIX as u16).to_ne_bytes()).map(|name| match name {
-        [0, name @ ..] => {
-            UnixAddress { endpoint: Endpoint::Abstract(name.into()), name: format!("@{}", name.escape_ascii()) }
-        }
-        _ => {
-            let path = Path::new(OsStr::from_bytes(name.split(|byte| *byte == 0).next().unwrap_or(name)));
-            let file = reach(caller, libc::AT_FDCWD, path).metadata().ok().as_ref().map(file_id);
-            UnixAddress { endpoint: Endpoint::File(file), name: path.display().to_string() }
-        }
-    }))
+    let Some(name) = bytes.strip_prefix(&(libc::AF_UNIX as u16).to_ne_bytes()) else { return Ok(None) };
+    if let [0, name @ ..] | name @ [] = name {
+        let text = format!("@{}", name.escape_ascii());
+        return Ok(Some(UnixAddress {
+            endpoint: Endpoint::Abstract(name.into()),
+            resolved: text.clone().into(),
+            name: text,
+        }));
+    }
+
+    let path = Path::new(OsStr::from_bytes(name.split(|byte| *byte == 0).next().unwrap_or(name)));
+    let resolved = resolve(caller, path)?;
+    let file = reach(caller, libc::AT_FDCWD, &resolved).metadata().ok().as_ref().map(file_id);
+    Ok(Some(UnixAddress { endpoint: Endpoint::File(file), name: path.display().to_string(), resolved }))
 }

@@ -45,6 +45,11 @@ pub(super) struct Client {
 }
 
 impl Ports {
+    /// Returns whether a program has ever bound `port`.
+    pub fn was_bound(&self, port: u16) -> bool {
+        self.bound.contains_key(&port)
+    }
+
     /// Returns the sockets that were bound. Some may have been closed.
     pub fn bound_sockets(&self) -> impl Iterator<Item = ConnectionId> {
         self.bound.values().flatten().copied()

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, io};
 
 use super::{
-    Direction, Options, Phase, Sockets, TcpSocket, bridge::Bridge, outside::Outside, ports::Ports, relay::End,
+    Direction, Options, Phase, Sockets, TcpSocket, bridge::Bridge, firewall::Firewall, outside::Outside, ports::Ports,
+    relay::End,
 };
 use crate::{
     ConnectionId, ProcessId,
@@ -24,6 +25,7 @@ pub(crate) struct SavedSockets {
     has_had_error: bool,
     timeouts: BTreeMap<(FileId, Direction), Nanos>,
     outside: Outside,
+    firewall: Firewall,
 }
 
 impl Sockets {
@@ -58,6 +60,7 @@ impl Sockets {
             has_had_error: self.has_had_error,
             timeouts: self.timeouts.clone(),
             outside: self.outside.clone(),
+            firewall: self.firewall.clone(),
         })
     }
 
@@ -75,6 +78,7 @@ impl Sockets {
             timeouts.filter_map(|((file, direction), time)| Some(((restored.file(*file)?, *direction), *time)));
         self.timeouts = timeouts.collect();
         self.outside = saved.outside.restore(init);
+        self.firewall = saved.firewall.clone();
         for (id, end) in &saved.ends {
             self.relay.insert(*id, end.with_stream(restored.descriptor(&end.stream)?))?;
         }

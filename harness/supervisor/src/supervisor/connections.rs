@@ -41,7 +41,13 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn set_hosts(&mut self, table: &HostTable) {
         self.sockets.hosts.set(table);
-        self.files.note_new_hosts(&self.clock);
+        self.files.note_new_hosts(self.clock.wall());
+    }
+
+    /// From now on, refuses every connection, datagram and name lookup that leaves the run, except those `allowed`.
+    #[doc(hidden)]
+    pub fn close_network(&mut self, allowed: &crate::sockets::Allowed) {
+        self.sockets.close_network(allowed);
     }
 
     /// Returns how many host names the commands with this name have looked up.

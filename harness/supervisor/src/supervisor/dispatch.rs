@@ -14,6 +14,7 @@ use crate::{
     },
     hosts::answer_uname,
     log::LoggedCall,
+    sockets::socket_path,
     wait::Outcome,
 };
 
@@ -40,12 +41,23 @@ impl Supervisor {
         let mut context = self.programs.context(caller, &self.clock, &mut self.report);
         match call {
             Call::Plain => return Ok(Flow::Quiet),
+            Call::Unsavable(name) => {
+                if caller.execute()? >= 0 {
+                    context.command.unsaved_call = Some(name);
+                }
+                return Ok(Flow::Quiet);
+            }
             Call::SystemName => return answer_uname(&context).map(|()| Flow::Quiet),
             Call::File(call) => {
                 let outcome = self.files.handle(&mut context, call, &mut self.sockets.hosts)?;
                 return self.finish(outcome).map(|()| Flow::Quiet);
             }
             Call::Socket(call) => {
+                if matches!(call, SocketCall::Bind)
+                    && let Some(path) = socket_path(caller)
+                {
+                    self.files.prepare_entry(&path);
+                }
                 let outcome = self.sockets.handle(&mut context, call)?;
                 self.finish(outcome)?;
             }

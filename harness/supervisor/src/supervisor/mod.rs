@@ -6,6 +6,7 @@
 //! - [`lifecycle`] informs the parts of new programs and of deaths.
 //! - [`connections`] is the interface for ports and connections.
 //! - [`durability`] handles syncs, and is the interface for disks.
+//! - [`isolation`] has what a run takes from the machine, and what it leaves there.
 //! - [`prelude`] runs the beginning of a restarted program alone.
 //! - [`saving`] takes snapshots, and continues from them.
 //! - [`stacks`] makes a process print its stacks.
@@ -14,6 +15,7 @@ mod blocking;
 mod connections;
 mod dispatch;
 mod durability;
+mod isolation;
 mod lifecycle;
 pub(crate) mod prelude;
 mod saving;
@@ -22,8 +24,7 @@ mod step;
 mod transfer;
 
 use std::{
-    collections::BTreeMap,
-    env,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     io,
     path::{Path, PathBuf},
@@ -36,7 +37,11 @@ use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::saving::{Snapshot, SnapshotError};
+pub(crate) use self::transfer::buffers;
+pub use self::{
+    isolation::Isolation,
+    saving::{Snapshot, SnapshotError},
+};
 use crate::{
     Config, Error, ProcessId, Signal,
     clock::{Clock, Timers},
@@ -47,18 +52,14 @@ use crate::{
         launch::{Init, Launched},
         tracee::Tracer,
     },
-    kernel::{SystemVUse, Tree},
-    log::{self, Log},
+    kernel::{KernelState, SystemVUse},
+    log::Log,
     programs::{Program, Programs},
     report::Report,
-    reuse,
     scheduler::Scheduler,
     sockets::Sockets,
     support::check_support,
 };
-
-/// Programs do not inherit the supervisor's own variables, which would move their stacks.
-const OWN_VARIABLES: [&str; 2] = [log::VARIABLE, reuse::VARIABLE];
 
 /// The settings of a supervisor that creates its own data folder.
 #[derive(Clone, Debug)]
@@ -71,6 +72,8 @@ pub struct Setup {
     pub epoch: Duration,
     /// Once this is set, [`Supervisor::step`] returns [`Error::Stopped`] promptly.
     pub stop: Arc<AtomicBool>,
+    /// Whether changes outside the data folder go to a private layer, if the system allows one.
+    pub has_layer: bool,
 }
 
 /// Runs programs in virtual time. Dropping it kills them.
@@ -127,7 +130,7 @@ impl Supervisor {
     pub fn new(config: Config) -> Result<Self, Error> {
         let Config { seed, epoch, data, stop } = config;
         let data = data.canonicalize().map_err(|error| Error::Unavailable(format!("{}: {error}", data.display())));
-        Self::open(&Setup { start_seed: seed, run_seed: seed, epoch, stop }, Some(data?))
+        Self::open(&Setup { start_seed: seed, run_seed: seed, epoch, stop, has_layer: false }, Some(data?), None)
     }
 
     /// Like [`Self::new`], with a data folder that is in memory if the system allows namespaces.
@@ -136,19 +139,24 @@ impl Supervisor {
     /// As [`Self::new`].
     #[doc(hidden)]
     pub fn with_own_data(setup: &Setup) -> Result<Self, Error> {
-        Self::open(setup, None)
+        Self::open(setup, None, None)
     }
 
-    fn open(setup: &Setup, data: Option<PathBuf>) -> Result<Self, Error> {
+    /// The layer begins with the changes of `saved`.
+    fn open(setup: &Setup, data: Option<PathBuf>, saved: Option<&KernelState>) -> Result<Self, Error> {
         check_support().map_err(|error| Error::Unavailable(error.to_string()))?;
         let log = Log::from_environment(setup.run_seed).map_err(|error| Error::Unavailable(error.to_string()))?;
-        Self::start(setup, data, log).map_err(|error| Error::Unavailable(error.to_string()))
+        Self::start(setup, data, saved, log).map_err(|error| Error::Unavailable(error.to_string()))
     }
 
-    fn start(setup: &Setup, given_data: Option<PathBuf>, log: Log) -> io::Result<Self> {
+    fn start(setup: &Setup, given_data: Option<PathBuf>, saved: Option<&KernelState>, log: Log) -> io::Result<Self> {
         let tracer = Tracer::new(Arc::clone(&setup.stop))?;
         let pinned = Pinned::of_thread();
-        let init = Init::start(&tracer, given_data.as_deref())?;
+        let mut init = Init::start(&tracer, given_data.as_deref())?;
+        if setup.has_layer {
+            init.add_layer(|layer| saved.map_or(Ok(()), |saved| saved.fill(layer)));
+        }
+
         let mut report = Report::default();
         if !init.has_namespaces {
             report
@@ -189,15 +197,6 @@ impl Supervisor {
         self.files.add_file(&self.init, name, contents, &self.clock)
     }
 
-    /// Copies the data folder into an existing folder.
-    ///
-    /// # Errors
-    /// If a file cannot be read or written.
-    #[doc(hidden)]
-    pub fn copy_data_to(&self, folder: &Path) -> Result<(), SnapshotError> {
-        Ok(Tree::copy(&self.init.reach(self.data.path()), folder)?)
-    }
-
     /// Makes `seed` decide the further random bytes and the order of threads. Each call needs another seed.
     #[doc(hidden)]
     pub fn reseed(&mut self, seed: u64) {
@@ -234,8 +233,8 @@ impl Supervisor {
 
     /// `ordinal` is the number of earlier starts. With `seed`, that decides the command's random bytes.
     fn launch(&mut self, program: &Program, ordinal: usize, seed: Option<u64>) -> io::Result<ProcessId> {
-        let inherited = env::vars_os().filter(|(name, _)| !OWN_VARIABLES.iter().any(|own| name == own));
-        let inherited = inherited.filter(|_| !self.programs.is_dedicated);
+        self.files.prepare_command(&program.folder);
+        let inherited = self.inherited_variables(&program.name).into_iter();
         let Launched { tracee, output } = self.init.spawn(&program.words, inherited, &program.env, &program.folder)?;
         let command = self.programs.add_command(program, ordinal, tracee.pid, output);
         seed.into_iter().for_each(|seed| self.programs.command_mut(command).reseed(seed));
@@ -264,6 +263,7 @@ impl Supervisor {
     pub fn signal(&mut self, command: ProcessId, signal: Signal) {
         if self.scheduler.threads().any(|thread| thread.command() == command) {
             self.log.note(self.programs.command(command).name().escape_debug(), format_args!("gets {signal:?}"));
+            self.files.note_stop(self.programs.command(command).name());
         }
         match signal {
             Signal::Pause | Signal::Resume => self.scheduler.set_paused(command, signal == Signal::Pause),
@@ -297,7 +297,8 @@ impl Supervisor {
 
     /// Lists the programs' contacts with servers outside the supervisor. A run with any is not replayable.
     pub fn outside(&self) -> Vec<String> {
-        self.sockets.outside().notes()
+        let sentences: BTreeSet<_> = self.sockets.outside().contacts().iter().map(ToString::to_string).collect();
+        sentences.into_iter().collect()
     }
 
     /// Returns the real CPU time that the programs have used.
@@ -313,9 +314,9 @@ impl Supervisor {
         self.cpu_time()
     }
 
-    /// Returns the first file outside the data folder that a program has changed.
+    /// Returns a file of the machine that a program has changed.
     pub(crate) fn outside_change(&self) -> Option<&Path> {
-        self.files.outside_change()
+        self.files.shared_change()
     }
 
     pub(crate) fn has_outside_contacts(&self) -> bool {

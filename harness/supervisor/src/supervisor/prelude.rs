@@ -4,7 +4,7 @@
 //! its own clock, draws and process ids. So it depends only on its [`Start`], and
 //! an [image](crate::image) can stand for it. With or without an image, the run is the same.
 
-use std::{collections::BTreeSet, io, mem, ops::Range, path::PathBuf, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{io, mem, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
@@ -14,6 +14,7 @@ use super::{Flow, Snapshot, Supervisor};
 use crate::{
     ProcessId,
     clock::Nanos,
+    files::ChangedPaths,
     guest::{
         Caller, Pid,
         call::{Call, FileCall, Reach, SocketCall, WaitKind},
@@ -39,8 +40,8 @@ pub(crate) struct Start {
     ordinal: usize,
     /// Free ids for its threads, if there are any.
     pub ids: Option<Range<Pid>>,
-    /// The paths to which programs have bound sockets. They come and go, also outside the data folder.
-    socket_paths: BTreeSet<PathBuf>,
+    /// An image is built from the files at the start of the run, so a prelude ends before it sees one of these.
+    changed: ChangedPaths,
 }
 
 /// A moment of a prelude at which a snapshot can be taken.
@@ -57,8 +58,10 @@ impl Supervisor {
         let preferred = hash_of_start(&program.name, ordinal, 0) as usize % ranges.len();
         let is_free = |ids: &&Range<Pid>| !self.scheduler.threads().any(|thread| ids.contains(&thread.inner_id()));
         let ids = ranges[preferred..].iter().chain(&ranges[..preferred]).find(is_free).cloned();
-        let socket_paths = self.sockets.outside().bound_paths().clone();
-        Start { program: program.clone(), time: self.clock.prelude_start(time), ordinal, ids, socket_paths }
+
+        let mut changed = self.files.changed_paths().clone();
+        changed.entries.extend(self.sockets.outside().bound_paths().iter().cloned());
+        Start { program: program.clone(), time: self.clock.prelude_start(time), ordinal, ids, changed }
     }
 
     /// Starts a command, and runs its prelude. That continues from `image`, if there is one.
@@ -77,7 +80,10 @@ impl Supervisor {
         // Where ids cannot be chosen, there are no images either.
         let shared_id = start.ids.as_ref().and_then(|ids| self.init.replace_next_id(ids.start).ok());
         let started = match image {
-            Some(image) => self.adopt(image),
+            Some(image) => {
+                self.files.prepare_command(&start.program.folder);
+                self.adopt(image)
+            }
             None => self.launch(&start.program, start.ordinal, Some(seed)),
         };
         if let Ok(command) = started {
@@ -150,7 +156,7 @@ impl Supervisor {
         let reach = match call {
             Call::Plain => reach_of_plain_call(caller).unwrap_or(Reach::Others),
             Call::File(FileCall::Open(at, flags)) if flags & WRITING == 0 => Reach::Path(at),
-            Call::File(FileCall::Stat(at, _)) => Reach::Path(at),
+            Call::File(FileCall::Stat(at, _) | FileCall::Access(at)) => Reach::Path(at),
             Call::Transfer(transfer) => {
                 let command = self.programs.command(self.scheduler.current().command());
                 return !transfer.writes || !caller.fd_id(transfer.fd).is_some_and(|file| command.is_output(file));
@@ -170,7 +176,7 @@ impl Supervisor {
         };
         match reach {
             Reach::Itself => true,
-            Reach::Path(at) => self.files.is_constant(caller, at, &start.socket_paths),
+            Reach::Path(at) => self.files.is_constant(caller, at, &start.changed),
             Reach::Others => false,
         }
     }

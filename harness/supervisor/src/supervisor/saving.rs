@@ -48,15 +48,13 @@ impl Supervisor {
         if !self.init.has_fixed_addresses {
             return Err(Obstacle::NoFixedAddresses);
         }
-        if let Some(path) = self.files.outside_change() {
+        if let Some(path) = self.files.shared_change() {
             return Err(Obstacle::OutsideChange(path.to_owned()));
         }
-        self.sockets
-            .outside()
-            .notes()
-            .into_iter()
-            .next()
-            .map_or(Ok(()), |contact| Err(Obstacle::OutsideContact(contact)))
+        match self.sockets.outside().contacts().first() {
+            Some(contact) => Err(Obstacle::OutsideContact(contact.to_string())),
+            None => Ok(()),
+        }
     }
 
     /// Saves the supervisor and its programs. They continue as if nothing had happened.
@@ -102,7 +100,7 @@ impl Supervisor {
     /// If the system refuses a step, or a file that the programs have mapped or open has changed.
     #[doc(hidden)]
     pub fn from_snapshot(setup: &Setup, snapshot: &Snapshot) -> Result<Self, SnapshotError> {
-        let mut copy = Self::with_own_data(setup).map_err(io::Error::other)?;
+        let mut copy = Self::open(setup, None, Some(&snapshot.kernel)).map_err(io::Error::other)?;
         copy.check_self_contained()?;
         let restored = snapshot.kernel.restore(&copy.init, copy.sockets.name_prefix())?;
         copy.programs = Programs::restore(&snapshot.programs, &restored)?;

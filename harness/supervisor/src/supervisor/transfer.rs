@@ -48,12 +48,26 @@ impl Supervisor {
         };
         if !can_block(&metadata) && !source_can_block() {
             if transfer.writes && kind.is_file() {
+                if !self.files.is_private(file) {
+                    let lengths = buffers(caller, transfer.buffers)?.into_iter().map(|buffer| buffer.length);
+                    self.files.check_room(caller, transfer.fd, lengths.fold(1, u64::saturating_add))?;
+                }
                 self.files.note_write(file, &self.clock);
                 self.record_assertions(caller, transfer)?;
                 self.track_write(caller, transfer, &metadata)?;
+            } else if kind.is_file() && transfer.buffers == Buffers::Single {
+                self.files.read_file(caller, &metadata)?;
             }
             return Ok(Flow::Quiet);
         }
+
+        if transfer.writes && kind.is_socket() {
+            let context = self.programs.context(caller, &self.clock, &mut self.report);
+            if let Some(result) = self.sockets.before_send(&context, transfer, file)? {
+                return caller.answer(result).map(|()| Flow::Counted);
+            }
+        }
+
         let terminal = Terminal::of(&metadata);
         let kind = match terminal {
             Some(_) => FileKind::Terminal,
@@ -247,7 +261,7 @@ fn clear_sender_address(caller: &Caller, layout: Buffers) -> io::Result<()> {
 }
 
 /// Returns the buffers of a call.
-pub(super) fn buffers(caller: &Caller, layout: Buffers) -> io::Result<Vec<IoVector>> {
+pub(crate) fn buffers(caller: &Caller, layout: Buffers) -> io::Result<Vec<IoVector>> {
     let (vector, count) = match layout {
         Buffers::Single | Buffers::Addressed => {
             return Ok(vec![IoVector { start: caller.pointer(1), length: caller.args[2] }]);

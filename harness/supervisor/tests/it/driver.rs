@@ -38,7 +38,13 @@ def fails(kind, call, *args):
 ";
 
 pub fn setup(seed: u64) -> Setup {
-    Setup { start_seed: seed, run_seed: seed, epoch: Duration::from_secs(1_767_225_600), stop: Arc::default() }
+    Setup {
+        start_seed: seed,
+        run_seed: seed,
+        epoch: Duration::from_secs(1_767_225_600),
+        stop: Arc::default(),
+        has_layer: true,
+    }
 }
 
 pub struct Driver {

@@ -15,6 +15,7 @@ macro_rules! replays {
 mod disk;
 mod driver;
 mod files;
+mod isolation;
 mod limits;
 mod log;
 mod network;

@@ -108,7 +108,7 @@ fn a_run_that_differs_late_takes_a_later_snapshot() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_start_up_that_resets_a_file_outside_is_executed_by_every_run() {
+fn runs_that_create_a_file_outside_the_data_folder_share_their_start_up() {
     let folder = tempfile::tempdir().unwrap();
     let script = format!(
         "path = {:?}\nif os.path.exists(path): os.remove(path)\nsum(range(5_000_000)); time.sleep(2); open(path, 'x'); print('ok')",
@@ -118,8 +118,7 @@ fn a_start_up_that_resets_a_file_outside_is_executed_by_every_run() {
     for seed in 1..=4 {
         assert_eq!(sweep_run(&cache, &script, seed, Reuse::Everything), ("ok\n".to_owned(), false));
     }
-    let reasons = cache.take_reasons();
-    assert!(reasons.len() == 1 && reasons[0].contains("marker`, which is outside FERRET_DATA"), "{reasons:?}");
+    assert_eq!(cache.counts().copies, 3);
     assert_eq!(cache.take_reasons(), [""; 0]);
 }
 
@@ -230,11 +229,17 @@ fn an_image_ends_before_it_looks_for_a_socket_outside_and_no_repeated_run_uses_i
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_change_outside_by_a_run_that_shares_nothing_discards_the_snapshot() {
+fn a_shared_change_by_a_run_that_shares_nothing_discards_the_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let cache = Arc::default();
     sweep_run(&cache, SERVER, 1, Reuse::Everything);
-    sweep_run(&cache, &format!("open({:?}, 'w')", folder.path().join("state")), 1, Reuse::Nothing);
+
+    let session = Session::new(Setup { has_layer: false, ..setup(1) }, &cache, "application", Reuse::Nothing);
+    let mut run = Run { session, now: Duration::ZERO, output: String::new() };
+    run.start(&format!("open({:?}, 'w')", folder.path().join("state")));
+    run.run_until(1_000);
+    drop(run);
+
     sweep_run(&cache, SERVER, 2, Reuse::Everything);
     assert_eq!(cache.counts().copies, 0);
 }

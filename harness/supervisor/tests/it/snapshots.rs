@@ -53,7 +53,7 @@ fn assert_same(expected: &Rest, actual: &Rest) {
 }
 
 /// Checks the original after its snapshot, a copy, and a copy of a copy while the other still exists.
-fn compare(scripts: &[&str]) {
+pub fn compare(scripts: &[&str]) {
     let store = PageStore::new(1 << 30);
     let (undisturbed, processes) = start(scripts);
     let expected = finish(undisturbed, &processes);
@@ -268,6 +268,14 @@ os.mkfifo('clr-debug-pipe-2-0-in')
 thread = threading.Thread(target=open, args=['clr-debug-pipe-2-0-in'], daemon=True); thread.start()
 wait(); assert thread.is_alive()";
 
+    guard_pages_priorities_and_the_permission_for_amx_remain: "
+import mmap
+page = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE); page[-1] = 1; permitted = longs(0)
+libc.madvise(ctypes.byref(ctypes.c_char.from_buffer(page)), 4096, 102); libc.syscall(158, 0x1023, 18)
+os.nice(1); libc.prctl(29, 777)
+wait(); libc.syscall(158, 0x1022, permitted)
+print(os.waitpid(child(lambda: page[0]), 0)[1], permitted[0], os.nice(0), libc.prctl(30))";
+
     another_user_stays_that_user: "
 if os.getuid() == 0: os.setgroups([5]); os.setgid(65534); os.setuid(65534)
 open('own', 'w')
@@ -295,15 +303,14 @@ fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
         ("signal.pthread_sigmask(signal.SIG_BLOCK, [1]); os.kill(os.getpid(), 1)", "a signal is pending"),
         ("listener = socket.create_server(address('PORT')); client = connect('PORT')", "is being established"),
         ("e = select.epoll(); e.register(os.eventfd(1), select.EPOLLIN | select.EPOLLET)", "event is pending"),
-        ("open(os.environ['OUTSIDE'], 'w')", "which is outside FERRET_DATA"),
-        ("os.symlink(os.path.dirname(os.environ['OUTSIDE']), 'link'); open('link/file', 'w')", "outside FERRET_DATA"),
+        ("libc.prctl(33, 1, 1, 0, 0)", "the effect of the system call `prctl` cannot be saved"),
+        ("fcntl.fcntl(os.memfd_create('a', os.MFD_ALLOW_SEALING), fcntl.F_ADD_SEALS, 1)", "`fcntl`"),
         ("unix = socket.socket(socket.AF_UNIX); unix.bind('old'); os.rename('old', 'new')", "has been moved"),
         ("pair = socket.socketpair(); [pair[0].send(b'x') for _ in range(100)]", "many unread writes"),
         ("ballast = os.urandom(30 << 20)", "more than the 20 MiB"),
     ];
     for (script, reason) in cases {
         let mut driver = Driver::with_own_data(1);
-        driver.env.insert("OUTSIDE".into(), driver.data.path().join("file").display().to_string());
         let process = driver.python(&format!("{WAIT}{script}\nwait()"));
         driver.run_until(1).unwrap();
         let error = driver.supervisor.snapshot(&PageStore::new(20 << 20)).err().expect(script).to_string();

@@ -1,7 +1,5 @@
 //! Tests of what only an application in virtual time has: seeds, replay, and the limits of the supervisor.
 
-use std::net::TcpListener;
-
 use super::{CRASH_AFTER_ACK, Shop};
 
 #[test]
@@ -49,24 +47,11 @@ fn the_invariants_of_the_broker_are_checked_too() {
 #[test]
 #[ignore = "second tier: real processes"]
 fn state_outside_the_run_makes_a_failure_not_replayable() {
-    let counter = "open('runs', 'a').write('x'); time.sleep(os.path.getsize('runs') / 10); main(sys";
+    let counter = "time.sleep(int(open('/proc/sys/kernel/random/uuid').read()[:3], 16) / 9000); main(sys";
     let shop = Shop::with_steps(CRASH_AFTER_ACK).replace("shop.py", "main(sys", counter);
     shop.expect("MISTAKE=ack-early ferret run shop.toml", 100, "The first difference");
     assert_eq!(shop.record()["application"]["replayable"], false);
     shop.run("ferret run shop.toml --verify-determinism", 103);
-}
-
-#[test]
-#[ignore = "second tier: real processes"]
-fn a_connection_to_another_server_is_reported_with_its_address() {
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = server.local_addr().unwrap().port();
-    let connect = format!("import socket; socket.create_connection(('127.0.0.1', {port})).close(); main(sys");
-    Shop::with("").replace("shop.py", "main(sys", &connect).expect(
-        "ferret run shop.toml",
-        0,
-        &format!("127.0.0.1:{port}"),
-    );
 }
 
 #[test]

@@ -41,6 +41,7 @@ enum Feature {
     Simulation,
     VirtualTime,
     Snapshots,
+    Isolation,
     Live,
     Preload,
     Rabbitmq,
@@ -62,6 +63,9 @@ impl Feature {
             Self::VirtualTime => "your own processes in `ferret run`, with exact replay",
             Self::Snapshots => {
                 "speed only. Without snapshots, every run starts the application again, and gets the same verdict"
+            }
+            Self::Isolation => {
+                "private files in each run. Without them, a run that sees a file of another is undecided"
             }
             Self::Live => "`ferret live`, and the helpers for pytest and Node.js",
             Self::Preload => "power loss, disk faults and clock faults in `ferret live`",

@@ -7,7 +7,10 @@ use std::{
     process::Command,
 };
 
-use ferret_bridge::internal::{ProbeError, check_support, installed_rabbitmq, probe_snapshots};
+use ferret_bridge::internal::{
+    ALLOW_NAMESPACES, ALLOW_OVERLAYS, NoLayer, ProbeError, check_support, installed_rabbitmq, probe_isolation,
+    probe_snapshots,
+};
 use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
 use ferret_model::Scenario;
 use ferret_services::{Installation, Kind};
@@ -17,8 +20,6 @@ use super::{Diagnosis, Feature};
 const INSTALL_RABBITMQ: &str = "install RabbitMQ with its Erlang. This needs no root:
 micromamba create -y -p ~/rabbitmq -c conda-forge rabbitmq-server=4.2.5
 export RABBITMQ_HOME=~/rabbitmq/lib/rabbitmq";
-const ALLOW_NAMESPACES: &str = "use a machine that allows user, pid, mount and IPC namespaces. Docker refuses them by \
-    default. Ubuntu restricts them with kernel.apparmor_restrict_unprivileged_userns";
 const CORRECT_HOME: &str = "set RABBITMQ_HOME to the folder that contains sbin/rabbitmq-server, or unset it";
 
 /// Why a feature is unavailable, and the remedy.
@@ -38,6 +39,7 @@ pub(super) fn diagnose(feature: Feature) -> Diagnosis {
         Feature::Simulation => simulation(),
         Feature::VirtualTime => virtual_time(),
         Feature::Snapshots => snapshots(),
+        Feature::Isolation => isolation(),
         Feature::Live => loopback(),
         Feature::Preload => preload(),
         Feature::Rabbitmq => rabbitmq(),
@@ -99,8 +101,20 @@ fn snapshots() -> Result<Diagnosis, Failure> {
             detail: format!("snapshots work here, but {name} switches them off"),
             remedy: "unset that variable",
         },
-        None => ok("a sleeping program was saved, and its copy woke up"),
+        None => ok("a program with two threads was saved, and its copy woke up"),
     })
+}
+
+fn isolation() -> Result<Diagnosis, Failure> {
+    let Err(why) = probe_isolation() else {
+        return Ok(ok("a program's file and its connection stayed inside its run"));
+    };
+    let remedy = match why {
+        ProbeError::SharedFiles(NoLayer::Namespaces) => ALLOW_NAMESPACES,
+        ProbeError::SharedFiles(NoLayer::Overlays(_)) | ProbeError::LeakedFile => ALLOW_OVERLAYS,
+        _ => return Err(Failure::new(why, "make `virtual-time` work first")),
+    };
+    Ok(Diagnosis::Limited { detail: format!("`outside` closes the network, but {why}"), remedy })
 }
 
 fn loopback() -> Result<Diagnosis, Failure> {

@@ -1,0 +1,64 @@
+//! Warns during a run that it is not isolated, so that the user can stop the command before it does harm.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
+
+use ferret_model::Scenario;
+use ferret_supervisor::internal::{Isolation, NoLayer, Target};
+
+use super::findings::describe;
+
+pub const ALLOW_NAMESPACES: &str = "allow user, pid, mount and IPC namespaces. On Ubuntu, run `sysctl \
+    kernel.apparmor_restrict_unprivileged_userns=0`. In Docker, add `--privileged` if you trust the code";
+pub const ALLOW_OVERLAYS: &str = "use Linux 5.11 or later, and load its module with `modprobe overlay`";
+
+/// Prints each warning of a command once. The default value prints nothing.
+#[derive(Default)]
+pub struct Announcer {
+    print: Option<fn(&str)>,
+    printed: Mutex<BTreeSet<String>>,
+}
+
+impl Announcer {
+    pub fn new(print: fn(&str)) -> Self {
+        Self { print: Some(print), printed: Mutex::default() }
+    }
+
+    pub(crate) fn announce(&self, isolation: &Isolation, scenario: &Scenario) {
+        if let Some(reason) = &isolation.no_layer {
+            self.print_once(format!(
+                "files are not isolated, because {reason}. Writes outside FERRET_DATA change your own files, source \
+                 files keep their real times, and a run that sees a file of another run is undecided. To isolate them, {}",
+                remedy(reason)
+            ));
+        }
+        if scenario.application.outside.is_some() {
+            return;
+        }
+
+        // A name can be part of a secret, and only the result of a run is masked. A connection follows the lookup.
+        for contact in isolation.contacts.iter().filter(|contact| !matches!(contact.target, Target::Name(_))) {
+            self.print_once(format!(
+                "{}, which is outside the scenario. Every run reaches that server, and faults can repeat its requests. \
+                 To refuse such connections, write `outside = []` under `[application]`",
+                describe(contact)
+            ));
+        }
+    }
+
+    fn print_once(&self, warning: String) {
+        let Some(print) = self.print else { return };
+        if self.printed.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
+            print(&warning);
+        }
+    }
+}
+
+pub(super) fn remedy(reason: &NoLayer) -> &'static str {
+    match reason {
+        NoLayer::Namespaces => ALLOW_NAMESPACES,
+        NoLayer::Overlays(_) => ALLOW_OVERLAYS,
+    }
+}

@@ -1,0 +1,185 @@
+//! Adds a run's contacts with the machine to its result.
+
+use std::path::{Path, PathBuf};
+
+use ferret_app::internal::{Judged, Observations, ResultFile};
+use ferret_model::Scenario;
+use ferret_record::InvariantResult;
+use ferret_supervisor::internal::{Contact, Isolation, Target, WrittenFiles};
+
+use super::announcer::remedy;
+use crate::{
+    error::Error,
+    run::{abandon, mark_unreplayable},
+};
+
+/// The name of the warning that a contact with a server outside was refused.
+pub const OUTSIDE: &str = "outside";
+const SHARED_FILES: &str = "shared-files";
+/// A note names at most this many files.
+const NAMED_FILES_MAX: usize = 5;
+/// Compiling fewer modules takes no noticeable time.
+const COMPILED_MODULES_MIN: usize = 100;
+
+/// `mask` replaces the secrets in a text.
+pub(crate) fn add_isolation(
+    judged: &mut Judged,
+    isolation: &Isolation,
+    scenario: &Scenario,
+    mask: &dyn Fn(&str) -> String,
+) {
+    let Judged { output, observations } = judged;
+    let record = &mut output.record;
+    if let Some(path) = &isolation.file_of_other_run {
+        abandon(record, Error::FileOfOtherRun { path: mask(&path.to_string_lossy()), remedy: file_remedy(isolation) });
+    } else if let Some(path) = &isolation.shared_change {
+        let impact = mask(&format!("the run changed your own {}", path.display()));
+        let explanation = format!("A later command starts from that change. {}", file_remedy(isolation));
+        record.invariants.push(InvariantResult::warning(
+            SHARED_FILES,
+            "each run has its own files",
+            impact,
+            explanation,
+        ));
+    }
+
+    record.invariants.extend(refusal_warning(&isolation.refusals, mask));
+    if !isolation.contacts.is_empty() {
+        mark_unreplayable(record, observations, mask(&contact_explanation(&isolation.contacts, scenario)));
+    }
+
+    if isolation.compiled_modules >= COMPILED_MODULES_MIN {
+        observations.application.notes.push(format!(
+            "Python compiled {} modules that have no bytecode, and does so in every start-up. To save that time, run \
+             `python -m compileall` on the folder of the libraries",
+            isolation.compiled_modules
+        ));
+    }
+}
+
+/// Adds the files that the run is to leave, and names those that it does not leave.
+pub(crate) fn add_written_files(
+    observations: &mut Observations,
+    files: WrittenFiles,
+    scenario: &Scenario,
+    mask: &dyn Fn(&str) -> String,
+) {
+    let folder = scenario.working_directory();
+    let notes = &mut observations.application.notes;
+    let results: Vec<PathBuf> = files.results.iter().map(|file| file.path.clone()).collect();
+    if !results.is_empty() {
+        notes.push(mask(&format!("The run leaves {}", name_files(&results, &folder))));
+    }
+    if !files.state.is_empty() && !scenario.application.keeps_data {
+        let names = name_files(&files.state, &folder);
+        notes.push(mask(&format!("The run's changes of {names} were discarded. `keep-data = true` exports them")));
+    }
+
+    for file in files.results {
+        observations.result_files.push(ResultFile { path: file.path, mode: file.mode, contents: file.contents });
+    }
+}
+
+pub(super) fn describe(contact: &Contact) -> String {
+    format!("{contact}{}", source_of(contact))
+}
+
+fn source_of(contact: &Contact) -> String {
+    contact.variable.as_ref().map(|name| format!(" (from {name})")).unwrap_or_default()
+}
+
+fn refusal_warning(refusals: &[Contact], mask: &dyn Fn(&str) -> String) -> Option<InvariantResult> {
+    let mut attempts = Vec::new();
+    let mut remedies = Vec::new();
+    for contact in refusals {
+        attempts.push(format!("{} could not reach {}{}", contact.command, contact.target, source_of(contact)));
+        let remedy = refusal_remedy(contact);
+        if !remedies.contains(&remedy) {
+            remedies.push(remedy);
+        }
+    }
+
+    let impact = format!("{}, which is outside the scenario", attempts.first()?);
+    let others = attempts[1..].iter().map(|attempt| format!("Also, {attempt}"));
+    let explanation = Vec::from_iter(others.chain(remedies)).join(". ");
+    let mut warning = InvariantResult::warning(
+        OUTSIDE,
+        "the processes need no server outside the scenario",
+        mask(&impact),
+        mask(&explanation),
+    );
+    warning.finding.cases = refusals.len() as u64;
+    warning.finding.subjects.clients.extend(refusals.iter().map(|contact| contact.command.clone()));
+    Some(warning)
+}
+
+fn refusal_remedy(contact: &Contact) -> String {
+    let target = &contact.target;
+    let setting = contact.variable.as_ref().map_or("its address".to_owned(), |name| format!("{name} in `env`"));
+    let replacement = match target {
+        Target::Tcp(address) => {
+            let (name, line) = service_for(address.port());
+            let host = if address.ip().is_loopback() {
+                String::new()
+            } else {
+                format!(", and give {setting} the host `{name}`")
+            };
+            format!("To replace {target}, write `{name} = {{ {line} }}` under `[services]`{host}")
+        }
+        Target::Name(name) => {
+            return format!(
+                "To replace {name}, write `stub = {{ kind = \"http\" }}` under `[services]` and `\"{name}\" = [\"stub\"]` \
+                 under `[hosts]`. With `[]` there, it is refused without a warning. To reach the real server, add \
+                 \"{name}:PORT\" to `outside`"
+            );
+        }
+        Target::Udp(_) => format!(
+            "To drop the datagrams without a warning, write `unused = []` under `[hosts]`, and give {setting} that host"
+        ),
+        Target::Unix(_) => format!("To use a server of the scenario, give {setting} that server's name"),
+    };
+    format!("{replacement}. To reach the real server, add \"{target}\" to `outside`")
+}
+
+/// Returns the name and the keys of the ready-made service that probably belongs on `port`.
+fn service_for(port: u16) -> (&'static str, String) {
+    let kind = match port {
+        5432 => "postgres",
+        3306 => "mysql",
+        6379 => "redis",
+        _ => return ("stub", format!("kind = \"http\", port = {port}")),
+    };
+    (kind, format!("kind = \"{kind}\""))
+}
+
+fn contact_explanation(contacts: &[Contact], scenario: &Scenario) -> String {
+    let mut text = Vec::from_iter(contacts.iter().map(describe)).join(", ");
+    if contacts.iter().all(|contact| matches!(contact.target, Target::Name(_))) {
+        text += ". That is a lookup of a name outside the scenario. Correct the name, or add it under `[hosts]`";
+    } else {
+        text += ". Start that server in `[services]`, or in `[[processes]]` with `role = \"helper\"`";
+    }
+    if scenario.application.outside.is_none() {
+        text += ". To refuse every server outside, write `outside = []` under `[application]`";
+    }
+    text
+}
+
+fn file_remedy(isolation: &Isolation) -> String {
+    match &isolation.no_layer {
+        Some(reason) => {
+            format!("Runs share that file, because {reason}. Move it into FERRET_DATA, or {}", remedy(reason))
+        }
+        None => "Runs share that file, because Ferret cannot put an overlay on it. Move it into FERRET_DATA".to_owned(),
+    }
+}
+
+fn name_files(paths: &[PathBuf], folder: &Path) -> String {
+    let named =
+        paths.iter().take(NAMED_FILES_MAX).map(|path| path.strip_prefix(folder).unwrap_or(path).to_string_lossy());
+    let names = Vec::from_iter(named).join(", ");
+    match paths.len().saturating_sub(NAMED_FILES_MAX) {
+        0 => names,
+        others => format!("{names} and {others} more"),
+    }
+}

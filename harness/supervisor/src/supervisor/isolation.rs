@@ -1,0 +1,99 @@
+//! What a run takes from the machine, and what it leaves there.
+
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    path::{Path, PathBuf},
+};
+
+use super::{SnapshotError, Supervisor};
+use crate::{
+    files::WrittenFiles, guest::launch::NoLayer, hosts::host_name, kernel::Tree, log, reuse, sockets::Contact,
+};
+
+/// Programs do not inherit the supervisor's own variables, which would move their stacks.
+const OWN_VARIABLES: [&str; 2] = [log::VARIABLE, reuse::VARIABLE];
+/// The machine's proxy would get the requests for the run's own servers. These names count in any case.
+const PROXY_VARIABLES: [&str; 11] = [
+    "all_proxy",
+    "ftp_proxy",
+    "grpc_proxy",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+    "socks_proxy",
+    "ws_proxy",
+    "wss_proxy",
+    "npm_config_proxy",
+    "npm_config_https_proxy",
+];
+/// The subfolder of a copy of the data folder that has the files of the layer.
+const OTHER_FILES: &str = "other-files";
+
+/// The ways in which a run has touched the machine, or has tried to.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Isolation {
+    pub no_layer: Option<NoLayer>,
+    /// A file of the machine that the run has changed.
+    pub shared_change: Option<PathBuf>,
+    /// A file that the run has seen after another run had changed it.
+    pub file_of_other_run: Option<PathBuf>,
+    /// The servers outside that the run has reached.
+    pub contacts: Vec<Contact>,
+    pub refusals: Vec<Contact>,
+    /// The number of modules that Python has compiled, because a library was installed without bytecode.
+    pub compiled_modules: usize,
+}
+
+impl Supervisor {
+    #[doc(hidden)]
+    pub fn isolation(&self) -> Isolation {
+        Isolation {
+            no_layer: self.init.why_no_layer().cloned(),
+            shared_change: self.files.shared_change().map(Path::to_owned),
+            file_of_other_run: self.files.file_of_other_run().map(Path::to_owned),
+            contacts: self.sockets.outside().contacts().iter().cloned().collect(),
+            refusals: self.sockets.refusals(),
+            compiled_modules: self.files.compiled_modules,
+        }
+    }
+
+    /// Copies the data folder into an existing folder. The files of the layer go into its subfolder `other-files`.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    #[doc(hidden)]
+    pub fn copy_data_to(&self, folder: &Path) -> Result<(), SnapshotError> {
+        Tree::copy(&self.init.reach(self.data.path()), folder)?;
+        Ok(self.files.copy_layer_to(&folder.join(OTHER_FILES))?)
+    }
+
+    /// Returns the files that the run has written in its layer.
+    #[doc(hidden)]
+    pub fn written_files(&mut self) -> WrittenFiles {
+        for thread in self.scheduler.threads() {
+            self.files.note_stop(self.programs.command(thread.command()).name());
+        }
+        self.files.written_files()
+    }
+
+    /// Returns the variables that a command has before the caller's own. A later one overrides an earlier one.
+    pub(super) fn inherited_variables(&self, command: &str) -> Vec<(OsString, OsString)> {
+        if self.programs.is_dedicated {
+            return Vec::new();
+        }
+
+        let mut variables: Vec<_> = env::vars_os().filter(|(name, _)| is_inherited(name)).collect();
+        variables.push(("HOSTNAME".into(), host_name(command).into()));
+        if self.init.why_no_layer().is_some() {
+            // Later runs would see the bytecode of this one.
+            variables.push(("PYTHONDONTWRITEBYTECODE".into(), "1".into()));
+        }
+        variables
+    }
+}
+
+fn is_inherited(name: &OsStr) -> bool {
+    !OWN_VARIABLES.iter().chain(&PROXY_VARIABLES).any(|other| name.eq_ignore_ascii_case(other))
+}
