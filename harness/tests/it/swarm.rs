@@ -459,6 +459,7 @@ fn a_seed_whose_first_faults_test_nothing_is_drawn_again() {
         ("hunt-virtual-hosts", 8_800_009),
         ("hunt-virtual-hosts", 9_950_003),
         ("hunt-model", 9_950_007),
+        ("hunt-model", 9_970_018),
     ]);
 }
 

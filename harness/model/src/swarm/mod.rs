@@ -152,9 +152,17 @@ impl Scenario {
     }
 
     /// Returns the scenario with a swarm of only those faults that always have an effect, if its swarm has any.
+    /// That swarm keeps the file's clients, network and cluster.
     pub fn with_certain_faults(&self) -> Option<Self> {
         let original = self.swarm.as_ref()?;
-        let mut swarm = original.clone();
+        let mut swarm = Swarm {
+            weather: false,
+            clients: false,
+            growth: false,
+            combinations: false,
+            focus: Vec::new(),
+            ..original.clone()
+        };
         swarm.faults.retain(|kind| kind.is_always_effective() && kind.applies_to(self, original));
         if swarm.faults.is_empty() {
             return None;
