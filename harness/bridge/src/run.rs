@@ -203,8 +203,11 @@ pub const REPLAYABLE: &str = "replayable";
 /// Marks a run as not replayable, with a warning that gives the reason.
 pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
     observations.application.replayable = Some(false);
-    let lost = "this run is not replayable".to_owned();
-    record.invariants.push(InvariantResult::warning(REPLAYABLE, "the same seed gives the same run", lost, why));
+    record.invariants.push(replay_warning("this run is not replayable".to_owned(), why));
+}
+
+pub(crate) fn replay_warning(impact: String, explanation: String) -> InvariantResult {
+    InvariantResult::warning(REPLAYABLE, "the same seed gives the same run", impact, explanation)
 }
 
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.

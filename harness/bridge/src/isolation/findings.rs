@@ -10,7 +10,7 @@ use ferret_supervisor::internal::{Contact, Isolation, Target, WrittenFiles};
 use super::announcer::remedy;
 use crate::{
     error::Error,
-    run::{abandon, mark_unreplayable},
+    run::{abandon, replay_warning},
 };
 
 /// The name of the warning that a contact with a server outside was refused.
@@ -45,7 +45,8 @@ pub(crate) fn add_isolation(
 
     record.invariants.extend(refusal_warning(&isolation.refusals, mask));
     if !isolation.contacts.is_empty() {
-        mark_unreplayable(record, observations, mask(&contact_explanation(&isolation.contacts, scenario)));
+        observations.application.replayable = Some(false);
+        record.invariants.push(contact_warning(&isolation.contacts, scenario, mask));
     }
 
     if isolation.compiled_modules >= COMPILED_MODULES_MIN {
@@ -90,18 +91,16 @@ fn source_of(contact: &Contact) -> String {
 
 fn refusal_warning(refusals: &[Contact], mask: &dyn Fn(&str) -> String) -> Option<InvariantResult> {
     let mut attempts = Vec::new();
-    let mut remedies = Vec::new();
     for contact in refusals {
         attempts.push(format!("{} could not reach {}{}", contact.command, contact.target, source_of(contact)));
-        let remedy = refusal_remedy(contact);
-        if !remedies.contains(&remedy) {
-            remedies.push(remedy);
-        }
     }
 
     let impact = format!("{}, which is outside the scenario", attempts.first()?);
-    let others = attempts[1..].iter().map(|attempt| format!("Also, {attempt}"));
-    let explanation = Vec::from_iter(others.chain(remedies)).join(". ");
+    let mut explanation = refusal_remedy(&refusals[0]);
+    if attempts.len() > 1 {
+        explanation += &format!(". Also, {}", attempts[1..].join("; "));
+    }
+
     let mut warning = InvariantResult::warning(
         OUTSIDE,
         "the processes need no server outside the scenario",
@@ -115,14 +114,15 @@ fn refusal_warning(refusals: &[Contact], mask: &dyn Fn(&str) -> String) -> Optio
 
 fn refusal_remedy(contact: &Contact) -> String {
     let target = &contact.target;
-    let setting = contact.variable.as_ref().map_or("its address".to_owned(), |name| format!("{name} in `env`"));
+    let setting =
+        contact.variable.as_ref().map_or("the application's setting".to_owned(), |name| format!("{name} in `env`"));
     let replacement = match target {
         Target::Tcp(address) => {
             let (name, line) = service_for(address.port());
             let host = if address.ip().is_loopback() {
                 String::new()
             } else {
-                format!(", and give {setting} the host `{name}`")
+                format!(", and change the host of {setting} to `{name}`")
             };
             format!("To replace {target}, write `{name} = {{ {line} }}` under `[services]`{host}")
         }
@@ -134,11 +134,15 @@ fn refusal_remedy(contact: &Contact) -> String {
             );
         }
         Target::Udp(_) => format!(
-            "To drop the datagrams without a warning, write `unused = []` under `[hosts]`, and give {setting} that host"
+            "To drop the datagrams without a warning, write `unused = []` under `[hosts]`, and change the host of {setting} to `unused`"
         ),
-        Target::Unix(_) => format!("To use a server of the scenario, give {setting} that server's name"),
+        Target::Unix(_) => {
+            format!("To use a server of the scenario, replace the socket in {setting} by the server's host name")
+        }
     };
-    format!("{replacement}. To reach the real server, add \"{target}\" to `outside`")
+    let is_relative = matches!(target, Target::Unix(path) if !path.starts_with(['/', '@']));
+    let prefix = if is_relative { "./" } else { "" };
+    format!("{replacement}. To reach the real server, add \"{prefix}{target}\" to `outside`")
 }
 
 /// Returns the name and the keys of the ready-made service that probably belongs on `port`.
@@ -152,17 +156,19 @@ fn service_for(port: u16) -> (&'static str, String) {
     (kind, format!("kind = \"{kind}\""))
 }
 
-fn contact_explanation(contacts: &[Contact], scenario: &Scenario) -> String {
-    let mut text = Vec::from_iter(contacts.iter().map(describe)).join(", ");
+fn contact_warning(contacts: &[Contact], scenario: &Scenario, mask: &dyn Fn(&str) -> String) -> InvariantResult {
+    let mut text = String::new();
     if contacts.iter().all(|contact| matches!(contact.target, Target::Name(_))) {
-        text += ". That is a lookup of a name outside the scenario. Correct the name, or add it under `[hosts]`";
+        text += "That is a lookup of a name outside the scenario. Correct the name, or add it under `[hosts]`";
     } else {
-        text += ". Start that server in `[services]`, or in `[[processes]]` with `role = \"helper\"`";
+        text += "Start that server in `[services]`, or in `[[processes]]` with `role = \"helper\"`";
     }
     if scenario.application.outside.is_none() {
         text += ". To refuse every server outside, write `outside = []` under `[application]`";
     }
-    text
+
+    let contacts = mask(&Vec::from_iter(contacts.iter().map(describe)).join(", "));
+    replay_warning(format!("this run is not replayable, because {contacts}"), text)
 }
 
 fn file_remedy(isolation: &Isolation) -> String {

@@ -11,7 +11,7 @@ use super::{
     Files, Place, base_link,
     bytecode::is_bytecode,
     root::{LastLink, name_of_link},
-    shared::Edit,
+    shared::{Edit, Look},
     times::{NewTimes, Shown},
 };
 use crate::{
@@ -151,6 +151,8 @@ impl Files {
 
         self.note_change(context, &to, Edit::Create);
         if let Some(from) = from.filter(|from| self.place_of(from) != Place::Private) {
+            // If the run has rotated a log, its new one must not replace the machine's.
+            self.note_look(&from, Look::Contents);
             self.note_change(context, &from, if rename.is_some() { Edit::Remove } else { Edit::Modify });
         }
         Ok(())
@@ -291,7 +293,6 @@ impl Files {
         match self.place_of(path) {
             Place::Private | Place::Kernel => return,
             Place::Layer => {
-                self.results.note_use(path, context.command.name());
                 // A new folder stands for everything below it, such as files with random names.
                 if !self.changed.contain(folder) {
                     self.changed.entries.insert(path.to_owned());

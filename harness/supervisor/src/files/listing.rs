@@ -86,7 +86,7 @@ impl Files {
             return self.inodes.shown_in_layer(None, path);
         }
 
-        self.note_look(context, path, Look::Existence);
+        self.note_look(path, Look::Existence);
         if !is_in_layer {
             return self.inodes.shown(listed, context.command);
         }

@@ -375,12 +375,10 @@ impl Files {
         }
 
         self.note_read(&full_path);
-        if flags & libc::O_ACCMODE != libc::O_WRONLY && flags & (libc::O_TRUNC | libc::O_DIRECTORY) == 0 {
-            self.note_look(
-                context,
-                &resolved,
-                if flags & libc::O_EXCL == 0 { Look::Contents } else { Look::Existence },
-            );
+        if flags & libc::O_EXCL != 0 {
+            self.note_look(&resolved, Look::Existence);
+        } else if flags & libc::O_ACCMODE != libc::O_WRONLY && flags & (libc::O_TRUNC | libc::O_DIRECTORY) == 0 {
+            self.note_look(&resolved, Look::Contents);
         }
 
         let is_of_run = self.is_fresh(&resolved) || self.changed.contain(&resolved);
@@ -404,9 +402,9 @@ impl Files {
         }
     }
 
-    fn note_look(&mut self, context: &Context, path: &Path, look: Look) {
+    fn note_look(&mut self, path: &Path, look: Look) {
         match self.place_of(path) {
-            Place::Layer => self.results.note_look(path, context.command.name(), look),
+            Place::Layer => self.results.note_look(path, look),
             Place::Shared => self.shared.note_look(path, look),
             Place::Private | Place::Kernel => {}
         }

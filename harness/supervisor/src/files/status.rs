@@ -68,7 +68,7 @@ impl Files {
 
     pub(super) fn access(&mut self, context: &Context, at: PathAt) -> io::Result<()> {
         if let Some(path) = self.root.locate(context.caller, at, LastLink::Follow)? {
-            self.note_look(context, &path, Look::Existence);
+            self.note_look(&path, Look::Existence);
         }
         Ok(())
     }
@@ -99,7 +99,7 @@ impl Files {
             && kind == libc::S_IFREG
             && !read_path(caller, at)?.as_os_str().is_empty()
         {
-            self.note_look(context, path, Look::Existence);
+            self.note_look(path, Look::Existence);
         }
         self.importer(caller).note_stat(path);
         Ok(identity)

@@ -71,10 +71,7 @@ impl Supervisor {
 
     /// Returns the files that the run has written in its layer.
     #[doc(hidden)]
-    pub fn written_files(&mut self) -> WrittenFiles {
-        for thread in self.scheduler.threads() {
-            self.files.note_stop(self.programs.command(thread.command()).name());
-        }
+    pub fn written_files(&self) -> WrittenFiles {
         self.files.written_files()
     }
 

@@ -263,7 +263,6 @@ impl Supervisor {
     pub fn signal(&mut self, command: ProcessId, signal: Signal) {
         if self.scheduler.threads().any(|thread| thread.command() == command) {
             self.log.note(self.programs.command(command).name().escape_debug(), format_args!("gets {signal:?}"));
-            self.files.note_stop(self.programs.command(command).name());
         }
         match signal {
             Signal::Pause | Signal::Resume => self.scheduler.set_paused(command, signal == Signal::Pause),

@@ -161,14 +161,17 @@ fn a_source_file_is_in_the_past_and_its_bytecode_is_valid_until_an_edit() {
 #[ignore = "second tier: real processes"]
 fn a_report_is_a_result_and_a_file_that_is_read_is_state() {
     let folder = tempfile::tempdir().unwrap();
-    let mut driver = run(&format!(
-        "os.chdir({:?}); os.path.isdir('out.xml'); open('out.xml', 'w'); open('shop.db', 'a+'); open('.coverage', 'a+')",
+    fs::write(folder.path().join("a.log"), "old").unwrap();
+    let driver = run(&format!(
+        "os.chdir({:?}); os.path.isdir('out.xml'); os.path.exists('migrated'); os.rename('a.log', 'old')
+modes = {{'out.xml': 'w', '.coverage': 'a+', 'shop.db': 'a+', 'done': 'x', 'migrated': 'w', 'a.log': 'w'}}
+for name, mode in modes.items(): open(name, mode).write('x')",
         folder.path()
     ));
     let files = driver.supervisor.written_files();
     let results: Vec<PathBuf> = files.results.into_iter().map(|file| file.path).collect();
     assert_eq!(results, [".coverage", "out.xml"].map(|name| folder.path().join(name)));
-    assert_eq!(files.state, [folder.path().join("shop.db")]);
+    assert_eq!(files.state, ["a.log", "done", "migrated", "shop.db"].map(|name| folder.path().join(name)));
 }
 
 /// Tries each kind of listener, and then prints which calls failed.

@@ -21,7 +21,7 @@ fn contacting(server: &TcpListener) -> Shop {
 #[ignore = "second tier: many runs"]
 fn state_in_the_own_folder_does_not_hide_a_loss() {
     let shop = with_own_files(Shop::with(""));
-    shop.expect("ferret run shop.toml && rm -f lock", 0, "were discarded");
+    shop.expect("ferret run shop.toml", 0, "were discarded");
     shop.expect("MISTAKE=ack-early ferret explore shop.toml --max-fail 1", 100, "was never billed");
     assert_eq!(shop.run("ls -A", 0), "amqp.py shop.py shop.toml target");
 }
