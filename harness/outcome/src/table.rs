@@ -1,0 +1,61 @@
+//! The form in which every store gives its data. `ferret internal dump` prints each [`Part`] as one line of JSON.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The text of each column. A column that is null is left out.
+pub type Row = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Part {
+    Table(Table),
+    Gap(Gap),
+}
+
+/// Rows in no particular order. A table without rows may be left out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Table {
+    /// The name of a process, the path of an SQLite file, `files` or `queues`.
+    pub store: String,
+    pub name: String,
+    pub kind: TableKind,
+    /// The columns that identify a row, if there are any.
+    pub key: Vec<String>,
+    /// The columns that the store fills from a sequence.
+    pub generated: Vec<String>,
+    pub rows: Vec<Row>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TableKind {
+    /// A table of a database, or a collection of documents.
+    #[default]
+    Rows,
+    /// The keys of Redis that have one pattern.
+    Keys,
+    /// Like [`Self::Keys`], and each of them has a time to live.
+    ExpiringKeys,
+    /// The files whose paths have one pattern.
+    Files,
+    /// Like [`Self::Files`], and their lines are those of a logging library.
+    Log,
+    /// The calls of one route that a stub has accepted.
+    Calls,
+    /// The messages that are left in a queue.
+    Messages,
+    /// The answers that a load has received.
+    Answers,
+}
+
+/// Data that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Gap {
+    pub store: String,
+    /// `None` if nothing of the store was read.
+    pub table: Option<String>,
+    /// A clause that can follow "because". It has no password.
+    pub reason: String,
+    /// Whether the data is unreadable because it is damaged, as a malformed SQLite file is.
+    pub is_damaged: bool,
+}
