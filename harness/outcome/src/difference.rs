@@ -1,0 +1,154 @@
+//! One way in which the data of a run differs from that of a reference, and its sentence.
+
+use crate::{Row, TableId, TableKind};
+
+/// A sentence has at most this many columns of a row, and this many characters of a value.
+const COLUMNS_MAX: usize = 3;
+const CHARACTERS_MAX: usize = 60;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Difference {
+    pub table: TableId,
+    pub table_kind: TableKind,
+    pub kind: Kind,
+    /// The rows of the run. For a repeated row, these are all its copies.
+    pub actual: Vec<Row>,
+    pub expected: Vec<Row>,
+    /// The columns whose values differ.
+    pub columns: Vec<String>,
+    /// The columns by which a reader recognises the row in both runs.
+    pub identity: Vec<String>,
+}
+
+/// The most informative comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Repeated,
+    Different,
+    Missing,
+    /// Only the run has such a row.
+    Extra,
+    /// An id names another row than without faults, or none.
+    WrongReference,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Repeated => "repeated",
+            Self::Different | Self::WrongReference => "different",
+            Self::Missing => "missing",
+            Self::Extra => "extra",
+        }
+    }
+}
+
+impl Difference {
+    /// Returns a sentence such as "accounts.balance of `a` is 20; without faults it is 30".
+    pub fn describe(&self) -> String {
+        let (place, item) = self.nouns();
+        let row = self.describe_row();
+        match self.kind {
+            Kind::Missing => format!("{place} lacks the {item}{row}, which it has without faults"),
+            Kind::Extra => format!("{place} has the {item}{row}, which it does not have without faults"),
+            Kind::Repeated => {
+                let usual =
+                    if self.expected.len() == 1 { "once".to_owned() } else { format!("{} times", self.expected.len()) };
+                format!("{place} has the {item}{row} {} times; without faults it has it {usual}", self.actual.len())
+            }
+            Kind::Different => {
+                let [actual, expected] =
+                    [&self.actual[0], &self.expected[0]].map(|it| quoted(it.get(&self.columns[0])));
+                format!("{} is {actual}; without faults it is {expected}", self.describe_cell())
+            }
+            Kind::WrongReference => {
+                format!("{} refers to another row than without faults, or to none", self.describe_cell())
+            }
+        }
+    }
+
+    /// Returns the entries of `ignore-data` that accept the difference.
+    pub fn patterns(&self) -> Vec<String> {
+        let has_named_columns =
+            matches!(self.table_kind, TableKind::Rows) || self.columns.iter().all(|it| it.contains('.'));
+        if self.columns.is_empty() || !has_named_columns {
+            return vec![self.table.to_string()];
+        }
+        self.columns.iter().map(|column| format!("{}.{column}", self.table)).collect()
+    }
+
+    /// Returns the run's row, or else the reference's.
+    pub fn row(&self) -> &Row {
+        self.actual.iter().chain(&self.expected).next().expect("a difference has a row")
+    }
+
+    /// Returns whether the column is a number that is greater than without faults.
+    pub(crate) fn has_grown(&self, column: &str) -> bool {
+        let number = |rows: &[Row]| rows.first()?.get(column)?.parse::<f64>().ok();
+        number(&self.actual).zip(number(&self.expected)).is_some_and(|(actual, expected)| actual > expected)
+    }
+
+    fn nouns(&self) -> (String, &'static str) {
+        let TableId { store, name } = &self.table;
+        match self.table_kind {
+            TableKind::Rows => (format!("{name} in {store}"), "row"),
+            TableKind::Keys | TableKind::ExpiringKeys => (store.clone(), "entry"),
+            TableKind::Files | TableKind::Log => match self.row().get("path") {
+                Some(path) if self.row().len() > 1 => (format!("the file {path}"), "entry"),
+                _ => ("the disk".to_owned(), "file"),
+            },
+            TableKind::Calls => (format!("{name} to {store}"), "call"),
+            TableKind::Messages => (format!("the queue {name}"), "message"),
+            TableKind::Answers => (store.clone(), "answer"),
+        }
+    }
+
+    fn describe_cell(&self) -> String {
+        let column = &self.columns[0];
+        let row = self.describe_row();
+        let (place, item) = self.nouns();
+        match self.table_kind {
+            TableKind::Rows if row.is_empty() => format!("{}.{column}", self.table.name),
+            TableKind::Rows => format!("{}.{column} of{row}", self.table.name),
+            _ => format!("in {place}, the {column} of the {item}{row}"),
+        }
+    }
+
+    /// Returns the values that identify the row, after a space.
+    fn describe_row(&self) -> String {
+        let row = self.row();
+        let is_in_place = |column: &str| match self.table_kind {
+            TableKind::Files | TableKind::Log => column == "path" && row.len() > 1,
+            TableKind::Calls => column == "path" && !self.table.name.contains('*'),
+            _ => false,
+        };
+        let mut columns: Vec<_> =
+            self.identity.iter().filter(|it| !self.columns.contains(it) && !is_in_place(it)).collect();
+        // An id such as `order-3` says more than an amount or a status.
+        let is_id = |text: &str| text.contains(char::is_numeric) && text.contains(char::is_alphabetic);
+        columns.sort_by_key(|column| !is_id(&row[*column]));
+
+        match columns[..] {
+            [] => String::new(),
+            [column] => format!(" {}", quoted(row.get(column))),
+            _ => {
+                let cells =
+                    columns.iter().take(COLUMNS_MAX).map(|column| format!("{column} {}", quoted(row.get(*column))));
+                format!(" ({})", Vec::from_iter(cells).join(", "))
+            }
+        }
+    }
+}
+
+fn quoted(value: Option<&String>) -> String {
+    let Some(text) = value else { return "null".to_owned() };
+    let start: String =
+        text.chars().take(CHARACTERS_MAX).map(|c| if c.is_control() || c == '`' { ' ' } else { c }).collect();
+    if text.chars().count() > CHARACTERS_MAX {
+        format!("`{start}…`")
+    } else if text.parse::<f64>().is_ok_and(f64::is_finite) {
+        start
+    } else {
+        format!("`{start}`")
+    }
+}

@@ -1,0 +1,96 @@
+//! Collects the tables of all stores.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, mem,
+};
+
+use serde_json::Value;
+
+use crate::{Gap, Part, Row, Table, TableKind};
+
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    pub tables: BTreeMap<TableId, Table>,
+    pub gaps: BTreeSet<Gap>,
+    /// The servers and stubs that were asked for their data.
+    pub servers: BTreeSet<String>,
+}
+
+/// It displays as a scenario names the table: `postgres:accounts`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TableId {
+    pub store: String,
+    pub name: String,
+}
+
+impl Outcome {
+    /// Each field of a JSON object becomes a column, such as `body.amount`. `mask` replaces the secrets in a text.
+    pub fn add(&mut self, part: Part, mask: &dyn Fn(&str) -> String) {
+        let mut table = match part {
+            Part::Table(table) => table,
+            Part::Gap(gap) => {
+                self.gaps.insert(Gap { reason: mask(&gap.reason), ..gap });
+                return;
+            }
+        };
+
+        let rows = mem::take(&mut table.rows);
+        let kind = table.kind;
+        let id = TableId { store: table.store.clone(), name: mask(&table.name) };
+        let known = self.tables.entry(id).or_insert(table);
+        // If only some keys of a pattern expire, the others must still be there.
+        if kind == TableKind::Keys {
+            known.kind = kind;
+        }
+
+        for row in rows {
+            let mut flat = Row::new();
+            row.into_iter().for_each(|(column, text)| add_cell(&mut flat, column, text));
+            flat.values_mut().for_each(|text| *text = mask(text));
+            known.rows.push(flat);
+        }
+    }
+
+    pub fn rows(&self, id: &TableId) -> &[Row] {
+        self.tables.get(id).map_or(&[], |table| &table.rows)
+    }
+
+    /// Returns whether the table may have rows although none was read.
+    pub(crate) fn lacks(&self, id: &TableId) -> bool {
+        let covers = |gap: &Gap| gap.store == id.store && gap.table.as_ref().is_none_or(|name| *name == id.name);
+        !self.tables.contains_key(id) && self.gaps.iter().any(covers)
+    }
+}
+
+impl fmt::Display for TableId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.store, self.name)
+    }
+}
+
+fn add_cell(row: &mut Row, column: String, text: String) {
+    if text.starts_with('{')
+        && let Ok(object @ Value::Object(_)) = serde_json::from_str(&text)
+    {
+        add_value(row, column, object);
+    } else {
+        row.insert(column, text);
+    }
+}
+
+fn add_value(row: &mut Row, column: String, mut value: Value) {
+    // An object whose keys are ids or times is one value.
+    let is_name = |key: &String| key.bytes().filter(u8::is_ascii_digit).count() <= 2;
+    match value {
+        Value::Null => {}
+        Value::String(text) => add_cell(row, column, text),
+        Value::Object(fields) if !fields.is_empty() && fields.keys().all(is_name) => {
+            fields.into_iter().for_each(|(key, field)| add_value(row, format!("{column}.{key}"), field));
+        }
+        _ => {
+            value.sort_all_objects();
+            row.insert(column, value.to_string());
+        }
+    }
+}
