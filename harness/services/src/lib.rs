@@ -11,6 +11,7 @@
 //! | `stub` | Answers HTTP requests, and records them. |
 //! | `request`, `publish` | Send a load. |
 //! | `query` | Runs an SQL check. |
+//! | `dump` | Prints the data that a run has left in its servers, stubs and files. |
 //! | `exercise` | Is the program that `ferret doctor` tries. |
 //! | `demo-worker`, `demo-check` | Are the application of `ferret demo --system`. |
 //!
@@ -23,6 +24,7 @@
 
 mod amqp;
 mod demo;
+mod dump;
 mod error;
 mod exercise;
 mod http;
@@ -36,11 +38,12 @@ mod tcp;
 
 use std::{env, ffi::OsString, process::ExitCode, sync::OnceLock};
 
-use self::{error::Error, options::Options};
 pub use self::{
+    dump::{is_store_program, rows_of_text},
     installation::{Installation, Kind, NotInstalled},
     server::scripts::{ScriptError, find_scripts},
 };
+use self::{error::Error, options::Options};
 
 /// The exit status of a command that could not do its work. For `query`, 1 means that there were rows.
 pub const ERROR_STATUS: u8 = 2;
@@ -88,6 +91,7 @@ fn run_verb(verb: &str, options: &Options) -> Result<ExitCode, Error> {
         "stub" => stub::serve(options),
         "request" => load::request(options),
         "publish" => load::publish(options),
+        "dump" => dump::run(options),
         "exercise" => exercise::run(options),
         "demo-worker" => demo::work(options),
         "demo-check" => return demo::check(options),

@@ -1,0 +1,138 @@
+//! Reads the collections of MongoDB. A document is a row, and each of its top-level fields is a column.
+
+pub(super) mod bson;
+mod client;
+
+use ferret_outcome::{Row, Table};
+use serde_json::{Value, json};
+
+use self::client::Client;
+use super::{
+    Output, ReadError, Server, Since,
+    large::{self, ROWS_MAX},
+    server::Engine,
+    text::plain,
+};
+
+const ADMIN: &str = "admin";
+const SYSTEM_DATABASES: [&str; 2] = ["config", "local"];
+
+struct Collection<'a> {
+    database: &'a str,
+    name: &'a str,
+}
+
+pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result<(), ReadError> {
+    let mut client = Client(server.connect(None)?);
+    let databases = match list_databases(&mut client, false) {
+        Err(ReadError::Login) => log_in(server, &mut client, output)?,
+        result => result?,
+    };
+
+    for database in databases.iter().filter(|name| !SYSTEM_DATABASES.contains(&name.as_str())) {
+        for entry in client.documents(database, &[("listCollections", json!(1)), ("nameOnly", json!(true))])? {
+            let collection = Collection { database, name: &plain(&entry["name"]) };
+            if entry["type"] != "view" && !collection.name.starts_with("system.") {
+                let result = collection.read(&mut client, since, output);
+                output.add_result(&collection.namespace(), result)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the databases that the account may read.
+fn log_in(server: &Server, client: &mut Client, output: &mut Output) -> Result<Vec<String>, ReadError> {
+    // An account is in `admin`, or in the database that its URL names.
+    let mut sources = vec![ADMIN];
+    for url in server.settings.urls(Engine::Mongodb) {
+        if let Some((_, rest)) = url.split_once("authSource=").or(url.split_once('/'))
+            && let Some(source) = rest.split(['?', '&']).next()
+            && !source.is_empty()
+            && !sources.contains(&source)
+        {
+            sources.push(source);
+        }
+    }
+
+    let mut logins = server.settings.logins(&server.name, Engine::Mongodb);
+    logins.retain(|login| !login.password.is_empty());
+    for (source, login) in sources.iter().flat_map(|source| logins.iter().map(move |login| (source, login))) {
+        match client.log_in(source, login) {
+            Err(ReadError::Login | ReadError::Query(_)) => continue,
+            result => result?,
+        }
+        return list_databases(client, false).or_else(|error| {
+            output.add_gap("other databases", &error);
+            list_databases(client, true)
+        });
+    }
+    Err(ReadError::Login)
+}
+
+fn list_databases(client: &mut Client, only_authorized: bool) -> Result<Vec<String>, ReadError> {
+    let command =
+        [("listDatabases", json!(1)), ("nameOnly", json!(true)), ("authorizedDatabases", json!(only_authorized))];
+    let reply = client.call(ADMIN, &command)?;
+    let databases = reply["databases"].as_array().ok_or(ReadError::Malformed)?;
+    Ok(databases.iter().map(|database| plain(&database["name"])).collect())
+}
+
+impl Collection<'_> {
+    /// Also names the table. A database exists only after its first write, so being the only one depends on the data.
+    fn namespace(&self) -> String {
+        format!("{}.{}", self.database, self.name)
+    }
+
+    fn read(&self, client: &mut Client, since: Since, output: &mut Output) -> Result<(), ReadError> {
+        let mut table = Table { name: self.namespace(), key: vec!["_id".to_owned()], ..Table::default() };
+        let is_large = !self.find(client, &[("skip", json!(ROWS_MAX)), ("limit", json!(1))])?.is_empty();
+        if !is_large {
+            table.rows = self.find(client, &[])?;
+        } else if self.has_changed(client, since).unwrap_or(true) {
+            let count = self.count(client)?;
+            let limit = large::tail_rows(count);
+            table.rows = self.find(client, &[("sort", json!({"$natural": -1})), ("limit", json!(limit))])?;
+            table.rows.push(large::summary(count - limit));
+            output.add_gap(&table.name, &ReadError::OnlyTail);
+        }
+
+        output.add(table);
+        Ok(())
+    }
+
+    fn find(&self, client: &mut Client, options: &[(&str, Value)]) -> Result<Vec<Row>, ReadError> {
+        let command = [&[("find", json!(self.name))], options].concat();
+        Ok(client.documents(self.database, &command)?.iter().map(row_of).collect())
+    }
+
+    /// The command `count` would use an estimate, which is wrong after a crash.
+    fn count(&self, client: &mut Client) -> Result<u64, ReadError> {
+        let command = [("aggregate", json!(self.name)), ("pipeline", json!([{"$count": "n"}])), ("cursor", json!({}))];
+        let result = client.documents(self.database, &command)?;
+        result.first().and_then(|total| total["n"].as_u64()).ok_or(ReadError::Malformed)
+    }
+
+    /// Returns `false` only if the oplog reaches back to `since`, and has no later write to the collection.
+    fn has_changed(&self, client: &mut Client, since: Since) -> Result<bool, ReadError> {
+        let oplog = Collection { database: "local", name: "oplog.rs" };
+        let start = json!({"$date": (since.unix_seconds * 1000.0) as i64});
+        if oplog.find(client, &[("filter", json!({"wall": {"$lt": start}})), ("limit", json!(1))])?.is_empty() {
+            return Ok(true);
+        }
+
+        // The bound on `ts` lets the server skip the older entries. A transaction has its writes in `applyOps`.
+        let namespace = self.namespace();
+        let writes = json!({
+            "ts": {"$gte": {"$timestamp": since.unix_seconds as i64 - 1}},
+            "wall": {"$gte": start},
+            "$or": [{"ns": namespace}, {"o.applyOps.ns": namespace}, {"o.to": namespace}],
+        });
+        Ok(!oplog.find(client, &[("filter", writes), ("limit", json!(1))])?.is_empty())
+    }
+}
+
+fn row_of(document: &Value) -> Row {
+    let fields = document.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    fields.map(|(name, value)| (name.clone(), plain(value))).collect()
+}

@@ -1,0 +1,91 @@
+//! Opens sessions as PostgreSQL's superuser.
+//!
+//! If the server wants a password, its pg_hba.conf trusts local connections until the dump is done. So any one role's
+//! name is enough: a session of that role can look up the superuser's name.
+
+use std::{fs, path::PathBuf, thread, time::Duration};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::client::{Client, Start};
+use crate::dump::{ReadError, Server, cell, logins::system_user, server::Engine};
+
+const TRUST: &str = "local all all trust\nhost all all 127.0.0.0/8 trust\nhost all all ::1/128 trust\n";
+const RELOAD_TIME: Duration = Duration::from_millis(20);
+/// The role that initdb creates has a fixed OID.
+const SUPERUSER: &str = "SELECT rolname FROM pg_roles WHERE oid = 10";
+
+pub(super) struct Sessions<'a> {
+    server: &'a Server<'a>,
+    pub folder: PathBuf,
+    socket: Option<PathBuf>,
+    /// The roles to try. After the first session, only the one that worked.
+    users: Vec<String>,
+    /// The content of pg_hba.conf, while that file is replaced.
+    original_rules: Option<Vec<u8>>,
+}
+
+impl<'a> Sessions<'a> {
+    pub fn new(server: &'a Server<'a>) -> Self {
+        let folder = if server.service_folder.exists() { server.service_folder.join("data") } else { server.folder() };
+        let lock = fs::read_to_string(folder.join("postmaster.pid")).unwrap_or_default();
+        let socket = match Vec::from_iter(lock.lines())[..] {
+            [_pid, _data, _start, port, sockets, ..] if !sockets.is_empty() => {
+                Some(folder.join(sockets).join(format!(".s.PGSQL.{port}")))
+            }
+            _ => None,
+        };
+
+        let mut users = server.settings.users(&server.name, Engine::Postgres);
+        users.extend(system_user());
+        Self { server, folder, socket, users, original_rules: None }
+    }
+
+    /// Returns `None` if the database does not exist.
+    pub fn open(&mut self, database: &str) -> Result<Option<Client>, ReadError> {
+        for user in self.users.clone() {
+            let mut client = match Client::start(self.server.connect(self.socket.as_deref())?, &user, database)? {
+                Start::Ready(client) => client,
+                Start::NoDatabase => return Ok(None),
+                Start::NeedsPassword => break,
+                Start::Rejected => continue,
+            };
+
+            self.users = vec![user];
+            if !client.is_superuser
+                && let Some(row) = client.query(SUPERUSER)?.first()
+                && self.users != [cell::text(row, "rolname")]
+            {
+                self.users = vec![cell::text(row, "rolname").to_owned()];
+                return self.open(database);
+            }
+            return Ok(Some(client));
+        }
+
+        if self.original_rules.is_some() {
+            return Err(ReadError::Login);
+        }
+        self.trust_local_connections()?;
+        self.open(database)
+    }
+
+    fn trust_local_connections(&mut self) -> Result<(), ReadError> {
+        let path = self.folder.join("pg_hba.conf");
+        let rules = self.original_rules.insert(fs::read(&path).map_err(|_| ReadError::Login)?);
+        fs::write(&path, [TRUST.as_bytes(), rules].concat()).map_err(ReadError::File)?;
+
+        let pid = Pid::from_raw(self.server.pid.max(0)).ok_or(ReadError::NotRunning)?;
+        kill_process(pid, Signal::HUP).map_err(|_| ReadError::NotRunning)?;
+        thread::sleep(RELOAD_TIME);
+        Ok(())
+    }
+}
+
+impl Drop for Sessions<'_> {
+    /// The data folder of a helper can outlive the run.
+    fn drop(&mut self) {
+        if let Some(rules) = &self.original_rules {
+            let _ = fs::write(self.folder.join("pg_hba.conf"), rules);
+        }
+    }
+}
