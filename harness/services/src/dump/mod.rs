@@ -22,6 +22,8 @@ mod redis;
 mod server;
 mod sqlite;
 mod stub;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use std::{

@@ -50,7 +50,14 @@ fn element(name: &str, value: &Value) -> Vec<u8> {
     let (kind, bytes) = match value {
         Value::Null => (NULL, Vec::new()),
         Value::Bool(flag) => (BOOLEAN, vec![u8::from(*flag)]),
-        Value::Number(number) => (INT64, number.as_i64().unwrap_or_default().to_le_bytes().to_vec()),
+        Value::Number(number) => {
+            // The server wants 32 bits for the id of a login, and 64 bits for the id of a cursor.
+            let number = number.as_i64().unwrap_or_default();
+            match i32::try_from(number) {
+                Ok(small) if name != "getMore" => (INT32, small.to_le_bytes().to_vec()),
+                _ => (INT64, number.to_le_bytes().to_vec()),
+            }
+        }
         Value::String(text) => (STRING, [&(text.len() as u32 + 1).to_le_bytes(), text.as_bytes(), &[0]].concat()),
         Value::Array(items) => {
             (ARRAY, document(items.iter().enumerate().map(|(index, item)| element(&index.to_string(), item)).collect()))

@@ -23,7 +23,7 @@ struct Collection<'a> {
 }
 
 pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result<(), ReadError> {
-    let mut client = Client(server.connect(None)?);
+    let mut client = Client(server.connect(Some(&server.service_folder.join("mongodb.sock")))?);
     let databases = match list_databases(&mut client, false) {
         Err(ReadError::Login) => log_in(server, &mut client, output)?,
         result => result?,

@@ -47,6 +47,10 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
             let name = entry.file_name().to_string_lossy().replace("@002d", "-");
             let is_system = SYSTEM_DATABASES.contains(&&*name) || name.starts_with('#');
             if !is_system && !databases.contains(&name) && entry.path().is_dir() {
+                // The anonymous account accepts any name, and sees only the default database.
+                if names.iter().all(|name| *name == DEFAULT_DATABASE) {
+                    return Err(ReadError::Login);
+                }
                 output.add_gap(&format!("{name}.*"), &ReadError::Login);
             }
         }

@@ -28,11 +28,11 @@ const SMALL_TABLE_BYTES: u64 = ROWS_MAX * 28;
 const DATABASES: &str = "SELECT datname, datname = current_database() AS is_current FROM pg_database
     WHERE datallowconn AND NOT datistemplate ORDER BY 2 DESC";
 
-// Joins are avoided, because planning them in a new session takes longer than all the reading. The OIDs of the user's
-// objects begin at 16384.
+// These have no joins, because a new session must first load the catalogs that plan a join. The OIDs of the user's
+// objects begin at 16384, and 1259 is that of pg_class.
 const RELATIONS: &str = "SELECT oid, oid::regclass AS source, relpersistence,
         (pg_identify_object(1259, coalesce(pg_partition_root(oid), oid), 0)).identity,
-        pg_relation_filepath(oid) AS file
+        coalesce(pg_partition_root(oid)::oid, oid) AS root, pg_relation_filepath(oid) AS file
     FROM pg_class WHERE oid >= 16384::oid AND relkind IN ('r', 'm') AND relpersistence <> 't' AND relispopulated";
 const COLUMNS: &str = "SELECT attrelid, attnum, attname, attidentity FROM pg_attribute
     WHERE attrelid >= 16384::oid AND attnum > 0::int2";
@@ -89,12 +89,12 @@ impl Database<'_> {
         };
 
         for relation in &relations {
-            // A partition has the name of its root.
+            // A partition has the name and the key of its root.
             let identity = text(relation, "identity");
             let name = format!("{prefix}{}", identity.strip_prefix("public.").unwrap_or(identity).replace('"', ""));
             match self.rows(relation, &name, output) {
                 Ok(rows) if rows.is_empty() => {}
-                Ok(rows) => output.add(Table { name, rows, ..catalog.describe(text(relation, "oid")) }),
+                Ok(rows) => output.add(Table { name, rows, ..catalog.describe(text(relation, "root")) }),
                 Err(error) => output.add_result(&name, Err(error))?,
             }
         }

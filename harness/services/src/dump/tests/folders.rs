@@ -1,0 +1,149 @@
+//! Tests of the stores that are files in a folder.
+
+use std::{fs, os::unix::ffi::OsStrExt};
+
+use ferret_outcome::Part;
+use rusqlite::Connection;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::show;
+use crate::dump::{Files, Inventory, Since, Sqlite, Stub, large, read};
+
+const CHANGED: Since = Since { unix_seconds: 0.0 };
+const UNCHANGED: Since = Since { unix_seconds: f64::MAX };
+
+#[test]
+fn files_of_one_pattern_are_one_table() {
+    let data = folder(&[("out/m-1.txt", "a\n"), ("out/m-2.txt", "")]);
+    assert_eq!(lines(&dump(&data, UNCHANGED)), ["out/m-*.txt: line=a path=out/m-1.txt; path=out/m-2.txt"]);
+}
+
+#[test]
+fn the_files_of_tools_are_left_out() {
+    let names = ["sdk.jsonl", "a.pid", "tmpab_cdefg", "a.json.tmp.7", "npm/a", "a/__pycache__/b", "tmp/kept"];
+    assert_eq!(lines(&dump(&folder(&names.map(|name| (name, ""))), CHANGED)), ["tmp/kept: path=tmp/kept"]);
+}
+
+#[test]
+fn the_data_of_a_server_that_is_down_is_a_gap() {
+    let data = folder(&[("db.service/a", ""), ("pg/PG_VERSION", "15")]);
+    assert_eq!(lines(&dump(&data, CHANGED)), ["gap in db", "gap in pg"]);
+}
+
+#[test]
+fn a_large_file_is_read_only_if_it_has_changed() {
+    for line_bytes in [2, 200] {
+        let data = folder(&[("seed.csv", &("x".repeat(line_bytes) + "\n").repeat(6002))]);
+        assert_eq!(dump(&data, UNCHANGED), []);
+
+        let [Part::Table(table), Part::Gap(_)] = &dump(&data, CHANGED)[..] else { panic!() };
+        assert_eq!(show(&table.rows[1002..]), "other rows=5000 path=seed.csv");
+    }
+}
+
+#[test]
+fn sqlite_gives_the_committed_rows_of_its_log() {
+    let data = folder(&[]);
+    let _open = database(
+        &data,
+        "PRAGMA journal_mode = wal; CREATE TABLE t (id INTEGER PRIMARY KEY, v);
+         INSERT INTO t (v) VALUES (x'ff00'), (NULL); BEGIN; INSERT INTO t (v) VALUES (3)",
+    );
+
+    let [Part::Table(table)] = &dump(&data, CHANGED)[..] else { panic!() };
+    assert_eq!(show(&table.rows), "id=1 v=ff00; id=2");
+    assert_eq!(table.key, ["id"]);
+    assert_eq!(table.generated, ["id"]);
+}
+
+#[test]
+fn a_listed_log_leads_to_its_database() {
+    let (data, application) = (folder(&[]), folder(&[]));
+    database(&application, "CREATE TABLE t (v)");
+
+    let mut inventory = Inventory::new(data.path(), application.path(), &[], &[]);
+    inventory.add_listed(application.path().join("shop-wal").as_os_str().as_bytes());
+    assert_eq!(inventory.databases[0].shown, "shop");
+}
+
+#[test]
+fn a_truncated_sqlite_file_is_damaged() {
+    let data = folder(&[]);
+    database(&data, "CREATE TABLE t AS SELECT zeroblob(20000)");
+    fs::File::options().write(true).open(data.path().join("shop")).unwrap().set_len(8192).unwrap();
+
+    assert!(matches!(&dump(&data, CHANGED)[..], [Part::Gap(gap)] if gap.is_damaged));
+}
+
+#[test]
+fn a_large_sqlite_table_is_read_only_if_its_file_has_changed() {
+    let data = folder(&[]);
+    database(
+        &data,
+        "CREATE TABLE t AS WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n LIMIT 6002",
+    );
+    assert_eq!(dump(&data, UNCHANGED), []);
+
+    let [Part::Table(table), Part::Gap(_)] = &dump(&data, CHANGED)[..] else { panic!() };
+    assert_eq!(table.rows[1002..], [large::summary(5000)]);
+}
+
+#[test]
+fn a_stub_accepts_each_idempotency_key_once() {
+    let calls = [("POST", "k", 503), ("POST", "k", 200), ("POST", "k", 200), ("GET", "", 200)];
+    assert_eq!(accepted(&calls), ["POST /a/*: body=1 path=/a/7"]);
+    assert_eq!(accepted(&[("POST", "", 200); 2]), ["POST /a/*: body=0 path=/a/7; body=1 path=/a/7"]);
+}
+
+#[test]
+fn a_stub_keeps_the_last_put_or_delete() {
+    assert_eq!(accepted(&[("DELETE", "", 200), ("PUT", "", 200), ("PUT", "", 200)]), ["PUT /a/*: body=2 path=/a/7"]);
+}
+
+/// Each call is a method, an idempotency key and a status. Its body is its index.
+fn accepted(calls: &[(&str, &str, u16)]) -> Vec<String> {
+    let mut records = String::new();
+    for (index, (method, key, status)) in calls.iter().enumerate() {
+        let record = json!({
+            "method": method, "path": "/a/7", "query": "", "headers": {"idempotency-key": key},
+            "body": index.to_string(), "status": status,
+        });
+        records += &format!("{record}\n");
+    }
+    let data = folder(&[("pay.jsonl", &(records + "{\"incomplete"))]);
+    lines(&read(&Stub::new("pay", data.path()), CHANGED))
+}
+
+fn folder(files: &[(&str, &str)]) -> TempDir {
+    let folder = TempDir::new().unwrap();
+    for (name, content) in files {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+    folder
+}
+
+fn database(folder: &TempDir, statements: &str) -> Connection {
+    let database = Connection::open(folder.path().join("shop")).unwrap();
+    database.execute_batch(statements).unwrap();
+    database
+}
+
+fn dump(data: &TempDir, since: Since) -> Vec<Part> {
+    let mut inventory = Inventory::new(data.path(), data.path(), &[], &[]);
+    inventory.add_folder(data.path());
+
+    let mut parts = read(&Files(&inventory.files), since);
+    parts.extend(inventory.databases.iter().flat_map(|file| read(&Sqlite(file), since)));
+    parts.extend(inventory.gaps.into_iter().map(Part::Gap));
+    parts
+}
+
+fn lines(parts: &[Part]) -> Vec<String> {
+    Vec::from_iter(parts.iter().map(|part| match part {
+        Part::Table(table) => format!("{}: {}", table.name, show(&table.rows)),
+        Part::Gap(gap) => format!("gap in {}", gap.store),
+    }))
+}
