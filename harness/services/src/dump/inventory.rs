@@ -1,4 +1,4 @@
-//! Finds the files that hold the application's data, and tells SQLite databases from the others.
+//! Finds the files that hold the application's data, and separates SQLite databases from the others.
 //!
 //! It leaves out the files of servers, stubs and tools, and temporary files. It follows no symbolic link.
 

@@ -16,7 +16,7 @@ use super::{
     server::{Engine, Stream, read_bytes},
 };
 
-/// Redis cannot tell which keys have changed. A database with more keys is only counted.
+/// Redis does not record which keys have changed. A database with more keys is only counted.
 const KEYS_MAX: u64 = 100_000;
 const NESTING_MAX: usize = 8;
 
@@ -92,7 +92,7 @@ impl Client {
         Err(ReadError::Login)
     }
 
-    /// Returns the keys to read. Those of a large pattern are only counted.
+    /// Returns the keys to read. The keys of a large pattern are only counted.
     fn scan(&mut self, prefix: &str, output: &mut Output) -> Result<Vec<Vec<u8>>, ReadError> {
         // SCAN can return a key twice.
         let mut patterns: BTreeMap<String, BTreeSet<Vec<u8>>> = BTreeMap::new();

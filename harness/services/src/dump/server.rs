@@ -1,6 +1,6 @@
 //! A running database server: its kind, its own files and a connection to it.
 //!
-//! Each reader has a minimal client of its own. A client program would take longer to start than the whole dump takes,
+//! Each reader has a minimal built-in client. A client program would take longer to start than the whole dump takes,
 //! and the usual client libraries bring an asynchronous runtime.
 
 use std::{

@@ -133,7 +133,7 @@ fn read_table(
 
 fn select(database: &Connection, query: &str) -> rusqlite::Result<Vec<Row>> {
     let mut statement = database.prepare(query)?;
-    let columns = Vec::from_iter(statement.column_names().into_iter().map(str::to_owned));
+    let columns = Vec::from_iter(statement.column_names().map(str::to_owned));
     let rows = statement.query_map([], |values| {
         let mut row = Row::new();
         for (index, column) in columns.iter().enumerate() {

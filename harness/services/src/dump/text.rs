@@ -59,9 +59,10 @@ pub(super) fn is_log<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
     let mut follows_frame = false;
     for line in lines {
         let is_frame = line.is_empty() || line.starts_with([' ', '\t']) || line.starts_with("Traceback ");
+        let is_exception = follows_frame && log_records > 0;
         if is_log_record(line) {
             log_records += 1;
-        } else if !is_frame && !(follows_frame && log_records > 0) {
+        } else if !is_frame && !is_exception {
             other_records += 1;
         }
         follows_frame = is_frame;

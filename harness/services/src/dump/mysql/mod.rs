@@ -31,7 +31,7 @@ struct Relation {
     name: String,
     /// The quoted name, for a query.
     source: String,
-    /// Exists if InnoDB keeps the table in a file of its own.
+    /// Exists if InnoDB keeps the table in a separate file.
     file: PathBuf,
 }
 

@@ -28,16 +28,15 @@ const SMALL_TABLE_BYTES: u64 = ROWS_MAX * 28;
 const DATABASES: &str = "SELECT datname, datname = current_database() AS is_current FROM pg_database
     WHERE datallowconn AND NOT datistemplate ORDER BY 2 DESC";
 
-// These have no joins, because a new session must first load the catalogs that plan a join. The OIDs of the user's
-// objects begin at 16384, and 1259 is that of pg_class.
+// These have no joins, because a new session must first load the catalogs that plan a join. 1259 is the OID of
+// pg_class. A low OID does not mean a system table: `postgres --single` also assigns OIDs below 16384.
 const RELATIONS: &str = "SELECT oid, oid::regclass AS source, relpersistence,
         (pg_identify_object(1259, coalesce(pg_partition_root(oid), oid), 0)).identity,
         coalesce(pg_partition_root(oid)::oid, oid) AS root, pg_relation_filepath(oid) AS file
-    FROM pg_class WHERE oid >= 16384::oid AND relkind IN ('r', 'm') AND relpersistence <> 't' AND relispopulated";
-const COLUMNS: &str = "SELECT attrelid, attnum, attname, attidentity FROM pg_attribute
-    WHERE attrelid >= 16384::oid AND attnum > 0::int2";
-const PRIMARY_KEYS: &str = "SELECT indrelid, indkey, indnkeyatts FROM pg_index
-    WHERE indrelid >= 16384::oid AND indisprimary";
+    FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence <> 't' AND relispopulated
+        AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')";
+const COLUMNS: &str = "SELECT attrelid, attnum, attname, attidentity FROM pg_attribute WHERE attnum > 0::int2";
+const PRIMARY_KEYS: &str = "SELECT indrelid, indkey, indnkeyatts FROM pg_index WHERE indisprimary";
 /// 1574 is the OID of `nextval`. Unlike `pg_get_expr`, this does not wait for a lock on the table.
 const SERIALS: &str = "SELECT adrelid, adnum FROM pg_attrdef WHERE strpos(adbin::text, ':funcid 1574 ') > 0";
 
@@ -79,12 +78,12 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
 impl Database<'_> {
     fn read(&mut self, prefix: &str, output: &mut Output) -> Result<(), ReadError> {
         let relations = self.client.query(RELATIONS)?;
-        if relations.is_empty() {
+        let Some(oid_min) = relations.iter().map(|relation| number(relation, "root")).min() else {
             return Ok(());
-        }
+        };
         let catalog = Catalog {
-            columns: self.client.query(COLUMNS)?,
-            primary_keys: self.client.query(PRIMARY_KEYS)?,
+            columns: self.client.query(&format!("{COLUMNS} AND attrelid >= {oid_min}::oid"))?,
+            primary_keys: self.client.query(&format!("{PRIMARY_KEYS} AND indrelid >= {oid_min}::oid"))?,
             serials: self.client.query(SERIALS)?,
         };
 
@@ -151,7 +150,9 @@ impl Database<'_> {
         ))?;
         let totals = totals.first().ok_or(ReadError::Malformed)?;
         let recent = number(totals, "recent");
-        if recent > ROWS_MAX {
+
+        // Without recent rows, perhaps only hint bits have changed the file. Another run may then leave the table out.
+        if recent == 0 || recent > ROWS_MAX {
             output.add_gap(name, &ReadError::OnlyCounted);
             return Ok(vec![large::summary(number(totals, "total"))]);
         }
@@ -159,13 +160,11 @@ impl Database<'_> {
             output.add_gap(name, &ReadError::BulkUpdate);
         }
 
-        let mut rows = vec![large::summary(number(totals, "total") - recent)];
-        if recent > 0 {
-            // New rows are usually at the end of the file, so the bound on `ctid` saves a second full scan.
-            let [first, ids] = ["first", "ids"].map(|column| quoted(text(totals, column), '\''));
-            let query = format!("SELECT * FROM ONLY {source} WHERE ctid >= {first} AND xmin = ANY({ids}::xid[])");
-            rows.extend(self.client.query(&query)?);
-        }
+        // New rows are usually at the end of the file, so the bound on `ctid` saves a second full scan.
+        let [first, ids] = ["first", "ids"].map(|column| quoted(text(totals, column), '\''));
+        let query = format!("SELECT * FROM ONLY {source} WHERE ctid >= {first} AND xmin = ANY({ids}::xid[])");
+        let mut rows = self.client.query(&query)?;
+        rows.push(large::summary(number(totals, "total") - recent));
         Ok(rows)
     }
 }
