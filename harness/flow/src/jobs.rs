@@ -78,6 +78,13 @@ pub(crate) fn jobs<'a>(flow: &'a Flow, without_faults: &Flow) -> Vec<Job<'a>> {
     jobs
 }
 
+impl JobKey<'_> {
+    /// Returns whether an equal key in another run stands for the same message.
+    pub fn has_body_or_id(self) -> bool {
+        matches!(self.identity, Identity::Body(_) | Identity::Id(_))
+    }
+}
+
 impl Job<'_> {
     /// Returns whether a later message may be a timer's next one, which a shorter run without faults did not reach.
     pub fn may_be_periodic(&self, flow: &Flow) -> bool {

@@ -8,6 +8,7 @@
 //! - [`classes`] groups work by its sequence of calls, for an exploration.
 //! - `jobs` groups the work that handles one message again.
 //! - [`effects`] compares the writes of each job with those of a run without faults.
+//! - [`order`] compares the order in which the two runs handled their messages.
 //! - [`story`] chooses the work that a report shows.
 //! - [`advice`] chooses a remedy.
 
@@ -17,6 +18,7 @@ pub mod classes;
 pub mod effects;
 mod jobs;
 mod model;
+pub mod order;
 pub mod story;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,8 @@
 //! Scripted runs of one worker, with the classes and the differences that they must give.
 
 mod advice;
+mod certainty;
+mod order;
 
 use ferret_model::application::ProcessFault;
 use ferret_record::{Arrow, ArrowOperation, FaultRecord};
@@ -73,7 +75,7 @@ impl Script {
             "SAVEPOINT" => RequestKind::Savepoint,
             "ROLLBACK" => RequestKind::RollbackToSavepoint,
             "SELECT" => RequestKind::Read,
-            "UPDATE" => RequestKind::Write,
+            "UPDATE" | "DELETE" => RequestKind::Write,
             _ => RequestKind::Accumulate,
         };
         self.is_in_transaction = (self.is_in_transaction || kind == RequestKind::Begin) && kind != RequestKind::Commit;
@@ -86,6 +88,7 @@ impl Script {
             kind,
             values: words(values).map(Word::of).collect(),
             idempotency_key: None,
+            opaque_bytes: None,
             errors: Vec::new(),
         };
         self.flow.calls.push(Call {
@@ -314,4 +317,12 @@ fn a_held_ack_is_drawn_as_late_or_as_lost() {
         assert_eq!(ack.is_lost, is_lost);
         assert_eq!(ack.arrived_ns.is_none(), is_lost);
     }
+}
+
+#[test]
+fn an_encrypted_request_is_a_poll_only_if_it_has_the_length_of_one() {
+    let send = |run: Script, length| run.call("request").change(|call| call.request.opaque_bytes = Some(length));
+    let idle = [30, 30].into_iter().fold(script(), send);
+
+    assert_eq!([30, 80].into_iter().fold(idle.deliver("order-1"), send).works(), [None, None, None, Some(0)]);
 }

@@ -160,6 +160,13 @@ impl<'a> ServerChunk<'a> {
         self.cut(request, request.map(|_| reply));
     }
 
+    /// Like `end_reply`, but the bytes since the last cut are left for a later reply.
+    pub fn skip_reply(&mut self, reply: Reply) {
+        if let Some(request) = self.progress.answer() {
+            self.parts.push(ServerPart { length: 0, request: Some(request), end: Some(reply) });
+        }
+    }
+
     pub fn finish(mut self) -> Vec<ServerPart> {
         self.input.take_rest();
         self.pass(false);

@@ -51,6 +51,7 @@ impl Request {
             kind,
             values: Vec::new(),
             idempotency_key: None,
+            opaque_bytes: None,
             errors: Vec::new(),
         }
     }

@@ -64,6 +64,8 @@ pub struct Request {
     /// The distinct words of the values. There are at most 64, including those in [`ClientPart::more_values`].
     pub values: Vec<Word>,
     pub idempotency_key: Option<Word>,
+    /// For a request whose name cannot be read, the length of its first piece. It distinguishes kinds of requests.
+    pub opaque_bytes: Option<u64>,
     /// The errors that [`Observer::refusal`](crate::Observer::refusal) can produce for this request.
     pub errors: Vec<ServerError>,
 }

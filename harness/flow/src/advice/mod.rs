@@ -23,6 +23,11 @@ impl<'a> Runs<'a> {
         Self { run: IndexedFlow::of(run), reference: IndexedFlow::of(without_faults) }
     }
 
+    /// Returns whether two works made the same read, and each wrote without having seen the other's write.
+    pub fn has_overlapping_writes(&self) -> bool {
+        self.overlapping_writes().is_some()
+    }
+
     /// Returns the remedy for a failed check if no write was repeated or omitted. There is none if several fit.
     pub fn advice_without_difference(&self) -> Option<Advice> {
         let all =

@@ -1,6 +1,9 @@
 //! Derives the name and the kind of one SQL statement from its tokens.
 
-use super::lexer::{Token, group_length, top_level};
+use super::{
+    functions::unknown_calls,
+    lexer::{Token, group_length, top_level},
+};
 use crate::RequestKind::{
     self, Accumulate, Begin, Commit, Health, Read, Rollback, RollbackToSavepoint, Savepoint, Session, Unknown, Write,
 };
@@ -31,9 +34,8 @@ const SESSION_FUNCTIONS: &[&str] = &[
     "pg_advisory_unlock_all",
 ];
 const LOCK_FUNCTIONS: &[&str] = &["pg_advisory_lock", "pg_advisory_xact_lock"];
-const READ_FUNCTIONS: &[&str] = &["now", "last_insert_id", "lastval", "currval", "cast", "sleep", "pg_sleep"];
-/// Applying one of these twice with the same arguments gives the same result as applying it once.
-const IDEMPOTENT_FUNCTIONS: &[&str] = &["COALESCE", "IFNULL", "GREATEST", "LEAST", "VALUES", "CAST", "IF"];
+/// These pass a number on, so `COALESCE(n, 0) + 1` still adds to `n`.
+const TRANSPARENT_FUNCTIONS: &[&str] = &["COALESCE", "IFNULL", "CAST", "ROUND"];
 
 pub(super) struct Class {
     pub name: String,
@@ -97,11 +99,25 @@ pub(super) fn classify(tokens: &[Token]) -> Class {
         "RELEASE" => Class::new("RELEASE SAVEPOINT", Session),
         "PREPARE" if !has("TRANSACTION") => Class::new(verb, Session),
         "LOCK" => Class { takes_locks: true, ..Class::on_table(verb, rest, Read) },
+        "EXPLAIN" if rest.iter().any(|token| token.is("ANALYZE")) => Class::new(verb, Unknown),
         "DECLARE" | "FETCH" | "MOVE" | "EXPLAIN" | "TABLE" => Class::new(verb, Read),
         _ if SESSION_VERBS.contains(&verb) => Class::new(verb, Session),
         _ if WRITE_VERBS.contains(&verb) => Class { takes_locks: false, ..Class::new(verb, Write) },
         _ => Class::new(verb, Unknown),
     }
+}
+
+/// Returns whether a statement skips locked rows or fails at once. It then cannot be the victim of a deadlock.
+pub(super) fn never_waits(tokens: &[Token]) -> bool {
+    tokens.windows(2).any(|pair| pair[1].is("NOWAIT") || (pair[0].is("SKIP") && pair[1].is("LOCKED")))
+}
+
+/// Returns whether `write` is an `INSERT` into a table from which the same request deletes.
+pub(super) fn replaces_rows(write: &Class, tokens: &[Token]) -> bool {
+    let deletions = (0..tokens.len()).filter(|&index| tokens[index].is_any(&["DELETE", "TRUNCATE"]));
+    deletions
+        .take(NESTED_WRITES_MAX)
+        .any(|index| Class::on_table("INSERT", &tokens[index + 1..], Write).name == write.name)
 }
 
 fn select(tokens: &[Token]) -> Class {
@@ -117,24 +133,39 @@ fn select(tokens: &[Token]) -> Class {
         (pair[0].is("FOR") && pair[1].is_any(&["UPDATE", "SHARE", "NO", "KEY"]))
             || (pair[0].is("LOCK") && pair[1].is("IN"))
     });
-    Class { takes_locks, ..Class::on_table("SELECT", source, if reads_catalog { Session } else { Read }) }
+
+    let kind = if reads_catalog {
+        Session
+    } else if may_write(tokens) {
+        Unknown
+    } else {
+        Read
+    };
+    Class { takes_locks, ..Class::on_table("SELECT", source, kind) }
+}
+
+/// A `SELECT` can write through a function in any of its clauses, or with `INTO`.
+fn may_write(tokens: &[Token]) -> bool {
+    unknown_calls(tokens).any(|name| !is_among(name, SESSION_FUNCTIONS)) || after(tokens, "INTO").is_some()
 }
 
 fn select_without_table(tokens: &[Token]) -> Class {
     if matches!(tokens, [Token::Value(_), rest @ ..] if rest.iter().all(|token| token.identifier().is_some())) {
         return Class::new("SELECT 1", Health);
     }
-    let Some(function) = unqualified(tokens) else { return Class::new("SELECT", Read) };
+    let Some(function) = unqualified(tokens) else {
+        return Class::new("SELECT", if may_write(tokens) { Unknown } else { Read });
+    };
+
     let takes_locks = is_among(function, LOCK_FUNCTIONS);
     let kind = if function.starts_with("@@") || is_among(function, SESSION_FUNCTIONS) {
         Session
     } else if is_among(function, &["pg_notify", "nextval", "setval"]) {
         Write
-    } else if takes_locks || is_among(function, READ_FUNCTIONS) || !tokens.iter().any(|token| token.is("(")) {
-        Read
-    } else {
-        // A function of the application may write.
+    } else if may_write(tokens) {
         Unknown
+    } else {
+        Read
     };
     Class { takes_locks, ..Class::on_table("SELECT", tokens, kind) }
 }
@@ -145,7 +176,12 @@ fn nested_write(tokens: &[Token]) -> Option<Class> {
         tokens[index - 1].is_any(&["(", ")"]) && tokens[index].is_any(&["INSERT", "UPDATE", "DELETE", "MERGE"])
     };
     let writes = (1..tokens.len()).filter(starts_write).take(NESTED_WRITES_MAX);
-    writes.map(|index| classify(&tokens[index..])).min_by_key(|class| std::cmp::Reverse(class.significance()))
+    let classes = writes.map(|index| {
+        let class = classify(&tokens[index..]);
+        // The reply counts the rows of the outer statement, so it does not show whether an inner one changed any.
+        if tokens[index - 1].is("(") { Class { kind: Write, ..class } } else { class }
+    });
+    classes.min_by_key(|class| std::cmp::Reverse(class.significance()))
 }
 
 fn insert_kind(tokens: &[Token]) -> RequestKind {
@@ -177,7 +213,7 @@ fn has_accumulating_assignment(tokens: &[Token]) -> bool {
     accumulates(&tokens[start..end])
 }
 
-/// Whether `column = expression` computes the column from its old value.
+/// Whether `column = expression` is arithmetic on the old value, as in `n = n + 1`. Other expressions may be idempotent.
 fn accumulates(assignment: &[Token]) -> bool {
     let Some(column) = unqualified(assignment) else { return false };
     let Some(equals) = assignment.iter().position(|token| token.is("=")) else { return false };
@@ -190,17 +226,25 @@ fn accumulates(assignment: &[Token]) -> bool {
             [Token::Symbol("."), _, later @ ..] if first.is_any(&["EXCLUDED", "NEW"]) => later,
             [Token::Symbol("("), ..] if first.is("VALUES") => &rest[group_length(rest)..],
             [Token::Symbol("("), ..] if first.identifier().is_some() => {
-                computes |= !first.is_any(IDEMPOTENT_FUNCTIONS);
+                if !first.is_any(TRANSPARENT_FUNCTIONS) {
+                    return false;
+                }
                 rest
             }
+            _ if first.is_any(&["CASE", "SELECT", "||"]) => return false,
+            // Subtracting a name removes that key from a JSON value.
+            [Token::Value(text), ..] if first.is("-") && text.starts_with(char::is_alphabetic) => return false,
             _ => {
                 reads_column |= first.identifier().is_some_and(|name| name.eq_ignore_ascii_case(column));
-                computes |= first.is_any(&["+", "-", "*", "/", "%", "^", "||", "NOT", "CASE"]);
+                computes |= first.is_any(&["+", "-", "*", "/"]);
                 rest
             }
         };
     }
-    reads_column && computes
+
+    // In `COALESCE(due, day + 1)`, the arithmetic is not on the column.
+    let is_one_call = matches!(&assignment[equals + 1..], [name, rest @ ..] if name.is_any(&["COALESCE", "IFNULL"]) && group_length(rest) == rest.len());
+    reads_column && computes && !is_one_call
 }
 
 /// Returns the tokens after the first `keyword` outside of parentheses.

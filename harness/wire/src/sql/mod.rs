@@ -1,13 +1,14 @@
 //! Names and classifies the SQL of PostgreSQL and MySQL. It reads tokens, not a grammar, so it accepts any text.
 
 mod classify;
+mod functions;
 mod lexer;
 mod shape;
 
 use std::collections::BTreeMap;
 
 use self::{
-    classify::{Class, classify},
+    classify::{Class, classify, never_waits, replaces_rows},
     lexer::Token,
 };
 use crate::{Request, RequestKind, Transaction, values::Values};
@@ -62,7 +63,7 @@ impl Query {
                 _ => {}
             }
             outline.is_row_access &= statement[0].is_any(&["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"]);
-            takes_locks |= class.takes_locks;
+            takes_locks |= class.takes_locks && !never_waits(statement);
             controls_transaction |= (RequestKind::Begin..=RequestKind::Rollback).contains(&class.kind);
             if index > 0 {
                 shape.push_str("; ");
@@ -74,6 +75,10 @@ impl Query {
                 outline.main_statement = index;
                 main = class;
             }
+        }
+
+        if main.kind == RequestKind::Accumulate && replaces_rows(&main, &tokens) {
+            main.kind = RequestKind::Write;
         }
         let request = Request::new(&main.name, &shape, main.kind);
         Self { request, values, outline, may_deadlock: takes_locks && !controls_transaction }

@@ -10,6 +10,7 @@ use proptest::{
 use crate::{
     conversation::{Chunk, RECORDINGS, client, observe, recording, split},
     names::{mysql_query, postgres_query},
+    opaque::{grpc, mongodb, tls},
 };
 
 const SQL: &str = "SELECT INSERT UPDATE DELETE WITH SET VALUES IN ARRAY FROM INTO ON DUPLICATE KEY CREATE BEGIN ROLLBACK \
@@ -60,6 +61,18 @@ proptest! {
         }
         let observed = observe(&split(&chunks, &lengths));
         prop_assert!(observed.requests.iter().all(|request| request.name.chars().count() <= 100));
+    }
+
+    #[test]
+    fn mutated_frames_of_opaque_streams_keep_the_rules(
+        mut chunks in select(vec![tls(23), grpc(), mongodb()]),
+        mutations in vec(any::<(Index, Index, u8)>(), 0..6),
+        lengths in vec(1..90_usize, 1..8),
+    ) {
+        for (chunk, position, byte) in mutations {
+            *position.get_mut(&mut chunk.get_mut(&mut chunks).bytes) = byte;
+        }
+        observe(&split(&chunks, &lengths));
     }
 
     #[test]

@@ -3,5 +3,6 @@
 mod conversation;
 mod fuzz;
 mod names;
+mod opaque;
 mod recordings;
 mod streams;

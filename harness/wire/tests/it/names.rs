@@ -1,6 +1,6 @@
 //! The names, kinds and shapes of statements, keys and paths.
 
-use ferret_wire::{Request, RequestKind::*, Word, words};
+use ferret_wire::{Request, RequestKind::*, ServerError, Word, words};
 
 use crate::conversation::{Chunk, client, observe, recording, server};
 
@@ -56,6 +56,23 @@ fn statements_are_named_and_classified() {
         ("SELECT oid FROM pg_catalog.pg_type", "SELECT pg_type", Session),
         ("select pg_catalog.version()", "SELECT version", Session),
         ("SELECT charge(1)", "SELECT charge", Unknown),
+        ("SELECT * FROM credit($1, 10)", "SELECT credit", Unknown),
+        ("SELECT * FROM credit(1) AS (n int)", "SELECT credit", Unknown),
+        ("SELECT * FROM t, LATERAL bank.credit(t.id)", "SELECT t", Unknown),
+        ("SELECT credit(id) FROM t", "SELECT t", Unknown),
+        ("SELECT (credit(1)).*", "SELECT", Unknown),
+        ("SELECT CAST(credit(1) AS int)", "SELECT CAST", Unknown),
+        ("SELECT * INTO copy FROM t", "SELECT t", Unknown),
+        ("SELECT * FROM unnest($1) AS u(id) WHERE id IN (1) AND (true)", "SELECT unnest", Read),
+        ("WITH a (n) AS (SELECT max(n) FROM t) SELECT * FROM a", "SELECT a", Read),
+        ("CALL credit(1)", "CALL credit", Write),
+        ("UPDATE t SET n = COALESCE(n, 0) + 1", "UPDATE t", Accumulate),
+        ("UPDATE t SET at = COALESCE(at, now())", "UPDATE t", Write),
+        ("UPDATE t SET due = COALESCE(due, day + 1)", "UPDATE t", Write),
+        ("UPDATE t SET n = CASE WHEN paid THEN n ELSE n + 1 END", "UPDATE t", Write),
+        ("UPDATE t SET a = jsonb_set(a, '{b}', '1'), b = b || $1, c = c - 'key'", "UPDATE t", Write),
+        ("WITH a AS (INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING) SELECT 1", "INSERT t", Write),
+        ("DELETE FROM t; INSERT INTO t VALUES (1)", "INSERT t", Write),
         ("/* ping */ SELECT 1 AS one;", "SELECT 1", Health),
         (";", "empty query", Health),
         ("end", "COMMIT", Commit),
@@ -125,4 +142,20 @@ fn forms_and_query_strings_are_decoded() {
         "POST /mail?to=a%40b.org HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 12";
     let request = last_request(vec![client(format!("{head}\r\n\r\ncc=c%4"))], "0d.org");
     assert_eq!(request.values, ["mail", "a@b.org", "cc", "c@d.org"].map(Word::of));
+}
+
+#[test]
+fn only_a_statement_that_waits_for_locks_can_deadlock() {
+    for (text, may_deadlock) in [
+        ("SELECT * FROM t", false),
+        ("SELECT * FROM t FOR UPDATE", true),
+        ("SELECT * FROM t FOR UPDATE SKIP LOCKED", false),
+        ("SELECT * FROM t FOR SHARE NOWAIT", false),
+        ("DELETE FROM t WHERE id IN (SELECT id FROM t FOR UPDATE SKIP LOCKED)", false),
+        ("UPDATE t SET note = 'SKIP LOCKED'", true),
+    ] {
+        for request in [postgres_query(text), mysql_query(text)] {
+            assert_eq!(request.errors.contains(&ServerError::Deadlock), may_deadlock, "{text}");
+        }
+    }
 }

@@ -78,7 +78,8 @@ impl<'a> RequestPlanner<'a> {
             }
             if call.protocol == Protocol::Other {
                 notes.insert(format!(
-                    "errors of {server} for {client}, and its commits: Ferret does not know their protocol, or they use TLS"
+                    "errors of {server} for {client}, because Ferret could not read that link: it uses TLS, or a \
+                     protocol such as gRPC or MongoDB's"
                 ));
             }
             for group in [client, server] {

@@ -2,6 +2,8 @@
 //!
 //! Each request on the path of a class of work is a site. A request outside any work is one for each statement, so a
 //! poll counts once. All health checks on a link are one site, and so are all logins.
+//!
+//! Requests that cannot be read have no statement. In a work, their position distinguishes them, and else their length.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +11,7 @@ use std::{
 };
 
 use ferret_flow::{
-    Call, Flow, Outcome, Protocol, RequestKind, Transaction,
+    Call, Flow, Origin, Outcome, Protocol, RequestKind, Transaction,
     classes::{Statement, WorkClass},
 };
 use ferret_reports::RequestRow;
@@ -19,6 +21,8 @@ use crate::explore::planner::steady_position;
 
 /// A request that one work repeats is a site this many times, and at its last repetition.
 const REPEATS_MAX: usize = 3;
+/// The same for requests that cannot be read. Outside any work, a link has sites for this many of their lengths.
+const OPAQUE_MAX: usize = 16;
 /// A class of work, or a link outside any work, has at most this many sites.
 const SITES_MAX: usize = 60;
 /// A process group has at most this many classes of work.
@@ -49,6 +53,8 @@ pub(super) struct Sites<'a> {
     flow: &'a Flow,
     /// The first write of each transaction that has one.
     first_writes: BTreeMap<usize, usize>,
+    /// The transactions of the HTTP requests whose handlers write or publish, whatever their method.
+    writing_requests: BTreeSet<usize>,
     pub all: Vec<Site>,
     /// A sentence for each kind of request that has no site.
     pub gaps: BTreeSet<String>,
@@ -63,8 +69,23 @@ impl<'a> Sites<'a> {
         for (index, call) in flow.calls.iter().enumerate().filter(|(_, call)| may_write(call)) {
             first_writes.entry(call.transaction).or_insert(index);
         }
-        let mut sites =
-            Self { flow, first_writes, all: Vec::new(), gaps: BTreeSet::new(), start_up_links: BTreeSet::new() };
+
+        let writers = first_writes.values().filter_map(|call| flow.calls[*call].work);
+        let mut writing_requests = BTreeSet::new();
+        for work in writers.chain(flow.messages.iter().filter_map(|message| message.work)) {
+            if let Origin::Request(call) = flow.works[work].origin {
+                writing_requests.insert(flow.calls[call].transaction);
+            }
+        }
+
+        let mut sites = Self {
+            flow,
+            first_writes,
+            writing_requests,
+            all: Vec::new(),
+            gaps: BTreeSet::new(),
+            start_up_links: BTreeSet::new(),
+        };
         let calls = flow.calls_by_work();
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for class in flow.work_classes() {
@@ -93,8 +114,9 @@ impl<'a> Sites<'a> {
         let longest = works.iter().map(|work| &calls[*work]).max_by_key(|calls| calls.len()).expect("a class has work");
         let mut typical = self.numbered(longest);
         if typical.len() < longest.len() {
+            let tried = typical.keys().map(|(_, earlier)| *earlier).max().unwrap_or(REPEATS_MAX);
             self.gaps.insert(format!(
-                "the repetitions of a request of {group} in {place}, other than the first {REPEATS_MAX} and the last"
+                "the repetitions of a request of {group} in {place}, other than the first {tried} and the last"
             ));
         }
         typical.extend(self.numbered(&calls[works[steady_position(works.len())]]));
@@ -133,7 +155,8 @@ impl<'a> Sites<'a> {
         for &call in calls {
             let statement = self.identify(&self.flow.calls[call]);
             let count = counts.entry(statement.clone()).or_default();
-            numbered.insert((statement, REPEATS_MAX.min(*count)), call);
+            let limit = if self.flow.calls[call].request.opaque_bytes.is_some() { OPAQUE_MAX } else { REPEATS_MAX };
+            numbered.insert((statement, limit.min(*count)), call);
             *count += 1;
         }
         numbered
@@ -159,11 +182,14 @@ impl<'a> Sites<'a> {
                 name: name.to_owned(),
                 shape: String::new(),
             };
-            let statement = match call.request.kind {
+            let mut statement = match call.request.kind {
                 RequestKind::Session => overhead("session set-up"),
                 RequestKind::Health => overhead("health check"),
                 _ => self.identify(call),
             };
+            if let Some(length) = call.request.opaque_bytes {
+                statement.shape = format!("{length} bytes");
+            }
             by_statement.entry((&call.client.group, statement)).or_default().push(index);
         }
         // A driver can make its first request a moment before the timeline begins.
@@ -181,8 +207,11 @@ impl<'a> Sites<'a> {
             if calls.is_empty() {
                 self.start_up_links.insert((group.to_owned(), server));
                 continue;
-            } else if *count > SITES_MAX {
-                self.gaps.insert(format!("{group} makes more than {SITES_MAX} kinds of requests to {server}"));
+            }
+
+            let limit = if flow.calls[calls[0]].request.opaque_bytes.is_some() { OPAQUE_MAX } else { SITES_MAX };
+            if *count > limit {
+                self.gaps.insert(format!("{group} makes more than {limit} kinds of requests to {server}"));
                 continue;
             }
             // A poll is most useful to break while the application has work, which is early.
@@ -209,6 +238,7 @@ impl<'a> Sites<'a> {
         match call.request.kind {
             RequestKind::Session | RequestKind::Health => Role::Overhead,
             RequestKind::Unknown if call.protocol == Protocol::Other => Role::Effect,
+            RequestKind::Read if self.writing_requests.contains(&call.transaction) => Role::Effect,
             // A read can call a function that writes.
             RequestKind::Commit if commits => Role::Effect,
             _ if commits && has_write && call.outcome == Outcome::Committed => Role::Effect,

@@ -3,11 +3,16 @@
 //! Only a write that accumulates can be repeated: an assignment or an upsert that runs twice does no harm. A handler
 //! may also omit a write on purpose, as for a stale event. So an omission counts only if something went wrong in the
 //! handling. The attribution of calls to messages is inferred, so the run's totals must confirm each case.
+//!
+//! A difference explains a difference of the data. Where no data can be read, only a certain one may decide a run.
+
+mod evidence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_wire::{Protocol, RequestKind, Word};
 
+use self::evidence::JobEvidence;
 use crate::{
     Call, Flow, Origin, Outcome,
     classes::Statement,
@@ -26,6 +31,9 @@ pub struct Difference {
     pub statement: Statement,
     /// The calls that made the write. There are none, or at least two.
     pub calls: Vec<usize>,
+    /// Whether the requests alone prove it: the write always accumulates, or it was attempted and failed. Its
+    /// transaction must also have a value of the message.
+    pub is_certain: bool,
 }
 
 /// The calls with one statement.
@@ -58,25 +66,32 @@ pub fn compare(run: &Flow, without_faults: &Flow, blocked_until_ns: Option<u64>)
     for (job, tallies) in &run.jobs {
         let expected = expectation.of_job(job.key);
         comparison.compared += usize::from(!expected.is_empty());
+
+        let evidence = JobEvidence::of(job, run.flow, &calls_by_work);
         for statement in expected {
             let grows_by = |count: fn(&Tally) -> usize| {
                 let [new, old] = [&run, &reference].map(|writes| writes.total.get(*statement).map_or(0, count));
                 new as i64 - old as i64 - surplus[statement]
             };
-            let calls = tallies.get(*statement).map(|tally| tally.accumulated.clone());
-            let differs = match &calls {
-                Some(_) if job.may_be_periodic(run.flow) => false,
-                Some(calls) => calls.len() > 1 && grows_by(|tally| tally.accumulated.len()) > 0,
-                None => {
-                    grows_by(|tally| tally.attempts) < 0
-                        && run.was_acked_after_trouble(job, &calls_by_work, blocked_until_ns)
+
+            let (calls, is_certain) = if let Some(tally) = tallies.get(*statement) {
+                if job.may_be_periodic(run.flow) || grows_by(|tally| tally.accumulated.len()) <= 0 {
+                    continue;
                 }
+                let Some(calls) = evidence.repetitions(&tally.accumulated) else { continue };
+                let is_certain = evidence.is_certainly_repeated(&calls);
+                (calls, is_certain)
+            } else {
+                if grows_by(|tally| tally.attempts) >= 0
+                    || !run.was_acked_after_trouble(job, &calls_by_work, blocked_until_ns)
+                {
+                    continue;
+                }
+                (Vec::new(), evidence.has_failed_attempt(statement))
             };
-            if differs {
-                let statement = (*statement).clone();
-                let works = job.works.clone();
-                comparison.differences.push(Difference { works, statement, calls: calls.unwrap_or_default() });
-            }
+
+            let statement = (*statement).clone();
+            comparison.differences.push(Difference { works: job.works.clone(), statement, calls, is_certain });
         }
     }
     comparison
