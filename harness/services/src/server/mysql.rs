@@ -21,6 +21,7 @@ const SETTINGS: [&str; 5] = [
     "--innodb-use-native-aio=OFF",
     "--innodb-buffer-pool-size=16M",
 ];
+const TLS_OPTIONS: [&str; 4] = ["--ssl", "--enable-ssl", "--tls-", "--require-secure-transport"];
 const COLLATIONS: [(&str, &str); 2] =
     [("utf8mb4_0900_ai_ci", "utf8mb4_unicode_520_nopad_ci"), ("utf8mb4_0900_bin", "utf8mb4_nopad_bin")];
 const MYSQL_SETTINGS: [&str; 3] =
@@ -44,7 +45,8 @@ pub(super) fn initialize(service: &Service, user: &ServerUser, scripts: &[PathBu
     service.run_quietly(&mut install)?;
 
     // A script's own client reads this file last, so the machine's settings cannot lead it to another server.
-    let client_settings = format!("[client]\nhost=localhost\nsocket=\"{}\"\n", socket(service).display());
+    let client_settings =
+        format!("[client]\nhost=localhost\nsocket=\"{}\"\n[client-mariadb]\nskip-ssl\n", socket(service).display());
     fs::write(service.folder.join(".my.cnf"), client_settings).map_err(Error::io("write .my.cnf"))?;
 
     let mut server = user.command(&service.installation.server);
@@ -110,6 +112,10 @@ fn settings(service: &Service, user: &ServerUser) -> Vec<OsString> {
     let mut words = vec!["--no-defaults"];
     words.extend(SETTINGS);
     words.extend(if is_mariadb { &MARIADB_SETTINGS[..] } else { &MYSQL_SETTINGS });
+    // MySQL and MariaDB 11.4 offer TLS by default. Clients then use it, and Ferret cannot read their requests.
+    if !asks_for_tls(&service.args) {
+        words.push(if is_mariadb { "--skip-ssl" } else { "--tls-version=" });
+    }
     words.extend(service.args.iter().map(String::as_str));
     words.extend(user.is_root().then_some("--user=root"));
     let paths = [
@@ -122,6 +128,14 @@ fn settings(service: &Service, user: &ServerUser) -> Vec<OsString> {
     words.into_iter().map(OsString::from).chain(paths).collect()
 }
 
+fn asks_for_tls(args: &[String]) -> bool {
+    args.iter().any(|word| {
+        let word = word.to_ascii_lowercase().replace('_', "-").replace("--loose-", "--");
+        let is_off = ["=0", "=off", "=false"].iter().any(|value| word.ends_with(value));
+        !is_off && TLS_OPTIONS.iter().any(|option| word.starts_with(option))
+    })
+}
+
 /// Returns the client, which reads its standard input and stops at the first error. Its variables are also those that
 /// the image gives to a shell script.
 pub(crate) fn client(service: &Service, database: Option<&str>) -> Result<Command, Error> {
@@ -129,6 +143,10 @@ pub(crate) fn client(service: &Service, database: Option<&str>) -> Result<Comman
     let mut client = Command::new(service.installation.program(name)?);
     client.args(["--no-defaults", "--protocol=socket", "--host=localhost", "--user=root", "--batch"]);
     client.arg("--default-character-set=utf8mb4").arg(path_option("--socket=", &socket(service)));
+    // Since 11.4, MariaDB's client requires TLS if it has a password. The Unix socket needs none.
+    if service.installation.kind == Kind::Mariadb {
+        client.arg("--skip-ssl");
+    }
     client.args(database.map(|name| format!("--database={name}")));
     client.env("HOME", &service.folder).env("MYSQL_PWD", root_password(service).unwrap_or_default());
     client.env_remove("MYSQL_HOST").env_remove("MYSQL_TCP_PORT");
@@ -159,6 +177,16 @@ fn path_option(name: &str, path: &Path) -> OsString {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_is_offered_only_if_an_option_asks_for_it() {
+        for option in ["--ssl", "--ssl_cert=a.pem", "--require_secure_transport=ON"] {
+            assert!(asks_for_tls(&[option.to_owned()]), "{option}");
+        }
+        for option in ["--skip-ssl", "--require-secure-transport=OFF", "--max-connections=9"] {
+            assert!(!asks_for_tls(&[option.to_owned()]), "{option}");
+        }
+    }
 
     #[test]
     fn a_collation_is_replaced_except_in_data() {
