@@ -1,6 +1,7 @@
 //! A process's descriptors, and the state that names them by number: epoll entries and file locks.
 
 use std::{
+    collections::BTreeMap,
     ffi::OsStr,
     io::{self, IoSlice},
     mem::MaybeUninit,
@@ -12,7 +13,8 @@ use std::{
 };
 
 use rustix::{
-    event::PollFlags,
+    buffer::spare_capacity,
+    event::{PollFlags, Timespec, epoll},
     net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg},
 };
 
@@ -63,6 +65,8 @@ struct Epoll {
     registrations: Vec<Registration>,
     /// Whether adding the entries raises events that the program has already received.
     has_stale_events: bool,
+    /// The entries with an edge that the program has not received yet, in the order of the ready list.
+    pending_edges: Vec<Registration>,
 }
 
 #[derive(Clone, Copy)]
@@ -170,6 +174,7 @@ impl Table {
                 let events = batch.reserve::<EpollEvent>(epoll.registrations.len());
                 batch.require(Sysno::epoll_wait, &[epoll.fd, events.address(), epoll.registrations.len() as u64]);
             }
+            raise_edges(batch, &epoll.pending_edges);
         }
     }
 }
@@ -187,12 +192,48 @@ impl Epoll {
                 return Err(Obstacle::Resource("a one-shot epoll entry that has fired"));
             }
         }
-        // The kernel does not show which edges are still unreported, only whether there are any.
+
         let has_stale_events = registrations.iter().any(|it| it.events & libc::EPOLLET as u32 != 0 || has_fired(it));
+        let mut pending_edges = Vec::new();
         if has_stale_events && !ready_events(tracee.duplicate(fd)?, PollFlags::IN)?.is_empty() {
+            pending_edges = find_pending_edges(tracee, fd, &registrations)?;
+        }
+        Ok(Self { fd, description, registrations, has_stale_events, pending_edges })
+    }
+}
+
+/// The kernel shows the unreported edges only by reporting them. So this receives them, and raises them again.
+fn find_pending_edges(
+    tracee: &Tracee,
+    epoll: u64,
+    registrations: &[Registration],
+) -> Result<Vec<Registration>, Obstacle> {
+    // An event must identify its entry, and only a plain edge can be put back in its place.
+    let mut by_data = BTreeMap::new();
+    for registration in registrations {
+        let is_plain_edge = registration.events & EPOLL_MODES == libc::EPOLLET as u32;
+        let wanted = PollFlags::from_bits_truncate(registration.events as u16);
+        let is_ready = !ready_events(tracee.duplicate(registration.fd)?, wanted)?.is_empty();
+        if by_data.insert(registration.data, *registration).is_some() || (is_ready && !is_plain_edge) {
             return Err(Obstacle::PendingEvent);
         }
-        Ok(Self { fd, description, registrations, has_stale_events })
+    }
+
+    let mut events = Vec::with_capacity(registrations.len());
+    epoll::wait(tracee.duplicate(epoll)?, spare_capacity(&mut events), Some(&Timespec::default()))?;
+    let edges = Vec::from_iter(events.into_iter().map(|event| by_data[&{ event.data }.u64()]));
+
+    let mut batch = Batch::default();
+    raise_edges(&mut batch, &edges);
+    batch.run(tracee)?;
+    Ok(edges)
+}
+
+/// Modifying an entry whose descriptor is ready appends it to the ready list.
+fn raise_edges(batch: &mut Batch, edges: &[Registration]) {
+    for &Registration { epoll, fd, events, data, .. } in edges {
+        let event = batch.put(EpollEvent { events, data });
+        batch.require(Sysno::epoll_ctl, &[epoll, libc::EPOLL_CTL_MOD as u64, fd, event.address()]);
     }
 }
 

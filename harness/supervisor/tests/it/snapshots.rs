@@ -224,6 +224,14 @@ assert len(levels.poll(0)) == 1 and edges.poll(0) == []
 for pair in pairs[1:]: pair[1].close()
 assert sorted(fd for fd, _ in edges.poll(0)) == [edge.fileno(), armed.fileno()]";
 
+    epoll_keeps_its_unreported_edges_in_order: "
+reported, second, first = [os.eventfd(count) for count in (1, 0, 0)]; edges = select.epoll()
+for each in reported, second, first: edges.register(each, select.EPOLLIN | select.EPOLLET)
+assert len(edges.poll(0)) == 1
+for each in first, second: os.eventfd_write(each, 1)
+wait()
+assert [fd for fd, _ in edges.poll(0)] == [first, second] and edges.poll(0) == []";
+
     event_signal_and_timer_descriptors_keep_their_state: "
 counter = os.eventfd(5); tokens = os.eventfd(2, os.EFD_SEMAPHORE)
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
@@ -302,7 +310,10 @@ fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
         ("libc.msgget(0, 0o600)", "a System V message queue"),
         ("signal.pthread_sigmask(signal.SIG_BLOCK, [1]); os.kill(os.getpid(), 1)", "a signal is pending"),
         ("listener = socket.create_server(address('PORT')); client = connect('PORT')", "is being established"),
-        ("e = select.epoll(); e.register(os.eventfd(1), select.EPOLLIN | select.EPOLLET)", "event is pending"),
+        (
+            "e = select.epoll(); e.register(os.eventfd(1), select.EPOLLIN | select.EPOLLET | select.EPOLLONESHOT)",
+            "event is pending",
+        ),
         ("libc.prctl(33, 1, 1, 0, 0)", "the effect of the system call `prctl` cannot be saved"),
         ("fcntl.fcntl(os.memfd_create('a', os.MFD_ALLOW_SEALING), fcntl.F_ADD_SEALS, 1)", "`fcntl`"),
         ("unix = socket.socket(socket.AF_UNIX); unix.bind('old'); os.rename('old', 'new')", "has been moved"),
