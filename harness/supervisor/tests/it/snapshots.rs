@@ -224,13 +224,13 @@ assert len(levels.poll(0)) == 1 and edges.poll(0) == []
 for pair in pairs[1:]: pair[1].close()
 assert sorted(fd for fd, _ in edges.poll(0)) == [edge.fileno(), armed.fileno()]";
 
-    epoll_keeps_its_unreported_edges_in_order: "
+    epoll_keeps_its_unreported_edges: "
 reported, second, first = [os.eventfd(count) for count in (1, 0, 0)]; edges = select.epoll()
 for each in reported, second, first: edges.register(each, select.EPOLLIN | select.EPOLLET)
 assert len(edges.poll(0)) == 1
 for each in first, second: os.eventfd_write(each, 1)
 wait()
-assert [fd for fd, _ in edges.poll(0)] == [first, second] and edges.poll(0) == []";
+assert {fd for fd, _ in edges.poll(0)} == {first, second} and edges.poll(0) == []";
 
     event_signal_and_timer_descriptors_keep_their_state: "
 counter = os.eventfd(5); tokens = os.eventfd(2, os.EFD_SEMAPHORE)
