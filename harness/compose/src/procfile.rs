@@ -165,7 +165,7 @@ fn add_servers(values: &Values, names: &mut Names, draft: &mut Draft) -> Env {
         } else if !is_local && endpoint.host != own_host {
             draft.hosts.insert(endpoint.host, vec![target]);
         }
-        if matches!(&value[url.scheme], "rediss" | "valkeys") || value.contains("sslmode=require") {
+        if matches!(&value[url.scheme], "rediss" | "valkeys" | "mongodb+srv") || value.contains("sslmode=require") {
             draft
                 .note("", format!("{variable} asks for TLS, which a service does not speak. Set it without in `env`."));
         }
@@ -192,12 +192,12 @@ fn add_broker(endpoint: &Endpoint, variable: &str, draft: &mut Draft) {
 }
 
 fn add_server(name: &str, endpoint: &Endpoint, variable: &str, draft: &mut Draft) {
-    let has_sql = endpoint.kind.has_sql();
+    let is_database = endpoint.kind.has_sql() || endpoint.kind == ServerKind::MongoDb;
     let server = Server {
         port: Some(endpoint.port).filter(|port| *port != endpoint.kind.usual_port()),
-        user: endpoint.user.clone().filter(|_| has_sql),
+        user: endpoint.user.clone().filter(|_| is_database),
         password: endpoint.password.clone(),
-        database: endpoint.path.clone().filter(|_| has_sql),
+        database: endpoint.path.clone().filter(|_| is_database),
         ..Server::new(name, endpoint.kind)
     };
     match draft.servers.iter().find(|known| known.name == name) {

@@ -24,6 +24,7 @@ pub(crate) enum ServerKind {
     MySql,
     Redis,
     Valkey,
+    MongoDb,
 }
 
 impl ServerKind {
@@ -35,6 +36,7 @@ impl ServerKind {
             "mysql" | "mysql2" | "mariadb" | "trilogy" => Some(Self::MySql),
             "redis" | "rediss" => Some(Self::Redis),
             "valkey" | "valkeys" => Some(Self::Valkey),
+            "mongodb" => Some(Self::MongoDb),
             _ => None,
         })
     }
@@ -46,6 +48,7 @@ impl ServerKind {
             Self::MySql => "mysql",
             Self::Redis => "redis",
             Self::Valkey => "valkey",
+            Self::MongoDb => "mongodb",
         }
     }
 
@@ -55,6 +58,7 @@ impl ServerKind {
             Self::Postgres => 5432,
             Self::MySql => 3306,
             Self::Redis | Self::Valkey => 6379,
+            Self::MongoDb => 27_017,
         }
     }
 

@@ -280,7 +280,7 @@ pub mod names {
         StallName, "kind of stall", vec!["sync", "all"];
         RestartName, "restart policy", vec!["never", "on-failure", "always"];
         RoleName, "role", vec!["service", "load", "helper", "job"];
-        ServiceKindName, "kind of service", vec!["postgres", "mysql", "mariadb", "redis", "valkey", "http"];
+        ServiceKindName, "kind of service", vec!["postgres", "mysql", "mariadb", "redis", "valkey", "mongodb", "http"];
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
         SituationName, "situation", crate::application::Situation::accepted_names();
         HealName, "heal target", vec!["all"];

@@ -17,6 +17,7 @@ pub enum Kind {
     Mariadb,
     Redis,
     Valkey,
+    Mongodb,
 }
 
 /// The programs of a server.
@@ -48,6 +49,7 @@ impl FromStr for Kind {
             "mariadb" => Self::Mariadb,
             "redis" => Self::Redis,
             "valkey" => Self::Valkey,
+            "mongodb" => Self::Mongodb,
             _ => return Err(()),
         })
     }
@@ -61,6 +63,7 @@ impl Kind {
             Self::Mariadb => "MariaDB",
             Self::Redis => "Redis",
             Self::Valkey => "Valkey",
+            Self::Mongodb => "MongoDB",
         }
     }
 
@@ -81,6 +84,8 @@ impl Kind {
             Self::Postgres => postgres,
             Self::Mysql | Self::Mariadb => mysql,
             Self::Redis | Self::Valkey => redis,
+            // The distributions have no package of MongoDB.
+            Self::Mongodb => "conda install -c conda-forge mongodb",
         }
     }
 
@@ -91,6 +96,7 @@ impl Kind {
             Self::Mariadb => Self::Mysql,
             Self::Redis => Self::Valkey,
             Self::Valkey => Self::Redis,
+            Self::Mongodb => Self::Mongodb,
         }
     }
 
@@ -101,6 +107,7 @@ impl Kind {
             Self::Mariadb => "mariadbd",
             Self::Redis => "redis-server",
             Self::Valkey => "valkey-server",
+            Self::Mongodb => "mongod",
         }
     }
 
@@ -147,7 +154,7 @@ impl Installation {
             Kind::Postgres => &["initdb", "psql"],
             Kind::Mysql => &["mysql"],
             Kind::Mariadb => &["mariadb-install-db", "mariadb"],
-            Kind::Redis | Kind::Valkey => &[],
+            Kind::Redis | Kind::Valkey | Kind::Mongodb => &[],
         };
         needed.iter().try_for_each(|name| installation.program(name).map(drop))?;
         Ok(installation)

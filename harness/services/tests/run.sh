@@ -1,8 +1,8 @@
 #!/bin/bash
 # Runs the ready-made services, the loads and the SQL checks with the installed servers.
 #
-# Usage: harness/services/tests/run.sh FERRET [postgres|mysql|redis]...
-# The workers need psql or mysql in PATH. It works as root and as an ordinary user.
+# Usage: harness/services/tests/run.sh FERRET [postgres|mysql|redis|mongodb]...
+# The workers need psql or mysql in PATH, or pymongo. It works as root and as an ordinary user.
 set -euo pipefail
 
 ferret=$(realpath "$1")
@@ -44,6 +44,10 @@ END
 for kind in "$@"; do
   case $kind in
     redis) expect 0 "$shop/redis.toml" "3 publishes" ;;
+    mongodb)
+      command -v mongod >/dev/null || { echo "mongodb: skipped, because mongod is not installed"; continue; }
+      expect 0 "$shop/mongodb.toml" "3 acked by a consumer"
+      ;;
     *) test_database "$kind" ;;
   esac
   echo "$kind: ok"

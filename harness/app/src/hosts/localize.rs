@@ -144,6 +144,7 @@ fn default_port(scheme: &str) -> Option<u16> {
         "postgres" | "postgresql" => 5432,
         "mysql" | "mysql2" | "mariadb" => 3306,
         "redis" | "valkey" => 6379,
+        "mongodb" => 27_017,
         "http" => 80,
         _ => return None,
     })

@@ -186,8 +186,13 @@ impl<'a> Container<'a> {
 
     /// Returns whether a server's image is used only for its client, as by a service that creates tables.
     fn runs_client(&self) -> bool {
-        const SERVERS: [&str; 6] = ["-server", "mysqld", "mariadbd", "entrypoint", "exec postgres", "/run.sh"];
-        const CLIENTS: [&str; 11] = [
+        const SERVERS: [&str; 7] =
+            ["-server", "mongod ", "mysqld", "mariadbd", "entrypoint", "exec postgres", "/run.sh"];
+        const CLIENTS: [&str; 15] = [
+            "mongosh",
+            "mongoimport",
+            "mongorestore",
+            "mongodump",
             "psql",
             "pg_",
             "createdb",
@@ -204,7 +209,8 @@ impl<'a> Container<'a> {
         let mut text = Flat::new(word).text;
         let scripts = self.words.iter().take(2).filter_map(Template::as_literal).filter(|it| it.ends_with(".sh"));
         text.extend(scripts.filter_map(|script| self.read(&join(&self.workdir, script))).map(|it| format!(" {it}")));
-        let is_client = |word: &str| CLIENTS.iter().any(|client| base_name(word).starts_with(client));
+        let is_client =
+            |word: &str| base_name(word) == "mongo" || CLIENTS.iter().any(|client| base_name(word).starts_with(client));
         text.split_whitespace().any(is_client) && !SERVERS.iter().any(|server| text.contains(server))
     }
 }
@@ -254,6 +260,7 @@ fn server_kind(image: &str) -> Option<ServerKind> {
         "mysql" | "mysql-server" | "mariadb" | "percona" | "percona-server" => ServerKind::MySql,
         "redis" | "redis-stack" | "redis-stack-server" => ServerKind::Redis,
         "valkey" => ServerKind::Valkey,
+        "mongo" | "mongodb" | "mongodb-community-server" | "percona-server-mongodb" => ServerKind::MongoDb,
         "rabbitmq" | "rabbitmq-management" | "rabbitmq-server" | "rabbitmq-cluster" => ServerKind::RabbitMq,
         _ if name.starts_with("rabbitmq-delayed") => ServerKind::RabbitMq,
         _ if name.ends_with("-postgresql") || name.ends_with("-postgres") => ServerKind::Postgres,

@@ -34,6 +34,25 @@ pub(super) fn convert(container: &Container<'_>, name: &str, kind: ServerKind, d
             }
             container.setting_text(&["MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"], draft)
         }
+        ServerKind::MongoDb => {
+            let passwords = [
+                "MONGO_INITDB_ROOT_PASSWORD",
+                "MONGODB_INITDB_ROOT_PASSWORD",
+                "MONGODB_PASSWORD",
+                "MONGODB_ROOT_PASSWORD",
+            ];
+            let users =
+                ["MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_USERNAME", "MONGODB_ROOT_USER"];
+            server.password = container.setting(&passwords, variables);
+            server.user = container.setting_text(&users, draft);
+            server.database = container.setting_text(&["MONGO_INITDB_DATABASE", "MONGODB_DATABASE"], draft);
+
+            if !container.layout.files_in(Path::new(INIT_FOLDER)).is_empty() {
+                let text = "MongoDB's init scripts do not run. Create their users, indexes and documents in a job.";
+                draft.note(&container.service.name, text);
+            }
+            container.setting_text(&["MONGODB_PORT_NUMBER"], draft)
+        }
         // The official images ignore these variables.
         _ if container.image.base.contains("bitnami") => {
             server.password = container.setting(&["REDIS_PASSWORD", "VALKEY_PASSWORD"], variables);
@@ -53,7 +72,9 @@ pub(super) fn convert(container: &Container<'_>, name: &str, kind: ServerKind, d
         }
     }
     let image = image_name(&container.image.base);
-    if !["postgres", "postgresql", "mysql", "mysql-server", "mariadb", "redis", "valkey"].contains(&image) {
+    if !["postgres", "postgresql", "mysql", "mysql-server", "mariadb", "redis", "valkey", "mongo", "mongodb"]
+        .contains(&image)
+    {
         let text =
             format!("The installed {} runs in place of {image}. Install the extensions that you use.", kind.name());
         draft.note(&container.service.name, text);
@@ -105,6 +126,7 @@ fn read_arguments(container: &Container<'_>, server: &mut Server, draft: &mut Dr
             "--requirepass" => server.password = value(),
             "--port" | "-p" | "-P" => server.port = value().and_then(|port| draft.variables.expand(&port).parse().ok()),
             "--dir" | "--datadir" | "--bind" | "--bind-address" | "-D" => drop(value()),
+            "--dbpath" | "--bind_ip" | "--bind_ip_all" | "--keyFile" | "--logpath" => drop(value()),
             _ if server.kind == ServerKind::MySql && is_only_of_mysql(&text) => {
                 value();
                 draft.note(name, format!("{option} is left out, because MariaDB stands in for MySQL in virtual time."));
@@ -140,8 +162,8 @@ fn read_password(container: &Container<'_>, path: &Path, server: &mut Server) {
 
 /// Returns the words after the server's program, or `None` if the command is a script that does more.
 fn server_arguments(container: &Container<'_>, draft: &Draft) -> Option<Vec<Template>> {
-    const PROGRAMS: [&str; 7] =
-        ["exec", "docker-entrypoint.sh", "postgres", "mysqld", "mariadbd", "redis-server", "valkey-server"];
+    const PROGRAMS: [&str; 8] =
+        ["exec", "docker-entrypoint.sh", "postgres", "mysqld", "mariadbd", "redis-server", "valkey-server", "mongod"];
     let mut words = container.words.clone();
     if let Some(index) = script_index(&words) {
         words = split(&words[index]).filter(|split| !split.is_cut)?.words;

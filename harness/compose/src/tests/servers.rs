@@ -87,6 +87,16 @@ fn a_server_keeps_its_login_and_options() {
             "image: postgres, volumes: ['./a.sql:/docker-entrypoint-initdb.d/2.sql', './b.sql:/docker-entrypoint-initdb.d/1.sql']",
             "{ kind = 'postgres', init = ['b.sql', 'a.sql'] }",
         ),
+        (
+            "image: mongo, environment: [MONGO_INITDB_ROOT_USERNAME=u, MONGO_INITDB_ROOT_PASSWORD=$P]",
+            "{ kind = 'mongodb', user = 'u', password = '${P}' }",
+        ),
+        (
+            "image: mongo, command: mongod --bind_ip_all --replSet a --keyFile /key",
+            "{ kind = 'mongodb', args = ['--replSet', 'a'] }",
+        ),
+        ("image: mongo, command: mongosh --host db", ""),
+        ("image: mongo-express", ""),
         ("image: postgres, command: psql -h db", ""),
     ] {
         let files = [(".env", "POSTGRES_USER=u\nPOSTGRES_PASSWORD=p"), ("a.sql", ""), ("b.sql", "")];

@@ -35,6 +35,7 @@ use std::{
 
 use ferret_outcome::Part;
 
+pub(crate) use self::mongodb::client::Client as MongoClient;
 use self::{
     files::Files,
     inventory::Inventory,

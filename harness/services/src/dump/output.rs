@@ -14,7 +14,7 @@ pub(super) struct Output {
 
 /// Each message can follow the word "because".
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     #[error("the connection to the server failed: {}", describe_io(.0))]
     Connection(#[from] io::Error),
     #[error("the server listens on no address that Ferret knows")]

@@ -4,6 +4,7 @@
 //! output of its temporary server is not mistaken for the readiness of the real one. Ferret's own clients use a Unix
 //! socket in the server's folder, which cannot lead to another server.
 
+mod mongodb;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 mod redis;
@@ -34,6 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One entry of `[services]`.
 pub(crate) struct Service {
+    pub name: String,
     pub installation: Installation,
     /// Has the server's socket, and its data in the subfolder `data`.
     pub folder: PathBuf,
@@ -56,11 +58,12 @@ pub(crate) fn initialize(options: &Options) -> Result<(), Error> {
     match service.installation.kind {
         Kind::Postgres => postgres::initialize(&service, &user, &scripts),
         Kind::Mysql | Kind::Mariadb => mysql::initialize(&service, &user, &scripts),
+        Kind::Mongodb => mongodb::initialize(&service, &user, options.address(), options.required("port")?),
         Kind::Redis | Kind::Valkey => Ok(()),
     }
 }
 
-/// Returns only if the server cannot start.
+/// Returns only if the server cannot start, or has ended.
 pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let service = Service::read(options)?;
     let wanted: Kind = options.required("kind")?;
@@ -76,8 +79,15 @@ pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let mut command = match kind {
         Kind::Postgres => postgres::server(&service, &user, address, port),
         Kind::Mysql | Kind::Mariadb => mysql::server(&service, &user, address, port),
+        Kind::Mongodb => mongodb::server(&service, &user, address, port),
         Kind::Redis | Kind::Valkey => redis::server(&service, &user, address, port)?,
     };
+
+    // SIGTERM then ends this process, and the supervisor kills its child.
+    if service.must_be_killed() {
+        let child = command.process_group(0).spawn().map_err(Error::io(format_args!("start {}", server.display())))?;
+        return wait_for_success(child, kind.title());
+    }
     Err(Error::io(format_args!("start {}", server.display()))(command.exec()))
 }
 
@@ -100,6 +110,7 @@ impl Service {
             return Err(Error::NeedsMariadb);
         }
         Ok(Self {
+            name: options.required("name")?,
             installation,
             folder: folder_of(options)?,
             user: variable("FERRET_SERVICE_USER"),
@@ -109,6 +120,11 @@ impl Service {
             args: options.all("arg").map(str::to_owned).collect(),
             is_supervised,
         })
+    }
+
+    /// MongoDB's shutdown closes its listeners in a busy loop, which does not end under the supervisor.
+    fn must_be_killed(&self) -> bool {
+        self.is_supervised && self.installation.kind == Kind::Mongodb
     }
 
     fn data(&self) -> PathBuf {
@@ -146,6 +162,12 @@ impl Service {
             thread::sleep(POLL_INTERVAL);
         }
         let result = work();
+
+        if self.must_be_killed() {
+            child.kill().and_then(|()| child.wait()).map_err(Error::io("stop the server"))?;
+            return result;
+        }
+
         // After SIGTERM, PostgreSQL would wait for a client that a script has left running.
         let signal = if self.installation.kind == Kind::Postgres { Signal::INT } else { Signal::TERM };
         kill_process(Pid::from_child(&child), signal).map_err(|error| Error::io("stop the server")(error.into()))?;

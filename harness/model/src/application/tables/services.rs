@@ -25,7 +25,7 @@ use crate::{
 pub(crate) struct ServiceTable {
     /// The server. MySQL and MariaDB stand in for each other, and so do Redis and Valkey.
     kind: Field<Name<names::ServiceKindName>>,
-    /// Its port in virtual time. Default: 5432, 3306, 6379 or 80.
+    /// Its port in virtual time. Default: 5432, 3306, 6379, 27017 or 80.
     #[schemars(range(min = 1, max = 65_535))]
     port: Field<u16>,
     /// The user of the application. Default: `postgres`, `root`, or Redis's `default`.
@@ -34,7 +34,7 @@ pub(crate) struct ServiceTable {
     password: Field<String>,
     /// MySQL only: the password of `root`. Default: `password`.
     root_password: Field<String>,
-    /// The database to create. Default: for PostgreSQL the user's name, and for MySQL none.
+    /// The database to create. Default: for PostgreSQL the user's name, and for MySQL and MongoDB none.
     database: Field<String>,
     /// Files (.sql, .sql.gz, .sh) and folders of them that initialize the database, from the application's folder.
     init: Field<Vec<String>>,
@@ -77,6 +77,7 @@ enum Family {
     Postgres,
     Mysql,
     Redis,
+    Mongodb,
     Http,
 }
 
@@ -87,6 +88,7 @@ impl ServiceTable {
             "postgres" => Family::Postgres,
             "mysql" | "mariadb" => Family::Mysql,
             "redis" | "valkey" => Family::Redis,
+            "mongodb" => Family::Mongodb,
             _ => Family::Http,
         })
     }
@@ -133,6 +135,11 @@ impl Checker<'_> {
         }
         let mut setup = table.start_command("init", name, span);
         table.init.value().into_iter().flatten().for_each(|path| setup.add("script", path));
+        // The configuration of a replica set has the address of its member.
+        if family == Family::Mongodb {
+            setup.add("address", "${FERRET_ADDRESS}");
+            setup.add("port", "${FERRET_PORT}");
+        }
 
         let output = |text: &str| ReadyTable { output: field(text.to_owned(), span), ..ReadyTable::default() };
         let probe = || ReadyTable { command: table.command("probe", name, span).words(), ..ReadyTable::default() };
@@ -140,13 +147,14 @@ impl Checker<'_> {
             Family::Postgres => (5432, output("database system is ready to accept connections")),
             Family::Mysql => (3306, output("ready for connections")),
             Family::Redis => (6379, probe()),
+            Family::Mongodb => (27_017, output("Transition to primary complete")),
             Family::Http => (80, output("listening on port")),
         };
         let process = ProcessTable {
             name: field(name.to_owned(), span),
             command: command.words(),
             env: command.env,
-            setup: if table.is_database() { setup.words() } else { Field(None) },
+            setup: if table.is_database() || family == Family::Mongodb { setup.words() } else { Field(None) },
             role: name_field("helper", span),
             restart: name_field("always", span),
             ready: field(ready, span),
@@ -158,16 +166,16 @@ impl Checker<'_> {
     }
 
     fn check_service_keys(&mut self, table: &ServiceTable) {
-        use Family::{Http, Mysql, Postgres, Redis};
+        use Family::{Http, Mongodb, Mysql, Postgres, Redis};
         let Some(family) = table.family() else { return };
         let keys: [(&str, _, &[Family]); 8] = [
-            ("user", span_of(&table.user), &[Postgres, Mysql, Redis]),
-            ("password", span_of(&table.password), &[Postgres, Mysql, Redis]),
+            ("user", span_of(&table.user), &[Postgres, Mysql, Redis, Mongodb]),
+            ("password", span_of(&table.password), &[Postgres, Mysql, Redis, Mongodb]),
             ("root-password", span_of(&table.root_password), &[Mysql]),
-            ("database", span_of(&table.database), &[Postgres, Mysql]),
+            ("database", span_of(&table.database), &[Postgres, Mysql, Mongodb]),
             ("init", span_of(&table.init), &[Postgres, Mysql]),
-            ("args", span_of(&table.args), &[Postgres, Mysql, Redis]),
-            ("env", table.env.values().next().map(|at| at.span.clone()), &[Postgres, Mysql, Redis]),
+            ("args", span_of(&table.args), &[Postgres, Mysql, Redis, Mongodb]),
+            ("env", table.env.values().next().map(|at| at.span.clone()), &[Postgres, Mysql, Redis, Mongodb]),
             ("routes", table.routes.first().map(|at| at.span.clone()), &[Http]),
         ];
         let unused = keys.map(|(key, span, families)| (key, span.filter(|_| !families.contains(&family))));

@@ -20,9 +20,13 @@ const HEADER_BYTES: u32 = 21;
 /// A random nonce protects the client from a false server, which is no concern here.
 const NONCE: &str = "ferret-dump";
 
-pub(super) struct Client(pub Stream);
+pub(crate) struct Client(pub(super) Stream);
 
 impl Client {
+    pub fn over(socket: impl Read + Write + 'static) -> Self {
+        Self(Stream::new(Box::new(socket)))
+    }
+
     /// Runs a command, whose name is the first of `fields`.
     pub fn call(&mut self, database: &str, fields: &[(&str, Value)]) -> Result<Value, ReadError> {
         // After a restart, a member of a replica set has its data before it is elected.
@@ -69,7 +73,7 @@ impl Client {
     }
 
     /// Follows RFC 5802. `database` is the one that has the account.
-    pub fn log_in(&mut self, database: &str, login: &Login) -> Result<(), ReadError> {
+    pub(super) fn log_in(&mut self, database: &str, login: &Login) -> Result<(), ReadError> {
         let first = format!("n={},r={NONCE}", login.user.replace('=', "=3D").replace(',', "=2C"));
         let start = [
             ("saslStart", json!(1)),

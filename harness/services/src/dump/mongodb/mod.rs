@@ -1,7 +1,7 @@
 //! Reads the collections of MongoDB. A document is a row, and each of its top-level fields is a column.
 
 pub(super) mod bson;
-mod client;
+pub(super) mod client;
 
 use ferret_outcome::{Row, Table};
 use serde_json::{Value, json};

@@ -50,6 +50,7 @@ enum Feature {
     Postgres,
     Mysql,
     Redis,
+    Mongodb,
 }
 
 impl Feature {
@@ -75,6 +76,7 @@ impl Feature {
             Self::Postgres => "the kind `postgres` in `[services]`",
             Self::Mysql => "the kinds `mysql` and `mariadb` in `[services]`",
             Self::Redis => "the kinds `redis` and `valkey` in `[services]`",
+            Self::Mongodb => "the kind `mongodb` in `[services]`",
         }
     }
 }

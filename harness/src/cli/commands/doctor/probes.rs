@@ -48,6 +48,7 @@ pub(super) fn diagnose(feature: Feature) -> Diagnosis {
         Feature::Postgres => server(Kind::Postgres),
         Feature::Mysql => server(Kind::Mariadb),
         Feature::Redis => server(Kind::Redis),
+        Feature::Mongodb => server(Kind::Mongodb),
     };
     result.unwrap_or_else(|Failure { detail, remedy }| Diagnosis::Unavailable { detail, remedy })
 }
@@ -202,7 +203,7 @@ fn server(kind: Kind) -> Result<Diagnosis, Failure> {
     let mut command = Command::new(&found.server);
     command.arg("--version");
     let output = output_of(command).map_err(|why| Failure::new(why, remedy))?;
-    let mut words = output.split_whitespace().map(|word| word.trim_start_matches("v="));
+    let mut words = output.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
     let version = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or_default();
     let detail =
         format!("found {} {version} at {} (no server was started)", found.kind.title(), found.server.display());
