@@ -39,6 +39,9 @@ pub struct ExplorationRecord {
     /// For each finding that asks for no change, the number of points that had it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<String, u64>,
+    /// The differences of the data that do not count, such as those of another order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_notes: Vec<String>,
     /// The warnings of the run without faults, and then those that faults added.
     #[serde(default)]
     pub warnings: Vec<ExplorationWarning>,
@@ -163,11 +166,12 @@ impl ExplorationRecord {
     /// Returns "app-crashes at 12 points, app-repeats at 1 point; normal under faults".
     #[doc(hidden)]
     pub fn describe_notes(&self) -> Option<String> {
-        if self.notes.is_empty() {
-            return None;
-        }
+        let mut notes = self.data_notes.clone();
         let counts = self.notes.iter().map(|(name, points)| format!("{name} at {}", plural(*points as usize, "point")));
-        Some(format!("{}; normal under faults", Vec::from_iter(counts).join(", ")))
+        if !self.notes.is_empty() {
+            notes.push(format!("{}; normal under faults", Vec::from_iter(counts).join(", ")));
+        }
+        (!notes.is_empty()).then(|| notes.join("; "))
     }
 
     /// Returns the events, in the order of their first points.

@@ -97,6 +97,14 @@ pub trait Host: Backend {
     /// Notes that the processes are about to be judged and stopped. A replay can stop here for their stacks.
     fn note_end(&mut self) {}
 
+    /// Returns a time by which the wait for late work is extended. Without one, the run does not wait for such work.
+    fn late_wait(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Names a process that is about to be stopped, and that may hold data. It does not use the broker.
+    fn note_server(&mut self, _name: &str) {}
+
     /// Returns a copy of the cluster's history and of the fault records.
     fn snapshot(&self) -> (History, Vec<FaultRecord>);
 }

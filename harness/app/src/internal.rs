@@ -17,14 +17,14 @@ pub use ferret_proxy::{
 pub use crate::result_files::ResultFile;
 pub use crate::{
     assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
-    comparison::{compare_runs, needs_reference},
+    comparison::{Baseline, compare_runs, compares_data, needs_reference},
     host::{Host, LostWrites},
     hosts::{AMQP_PORTS, HostTable, Resolver, node_address},
     processes::{
         code::{CodeVersion, Difference, UsedFiles},
         programs::{ProgramError, check_programs, program_problems, programs_hash},
     },
-    run::{Judged, Observations},
+    run::{Judged, NotCompared, Observations, RunData, StoredData},
     stacks::{StackPoint, points_of_failure},
     standalone::{Accounting, StandaloneRecorder},
     tls::{add_tls_variables, uses_tls},

@@ -27,8 +27,9 @@ use ferret_supervisor::internal::Reuse;
 
 use crate::{
     error::{Error, node_error, simulation_error},
-    run::{Sharing, abandon, combined, report_late_wakeups},
+    run::Sharing,
     support::{check_support, rabbitmq_for},
+    trial::{abandon, combined, report_late_wakeups},
 };
 
 /// Runs a scenario without processes on RabbitMQ, on a dedicated thread, until it finishes or `stop` is set.

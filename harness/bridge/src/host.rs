@@ -20,7 +20,8 @@ use ferret_app::{
 use ferret_driver::Machine;
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
-use ferret_model::Scenario;
+use ferret_model::{Scenario, application::Role};
+use ferret_outcome::Variant;
 use ferret_rabbitmq_nodes::Cluster;
 use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
@@ -31,6 +32,7 @@ use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
+    data::Loads,
     error::{Error, node_error, simulation_error},
     isolation::Announcer,
     programs::{Ports, Programs, Route},
@@ -38,11 +40,15 @@ use crate::{
 
 /// The time for the nodes to start, and for a request to their API.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
+/// Two late references differ by this time. That shows the data which a job changes every minute.
+const LATE_DIFFERENCE: Duration = Duration::from_secs(61);
 
 pub(crate) struct SimHost<'a> {
     pub backend: SimBackend<'a>,
     pub programs: Rc<Programs>,
     pub notes: Vec<String>,
+    pub loads: Loads<'a>,
+    variant: &'a Variant,
     scenario: &'a Scenario,
     declared: DeclaredDefinitions,
     /// `None` if the nodes run Warren.
@@ -54,7 +60,7 @@ pub(crate) struct SimHost<'a> {
     setup: Setup,
     announcer: Arc<Announcer>,
     /// When the cluster became ready.
-    zero: Nanos,
+    pub zero: Nanos,
     /// The number of faults that have been noted for stacks.
     started_faults: usize,
 }
@@ -64,6 +70,7 @@ impl<'a> SimHost<'a> {
     pub fn new(
         mut backend: SimBackend<'a>,
         scenario: &'a Scenario,
+        variant: &'a Variant,
         rabbitmq: Option<Rc<Cluster>>,
         mut supervisor: Session,
         setup: Setup,
@@ -86,6 +93,8 @@ impl<'a> SimHost<'a> {
             notes: settings.left_out.iter().map(|entry| format!("left out: {entry}")).collect(),
             scenario,
             declared,
+            loads: Loads::new(scenario, variant),
+            variant,
             rabbitmq,
             ports,
             admin,
@@ -257,7 +266,8 @@ impl Host for SimHost<'_> {
         Ok(())
     }
 
-    fn spawn(&mut self, launch: Launch) -> io::Result<Rc<dyn Child>> {
+    fn spawn(&mut self, mut launch: Launch) -> io::Result<Rc<dyn Child>> {
+        self.loads.adapt(&mut launch);
         let is_check = self.scenario.application.checks.iter().any(|check| check.name == launch.name);
         self.programs.spawn(launch, is_check)
     }
@@ -286,6 +296,18 @@ impl Host for SimHost<'_> {
 
     fn note_end(&mut self) {
         self.programs.note_stack_point(None, None);
+    }
+
+    fn late_wait(&self) -> Option<Duration> {
+        let Variant { is_late, has_other_seed, .. } = *self.variant;
+        is_late.then_some(if has_other_seed { LATE_DIFFERENCE } else { Duration::ZERO })
+    }
+
+    fn note_server(&mut self, name: &str) {
+        let application = &self.scenario.application;
+        let dumps = &application.data.dumps;
+        let is_helper = application.processes.iter().any(|it| it.role == Role::Helper && it.name == name);
+        self.programs.keep_server(name, dumps.contains_key(name) || (is_helper && !dumps.is_empty()));
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {

@@ -9,6 +9,7 @@ mod assertions;
 mod builtin;
 mod compat;
 mod confirmation;
+mod data;
 mod error;
 mod host;
 mod isolation;
@@ -18,6 +19,7 @@ mod reference;
 mod run;
 mod start_seed;
 mod support;
+mod trial;
 
 pub use self::compat::*;
 

@@ -41,6 +41,7 @@ use ferret_ledger::{
 pub const REPEATS: &str = "app-repeats";
 /// The finding about publishes without confirms.
 pub const UNCONFIRMED: &str = "app-confirms";
+pub const UNRETRIED: &str = "app-retries";
 /// A witness shows at most this many events.
 const SHOWN: usize = 5;
 

@@ -9,7 +9,7 @@ use ferret_ledger::{
 use ferret_record::{InvariantResult, Remedy};
 
 use super::{
-    Case, REPEATS, UNCONFIRMED,
+    Case, REPEATS, UNCONFIRMED, UNRETRIED,
     fates::{Copies, Finding, LaterCopy, Verdicts},
     holds, quoted, violated_by, were,
 };
@@ -25,7 +25,7 @@ pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>, copies: &Copie
         "publishes without confirms",
     );
     let retries = holds(
-        "app-retries",
+        UNRETRIED,
         "a message that is not confirmed is published again",
         with_confirms,
         "publishes with confirms",

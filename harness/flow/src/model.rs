@@ -194,6 +194,11 @@ impl Call {
         matches!(self.request.kind, RequestKind::Write | RequestKind::Accumulate)
     }
 
+    /// Also true for a request that Ferret cannot read.
+    pub fn may_write(&self) -> bool {
+        self.is_write() || self.request.kind == RequestKind::Unknown
+    }
+
     /// Returns whether the call belongs to the connection and not to any work, as a login or a health check does.
     pub fn is_overhead(&self) -> bool {
         matches!(self.request.kind, RequestKind::Session | RequestKind::Health)

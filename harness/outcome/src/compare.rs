@@ -54,7 +54,12 @@ impl<'a> Comparison<'a> {
     pub fn can_compare(&self, id: &TableId) -> bool {
         let [in_run, in_reference] = self.outcomes.map(|outcome| outcome.servers.contains(&id.store));
         let is_read = in_run == in_reference && self.outcomes.iter().all(|outcome| !outcome.lacks(id));
-        is_read && !self.rules.ignores_table(id) && !self.variation.has_table(id)
+        is_read && !self.is_large_in_one(id) && !self.rules.ignores_table(id)
+    }
+
+    /// A rollback can make a large table look changed, so its absence from the other outcome proves nothing.
+    pub fn is_large_in_one(&self, id: &TableId) -> bool {
+        self.outcomes[RUN].is_large(id) != self.outcomes[REFERENCE].is_large(id)
     }
 
     /// Returns the differences of one table, apart from its bookkeeping.
@@ -75,21 +80,22 @@ impl<'a> Comparison<'a> {
         }
 
         // A number may only look like an id, so the view with the fewest differences counts.
-        let mut best: Option<Vec<Difference>> = None;
+        let mut best: Option<(usize, Vec<Difference>)> = None;
         for view in self.views(id, is_compared) {
             let mut found = self.compare_rows(id, table, &view);
             if found.is_empty() {
                 found.extend(self.wrong_reference(id, table, &view));
             }
+            let weight = weight(&found);
             found.retain(|difference| !self.is_accepted(difference));
-            if found.is_empty() {
+            if found.is_empty() && !self.variation.has_table(id) {
                 return found;
             }
-            if best.as_ref().is_none_or(|best| weight(&found) < weight(best)) {
-                best = Some(found);
+            if best.as_ref().is_none_or(|(least, _)| weight < *least) {
+                best = Some((weight, found));
             }
         }
-        best.unwrap_or_default()
+        best.map(|(_, found)| found).unwrap_or_default()
     }
 
     /// Returns the view that shows sequence numbers, then one without the table's own, and one without any.
@@ -145,7 +151,10 @@ impl<'a> Comparison<'a> {
         let mut missing_rows = Vec::new();
         for (values, [actual, expected]) in equal_rows {
             let viewed = |row: &&'a Row| Viewed { values: values.clone(), row };
-            if expected.is_empty() {
+            if expected.is_empty() && actual.len() > 1 && self.variation.has_table(id) {
+                // With random inputs, no reference has this row.
+                differences.push(view.difference(id, table, Kind::Repeated, &actual, &[]));
+            } else if expected.is_empty() {
                 new_rows.extend(actual.iter().map(viewed));
             } else if actual.len() > expected.len() {
                 differences.push(view.difference(id, table, Kind::Repeated, &actual, &expected));
@@ -162,6 +171,8 @@ impl<'a> Comparison<'a> {
             let changed = new_rows.remove(position);
             let mut difference = view.difference(id, table, Kind::Different, &[changed.row], &[missing.row]);
             difference.columns = view.differing_columns(&changed, missing).map(str::to_owned).collect();
+            // The sentence names the first, and a changed value says more than a null.
+            difference.columns.sort_by_key(|it| !(changed.row.contains_key(it) && missing.row.contains_key(it)));
             differences.push(difference);
         }
         differences.extend(new_rows.iter().rev().map(|new| view.difference(id, table, Kind::Extra, &[new.row], &[])));
@@ -231,11 +242,10 @@ impl<'a> Comparison<'a> {
     fn is_accepted(&self, difference: &Difference) -> bool {
         let Difference { table, table_kind, kind, columns, .. } = difference;
         match (table_kind, kind) {
+            _ if self.variation.explains(difference) => true,
             // RabbitMQ promises delivery at least once, so no publisher can avoid a duplicate.
             (TableKind::Messages, Kind::Repeated) => true,
-            // A cache may lack an entry.
-            (TableKind::ExpiringKeys, Kind::Missing | Kind::Repeated) => true,
-            // Only the answers to first attempts are recorded.
+            // A reference can send a request twice.
             (TableKind::Answers, Kind::Missing | Kind::Extra) => true,
             (_, Kind::Repeated | Kind::Extra) => self.rules.allows_repeats(table, None),
             (_, Kind::Different) => columns

@@ -48,17 +48,25 @@ impl Difference {
     pub fn describe(&self) -> String {
         let (place, item) = self.nouns();
         let row = self.describe_row();
+        let usual = if self.expected.len() <= 1 { "once".to_owned() } else { format!("{} times", self.expected.len()) };
+        let is_call = self.table_kind == TableKind::Calls;
+        let for_row = if row.is_empty() { String::new() } else { format!(" for{row}") };
         match self.kind {
+            Kind::Missing if is_call => format!("{place} is missing{for_row}; without faults it takes effect"),
+            Kind::Repeated if is_call => {
+                format!("{place} took effect {} times{for_row}; without faults, {usual}", self.actual.len())
+            }
+            Kind::Repeated if row.is_empty() => {
+                format!("{place} has a similar {item} {} times; without faults, {usual}", self.actual.len())
+            }
             Kind::Missing => format!("{place} lacks the {item}{row}, which it has without faults"),
             Kind::Extra => format!("{place} has the {item}{row}, which it does not have without faults"),
             Kind::Repeated => {
-                let usual =
-                    if self.expected.len() == 1 { "once".to_owned() } else { format!("{} times", self.expected.len()) };
                 format!("{place} has the {item}{row} {} times; without faults it has it {usual}", self.actual.len())
             }
             Kind::Different => {
                 let [actual, expected] =
-                    [&self.actual[0], &self.expected[0]].map(|it| quoted(it.get(&self.columns[0])));
+                    contrasted([&self.actual[0], &self.expected[0]].map(|it| it.get(&self.columns[0])));
                 format!("{} is {actual}; without faults it is {expected}", self.describe_cell())
             }
             Kind::WrongReference => {
@@ -80,6 +88,24 @@ impl Difference {
     /// Returns the run's row, or else the reference's.
     pub fn row(&self) -> &Row {
         self.actual.iter().chain(&self.expected).next().expect("a difference has a row")
+    }
+
+    /// Returns whether `may-repeat` can accept the difference.
+    pub fn may_be_repeated_work(&self) -> bool {
+        match self.kind {
+            Kind::Repeated | Kind::Extra => true,
+            Kind::Different => self.columns.iter().all(|column| self.has_grown(column)),
+            Kind::Missing | Kind::WrongReference => false,
+        }
+    }
+
+    /// A counter that is too high, such as that of a rate limit, is not stale.
+    pub(crate) fn is_stale_cache(&self) -> bool {
+        self.table_kind == TableKind::ExpiringKeys && self.kind == Kind::Different && !self.may_be_repeated_work()
+    }
+
+    pub fn is_loss_in_file(&self) -> bool {
+        self.table_kind == TableKind::Files && !self.may_be_repeated_work()
     }
 
     /// Returns whether the column is a number that is greater than without faults.
@@ -122,15 +148,20 @@ impl Difference {
             TableKind::Calls => column == "path" && !self.table.name.contains('*'),
             _ => false,
         };
-        let mut columns: Vec<_> =
-            self.identity.iter().filter(|it| !self.columns.contains(it) && !is_in_place(it)).collect();
+        let is_shown = |column: &&String| !self.columns.contains(column) && !is_in_place(column);
+        let mut columns: Vec<_> = self.identity.iter().filter(is_shown).collect();
+        if columns.is_empty() {
+            let is_common = |column: &&String| self.actual.iter().all(|copy| copy.get(*column) == row.get(*column));
+            columns
+                .extend(row.keys().filter(is_shown).filter(|it| self.table_kind == TableKind::Files || is_common(it)));
+        }
         // An id such as `order-3` says more than an amount or a status.
         let is_id = |text: &str| text.contains(char::is_numeric) && text.contains(char::is_alphabetic);
         columns.sort_by_key(|column| !is_id(&row[*column]));
 
         match columns[..] {
             [] => String::new(),
-            [column] => format!(" {}", quoted(row.get(column))),
+            [column] if row[column].parse::<f64>().is_err() => format!(" {}", quoted(row.get(column))),
             _ => {
                 let cells =
                     columns.iter().take(COLUMNS_MAX).map(|column| format!("{column} {}", quoted(row.get(*column))));
@@ -138,6 +169,27 @@ impl Difference {
             }
         }
     }
+}
+
+/// Quotes two values. Of long ones, it quotes the parts that differ.
+fn contrasted(values: [Option<&String>; 2]) -> [String; 2] {
+    let [Some(one), Some(other)] = values else { return values.map(quoted) };
+    if one.chars().count().max(other.chars().count()) <= CHARACTERS_MAX {
+        return values.map(quoted);
+    }
+
+    let lengths = [one, other].map(|text| serde_json::from_str::<Vec<serde_json::Value>>(text).map(|list| list.len()));
+    if let [Ok(one), Ok(other)] = lengths
+        && one != other
+    {
+        return [one, other].map(|length| format!("a list of {length}"));
+    }
+
+    let [one, other] = [one, other].map(|text| crate::times::without_times(text));
+    let common = one.chars().zip(other.chars()).take_while(|(one, other)| one == other).count();
+    let skipped = common.saturating_sub(CHARACTERS_MAX / 3);
+    let ellipsis = if skipped > 0 { "…" } else { "" };
+    [one, other].map(|text| quoted(Some(&ellipsis.chars().chain(text.chars().skip(skipped)).collect())))
 }
 
 fn quoted(value: Option<&String>) -> String {

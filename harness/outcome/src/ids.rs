@@ -1,4 +1,4 @@
-//! Follows the ids that differ between two runs: random ones, and sequence numbers after a rollback or in another order.
+//! Follows the ids that differ between two runs: random ones, and sequence numbers after a rollback or a reordering.
 //!
 //! A column *refers* to a table if each of its values contains an id of that table, in both runs. It need not be a
 //! declared foreign key, and may be in another store, as the path of a request or a key of Redis is.
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Outcome, Row, Table, TableId,
-    rules::snake_case,
-    variation::{Variation, sorted, words},
+    rules::{is_bookkeeping, snake_case},
+    variation::{ID_BYTES_MIN, Variation, sorted, words},
 };
 
 const ID_WORDS: [&str; 8] = ["id", "ids", "key", "ref", "reference", "uuid", "number", "pk"];
@@ -26,7 +26,8 @@ pub(crate) struct IdColumn<'a> {
 pub(crate) fn id_columns<'a>(outcomes: [&'a Outcome; 2], variation: &Variation) -> Vec<IdColumn<'a>> {
     let mut columns = Vec::new();
     for (id, table) in &outcomes[1].tables {
-        for column in BTreeSet::from_iter(table.generated.iter().chain(single_key(table))) {
+        let keys = table.generated.iter().chain(single_key(table));
+        for column in BTreeSet::from_iter(keys.chain(random_codes(id, table, variation))) {
             let rows: [BTreeMap<&str, &Row>; 2] = outcomes.map(|outcome| {
                 outcome.rows(id).iter().filter_map(|row| Some((row.get(column)?.as_str(), row))).collect()
             });
@@ -93,6 +94,25 @@ impl<'a> IdColumn<'a> {
 
 pub(crate) fn is_id_name(column: &str) -> bool {
     snake_case(column).rsplit('_').next().is_some_and(|word| ID_WORDS.contains(&word))
+}
+
+/// Returns whether each attempt may have another id in this column.
+pub(crate) fn is_id_of_attempt(column: &str) -> bool {
+    let name = snake_case(column);
+    is_bookkeeping(column) || ["request", "trace", "correlation", "message"].iter().any(|word| name.contains(word))
+}
+
+/// Returns the stored columns that have a random value for each row, such as the code of a voucher.
+fn random_codes<'a>(id: &TableId, table: &'a Table, variation: &Variation) -> Vec<&'a String> {
+    let is_code = |column: &&String| {
+        let values = || table.rows.iter().filter_map(|row| row.get(*column)).filter(|it| it.len() >= ID_BYTES_MIN);
+        let is_random = variation.shape(id, column).is_some() && !is_id_of_attempt(column);
+        is_random && BTreeSet::from_iter(values()).len() == table.rows.len()
+    };
+    if !table.kind.is_lasting() {
+        return Vec::new();
+    }
+    table.rows.first().into_iter().flat_map(Row::keys).filter(is_code).collect()
 }
 
 fn single_key(table: &Table) -> Option<&String> {

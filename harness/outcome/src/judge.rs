@@ -1,4 +1,4 @@
-//! Looks for a reference that explains the outcome of a run. Each further reference is made only if a difference remains.
+//! Looks for a reference that explains the outcome of a run. Each further one is made only if a difference remains.
 //!
 //! Each table may be explained by another reference, because two consumers can see the inputs in different orders.
 
@@ -9,9 +9,11 @@ use std::{
 };
 
 use crate::{
-    Difference, Gap, Kind, Outcome, Row, Rules, TableId, TableKind,
+    Difference, Gap, Kind, Outcome, Rules, TableId, TableKind,
+    answers::{is_mixed_up, with_unknown_ids},
     compare::Comparison,
     orders::{PROBES, are_complete, other_orders, with_repetitions},
+    rules::is_trace_of_retry,
     variation::Variation,
 };
 
@@ -60,6 +62,21 @@ pub struct Judgement {
     /// The stores that are damaged only in this run.
     pub damaged: Vec<Gap>,
     pub gaps: BTreeSet<Gap>,
+    /// If there is a difference: the scenario's patterns that name no data. They may be mistyped.
+    pub unused_patterns: Vec<String>,
+}
+
+impl Judgement {
+    /// Returns whether there is data, all of it was compared, and references explain it.
+    pub fn proves_equality(&self) -> bool {
+        let is_explained = self.differences.is_empty() && self.undecided.is_empty() && self.damaged.is_empty();
+        self.rows > 0 && self.gaps.is_empty() && is_explained
+    }
+
+    pub fn all_differences_mut(&mut self) -> impl Iterator<Item = &mut Difference> {
+        let Self { differences, undecided, of_repeated_input, of_other_order, harmless, .. } = self;
+        [differences, undecided, of_repeated_input, of_other_order, harmless].into_iter().flatten()
+    }
 }
 
 /// `usual` is the outcome of the default [`Variant`].
@@ -79,14 +96,22 @@ pub fn judge(run: &Outcome, usual: &Outcome, inputs: &Inputs, rules: &Rules, run
         search.judgement
     };
     let mut judgement = search(run);
-    if judgement.differences.is_empty() && judgement.undecided.is_empty() {
+    // A call cannot be taken back.
+    let is_final =
+        judgement.differences.iter().any(|it| it.table_kind == TableKind::Calls && it.kind == Kind::Repeated);
+    if is_final || (judgement.differences.is_empty() && judgement.undecided.is_empty()) {
         return judgement;
     }
 
     // The system may repair its data later, as a periodic sweep of a table does.
     let late = runs.late_outcome();
     if let Some(late) = &late {
-        let late = search(late);
+        // The expiry of a stale value is no repair.
+        let has_expired = |it: &&Difference| it.is_stale_cache() && late.rows(&it.table).is_empty();
+        let expired = Vec::from_iter(judgement.differences.iter().filter(has_expired).cloned());
+        let mut late = search(late);
+        late.differences.extend(expired);
+
         let remaining: BTreeSet<_> = late.differences.iter().chain(&late.undecided).map(|it| &it.table).collect();
         if remaining.is_empty() || !judgement.differences.iter().any(|it| remaining.contains(&it.table)) {
             return late;
@@ -126,16 +151,26 @@ impl Search<'_> {
             let explained = self.try_reference(&Variant { order, ..Variant::default() });
             self.judgement.of_repeated_input.extend(explained);
         }
+        if self.rules.has_uncertain_request {
+            self.accept_repeated_work();
+        }
         let uncertain = self.try_orders();
         if !self.open.is_empty() {
             self.learn_from_seeds(true);
         }
 
-        for (id, differences) in mem::take(&mut self.open) {
+        let mut open = Vec::from_iter(mem::take(&mut self.open));
+        open.sort_by_key(|(_, differences)| differences.iter().map(|difference| difference.kind).min());
+        for (id, mut differences) in open {
+            // Within a table, one row more or less often explains the others, as with a running balance.
+            differences.sort_by_key(|difference| (difference.kind == Kind::Different, difference.kind));
             let Judgement { undecided, differences: certain, .. } = &mut self.judgement;
             if uncertain.contains(&id) { undecided } else { certain }.extend(differences);
         }
-        self.judgement.differences.sort_by_key(|difference| difference.kind);
+        self.judgement.differences.extend(with_unknown_ids(self.run, self.usual, self.rules));
+        if !self.judgement.differences.is_empty() {
+            self.judgement.unused_patterns = self.rules.unused([self.run, self.usual]);
+        }
         self.add_harmless_and_gaps();
     }
 
@@ -164,9 +199,8 @@ impl Search<'_> {
 
     fn is_harmless(&self, difference: &Difference) -> bool {
         match difference.table_kind {
-            TableKind::Log => true,
             TableKind::Answers => !is_mixed_up(difference, self.usual.rows(&difference.table)),
-            _ => false,
+            _ => is_trace_of_retry(difference, self.usual.rows(&difference.table)),
         }
     }
 
@@ -188,9 +222,19 @@ impl Search<'_> {
         let Some(reference) = self.runs.reference(variant) else { return Vec::new() };
 
         let comparison = Comparison::new(self.run, &reference, &self.variation, self.rules);
-        let is_explained =
-            |id: &TableId, _: &mut _| comparison.can_compare(id) && comparison.differences(id).is_empty();
+        let is_explained = |id: &TableId, _: &mut _| {
+            comparison.can_compare(id)
+                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, reference.rows(id)))
+        };
         self.open.extract_if(.., is_explained).flat_map(|(_, differences)| differences).collect()
+    }
+
+    /// A second effect of a request can add rows and move a number, such as a stock, in either direction.
+    fn accept_repeated_work(&mut self) {
+        let has_more_work = self.open.values().flatten().any(Difference::may_be_repeated_work);
+        let fits = |it: &Difference| it.may_be_repeated_work() || (has_more_work && it.kind == Kind::Different);
+        let explained = self.open.extract_if(.., |_, differences| differences.iter().all(fits));
+        self.judgement.of_repeated_input.extend(explained.flat_map(|(_, differences)| differences));
     }
 
     /// Returns the open tables that an untried order may explain.
@@ -262,12 +306,20 @@ impl Search<'_> {
         for id in comparison.tables() {
             self.judgement.rows += self.usual.rows(id).len();
             let Some(first) = comparison.differences_with_bookkeeping(id).into_iter().next() else { continue };
-            if first.table_kind == TableKind::Log || comparison.differences(id).is_empty() {
+            if !self.variation.has_table(id)
+                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, self.usual.rows(id)))
+            {
                 self.judgement.harmless.push(first);
             }
         }
 
-        let mut gaps = &self.run.gaps | &self.usual.gaps;
+        let mut gaps = self.usual.gaps.clone();
+        gaps.retain(|usual| self.run.gaps.iter().all(|own| (&own.store, &own.table) != (&usual.store, &usual.table)));
+        gaps.extend(self.run.gaps.iter().cloned());
+        for id in self.run.tables.keys().chain(self.usual.tables.keys()).filter(|id| comparison.is_large_in_one(id)) {
+            let reason = "it is large, and only one of the runs has changed it".to_owned();
+            gaps.insert(Gap { store: id.store.clone(), table: Some(id.name.clone()), reason, is_damaged: false });
+        }
         gaps.append(&mut self.variation.gaps);
         for store in self.usual.servers.symmetric_difference(&self.run.servers).cloned() {
             let reason = "it was not running at the end".to_owned();
@@ -285,12 +337,4 @@ impl Search<'_> {
             }
         }
     }
-}
-
-/// Returns whether a request got the answer that exactly one other request gets without faults.
-fn is_mixed_up(difference: &Difference, usual_answers: &[Row]) -> bool {
-    let count = |answer: &Row| {
-        usual_answers.iter().filter(|usual| difference.columns.iter().all(|it| usual.get(it) == answer.get(it))).count()
-    };
-    difference.kind == Kind::Different && count(&difference.actual[0]) == 1 && count(&difference.expected[0]) == 1
 }

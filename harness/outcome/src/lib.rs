@@ -6,9 +6,10 @@
 //! - `table` and `outcome` have the data.
 //! - `times`, `variation` and `ids` hide the values that vary by themselves.
 //! - `rules` has the differences that the scenario accepts, and those that any retry causes.
-//! - `compare` finds each `difference` between two outcomes.
+//! - `compare` finds each `difference` between two outcomes. `answers` has the rules for the answers of a load.
 //! - `judge` looks for a reference that explains them, and `orders` lists the orders that it tries.
 
+mod answers;
 mod compare;
 mod difference;
 mod ids;
@@ -26,6 +27,6 @@ pub use self::{
     difference::{Difference, Kind},
     judge::{Inputs, Judgement, Runs, Variant, judge},
     outcome::{Outcome, TableId},
-    rules::Rules,
-    table::{Gap, Part, Row, Table, TableKind},
+    rules::{Rules, is_table_of_celery},
+    table::{Gap, OTHER_ROWS, Part, Row, Table, TableKind},
 };

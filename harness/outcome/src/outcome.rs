@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{Gap, Part, Row, Table, TableKind};
+use crate::{Gap, OTHER_ROWS, Part, Row, Table, TableKind, rules::matches};
 
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -35,8 +35,13 @@ impl Outcome {
             }
         };
 
-        let rows = mem::take(&mut table.rows);
+        let mut rows = mem::take(&mut table.rows);
         let kind = table.kind;
+        if matches!(kind, TableKind::Keys | TableKind::ExpiringKeys | TableKind::Files) {
+            rows = as_records(rows);
+            table.key.retain(|column| rows.iter().any(|row| row.contains_key(column)));
+        }
+
         let id = TableId { store: table.store.clone(), name: mask(&table.name) };
         let known = self.tables.entry(id).or_insert(table);
         // If only some keys of a pattern expire, the others must still be there.
@@ -56,9 +61,14 @@ impl Outcome {
         self.tables.get(id).map_or(&[], |table| &table.rows)
     }
 
+    /// Returns whether only a part of the table was read. A large table that has not changed is absent.
+    pub(crate) fn is_large(&self, id: &TableId) -> bool {
+        self.rows(id).iter().any(|row| row.contains_key(OTHER_ROWS))
+    }
+
     /// Returns whether the table may have rows although none was read.
     pub(crate) fn lacks(&self, id: &TableId) -> bool {
-        let covers = |gap: &Gap| gap.store == id.store && gap.table.as_ref().is_none_or(|name| *name == id.name);
+        let covers = |gap: &Gap| gap.store == id.store && gap.table.as_ref().is_none_or(|name| matches(name, &id.name));
         !self.tables.contains_key(id) && self.gaps.iter().any(covers)
     }
 }
@@ -67,6 +77,37 @@ impl fmt::Display for TableId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.store, self.name)
     }
+}
+
+/// Joins the named fields of each hash or document into one row, so that a field can vary or be ignored like a column.
+fn as_records(rows: Vec<Row>) -> Vec<Row> {
+    let mut result = Vec::new();
+    let mut fields: BTreeMap<(Row, String), Vec<Row>> = BTreeMap::new();
+    for row in rows {
+        let mut owner = row.clone();
+        match owner.remove("field").zip(owner.remove("value")) {
+            Some((field, _)) if is_field_name(&field) => fields.entry((owner, field)).or_default().push(row),
+            _ => result.push(row),
+        }
+    }
+
+    let mut records: BTreeMap<Row, Row> = BTreeMap::new();
+    for ((owner, field), rows) in fields {
+        if let [row] = &rows[..] {
+            records.entry(owner.clone()).or_insert(owner).insert(format!("value.{field}"), row["value"].clone());
+        } else {
+            // They are the elements of an array.
+            result.extend(rows);
+        }
+    }
+    result.extend(records.into_values());
+    result
+}
+
+/// `sha256` and `orderId` are names. `order-3` and a random text are ids.
+fn is_field_name(text: &str) -> bool {
+    let stem = text.trim_end_matches(char::is_numeric);
+    stem.ends_with(char::is_alphabetic) && !stem.contains(char::is_numeric) && text.len() - stem.len() <= 3
 }
 
 fn add_cell(row: &mut Row, column: String, text: String) {

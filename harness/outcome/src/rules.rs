@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::{TableId, times::without_times, variation::replace_words};
+use crate::{
+    Difference, Kind, Outcome, Row, TableId, TableKind,
+    times::without_times,
+    variation::{columns_of, replace_words},
+};
 
 /// The results and the coordination of Celery.
 const CELERY_TABLES: [&str; 9] = [
@@ -17,23 +21,29 @@ const CELERY_TABLES: [&str; 9] = [
     "redbeat:*",
 ];
 /// A column with one of these words in its name describes the handling of the work, and not its result.
-const BOOKKEEPING_WORDS: [&str; 10] =
-    ["attempt", "attempts", "retry", "retries", "tries", "redelivered", "elapsed", "latency", "pid", "hostname"];
-const BOOKKEEPING_COLUMNS: [&str; 5] = ["last_error", "delivery_count", "delivery_tag", "duration_ms", "locked_by"];
+const BOOKKEEPING_WORDS: &str = "attempt attempts retry retries tries redelivered elapsed latency took pid hostname";
+const BOOKKEEPING_COLUMNS: &str = "last_error delivery_count delivery_tag consumer_tag duration_ms worker worker_id \
+                                   worker_name locked_by claimed_by handled_by processed_by";
+/// A table with one of these words in its name records what has happened, or each attempt.
+const LOG_WORDS: &str = "log logs audit";
+const ATTEMPT_WORDS: &str = "attempt attempts retries";
+const TEMPORARY_WORDS: &str = "tmp temp partial staging new swp";
 
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     /// Patterns of stores, tables and columns, such as `postgres:outbox.attempts`. `*` stands for any text.
     pub ignored: Vec<String>,
-    /// The same patterns, for data that may show repeated work.
+    /// Patterns of the data that may show repeated work.
     pub may_repeat: Vec<String>,
+    /// Whether a request may have taken effect twice, and no reference can repeat it.
+    pub has_uncertain_request: bool,
     /// The processes whose group has several. Any of them may do a piece of work.
     pub processes: BTreeSet<String>,
 }
 
 impl Rules {
     pub(crate) fn ignores_table(&self, id: &TableId) -> bool {
-        CELERY_TABLES.iter().any(|pattern| matches(pattern, &id.name)) || names(&self.ignored, id, None)
+        is_table_of_celery(&id.name) || names(&self.ignored, id, None)
     }
 
     pub(crate) fn ignores_column(&self, id: &TableId, column: &str) -> bool {
@@ -42,6 +52,17 @@ impl Rules {
 
     pub(crate) fn allows_repeats(&self, id: &TableId, column: Option<&str>) -> bool {
         names(&self.may_repeat, id, column)
+    }
+
+    /// Returns the patterns that name no data of these outcomes.
+    pub(crate) fn unused(&self, outcomes: [&Outcome; 2]) -> Vec<String> {
+        let is_used = |pattern: &String| {
+            let patterns = std::slice::from_ref(pattern);
+            outcomes.iter().flat_map(|outcome| &outcome.tables).any(|(id, table)| {
+                names(patterns, id, None) || columns_of(&table.rows).iter().any(|it| names(patterns, id, Some(it)))
+            })
+        };
+        self.ignored.iter().chain(&self.may_repeat).filter(|pattern| !is_used(pattern)).cloned().collect()
     }
 
     /// Hides what a fault changes in a correct system: the time of day, and the process that did the work.
@@ -54,9 +75,42 @@ impl Rules {
     }
 }
 
+pub fn is_table_of_celery(name: &str) -> bool {
+    CELERY_TABLES.iter().any(|pattern| matches(pattern, name))
+}
+
 pub(crate) fn is_bookkeeping(column: &str) -> bool {
     let name = snake_case(column);
-    BOOKKEEPING_COLUMNS.contains(&name.as_str()) || name.split('_').any(|word| BOOKKEEPING_WORDS.contains(&word))
+    BOOKKEEPING_COLUMNS.split(' ').any(|known| known == name) || has_word(&name, BOOKKEEPING_WORDS)
+}
+
+/// Returns whether a correct system may have the difference after a retry or a crash. `usual` are the table's rows.
+pub(crate) fn is_trace_of_retry(difference: &Difference, usual: &[Row]) -> bool {
+    let name = &difference.table.name;
+    match (difference.table_kind, difference.kind) {
+        (TableKind::Log, _) => true,
+        // A cache may lack an entry.
+        (TableKind::ExpiringKeys, Kind::Missing | Kind::Repeated) => true,
+        // A log that has the same entry twice may show repeated work.
+        (TableKind::Rows | TableKind::Keys, Kind::Extra) if has_word(&snake_case(name), LOG_WORDS) => true,
+        (TableKind::Rows, Kind::Extra | Kind::Repeated) => has_word(&snake_case(name), ATTEMPT_WORDS),
+        // A crash leaves the file that was about to be renamed.
+        (TableKind::Files, Kind::Extra) if usual.is_empty() => {
+            let path = difference.row().get("path").unwrap_or(name);
+            let is_hidden = path.rsplit('/').next().is_some_and(|file| file.starts_with('.'));
+            let has_random_part = path.split(|c: char| !c.is_alphanumeric()).any(is_random_suffix);
+            is_hidden || has_random_part || has_word(path, TEMPORARY_WORDS)
+        }
+        _ => false,
+    }
+}
+
+fn is_random_suffix(word: &str) -> bool {
+    word.len() >= 8 && word.matches(char::is_numeric).count() >= 3
+}
+
+fn has_word(name: &str, words: &str) -> bool {
+    name.split(|c: char| !c.is_alphanumeric()).any(|own| words.split(' ').any(|word| word == own))
 }
 
 /// Returns `order_id` for `body.orderId`.
@@ -86,7 +140,7 @@ fn names(patterns: &[String], id: &TableId, column: Option<&str>) -> bool {
     })
 }
 
-fn matches(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else { return false };
     let Some(last) = parts.next_back() else { return rest.is_empty() };

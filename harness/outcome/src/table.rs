@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// A large table has one row with only this column. It counts the rows that were not read.
+pub const OTHER_ROWS: &str = "other rows";
+
 /// The text of each column. A column that is null is left out.
 pub type Row = BTreeMap<String, String>;
 
@@ -11,6 +14,13 @@ pub type Row = BTreeMap<String, String>;
 pub enum Part {
     Table(Table),
     Gap(Gap),
+}
+
+impl Part {
+    pub fn store(&self) -> &str {
+        let (Self::Table(Table { store, .. }) | Self::Gap(Gap { store, .. })) = self;
+        store
+    }
 }
 
 /// Rows in no particular order. A table without rows may be left out.
@@ -46,6 +56,12 @@ pub enum TableKind {
     Messages,
     /// The answers that a load has received.
     Answers,
+}
+
+impl TableKind {
+    pub(crate) fn is_lasting(self) -> bool {
+        matches!(self, Self::Rows | Self::Keys | Self::Files)
+    }
 }
 
 /// Data that could not be read.

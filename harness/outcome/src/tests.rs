@@ -17,6 +17,8 @@ fn outcome(text: &str) -> Outcome {
         let rows = body.split(", ").map(|row| columns.clone().zip(row.split_whitespace().map(str::to_owned)).collect());
         let kind = match head[0] {
             "queue" => TableKind::Messages,
+            "hashes" => TableKind::Keys,
+            "files" | "other-files" => TableKind::Files,
             "cache" => TableKind::ExpiringKeys,
             "answers" => TableKind::Answers,
             _ => TableKind::Rows,
@@ -210,4 +212,78 @@ fn an_answer_may_differ_but_may_not_be_that_of_another_request() {
     let shop = constant("answers !request body = 1 one, 2 four");
     shop.accepts("answers !request body = 1 one, 2 pending");
     shop.rejects("answers !request body = 1 one, 2 one", "is `one`");
+}
+
+#[test]
+fn an_answer_must_have_the_id_that_is_stored() {
+    let text = |stored: u32, answered: u32| {
+        format!("tickets code seat = ticket-code-{stored:04} A; answers !request code = 1 ticket-code-{answered:04}")
+    };
+    let shop = system(|it| if it.has_other_seed { text(2, 2) } else { text(1, 1) });
+    shop.accepts(&text(3, 3));
+    shop.rejects(&text(3, 4), "the answer (request 1) refers to");
+}
+
+#[test]
+fn a_random_field_of_a_hash_does_not_hide_the_others() {
+    let text =
+        |token, state, worker| format!("hashes !key !field value = j id {token}, j state {state}, j worker {worker}");
+    let shop = system(|it| text(if it.has_other_seed { "p" } else { "q" }, "done", "w:7"));
+    shop.accepts(&text("x", "done", "w:8"));
+    shop.rejects(&text("x", "running", "w:7"), "value.state");
+}
+
+#[test]
+fn an_audit_table_may_gain_an_entry_but_may_not_repeat_or_lose_one() {
+    let shop = constant("audit_log event result = a applied, b applied");
+    assert_eq!(shop.accepts("audit_log event result = a applied, a duplicate, b applied").harmless.len(), 1);
+    shop.rejects("audit_log event result = a applied, a applied, b applied", "2 times");
+    shop.rejects("audit_log event result = a applied", "lacks");
+}
+
+#[test]
+fn a_crash_may_leave_a_temporary_file_but_no_copy() {
+    let shop = constant("files path line = out/a.txt x");
+    shop.accepts("files path line = out/a.txt x; other-files path line = out/.upload-4800 x");
+    shop.rejects("files path line = out/a.txt x; other-files path line = out/a-copy.txt x", "a-copy");
+}
+
+#[test]
+fn a_random_code_that_is_sent_must_be_the_stored_one() {
+    let text = |stored: u32, sent: u32| format!("vouchers !ref code = a random-{stored}x; queue code = random-{sent}x");
+    let shop = system(|it| if it.has_other_seed { text(2, 2) } else { text(1, 1) });
+    shop.accepts(&text(3, 3));
+    shop.rejects(&text(3, 4), "refers to another row");
+}
+
+#[test]
+fn a_small_random_number_may_have_any_value() {
+    let text = |one, other| format!("prizes !id points = a {one}, b {other}");
+    let shop = system(|it| if it.has_other_seed { text(11, 12) } else { text(11, 13) });
+    shop.accepts(&text(14, 15));
+    shop.rejects("prizes !id points = a 14", "lacks");
+}
+
+#[test]
+fn a_table_of_varying_length_may_not_repeat_a_row() {
+    let shop = system(|it| format!("orders #id ref = 1 a, 2 b, 3 c{}", if it.has_other_seed { "" } else { ", 4 d" }));
+    shop.accepts("orders #id ref = 1 a, 2 b, 3 c, 4 d, 5 e");
+    shop.rejects("orders #id ref = 1 a, 2 b, 3 b, 4 c, 5 d", "2 times");
+    shop.rejects("orders #id ref = 1 w, 2 x, 3 x, 4 y, 5 z", "2 times");
+}
+
+#[test]
+fn a_stale_value_must_be_repaired_and_not_only_expire() {
+    let mut shop = constant("cache !key value = k 2");
+    shop.late = Some("cache !key value = k 2");
+    shop.accepts("cache !key value = k 1");
+    shop.late = Some("");
+    shop.rejects("cache !key value = k 1", "is 1");
+}
+
+#[test]
+fn a_difference_comes_with_the_patterns_that_name_nothing() {
+    let mut shop = constant("jobs !id version state = a 1 done");
+    shop.rules.ignored = vec!["db:jobs.version".into(), "db:jobs.stat".into()];
+    assert_eq!(shop.judge("jobs !id version state = a 2 new").unused_patterns, ["db:jobs.stat"]);
 }

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Gap, Outcome, Row, Rules, TableId, TableKind, ids::is_id_name, rules::is_bookkeeping};
+use crate::{Difference, Gap, Kind, Outcome, Row, Rules, TableId, TableKind, ids::is_id_name, rules::is_bookkeeping};
 
 /// A word that varies and is this long is taken for a random id. A shorter one may be a result.
-const ID_BYTES_MIN: usize = 8;
+pub(crate) const ID_BYTES_MIN: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Variation {
     columns: BTreeMap<TableId, BTreeMap<String, Shape>>,
     /// The tables whose number of rows varies, as with a row for each heartbeat.
     tables: BTreeSet<TableId>,
+    /// Of those, the tables that can have equal rows without faults.
+    with_repeats: BTreeSet<TableId>,
     /// The data that varies, and may be more than an id.
     pub gaps: BTreeSet<Gap>,
 }
@@ -34,6 +36,9 @@ impl Variation {
             let [rows, other_rows] = [one, other].map(|outcome| outcome.rows(id));
             if rows.len() != other_rows.len() {
                 self.tables.insert(id.clone());
+                if ![rows, other_rows].into_iter().all(|rows| are_distinct(rows, &table.generated, rules)) {
+                    self.with_repeats.insert(id.clone());
+                }
                 self.add_gap(id, "its number of rows varies without faults".to_owned());
                 continue;
             }
@@ -51,6 +56,11 @@ impl Variation {
         self.tables.contains(id)
     }
 
+    /// Returns whether the varying number of a table's rows explains a difference.
+    pub fn explains(&self, Difference { table, kind, .. }: &Difference) -> bool {
+        self.tables.contains(table) && (*kind != Kind::Repeated || self.with_repeats.contains(table))
+    }
+
     pub fn shape(&self, id: &TableId, column: &str) -> Option<&Shape> {
         self.columns.get(id)?.get(column)
     }
@@ -65,8 +75,10 @@ impl Variation {
         }
 
         let [one, other] = values.each_ref().map(|values| BTreeSet::from_iter(values.iter().flat_map(|it| words(it))));
-        let common = Shape::Words(one.intersection(&other).map(|word| (*word).to_owned()).collect());
         let has_only_ids = one != other && one.symmetric_difference(&other).all(|word| word.len() >= ID_BYTES_MIN);
+        // Two runs can draw the same small number by chance.
+        let is_stable = |word: &&&str| has_only_ids || word.parse::<f64>().is_err();
+        let common = Shape::Words(one.intersection(&other).filter(is_stable).map(|word| (*word).to_owned()).collect());
         let shape = if are_equal(&|value| common.apply(value)) { common } else { Shape::Presence };
 
         if !has_only_ids && !is_id_name(column) && !is_bookkeeping(column) {
@@ -87,6 +99,15 @@ impl Shape {
             Self::Presence => "*".to_owned(),
         }
     }
+}
+
+/// Returns false if there are too few rows to know.
+fn are_distinct(rows: &[Row], generated: &[String], rules: &Rules) -> bool {
+    let values = |row: &Row| {
+        let cells = row.iter().filter(|(column, _)| !generated.contains(column) && !is_bookkeeping(column));
+        Vec::from_iter(cells.map(|(_, text)| rules.normalize(text)))
+    };
+    rows.len() >= 3 && BTreeSet::from_iter(rows.iter().map(values)).len() == rows.len()
 }
 
 pub(crate) fn columns_of<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeSet<&'a str> {

@@ -41,6 +41,7 @@ use std::{env, ffi::OsString, process::ExitCode, sync::OnceLock};
 pub use self::{
     dump::{is_store_program, rows_of_text},
     installation::{Installation, Kind, NotInstalled},
+    load::Receipt,
     server::scripts::{ScriptError, find_scripts},
 };
 use self::{error::Error, options::Options};

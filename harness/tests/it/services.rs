@@ -3,6 +3,7 @@
 
 mod answers;
 mod assertions;
+mod data;
 mod hosts;
 mod isolation;
 mod links;
@@ -16,7 +17,6 @@ mod stacks;
 mod virtual_time;
 
 use std::{
-    fs,
     io::{BufRead, BufReader},
     path::Path,
     process::{Command, Stdio},
@@ -234,18 +234,16 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
 #[ignore = "second tier: real processes"]
 fn no_process_survives_an_interruption_or_a_kill_of_ferret() {
     for (verb, signal) in [("live", "INT"), ("live", "KILL"), ("run", "INT"), ("run", "KILL")] {
-        // The daemon leaves its process group. The pipe ends when no process has it open.
-        let script = "exec > pipe; setsid sleep 99999 & trap '' TERM; echo started; while sleep 1; do :; done";
-        let shop = Shop::with(&format!("[[processes]]\nname = 'daemon'\ncommand = ['sh', '-c', \"{script}\"]"));
+        // The daemon leaves its process group. The connection ends when no process has it open.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = format!("exec >/dev/tcp/127.0.0.1/{}", listener.local_addr().unwrap().port());
+        let script = format!("{connect}; setsid sleep 99999 & trap '' TERM; echo started; while sleep 1; do :; done");
+        let shop = Shop::with(&format!("[[processes]]\nname = 'daemon'\ncommand = ['bash', '-c', \"{script}\"]"));
         let shop = shop.replace("shop.toml", "2s", "9h");
-        shop.run("mkfifo pipe", 0);
-        // Opened for both directions, so that the daemon's `open` does not block.
-        let both = fs::File::options().read(true).write(true).open(shop.0.path("pipe")).unwrap();
-        let mut lines = BufReader::new(fs::File::open(shop.0.path("pipe")).unwrap()).lines();
         let mut ferret =
             shop.command(&format!("TMPDIR=$PWD exec ferret {verb} shop.toml")).stdout(Stdio::null()).spawn().unwrap();
+        let mut lines = BufReader::new(listener.accept().unwrap().0).lines();
         assert_eq!(lines.next().unwrap().unwrap(), "started");
-        drop(both);
         shop.run(&format!("kill -{signal} {}", ferret.id()), 0);
         assert_eq!(ferret.wait().unwrap().code(), (signal == "INT").then_some(5), "{verb}");
         assert!(lines.next().is_none());

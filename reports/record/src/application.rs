@@ -20,6 +20,9 @@ pub struct ApplicationRecord {
     /// The piece of work that a failed check or a fault concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<WorkStory>,
+    /// How the data differs from that of a run without faults. Only a run with faults has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<crate::DataComparison>,
     /// The stacks of the processes at the faults and at the end. Only a failed run in virtual time has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<ProcessStacks>,

@@ -117,7 +117,19 @@ fn group_case(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> TestC
     case.set_time(total(runs.iter().map(|run| duration(run.wall_seconds))));
     let broker = runs.first().and_then(|run| run.simulated_rabbitmq());
     case.add_properties(broker.map(|it| Property::new("broker", attribute(&format!("{it}, in virtual time")))));
+    add_warnings(&mut case, &runs);
     case
+}
+
+/// Writes the first warning of each name to the case's output.
+fn add_warnings(case: &mut TestCase, runs: &[&RunRecord]) {
+    let mut lines = BTreeMap::new();
+    for warning in runs.iter().flat_map(|run| run.warnings()) {
+        lines.entry(&warning.name).or_insert_with(|| format!("Warning: {}\n", warning.summary()));
+    }
+    if !lines.is_empty() {
+        case.set_system_out(content(&String::from_iter(lines.into_values())));
+    }
 }
 
 fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestCaseStatus {
@@ -156,6 +168,7 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
         ]);
         case.add_properties(run.sabotage.as_ref().map(|bug| property("sabotage", bug)));
         case.add_properties(run.simulated_rabbitmq().map(|it| property("broker", &format!("{it}, in virtual time"))));
+        add_warnings(&mut case, &[run]);
     }
     case
 }

@@ -62,6 +62,8 @@ pub struct Observations {
     pub has_reused: bool,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
+    /// `None` unless the host has tried to read the data.
+    pub data: Option<Result<super::RunData, super::NotCompared>>,
     /// The instants at which a replay can take stacks. A live run has none.
     pub stack_points: Vec<crate::stacks::StackPoint>,
 }

@@ -2,6 +2,7 @@
 //! computes the verdict.
 
 mod checks;
+mod data;
 mod faults;
 mod judge;
 mod limits;
@@ -25,7 +26,10 @@ use ferret_engine::{BuiltinClients, Faults, PhaseResult, WorkloadState};
 use ferret_events::{Nanos, nanos};
 use ferret_model::Scenario;
 
-pub use self::judge::{Judged, Observations};
+pub use self::{
+    data::{NotCompared, RunData, StoredData},
+    judge::{Judged, Observations},
+};
 use ferret_environment::{Environment, Variables, passwords::Secrets};
 use ferret_findings::{Conclusion, Ending};
 use ferret_ledger::{
@@ -56,6 +60,7 @@ use crate::{
     processes::{Services, instance::FaultState, launcher::Launcher},
 };
 
+pub(crate) const BUILTIN_CLIENTS: &str = "built-in clients";
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
 const GRACE_MIN: Duration = Duration::from_secs(2);
 
@@ -169,7 +174,7 @@ impl<'a> AppRun<'a> {
             let clock = host.clock();
             let unused = ferret_events::recorder::Recorder::start(history, move || Nanos(clock()), |_| {});
             let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
-            host.start_builtin_clients(proxy("built-in clients", true), state)?;
+            host.start_builtin_clients(proxy(BUILTIN_CLIENTS, true), state)?;
         }
         Ok(Self {
             variables,

@@ -62,6 +62,10 @@ impl<H: Host> Workload<H> for AppRun<'_> {
             self.quiet.disturb(self.recorder.now());
         }
         self.run_checks(host).await?;
+        if let Some(extension) = host.late_wait() {
+            self.pause(host, self.long_pause() + extension).await?;
+            self.wait_until_quiet(host).await?;
+        }
         if self.is_viable() {
             self.services.fail_unfinished_loads();
         }
@@ -71,6 +75,11 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         }
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));
         self.services.cancel_start();
+        for instance in self.services.instances.iter().filter(|instance| instance.state == State::Running) {
+            if !self.recorder.read().clients.contains(&instance.owner.name) {
+                host.note_server(&instance.owner.name);
+            }
+        }
         for helpers in [false, true] {
             self.retire(|role| (role == Role::Helper) == helpers);
             let have_exited = |run: &mut Self, _: &mut H| {
@@ -244,7 +253,7 @@ impl AppRun<'_> {
         }
         for _ in 0..LONG_RECHECKS_MAX {
             let publishes = self.recorder.read().publishes.len();
-            let pause = LONG_RECHECK.max(self.longest_sleep() + self.scenario.application.quiet);
+            let pause = self.long_pause();
             let has_changed = host.has_virtual_time() && self.recheck(host, pause).await?;
             let new = self.recorder.read().publishes.len() - publishes;
             let is_worth_repeating = has_changed && (1..LATE_PUBLISHES_MAX).contains(&new);
@@ -253,6 +262,17 @@ impl AppRun<'_> {
             }
         }
         Ok(())
+    }
+
+    fn long_pause(&self) -> Duration {
+        LONG_RECHECK.max(self.longest_sleep() + self.scenario.application.quiet)
+    }
+
+    /// Lets time pass. The pause ends early if the application publishes many messages.
+    async fn pause<H: Host>(&mut self, host: &mut H, pause: Duration) -> PhaseResult<H::Error> {
+        let publishes_max = self.recorder.read().publishes.len() + LATE_PUBLISHES_MAX;
+        let is_costly = |run: &mut Self, _: &mut H| run.recorder.read().publishes.len() >= publishes_max;
+        self.wait_while_viable(host, pause, Faults::Off, is_costly).await
     }
 
     /// Returns when the last sleeping thread of the application wakes up, within the time that Ferret waits for a job.
@@ -270,9 +290,7 @@ impl AppRun<'_> {
         if is_final {
             return Ok(false);
         }
-        let publishes_max = self.recorder.read().publishes.len() + LATE_PUBLISHES_MAX;
-        let is_costly = |run: &mut Self, _: &mut H| run.recorder.read().publishes.len() >= publishes_max;
-        self.wait_while_viable(host, pause, Faults::Off, is_costly).await?;
+        self.pause(host, pause).await?;
         let earlier = std::mem::take(&mut self.checks);
         self.run_all_checks(host).await?;
         Ok(self.checks.iter().zip(&earlier).any(|(now, earlier)| !now.has_same_result(earlier)))

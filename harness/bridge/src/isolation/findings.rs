@@ -8,10 +8,7 @@ use ferret_record::InvariantResult;
 use ferret_supervisor::internal::{Contact, Isolation, Target, WrittenFiles};
 
 use super::announcer::remedy;
-use crate::{
-    error::Error,
-    run::{abandon, replay_warning},
-};
+use crate::{error::Error, run::replay_warning, trial::abandon};
 
 /// The name of the warning that a contact with a server outside was refused.
 pub const OUTSIDE: &str = "outside";

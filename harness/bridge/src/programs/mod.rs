@@ -4,6 +4,7 @@
 
 mod hosts;
 mod stacks;
+mod stores;
 
 use std::{
     cell::RefCell,
@@ -25,13 +26,14 @@ use ferret_events::Nanos;
 use ferret_run::client_address;
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
-    internal::{Program, Session, Summary},
+    internal::{Program, Session},
 };
 use ferret_tls::Tls;
 use rustix::io::Errno;
 use tokio::io::AsyncReadExt;
 use warren_platform::{NodeId, Platform};
 
+pub use self::stores::KeptServer;
 use self::{hosts::NodeAddresses, stacks::StackPoints};
 
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
@@ -66,6 +68,7 @@ struct State {
     /// When a process last exited.
     last_exit: Nanos,
     nodes: NodeAddresses,
+    kept: Vec<KeptServer>,
 }
 
 struct Spawned {
@@ -106,11 +109,6 @@ impl Programs {
             state: RefCell::default(),
             machine,
         })
-    }
-
-    /// Kills the programs.
-    pub fn finish(&self) -> Summary {
-        self.call(Session::finish)
     }
 
     /// Returns the time of the simulation and the command's name for each fsync.
@@ -298,6 +296,10 @@ struct Process {
 
 impl Child for Process {
     fn signal(&self, signal: Signal) {
+        if self.programs.report_exit_if_kept(self.id) {
+            return;
+        }
+
         let signal = match signal {
             Signal::Terminate => ferret_supervisor::Signal::Terminate,
             Signal::Kill => ferret_supervisor::Signal::Kill,

@@ -7,7 +7,8 @@ use ferret_wire::{Protocol, Word};
 use crate::{Call, Flow, Outcome, classes::Statement, jobs::Job};
 
 /// Repeating one of these changes the data again, if it accumulates. A `PATCH` or an `LPOP` may not.
-const CERTAIN_VERBS: &str = "INSERT COPY LOAD UPDATE POST INCR INCRBY INCRBYFLOAT DECR DECRBY HINCRBY HINCRBYFLOAT ZINCRBY APPEND LPUSH RPUSH XADD";
+const CERTAIN_VERBS: &str = "INSERT COPY LOAD UPDATE POST INCR INCRBY INCRBYFLOAT DECR DECRBY HINCRBY \
+    HINCRBYFLOAT ZINCRBY APPEND LPUSH RPUSH XADD";
 const REMOVING_VERBS: [&str; 6] = ["DELETE", "TRUNCATE", "DEL", "UNLINK", "HDEL", "LREM"];
 
 pub(super) struct JobEvidence<'a> {
@@ -24,7 +25,7 @@ impl<'a> JobEvidence<'a> {
         Self { flow, calls, words }
     }
 
-    /// Returns those of `calls` that repeat one write. Calls with different values of the messages are different writes.
+    /// Returns those of `calls` that repeat one write. A repetition has the same values of the messages.
     pub fn repetitions(&self, calls: &[usize]) -> Option<Vec<usize>> {
         let mut by_values: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for &call in calls {

@@ -25,6 +25,7 @@ pub struct Comparison {
     pub differences: Vec<Difference>,
 }
 
+#[derive(Clone)]
 pub struct Difference {
     /// The deliveries of the message, as indices into [`Flow::works`].
     pub works: Vec<usize>,

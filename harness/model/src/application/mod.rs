@@ -2,6 +2,7 @@
 
 mod aimed_step;
 pub(crate) mod aliases;
+mod data;
 mod edit;
 pub(crate) mod faults;
 mod frame;
@@ -27,6 +28,7 @@ pub use ferret_record::Situation;
 
 pub use self::{
     aimed_step::{AimedAction, AimedStep},
+    data::DataRules,
     edit::{relative as relative_path, with_command},
     faults::{ProcessAction, ProcessFault},
     frame::{FrameEvent, FrameTrigger},
@@ -63,6 +65,7 @@ pub struct Application {
     /// The application is quiet after this time without a publish, a confirm, a delivery or an ack.
     pub quiet: Duration,
     pub keeps_data: bool,
+    pub data: DataRules,
     /// The key `outside`. Without it, a run may reach any server.
     pub outside: Option<Vec<OutsideServer>>,
     /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
@@ -240,6 +243,7 @@ impl Default for Application {
             setup: None,
             quiet: QUIET,
             keeps_data: false,
+            data: DataRules::default(),
             outside: None,
             links: None,
             tls: None,
@@ -259,7 +263,8 @@ impl Application {
     /// Returns every command of the application.
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
         let of_processes = self.processes.iter().flat_map(Process::commands);
-        self.setup.iter().chain(of_processes).chain(self.checks.iter().map(|check| &check.command))
+        let of_checks = self.checks.iter().map(|check| &check.command);
+        self.setup.iter().chain(of_processes).chain(of_checks).chain(self.data.dumps.values())
     }
 
     /// Returns the absolute working directory of the commands that have no `folder`.

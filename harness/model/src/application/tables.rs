@@ -60,6 +60,14 @@ pub(crate) struct ApplicationTable {
     quiet: Field<DurationText>,
     /// Whether a copy of `FERRET_DATA` and of the other changed files is kept after the run. Default false.
     keep_data: Field<bool>,
+    /// The data that `app-effects` does not compare: a store, `store:table` or `store:table.column`, with `*` for any
+    /// text.
+    #[schemars(extend("examples" = [["postgres:outbox.sent_by"]]))]
+    ignore_data: Field<Vec<String>>,
+    /// Like `ignore-data`, for data that may show repeated work. Missing work still counts.
+    may_repeat: Field<Vec<String>>,
+    /// For each store that Ferret cannot read, a command that prints its data as lines or as JSON.
+    dumps: std::collections::BTreeMap<String, Field<Vec<String>>>,
     /// The only servers outside the scenario that a run in virtual time may reach: hosts with a port, and the paths of
     /// Unix sockets. Without this key, it may reach all.
     #[schemars(extend("examples" = [["localhost:5432"]]))]
@@ -188,6 +196,7 @@ impl Checker<'_> {
             setup: self.command(&table.setup, &settings),
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
+            data: self.data_rules(&settings),
             outside: table.outside.value().map(|entries| self.outside_servers(entries)),
             links: table.links.value().copied(),
             tls: table.tls.value().copied(),
@@ -207,6 +216,16 @@ impl Checker<'_> {
             self.report_needs_application(&check.span);
         }
         application
+    }
+
+    fn data_rules(&mut self, settings: &CommandSettings<'_>) -> super::DataRules {
+        let table = settings.application;
+        let dumps = table.dumps.iter().filter_map(|(name, words)| Some((name.clone(), self.command(words, settings)?)));
+        super::DataRules {
+            ignored: table.ignore_data.value().cloned().unwrap_or_default(),
+            may_repeat: table.may_repeat.value().cloned().unwrap_or_default(),
+            dumps: dumps.collect(),
+        }
     }
 
     /// Reports a value that Compose's interpolation cannot read.

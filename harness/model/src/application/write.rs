@@ -30,18 +30,23 @@ impl Application {
 
     fn settings(&self) -> Table {
         let unexplored: Vec<&str> = self.unexplored.iter().map(|situation| situation.name()).collect();
+        let list = |patterns: &[String]| (!patterns.is_empty()).then(|| patterns.to_vec().into());
+        let dumps: Table = self.data.dumps.iter().map(|(name, command)| (name.clone(), words(command))).collect();
         table([
             ("folder", folder(&self.folder)),
             ("variables", self.variable_files.as_deref().map(paths)),
             ("env-file", (!self.env_files.is_empty()).then(|| paths(&self.env_files))),
             ("setup", self.setup.as_ref().map(words)),
-            ("env", self.setup.as_ref().and_then(env)),
+            ("env", self.setup.iter().chain(self.data.dumps.values()).find_map(env)),
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
             (
                 "outside",
                 self.outside.as_ref().map(|servers| Vec::from_iter(servers.iter().map(ToString::to_string)).into()),
             ),
+            ("ignore-data", list(&self.data.ignored)),
+            ("may-repeat", list(&self.data.may_repeat)),
+            ("dumps", (!dumps.is_empty()).then(|| dumps.into())),
             ("links", self.links.map(Value::from)),
             ("tls", self.tls.map(Value::from)),
             ("unexplored", (!unexplored.is_empty()).then(|| unexplored.into())),

@@ -99,7 +99,7 @@ impl<'a> FailedRun<'a> {
         if !findings.is_empty() {
             return self.for_findings(&findings, &fault).or(from_calls);
         }
-        self.stale_tag(&fault).or(from_calls).or_else(|| self.for_check(checks.first()?, &fault))
+        self.stale_tag(&fault).or(from_calls).or_else(|| self.for_check(checks.first().copied().or(effects)?, &fault))
     }
 
     /// Returns `None` unless the fault was aimed at an AMQP event, and had an effect.

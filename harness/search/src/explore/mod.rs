@@ -9,6 +9,7 @@ pub(crate) mod advice;
 mod behaviour;
 pub(crate) mod causes;
 pub(crate) mod coverage;
+pub(crate) mod data_coverage;
 mod observations;
 pub(crate) mod planner;
 pub(crate) mod point;

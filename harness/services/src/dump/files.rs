@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsStr,
     fs::{self, File},
-    io::{self, BufRead, BufReader},
+    io::{self, BufRead, BufReader, Read},
     os::unix::fs::FileExt,
 };
 
@@ -71,6 +71,7 @@ fn read_file(file: &FoundFile, since: Since, table: &str, output: &mut Output) -
     }
 
     let bytes = fs::read(&file.path)?;
+    let bytes = decompress(&bytes).unwrap_or(bytes);
     let Some(content) = cell::as_text(&bytes) else {
         return Ok(vec![row([("content", &cell::digest(bytes.len() as u64, xxh3_64(&bytes)))])]);
     };
@@ -81,6 +82,7 @@ fn read_file(file: &FoundFile, since: Since, table: &str, output: &mut Output) -
     let mut rows = match file.path.extension().and_then(OsStr::to_str) {
         Some("json") => text::rows_of_document(content),
         Some("jsonl" | "ndjson" | "log") => text::rows_of_lines(content),
+        Some("csv") => text::rows_of_csv(content).unwrap_or_else(|| text::rows_of_lines(content)),
         _ => text::rows_of_text(content),
     };
     if rows.is_empty() {
@@ -100,6 +102,13 @@ fn read_file(file: &FoundFile, since: Since, table: &str, output: &mut Output) -
     rows.splice(..skipped as usize, [large::summary(skipped)]);
     output.add_gap(table, &ReadError::OnlyTail);
     Ok(rows)
+}
+
+/// Returns the content of a small gzip file, whose header has the time of its creation.
+fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut content = Vec::new();
+    flate2::read::MultiGzDecoder::new(bytes).take(FILE_BYTES_MAX + 1).read_to_end(&mut content).ok()?;
+    (content.len() as u64 <= FILE_BYTES_MAX).then_some(content)
 }
 
 /// Returns the last lines of text, or the hash of other content. It holds at most [`FILE_BYTES_MAX`] of the file.

@@ -32,7 +32,7 @@ impl Since {
 
 /// Returns the row that stands for `count` rows that are not printed.
 pub(super) fn summary(count: u64) -> Row {
-    row([("other rows", &count.to_string())])
+    row([(ferret_outcome::OTHER_ROWS, &count.to_string())])
 }
 
 /// Returns how many of the last rows of `count` are printed. The tail begins at a multiple of 1,000 rows. With a fixed

@@ -18,6 +18,8 @@ use super::{
 
 /// Redis does not record which keys have changed. A database with more keys is only counted.
 const KEYS_MAX: u64 = 100_000;
+/// A key that lives longer than a week is data, and no cache.
+const CACHE_LIFETIME_MS_MAX: u64 = 7 * 86_400_000;
 const NESTING_MAX: usize = 8;
 
 struct Client(Stream);
@@ -44,6 +46,7 @@ enum Type {
 struct Key {
     name: Vec<u8>,
     value_type: Type,
+    expires: bool,
     /// Has no rows until the value is read.
     table: Table,
 }
@@ -132,10 +135,17 @@ impl Client {
             let table = table_name(prefix, &name);
             match type_name.checked().and_then(|reply| Type::parse(&reply.text())) {
                 Ok(Some(value_type)) => {
-                    let expires = lifetime.text().parse::<u64>().is_ok();
-                    let kind = if expires { TableKind::ExpiringKeys } else { TableKind::Keys };
+                    let lifetime_ms = lifetime.text().parse::<u64>().ok();
+                    let expires = lifetime_ms.is_some();
+                    let is_cache = lifetime_ms.is_some_and(|it| it <= CACHE_LIFETIME_MS_MAX);
+                    let kind = if is_cache { TableKind::ExpiringKeys } else { TableKind::Keys };
                     let key = value_type.key_columns().iter().map(|column| (*column).to_owned()).collect();
-                    keys.push(Key { name, value_type, table: Table { name: table, kind, key, ..Table::default() } });
+                    keys.push(Key {
+                        name,
+                        value_type,
+                        expires,
+                        table: Table { name: table, kind, key, ..Table::default() },
+                    });
                 }
                 Ok(None) => {}
                 Err(error) => output.add_gap(&table, &error),
@@ -210,6 +220,9 @@ impl Key {
             if let Some(field) = row.insert("key".to_owned(), cell::of_bytes(&self.name)) {
                 row.insert("field key".to_owned(), field);
             }
+        }
+        if self.expires {
+            rows.iter_mut().for_each(|row| drop(row.insert("ttl".to_owned(), "set".to_owned())));
         }
         Table { rows, ..self.table }
     }

@@ -5,8 +5,7 @@ use serde_json::Value;
 
 use super::cell::row;
 
-const LEVELS: [&str; 10] =
-    ["TRACE", "DEBUG", "INFO", "INFORMATION", "NOTICE", "WARN", "WARNING", "ERROR", "FATAL", "CRITICAL"];
+const LEVELS: [&str; 9] = ["TRACE", "DEBUG", "INFO", "INFORMATION", "WARN", "WARNING", "ERROR", "FATAL", "CRITICAL"];
 const LEVEL_FIELDS: [&str; 7] = ["level", "levelname", "level_name", "severity", "log.level", "LogLevel", "@l"];
 const MESSAGE_FIELDS: [&str; 6] = ["msg", "message", "Message", "event", "fields", "@mt"];
 /// A level follows at most a time, a process and the name of a logger.
@@ -41,6 +40,23 @@ pub(super) fn rows_of_document(text: &str) -> Vec<Row> {
         _ => return rows_of_lines(text),
     }
     rows
+}
+
+/// Returns `None` unless the text has records, and a header with distinct names.
+pub(super) fn rows_of_csv(text: &str) -> Option<Vec<Row>> {
+    let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
+    let header = reader.headers().ok()?.clone();
+    let names = std::collections::BTreeSet::from_iter(&header);
+    if names.len() < header.len().max(2) || names.iter().any(|name| name.contains(char::is_numeric)) {
+        return None;
+    }
+
+    let column = |index: usize| format!("line.{}", header.get(index).unwrap_or(&index.to_string()));
+    let mut rows = Vec::new();
+    for record in reader.records() {
+        rows.push(record.ok()?.iter().enumerate().map(|(index, cell)| (column(index), cell.to_owned())).collect());
+    }
+    (!rows.is_empty()).then_some(rows)
 }
 
 pub(super) fn rows_of_lines(text: &str) -> Vec<Row> {

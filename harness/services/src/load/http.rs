@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Attempt, Content, Sender, numbered};
+use super::{Attempt, Content, Receipt, Sender, numbered};
 use crate::{
     Error,
     http::{self, Headers},
@@ -18,6 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const FORM: &str = "application/x-www-form-urlencoded";
 /// An error message has this much of a response's body.
 const EXCERPT_CHARS: usize = 300;
+const ANSWER_BYTES_MAX: usize = 4096;
 
 pub(super) struct Client {
     method: String,
@@ -28,6 +29,8 @@ pub(super) struct Client {
     content: Content,
     /// The request with this number has been sent before, and may have taken effect.
     uncertain: Option<u64>,
+    /// `None` unless Ferret has asked for receipts.
+    receipt: Option<Receipt>,
 }
 
 struct Response {
@@ -48,6 +51,7 @@ impl Client {
             target: if target.starts_with('/') { target.to_owned() } else { format!("/{target}") },
             content: Content::read(options),
             uncertain: None,
+            receipt: options.get("receipts").map(|_| Receipt::default()),
         })
     }
 
@@ -73,7 +77,23 @@ impl Client {
         http::head(&first_line, &self.content.headers(number), &defaults) + &body
     }
 
+    fn note_uncertain_attempt(&mut self, number: u64) {
+        self.uncertain = Some(number);
+
+        let has_key = self.content.headers.iter().any(|(name, _)| name.to_ascii_lowercase().contains("idempoten"));
+        if !has_key && let Some(receipt) = &mut self.receipt {
+            receipt.uncertain_attempts += 1;
+        }
+    }
+
     fn judge(&mut self, number: u64, response: &Response) -> Attempt {
+        if let Some(receipt) = &mut self.receipt {
+            let start = &response.body[..response.body.len().min(ANSWER_BYTES_MAX)];
+            receipt.number = number;
+            receipt.is_repeated = self.uncertain == Some(number);
+            receipt.answer = String::from_utf8_lossy(start).into_owned();
+        }
+
         let outcome = format!("got status {}", response.status);
         match response.status {
             200..=299 | 302 | 303 => Attempt::Accepted(outcome),
@@ -82,7 +102,7 @@ impl Client {
             }
             429 => Attempt::Failed(outcome),
             500.. => {
-                self.uncertain = Some(number);
+                self.note_uncertain_attempt(number);
                 Attempt::Failed(outcome)
             }
             _ => {
@@ -103,6 +123,13 @@ impl Sender for Client {
         format!("request {number} ({} {})", self.method, target.split('?').next().unwrap_or_default())
     }
 
+    fn take_receipt(&mut self) -> Option<Receipt> {
+        let receipt = self.receipt.as_mut().map(std::mem::take)?;
+        // A reference can send the same request once more.
+        self.uncertain = Some(receipt.number);
+        Some(receipt)
+    }
+
     fn attempt(&mut self, number: u64) -> Attempt {
         let mut stream = match self.connect() {
             Ok(stream) => stream,
@@ -112,7 +139,7 @@ impl Sender for Client {
         match sent.and_then(|()| Response::read(&mut BufReader::new(stream), &self.method)) {
             Ok(response) => self.judge(number, &response),
             Err(error) => {
-                self.uncertain = Some(number);
+                self.note_uncertain_attempt(number);
                 Attempt::Failed(format!("got no response: {}", describe_io(&error)))
             }
         }

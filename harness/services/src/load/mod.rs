@@ -5,12 +5,14 @@
 
 mod amqp;
 mod http;
+mod receipt;
 
 use std::{
     thread,
     time::{Duration, Instant},
 };
 
+pub use self::receipt::Receipt;
 use crate::{Error, http::Headers, options::Options};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -43,6 +45,17 @@ trait Sender {
     fn describe(&self, number: u64) -> String;
 
     fn attempt(&mut self, number: u64) -> Attempt;
+
+    /// Returns the receipt of the attempt that was just accepted, if Ferret has asked for receipts.
+    fn take_receipt(&mut self) -> Option<Receipt> {
+        None
+    }
+}
+
+struct Input {
+    number: u64,
+    /// The time since the previous input was due.
+    pause: Duration,
 }
 
 pub(crate) fn request(options: &Options) -> Result<(), Error> {
@@ -57,17 +70,33 @@ pub(crate) fn publish(options: &Options) -> Result<(), Error> {
 }
 
 fn send_all(sender: &mut impl Sender, options: &Options) -> Result<(), Error> {
-    let count: u64 = options.required("count")?;
-    let interval = Duration::from_micros(options.required("every-us")?);
     // The schedule begins when the application is up. After a fault, the load catches up with it.
     let mut due: Option<Instant> = None;
-    for number in 1..=count {
-        thread::sleep(due.map_or(Duration::ZERO, |due| due.saturating_duration_since(Instant::now())));
+    for Input { number, pause } in inputs(options)? {
+        due = due.map(|due| due + pause);
+        thread::sleep(due.map_or(pause, |due| due.saturating_duration_since(Instant::now())));
         send(sender, number)?;
-        due = Some(due.unwrap_or_else(Instant::now) + interval);
+        due.get_or_insert_with(Instant::now);
     }
     println!("the load has finished");
     Ok(())
+}
+
+/// Returns the inputs in the order of the options `--send`, or else in that of their numbers.
+fn inputs(options: &Options) -> Result<Box<dyn Iterator<Item = Input>>, Error> {
+    let mut listed = Vec::new();
+    for group in options.groups("send") {
+        listed
+            .push(Input { number: group.required("send")?, pause: Duration::from_micros(group.required("after-us")?) });
+    }
+    if !listed.is_empty() {
+        return Ok(Box::new(listed.into_iter()));
+    }
+
+    let interval = Duration::from_micros(options.required("every-us")?);
+    let delay = Duration::from_micros(options.required("delay-us").unwrap_or(0));
+    let input = move |number| Input { number, pause: if number == 1 { delay } else { interval } };
+    Ok(Box::new((1..=options.required("count")?).map(input)))
 }
 
 fn send(sender: &mut impl Sender, number: u64) -> Result<(), Error> {
@@ -79,7 +108,10 @@ fn send(sender: &mut impl Sender, number: u64) -> Result<(), Error> {
         let mut pause = backoff;
         let failure = match sender.attempt(number) {
             Attempt::Accepted(how) => {
-                println!("{subject} {how}");
+                let receipt = sender.take_receipt().map(|receipt| receipt.to_line()).unwrap_or_default();
+                // A second write would change the schedule of stored seeds.
+                let lines = format!("{subject} {how}\n{receipt}");
+                print!("{lines}");
                 return Ok(());
             }
             Attempt::Refused(why) => return Err(Error::Refused(format!("{subject} {why}"))),

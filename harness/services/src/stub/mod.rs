@@ -21,6 +21,8 @@ use crate::{
 struct Stub {
     routes: Vec<Route>,
     calls: Mutex<CallLog>,
+    /// Added to the number of each call in its response.
+    offset: u64,
 }
 
 struct Request {
@@ -35,7 +37,11 @@ struct Request {
 pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let path = data_folder()?.join(options.required::<String>("name")? + ".jsonl");
     let calls = CallLog::open(&path).map_err(Error::io(format_args!("open {}", path.display())))?;
-    let stub = &Stub { routes: Route::read_all(options)?, calls: calls.into() };
+    let stub = &Stub {
+        routes: Route::read_all(options)?,
+        calls: calls.into(),
+        offset: options.required("offset").unwrap_or(0),
+    };
     let port: u16 = options.required("port")?;
     let listener = TcpListener::bind((options.address(), port)).map_err(Error::io(format_args!("use port {port}")))?;
     println!("listening on port {port}");
@@ -75,7 +81,7 @@ impl Stub {
                 process::exit(ERROR_STATUS.into())
             });
             thread::sleep(route.delay);
-            output.write_all(route.response(&request, number).as_bytes())?;
+            output.write_all(route.response(&request, self.offset + number).as_bytes())?;
             if !request.keeps_connection {
                 return Ok(());
             }
@@ -125,7 +131,7 @@ mod tests {
 
     fn exchange(log: &Path, routes: &[&str], requests: &str) -> String {
         let routes = Route::read_all(&Options::of(routes)).unwrap();
-        let stub = Stub { routes, calls: CallLog::open(log).unwrap().into() };
+        let stub = Stub { routes, calls: CallLog::open(log).unwrap().into(), offset: 0 };
         let mut output = Vec::new();
         stub.serve_connection(&mut requests.as_bytes(), &mut output).unwrap();
         String::from_utf8(output).unwrap()

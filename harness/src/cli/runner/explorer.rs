@@ -9,8 +9,8 @@ use ferret_model::{Scenario, application::Application, faults::Capability};
 use ferret_record::{RunRecord, traffic::Traffic};
 use ferret_reports::{CauseDetails, ExplorationRecord, FailurePoint, SkippedPoint, Verdict};
 use ferret_search::internal::{
-    Coverage, Diagnosis, Explored, FailedRun, Observed, Planner, Point, Schedule, SituationPlanner, causes,
-    row_details, warnings,
+    Coverage, DataCoverage, Diagnosis, Explored, FailedRun, Observed, Planner, Point, Schedule, SituationPlanner,
+    causes, row_details, warnings,
 };
 use ferret_text::problem::Problem;
 use warren_types::text::quoted;
@@ -170,6 +170,7 @@ struct Search<'a> {
     /// Its flow, once it has passed.
     reference: Option<Flow>,
     coverage: Coverage,
+    data: DataCoverage,
 }
 
 struct PlannedPoint {
@@ -196,6 +197,7 @@ impl<'a> Search<'a> {
             baseline: Traffic::default(),
             reference: None,
             coverage: Coverage::default(),
+            data: DataCoverage::default(),
         }
     }
 
@@ -225,6 +227,7 @@ impl<'a> Search<'a> {
         let events = &observations.events;
         let PlannedPoint { point, diagnosis } = &mut self.planned[index];
         self.coverage.add(point, run, events);
+        self.data.add(index, &observations.application);
         if run.verdict() == Verdict::Violated {
             let traffic = &observations.application.traffic;
             let flow = &observations.flow;
@@ -247,7 +250,7 @@ impl<'a> Search<'a> {
 
     /// `runs` has the run without faults, and then the runs of the first planned points.
     fn finish(self, mut runs: Vec<RunRecord>) -> Exploration {
-        let Self { application, mut record, mut schedule, mut planned, baseline, coverage, .. } = self;
+        let Self { application, mut record, mut schedule, mut planned, baseline, coverage, data, .. } = self;
         while schedule.waiting() > 0 {
             planned.extend(schedule.next_round().into_iter().map(PlannedPoint::new));
         }
@@ -291,7 +294,13 @@ impl<'a> Search<'a> {
         }
         // A missing check is the largest gap, and stays first.
         let position = usize::from(application.checks.is_empty()).min(record.untested.len());
-        record.untested.splice(position..position, coverage.untested(application, &baseline));
+        if position == 1
+            && let Some(note) = data.note_without_checks()
+        {
+            record.untested[0] = note;
+        }
+        record.untested.splice(position..position, data.gaps().chain(coverage.untested(application, &baseline)));
+        record.data_notes = data.differences();
         let shortfall = note_untested_points(&mut record, runs.first());
         runs.extend(with_faults);
         let verdict = runs.iter().map(|run| run.verdict()).fold(shortfall, Verdict::max);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ferret_app::internal::{Observations, compare_runs};
+use ferret_app::internal::{Baseline, Observations, compare_runs};
 use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_flow::Flow;
@@ -244,7 +244,8 @@ impl Trials<'_> {
                 };
                 let LiveOutcome { mut record, history, mut observations, .. } = runner.execute_and_clean_up(run)?;
                 if let Some(observations) = &mut observations {
-                    compare_runs(&mut record, observations, &scenario, trial.reference);
+                    let baseline = trial.reference.map(|flow| Baseline { flow, data: None });
+                    compare_runs(&mut record, observations, &scenario, baseline);
                 }
                 FinishedRun { record, history, observations, node_logs: Vec::new() }
             }

@@ -88,6 +88,12 @@ impl Files {
         files
     }
 
+    /// Returns the paths of the results and of the state.
+    pub fn written_paths(&self) -> Vec<PathBuf> {
+        let written = self.regular_files_of_layer().filter(|(_, metadata)| self.times.is_written(metadata));
+        written.map(|(path, _)| path).filter(|path| !is_bytecode(path) && !is_coverage(path)).collect()
+    }
+
     /// Copies the layer's regular files into `folder`, with their whole paths.
     pub fn copy_layer_to(&self, folder: &Path) -> io::Result<()> {
         for (path, _) in self.regular_files_of_layer() {

@@ -29,7 +29,7 @@ pub(super) enum Edit {
     Remove,
 }
 
-/// What a program learns about a file.
+/// The information that a program gets about a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Look {
     Existence,

@@ -65,7 +65,8 @@ impl Layer {
         if metadata.is_symlink() { Ok(()) } else { fs::set_permissions(reached, metadata.permissions()) }
     }
 
-    /// Gives `copy` the times of `original`, and its owner and mode as far as possible. Both are the supervisor's paths.
+    /// Gives `copy` the times of `original`, and its owner and mode as far as possible. Both are paths of the
+    /// supervisor.
     pub(super) fn imitate(&self, original: &Path, copy: &Path) -> io::Result<()> {
         let metadata = original.metadata()?;
         let modified = Timespec { tv_sec: metadata.mtime(), tv_nsec: metadata.mtime_nsec() as _ };

@@ -21,6 +21,7 @@ use crate::{
     programs::Program,
     sockets::{Allowed, BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
+    supervisor::inspection::Inspection,
     supervisor::{Isolation, SnapshotError, TimedWait},
 };
 
@@ -171,6 +172,16 @@ impl Session {
         files
     }
 
+    pub fn written_paths(&mut self) -> Vec<PathBuf> {
+        let Reply::Paths(paths) = self.call(Request::WrittenPaths) else { return Vec::new() };
+        paths
+    }
+
+    pub fn inspect(&mut self, command: ProcessId) -> Inspection {
+        let Reply::Inspection(found) = self.call(Request::Inspect(command)) else { return Inspection::default() };
+        found
+    }
+
     /// Returns what the run has touched so far. That is empty while the run is replayed.
     pub fn isolation(&self) -> Isolation {
         self.supervisor.as_ref().map(Supervisor::isolation).unwrap_or_default()
@@ -269,6 +280,12 @@ impl Session {
 
     /// Ends the run, and kills its programs. Later calls have no effect.
     pub fn finish(&mut self) -> Summary {
+        let summary = self.summary();
+        self.finish_with(summary)
+    }
+
+    /// Returns the part of the summary that describes the programs' behaviour so far.
+    pub fn summary(&mut self) -> Summary {
         let mut summary = Summary::default();
         if let Reply::Notes { caveats, late_wakeups, assertions, file_writers, file_usage, isolation } =
             self.call(Request::Notes)
@@ -283,9 +300,16 @@ impl Session {
                 ..summary
             };
         }
+        if let Some(supervisor) = &self.supervisor {
+            summary.isolation = supervisor.isolation();
+        }
+        summary
+    }
+
+    /// Like [`Self::finish`], but ignores what the programs have done since `summary`.
+    pub fn finish_with(&mut self, mut summary: Summary) -> Summary {
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {
-            summary.isolation = supervisor.isolation();
             summary.cpu_time = supervisor.end() + self.image_cpu_time;
         }
         Summary { must_repeat: self.must_repeat, has_reused: self.has_reused, ..summary }

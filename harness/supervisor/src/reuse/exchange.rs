@@ -10,7 +10,7 @@ use crate::{
     hosts::{HostTable, Lookups},
     programs::Program,
     sockets::{Allowed, Dial, LinkEnds, TcpTimeouts},
-    supervisor::{Isolation, TimedWait},
+    supervisor::{Isolation, TimedWait, inspection::Inspection},
 };
 
 /// A call and its result.
@@ -50,6 +50,8 @@ pub(super) enum Request {
     SetHosts(Box<HostTable>),
     CloseNetwork(Box<Allowed>),
     WrittenFiles,
+    WrittenPaths,
+    Inspect(ProcessId),
     Lookups(String),
     Dial(ConnectionId),
     Link(ProcessId),
@@ -85,6 +87,8 @@ pub(super) enum Reply {
     PowerLoss(Box<PowerLoss>),
     Timeouts(TcpTimeouts),
     WrittenFiles(WrittenFiles),
+    Paths(Vec<PathBuf>),
+    Inspection(Inspection),
     Notes {
         caveats: Vec<String>,
         late_wakeups: Vec<String>,
@@ -154,6 +158,8 @@ impl Request {
             Self::SetHosts(ref table) => done(|| supervisor.set_hosts(table)),
             Self::CloseNetwork(ref allowed) => done(|| supervisor.close_network(allowed)),
             Self::WrittenFiles => Ok(Reply::WrittenFiles(supervisor.written_files())),
+            Self::WrittenPaths => Ok(Reply::Paths(supervisor.written_paths())),
+            Self::Inspect(command) => Ok(Reply::Inspection(supervisor.inspect(command))),
             Self::Lookups(ref command) => Ok(Reply::Lookups(supervisor.lookups(command))),
             Self::Dial(id) => Ok(Reply::Dial(supervisor.dial(id))),
             Self::Link(command) => done(|| supervisor.link(command)),

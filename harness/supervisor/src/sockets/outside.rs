@@ -41,7 +41,7 @@ use crate::{
     wait::{Outcome, Wait},
 };
 
-/// The C library tries these daemons of its own accord, and works without them. They would resolve names outside.
+/// The C library tries these daemons automatically, and works without them. They would resolve names outside.
 const NAME_DAEMONS: [&str; 3] = ["/run/nscd", "/run/systemd/resolve", "/run/avahi-daemon"];
 /// The C library asks the sockets in this folder for unknown users. A refusal there is not reported.
 const USER_DAEMONS: &str = "/run/systemd/userdb";

@@ -124,6 +124,21 @@ impl Sockets {
         Some(listeners[usize::from(client.port) % listeners.len()])
     }
 
+    /// Returns the addresses at which another command reaches the listeners of `command`.
+    pub fn listening_addresses(&mut self, command: crate::ProcessId) -> Vec<SocketAddr> {
+        let mut addresses = Vec::new();
+        for port in Vec::from_iter(self.ports.bound.keys().copied()) {
+            for id in self.open_sockets(port) {
+                let socket = &self[id];
+                if socket.command == command && socket.phase == Phase::Listening {
+                    addresses.push(SocketAddr::new(socket.host.unwrap_or(socket.local().ip()), port));
+                }
+            }
+        }
+        addresses.dedup();
+        addresses
+    }
+
     fn has_conflict(&mut self, id: ConnectionId, socket: &TcpSocket) -> bool {
         let bound = self.open_sockets(socket.local().port());
         bound.into_iter().any(|other| other != id && socket.conflicts_with(&self[other]))

@@ -1,4 +1,4 @@
-//! What a run takes from the machine, and what it leaves there.
+//! The variables that a run inherits, its contacts with the machine, and the files that it leaves.
 
 use std::{
     env,
@@ -73,6 +73,10 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn written_files(&self) -> WrittenFiles {
         self.files.written_files()
+    }
+
+    pub(crate) fn written_paths(&self) -> Vec<PathBuf> {
+        self.files.written_paths()
     }
 
     /// Returns the variables that a command has before the caller's own. A later one overrides an earlier one.

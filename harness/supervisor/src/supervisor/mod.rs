@@ -15,6 +15,7 @@ mod blocking;
 mod connections;
 mod dispatch;
 mod durability;
+pub(crate) mod inspection;
 mod isolation;
 mod lifecycle;
 pub(crate) mod prelude;

@@ -27,7 +27,8 @@ while True:
 const PAYMENTS: &str = "import http.server, os
 def note(name, word):
     with open(os.environ['FERRET_DATA'] + '/' + name, 'a+') as file:
-        file.seek(0); known = word in file.read().split(); file.write(word + '\\n')
+        file.seek(0); known = word in file.read().split()
+        if name == 'bills' or not known: file.write(word + '\\n')
     return known
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -76,8 +77,7 @@ fn an_exploration_finds_a_skipped_charge_without_a_check() {
     let shop =
         shop("[expect]\nfindings.app-effects = 'fail'").replace("shop.toml", r#""shop.py", "check""#, "'-c', ''");
     let output = shop.run("MISTAKE=gives-up ferret explore shop.toml --max-fail 1", 100);
-    let cause = "breaks before billing's POST /charges in the handler of orders, billing acked a message of orders \
-                 without its POST /charges to payments (app-effects)";
+    let cause = "breaks before billing's POST /charges in the handler of orders, the file bills lacks the entry";
     assert!(output.contains(cause), "{output}");
 }
 

@@ -37,9 +37,9 @@ fn sqlite_loses_the_commits_that_it_has_not_synced() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_run_names_the_files_that_a_power_loss_does_not_cover() {
+fn a_power_loss_covers_the_own_folder_and_names_the_shared_files_that_it_keeps() {
     let shop = example(FILE).replace("stores.py", "DATA = Path(os.environ[\"FERRET_DATA\"])", "DATA = Path.cwd()");
-    shop.expect("MISTAKE=no-fsync ferret run shop.toml", 0, "undoes writes only in FERRET_DATA, and billing has also");
+    shop.expect("MISTAKE=no-fsync ferret run shop.toml", 100, "all-billed");
     let reader = "time.sleep(0.2); Store().orders()";
     let shop = example(FILE).replace("shop.py", "time.sleep(0.2)", reader);
     shop.expect("MISTAKE=no-fsync ferret run shop.toml", 0, "files of billing that are shared with orders");

@@ -65,16 +65,13 @@ fn a_later_failing_seed_of_a_sweep_has_the_same_trace_in_a_new_process() {
 #[test]
 #[ignore = "second tier: real processes"]
 fn an_application_that_cannot_be_saved_gets_the_same_verdicts_and_one_note() {
-    let obstacles = [
-        ("import ctypes; assert ctypes.CDLL(None).inotify_init() >= 0", "inotify"),
-        ("open('outside', 'w').close()", "which is outside FERRET_DATA"),
-    ];
-    for (statement, reason) in obstacles {
+    let obstacle = "import ctypes; assert ctypes.CDLL(None).inotify_init() >= 0";
+    for (statement, count) in [(obstacle, 1), ("log = open('own.log', 'a')", 0)] {
         let shop = Shop::with("").replace("shop.py", "main(sys", &format!("{statement}; main(sys"));
         let line = "ferret run shop.toml --swarm --seeds 1..4";
         let Sweep { runs, notes } = shop.sweep(line, 0);
         assert_eq!(runs, shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 0).runs);
-        assert!(matches!(&notes[..], [note] if note.contains(reason)), "{notes:?}");
+        assert!(notes.len() == count && notes.iter().all(|note| note.contains("inotify")), "{notes:?}");
     }
 }
 

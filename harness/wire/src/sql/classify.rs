@@ -213,7 +213,7 @@ fn has_accumulating_assignment(tokens: &[Token]) -> bool {
     accumulates(&tokens[start..end])
 }
 
-/// Whether `column = expression` is arithmetic on the old value, as in `n = n + 1`. Other expressions may be idempotent.
+/// Whether `column = expression` is arithmetic on the old value, as in `n = n + 1`. Others may be idempotent.
 fn accumulates(assignment: &[Token]) -> bool {
     let Some(column) = unqualified(assignment) else { return false };
     let Some(equals) = assignment.iter().position(|token| token.is("=")) else { return false };
@@ -243,7 +243,8 @@ fn accumulates(assignment: &[Token]) -> bool {
     }
 
     // In `COALESCE(due, day + 1)`, the arithmetic is not on the column.
-    let is_one_call = matches!(&assignment[equals + 1..], [name, rest @ ..] if name.is_any(&["COALESCE", "IFNULL"]) && group_length(rest) == rest.len());
+    let [first, rest @ ..] = &assignment[equals + 1..] else { return false };
+    let is_one_call = first.is_any(&["COALESCE", "IFNULL"]) && group_length(rest) == rest.len();
     reads_column && computes && !is_one_call
 }
 

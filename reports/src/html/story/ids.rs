@@ -58,7 +58,7 @@ impl<'a> Ids<'a> {
         html! {
             @if !self.0.is_empty() {
                 section #ids {
-                    h3 { "Ids that a check printed" }
+                    h3 { "Ids from the checks and the data" }
                     @for (index, linked) in self.0.iter().enumerate() {
                         details.message id=(anchor(index)) {
                             summary { code { (linked.id) } ": " (plural(linked.occurrences.len(), "occurrence")) }

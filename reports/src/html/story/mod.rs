@@ -2,6 +2,7 @@
 //! that a check printed.
 
 mod align;
+mod data;
 mod diagram;
 mod ids;
 mod output;
@@ -14,8 +15,15 @@ use ferret_record::RunRecord;
 use super::{prose::prose_with, run::sentence};
 use crate::ApplicationRecord;
 
-/// The part of the first screen that shows the story. Empty without one.
+/// The part of the first screen that shows the differing rows and the story. Empty without them.
 pub(super) fn section(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+    html! {
+        @if let Some(data) = &application.data { (data::section(data, Ids::of(application))) }
+        (story(run, application))
+    }
+}
+
+fn story(run: &RunRecord, application: &ApplicationRecord) -> Markup {
     let Some(story) = application.story.as_ref().filter(|story| !story.arrows.is_empty()) else {
         return Markup::default();
     };

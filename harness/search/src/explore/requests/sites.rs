@@ -21,7 +21,7 @@ use crate::explore::planner::steady_position;
 
 /// A request that one work repeats is a site this many times, and at its last repetition.
 const REPEATS_MAX: usize = 3;
-/// The same for requests that cannot be read. Outside any work, a link has sites for this many of their lengths.
+/// Limits the sites of requests that cannot be read: in one work, and on one link outside any work.
 const OPAQUE_MAX: usize = 16;
 /// A class of work, or a link outside any work, has at most this many sites.
 const SITES_MAX: usize = 60;

@@ -14,6 +14,10 @@ const TRUST: &str = "local all all trust\nhost all all 127.0.0.0/8 trust\nhost a
 const RELOAD_TIME: Duration = Duration::from_millis(20);
 /// The role that initdb creates has a fixed OID.
 const SUPERUSER: &str = "SELECT rolname FROM pg_roles WHERE oid = 10";
+const SUPERUSER_OID: u32 = 10;
+/// The file of `pg_authid`, unless `VACUUM FULL` has moved it.
+const ROLES_FILE: &str = "global/1260";
+const NAME_BYTES: usize = 64;
 
 pub(super) struct Sessions<'a> {
     server: &'a Server<'a>,
@@ -36,7 +40,8 @@ impl<'a> Sessions<'a> {
             _ => None,
         };
 
-        let mut users = server.settings.users(&server.name, Engine::Postgres);
+        let mut users = Vec::from_iter(first_role(&fs::read(folder.join(ROLES_FILE)).unwrap_or_default()));
+        users.extend(server.settings.users(&server.name, Engine::Postgres));
         users.extend(system_user());
         Self { server, folder, socket, users, original_rules: None }
     }
@@ -87,5 +92,23 @@ impl Drop for Sessions<'_> {
         if let Some(rules) = &self.original_rules {
             let _ = fs::write(self.folder.join("pg_hba.conf"), rules);
         }
+    }
+}
+
+/// Finds the superuser's name, which may appear only in a script. Its row begins with the OID and the padded name.
+fn first_role(table: &[u8]) -> Option<String> {
+    table.windows(size_of::<u32>() + NAME_BYTES).find_map(|row| {
+        let name = str::from_utf8(row.strip_prefix(&SUPERUSER_OID.to_ne_bytes())?).ok()?.trim_end_matches('\0');
+        (!name.is_empty() && !name.contains(char::is_control)).then(|| name.to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_superuser_is_the_role_with_its_fixed_oid() {
+        let row = |oid: u32, name: &str| [&oid.to_ne_bytes(), format!("{name:\0<64}\x01").as_bytes()].concat();
+        assert_eq!(super::first_role(&[row(10, ""), row(3373, "pg_monitor"), row(10, "crm")].concat()).unwrap(), "crm");
+        assert_eq!(super::first_role(&row(3373, "pg_monitor")), None);
     }
 }

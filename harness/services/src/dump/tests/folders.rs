@@ -20,6 +20,17 @@ fn files_of_one_pattern_are_one_table() {
 }
 
 #[test]
+fn a_csv_file_has_columns_only_with_a_header_and_gzip_is_decompressed() {
+    let data = folder(&[("a.csv", "id,note\n1,\"x,y\"\n"), ("b.csv", "1,x\n")]);
+    let mut gzip = flate2::read::GzEncoder::new(&b"text"[..], flate2::Compression::fast());
+    std::io::copy(&mut gzip, &mut fs::File::create(data.path().join("c.gz")).unwrap()).unwrap();
+
+    let expected =
+        ["a.csv: line.id=1 line.note=x,y path=a.csv", "b.csv: line=1,x path=b.csv", "c.gz: line=text path=c.gz"];
+    assert_eq!(lines(&dump(&data, CHANGED)), expected);
+}
+
+#[test]
 fn the_files_of_tools_are_left_out() {
     let names = ["sdk.jsonl", "a.pid", "tmpab_cdefg", "a.json.tmp.7", "npm/a", "a/__pycache__/b", "tmp/kept"];
     assert_eq!(lines(&dump(&folder(&names.map(|name| (name, ""))), CHANGED)), ["tmp/kept: path=tmp/kept"]);
@@ -59,7 +70,8 @@ fn sqlite_gives_the_committed_rows_of_its_log() {
 
 #[test]
 fn a_listed_log_leads_to_its_database() {
-    let (data, application) = (folder(&[]), folder(&[]));
+    let data = folder(&[]);
+    let application = folder(&[]);
     database(&application, "CREATE TABLE t (v)");
 
     let mut inventory = Inventory::new(data.path(), application.path(), &[], &[]);

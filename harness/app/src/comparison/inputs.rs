@@ -1,0 +1,94 @@
+//! Decides whether a run had the inputs of the run without faults, and by which rules its data is compared.
+//!
+//! A `[[load]]` repeats each input until it is accepted. A *driver* is any other source of inputs. It may give up after
+//! an error, or send for a fixed time, and no reference can imitate that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_flow::{Flow, Outcome};
+use ferret_model::{
+    Scenario,
+    application::{Process, Restart, Role},
+};
+use ferret_outcome::Rules;
+use ferret_wire::Protocol;
+
+use crate::run::{BUILTIN_CLIENTS, NotCompared, RunData};
+
+/// The inputs that the system has accepted from one driver.
+#[derive(PartialEq)]
+struct Accepted {
+    messages: usize,
+    requests: usize,
+}
+
+pub(super) fn rules(scenario: &Scenario, data: &RunData, flow: &Flow, usual: &Flow) -> Result<Rules, NotCompared> {
+    let application = &scenario.application;
+    let drivers = application.processes.iter().filter(|process| is_driver(process, usual));
+    let mut senders = Vec::from_iter(drivers.flat_map(Process::instances));
+    senders.extend(scenario.has_builtin_clients().then(|| BUILTIN_CLIENTS.to_owned()));
+    for driver in &senders {
+        if !flow.has_links || flow.is_truncated || usual.is_truncated {
+            return Err(NotCompared::UnseenInputs(driver.clone()));
+        }
+        if Accepted::of(driver, flow, usual) != Accepted::of(driver, usual, usual) {
+            return Err(NotCompared::OtherInputs(driver.clone()));
+        }
+    }
+
+    // With too many inputs, no reference repeats a request of a `[[load]]` either.
+    if data.failures.is_empty() {
+        senders.extend(application.processes.iter().filter(|it| it.is_simple_load()).map(|it| it.name.clone()));
+    }
+    let has_uncertain_request = flow.calls.iter().any(|call| {
+        let is_uncertain = call.arrived.is_some() && call.has_failed() && call.request.idempotency_key.is_none();
+        is_uncertain
+            && matches!(call.protocol, Protocol::Http | Protocol::Other)
+            && call.may_write()
+            && senders.contains(&call.client.process)
+    });
+
+    Ok(Rules {
+        ignored: application.data.ignored.clone(),
+        may_repeat: application.data.may_repeat.clone(),
+        has_uncertain_request,
+        processes: interchangeable_processes(scenario, flow),
+    })
+}
+
+fn is_driver(process: &Process, usual: &Flow) -> bool {
+    let has_work = usual.works.iter().any(|work| work.peer.group == process.name);
+    match process.role {
+        _ if process.is_simple_load() => false,
+        Role::Load => true,
+        Role::Service => process.restart == Restart::Never && !has_work,
+        _ => false,
+    }
+}
+
+/// Returns the replicas, and the processes that a `deploy` has replaced or added.
+fn interchangeable_processes(scenario: &Scenario, flow: &Flow) -> BTreeSet<String> {
+    let mut groups: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for process in &scenario.application.processes {
+        groups.insert(&process.name, process.instances().into_iter().collect());
+    }
+    for work in &flow.works {
+        groups.entry(&work.peer.group).or_default().insert(work.peer.process.clone());
+    }
+    groups.into_values().filter(|names| names.len() > 1).flatten().collect()
+}
+
+impl Accepted {
+    fn of(driver: &str, flow: &Flow, usual: &Flow) -> Self {
+        let keys = |flow: &Flow| {
+            let own = flow.messages.iter().filter(|message| message.publisher == driver && message.is_enqueued);
+            Vec::from_iter(own.map(|message| (message.id, message.id.is_none().then_some(message.body_hash))))
+        };
+        let distinct = |flow| BTreeSet::from_iter(keys(flow)).len();
+        // If the driver's messages differ from each other, an equal one is a retry.
+        let messages = if distinct(usual) == keys(usual).len() { distinct(flow) } else { keys(flow).len() };
+
+        let writes = flow.calls.iter().filter(|call| call.client.process == driver && call.may_write());
+        Self { messages, requests: writes.filter(|call| !call.has_failed() && call.outcome != Outcome::Void).count() }
+    }
+}

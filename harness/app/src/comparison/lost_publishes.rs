@@ -1,0 +1,62 @@
+//! A lost publish is no failure if its work was done after all: by a retry under a new id, by a repeated request, or by
+//! a sweep of a table. The wire cannot show that, and equal data can.
+
+use ferret_findings::{UNCONFIRMED, UNRETRIED};
+use ferret_flow::{Flow, Origin, Outcome};
+use ferret_model::findings::Severity;
+use ferret_record::{InvariantResult, InvariantVerdict, Reason, RunRecord};
+
+use super::{Baseline, Comparison};
+
+pub(super) fn is_about_lost_publish(result: &InvariantResult) -> bool {
+    [UNCONFIRMED, UNRETRIED].contains(&result.name.as_str())
+}
+
+impl Comparison<'_> {
+    /// Call this only if the data equals that of a reference.
+    pub(super) fn lower_lost_publishes(&self, record: &mut RunRecord) {
+        let Some(Ok(data)) = &self.observations.data else { return };
+        let Some(Baseline { flow, data: Some((usual, _)) }) = self.baseline else { return };
+
+        // Equal data says nothing about a message whose work leaves no data, or only data that is ignored.
+        let ignores_data = !self.scenario.application.data.ignored.is_empty();
+        for (queue, count) in &usual.messages {
+            let has_all = data.messages.get(queue).is_some_and(|own| own >= count);
+            if !has_all && (ignores_data || !is_each_message_written(queue, flow)) {
+                return;
+            }
+        }
+
+        for result in &mut record.invariants {
+            let is_configured = self.scenario.expect.severities.contains_key(&result.name);
+            if !is_about_lost_publish(result) || result.verdict != InvariantVerdict::Violated || is_configured {
+                continue;
+            }
+
+            // Without confirms, the publisher may only have been lucky.
+            result.set_severity(if result.name == UNCONFIRMED { Severity::Warn } else { Severity::Note });
+            let circumstance = "The data is the same as without faults, so the work was done after all";
+            result.finding.circumstances.push(circumstance.to_owned());
+            record.reasons.retain(|it| !matches!(it, Reason::Violated { invariant } if *invariant == result.name));
+        }
+    }
+}
+
+fn is_each_message_written(name: &str, flow: &Flow) -> bool {
+    let is_stored = |index: &usize| {
+        let call = &flow.calls[*index];
+        let is_result_of_celery = call.request.object().is_some_and(ferret_outcome::is_table_of_celery);
+        call.is_write() && call.outcome == Outcome::Committed && !is_result_of_celery
+    };
+
+    let mut has_message = false;
+    for (work, calls) in flow.works.iter().zip(flow.calls_by_work()) {
+        if matches!(&work.origin, Origin::Delivery { queue, .. } if queue == name) {
+            has_message = true;
+            if !calls.iter().any(is_stored) {
+                return false;
+            }
+        }
+    }
+    has_message
+}

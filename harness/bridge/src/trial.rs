@@ -1,0 +1,335 @@
+//! Makes one simulation of a scenario with processes, and evaluates it.
+
+use std::{
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use ferret_app::{
+    AppRun,
+    internal::{Host, Judged, NotCompared, Observations, RunData, StackPoint, compares_data, mask_scenario},
+};
+use ferret_check::{CheckConfig, Invariant};
+use ferret_engine::{
+    Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, evaluate,
+    progress::{Phase, Progress},
+    run_phases,
+};
+use ferret_events::{EventKind, Victim};
+use ferret_model::Scenario;
+use ferret_outcome::Variant;
+use ferret_rabbitmq_nodes::{
+    BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_logs, add_replicas, forgotten_replica_note,
+};
+use ferret_record::{REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
+use ferret_run::internal::{RunSeeds, SimBackend, release_of};
+use ferret_stacks::stacks_at;
+use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
+
+use crate::{
+    data::Epilogue,
+    error::Error,
+    host::SimHost,
+    isolation::{add_isolation, add_written_files, allowed_servers},
+    run::Sharing,
+    start_seed::start_seed,
+    support::{check_support, rabbitmq_for},
+};
+
+#[derive(Clone)]
+pub(crate) enum Purpose {
+    Verdict,
+    /// The run gives its data, even if it has no fault.
+    Data(Variant),
+    /// The run ends at this instant, with the stacks of its processes.
+    Stacks(StackPoint),
+}
+
+/// Makes one run of a scenario whose swarm has been drawn.
+pub(crate) fn run_once(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    sharing: &Sharing,
+    purpose: Purpose,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> Judged {
+    let simulate = || {
+        release_of(scenario)?;
+        check_support(scenario)?;
+        let rabbitmq = scenario.uses_rabbitmq().then(|| rabbitmq_for(scenario)).transpose()?;
+        let allowed = allowed_servers(&scenario.application)?;
+        // The name must be drawn on this thread, whose randomness is real.
+        let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
+        let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
+        let seeds = RunSeeds { start: start_seed(seed), run: seed };
+        let attempt = |reuse| {
+            let sharing = Sharing { reuse, ..sharing.clone() };
+            let trial = Trial {
+                scenario: scenario.clone(),
+                rabbitmq: rabbitmq.clone(),
+                allowed: allowed.clone(),
+                seeds,
+                options: *options,
+                sharing,
+                kept_data: kept_data.as_ref().map(|folder| folder.path().to_owned()),
+                purpose: purpose.clone(),
+            };
+            let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
+            ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
+        };
+        let judged = match attempt(if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse }) {
+            Err(Error::Diverged) => attempt(Reuse::Nothing)?,
+            result => result?,
+        };
+        drop(kept_data.map(tempfile::TempDir::keep));
+        Ok(judged)
+    };
+    simulate().unwrap_or_else(|error| {
+        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        let output = evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients });
+        let mut judged = Judged { output, observations: Observations::default() };
+        judged.output.record.scenario.text = mask_scenario(&scenario.text, &scenario.application);
+        judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
+        abandon(&mut judged.output.record, error);
+        judged
+    })
+}
+
+/// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
+struct Trial {
+    scenario: Scenario,
+    /// `None` if the nodes run Warren.
+    rabbitmq: Option<Installation>,
+    /// `None` if the processes may reach any server.
+    allowed: Option<Allowed>,
+    seeds: RunSeeds,
+    options: RunOptions,
+    sharing: Sharing,
+    /// The folder that gets a copy of `FERRET_DATA` at the end.
+    kept_data: Option<PathBuf>,
+    purpose: Purpose,
+}
+
+/// The results that are taken from the programs before they are killed.
+struct Leftovers {
+    summary: Summary,
+    written: WrittenFiles,
+    data: Option<Result<RunData, NotCompared>>,
+}
+
+fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
+    let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, ref purpose, .. } = *trial;
+    let seed = seeds.run;
+    let variant = if let Purpose::Data(variant) = purpose { variant } else { &Variant::default() };
+    let stack_point = if let Purpose::Stacks(point) = purpose { Some(point) } else { None };
+    let setup = Setup {
+        start_seed: seeds.start,
+        run_seed: seed,
+        epoch: ferret_sim::entropy::EPOCH,
+        stop: Arc::clone(stop),
+        has_layer: true,
+    };
+    let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
+    let cluster = rabbitmq
+        .clone()
+        .map(|installation| Cluster::new(scenario, installation, seed, &sharing.clusters, sharing.reuse, stop));
+    let backend = match &cluster {
+        Some(cluster) => boot_rabbitmq(trial, cluster, stop, progress)?,
+        None => SimBackend::build_with_start_seed(scenario, seeds, options, progress),
+    };
+    let mut host =
+        SimHost::new(backend, scenario, variant, cluster.clone(), supervisor, setup, Arc::clone(&sharing.announcer))?;
+    if let Some(allowed) = trial.allowed.clone() {
+        host.programs.call(|supervisor| supervisor.close_network(allowed));
+    }
+    host.programs.stack_points.borrow_mut().wanted = stack_point.cloned();
+    let (outcome, log) = ferret_run::drive(options, async {
+        if let Err(Halt::Failed(error)) = host.start_cluster().await {
+            return Err(error);
+        }
+        let mut run = AppRun::prepare(&mut host, scenario, None, stop).await?;
+        let result = run_phases(&mut host, &mut run, progress).await;
+        Ok((run, result))
+    });
+    let complete_run = if let Ok((run, Ok(true))) = &outcome { Some(run) } else { None };
+    let Leftovers { summary, written, data } = end_programs(trial, &mut host, complete_run);
+    let Remains { logs, leaders, replicas, summaries } =
+        cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
+    let programs = combined([summary].into_iter().chain(summaries));
+    if programs.must_repeat {
+        return Err(Error::Diverged);
+    }
+    let (mut run, result) = outcome?;
+    run.is_complete &= !matches!(result, Ok(false));
+    progress.enter(Phase::Judging);
+    let fsyncs = host.programs.fsyncs();
+    let points = host.programs.stack_points.take();
+    host.notes.extend(host.programs.kept_files.take());
+    host.notes.extend(host.programs.tls.notes());
+    host.notes.extend(forgotten_replica_note(&logs));
+    let notes = std::mem::take(&mut host.notes);
+    let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
+    if let Err(Error::Simulation(error)) = &result {
+        raw.stopped = false;
+        raw.failure = Some(error.clone());
+    }
+    let zero = raw.load_began.0;
+    run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
+    let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
+        if cluster.is_some() {
+            add_logs(&mut raw, logs, scenario);
+            add_replicas(&mut raw, &replicas, scenario);
+            raw.sampled_leaders = leaders.since(raw.load_began);
+        } else {
+            let white_box: Vec<_> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
+            let config = CheckConfig { liveness_bound: scenario.run.liveness };
+            raw.found = ferret_check::internal::check(&raw.history, &config, &white_box);
+        }
+        // These events number queues and clients as the scenario does, and the application's history does not.
+        raw.history.events.retain(|event| {
+            !matches!(
+                event.kind,
+                EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. }
+            )
+        });
+        run.evaluate(raw, seed, options, None)
+    });
+    let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
+    observations.application.notes.extend(notes);
+    observations.file_writers = programs.file_writers;
+    observations.used_files.read = programs.file_usage.read;
+    observations.used_files.changed = programs.file_usage.changed;
+    observations.data = data;
+    observations.caveats = programs.caveats;
+    observations.has_reused = programs.has_reused;
+    observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
+    let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };
+    observations.stack_points = points.noted.into_values().map(rebase).collect();
+    observations.stack_points.sort_by_key(|point| point.at_ns);
+    if let Some((point, dumps)) = stack_point.zip(points.dumps) {
+        observations.application.stacks = stacks_at(point, scenario, dumps);
+    }
+    // The evaluation has already reported a failure of the simulation.
+    match result {
+        Ok(_) | Err(Error::Simulation(_)) => {}
+        // The faults may have caused this, so the results so far stay valid.
+        Err(error @ Error::RabbitMq(NodeError::NodeFailed { .. })) => {
+            output.record.reasons.push(Reason::Abandoned { error: error.to_string() });
+        }
+        Err(error) => abandon(&mut output.record, error),
+    }
+    observations.application.notes.extend(report_late_wakeups(&mut output.record, programs.late_wakeups));
+
+    let mask = run.masker();
+    add_written_files(&mut observations, written, scenario, &mask);
+    let mut judged = Judged { output, observations };
+    add_isolation(&mut judged, &programs.isolation, scenario, &mask);
+    Ok(judged)
+}
+
+fn end_programs(trial: &Trial, host: &mut SimHost<'_>, run: Option<&AppRun<'_>>) -> Leftovers {
+    let programs = Rc::clone(&host.programs);
+    let written =
+        if trial.sharing.leaves_results { programs.call(Session::written_files) } else { WrittenFiles::default() };
+    let summary = programs.call(Session::summary);
+    let mut epilogue = Epilogue::new(&programs);
+
+    let needs_data = match trial.purpose {
+        Purpose::Verdict => host.scheduler().started_faults().next().is_some(),
+        Purpose::Data(_) => true,
+        Purpose::Stacks(_) => false,
+    };
+    let data = (needs_data && compares_data(&trial.scenario)).then(|| {
+        let run = run.filter(|run| run.has_finished()).ok_or(NotCompared::NotQuiet)?;
+        if !summary.isolation.contacts.is_empty() || summary.isolation.shared_change.is_some() {
+            return Err(NotCompared::NotIsolated);
+        }
+
+        let since = ferret_sim::entropy::EPOCH + Duration::from_nanos(host.zero.0 + run.load_began_ns());
+        let stored = epilogue.read(&trial.scenario, host.data_folder(), since, run.dumps());
+        let mut stored = stored.map_err(|error| NotCompared::Unreadable(run.masker()(&error.to_string())))?;
+        stored.parts.extend(host.loads.answers());
+        Ok(ferret_sim::without_watchdog(|| run.data(stored, host.loads.failures())))
+    });
+
+    if let Some(folder) = &trial.kept_data {
+        epilogue.stop_servers();
+        host.notes.push(keep_data(host, folder));
+    }
+    Leftovers { summary: programs.call(|supervisor| supervisor.finish_with(summary)), written, data }
+}
+
+/// Copies the run's files into `folder`, and returns a note.
+fn keep_data(host: &SimHost<'_>, folder: &Path) -> String {
+    match host.programs.call(|supervisor| supervisor.copy_data_to(folder)) {
+        Ok(()) => format!("FERRET_DATA is kept in {}", folder.display()),
+        Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
+    }
+}
+
+/// Returns a simulation whose RabbitMQ nodes have booted, with the start seed of `trial`.
+fn boot_rabbitmq<'a>(
+    trial: &Trial,
+    cluster: &Rc<Cluster>,
+    stop: &AtomicBool,
+    progress: &'a Progress,
+) -> Result<SimBackend<'a>, Error> {
+    let Trial { scenario, seeds, options, .. } = trial;
+    let boot_seeds = RunSeeds { start: BOOT_SEED, ..*seeds };
+    let mut backend = SimBackend::build_with_broker(scenario, boot_seeds, options, progress, Some(cluster.clone()));
+    progress.enter(Phase::Starting);
+    // An interruption also ends the next wait.
+    if let (Err(Halt::Failed(error)), _) = ferret_run::drive(options, cluster.boot(&mut backend, scenario, stop)) {
+        return Err(if combined(cluster.finish().summaries).must_repeat { Error::Diverged } else { error.into() });
+    }
+    backend.reseed(seeds.start);
+    Ok(backend)
+}
+
+/// Joins the summaries of the sessions of one run. Only the first can have assertions and caveats for the user.
+pub(crate) fn combined(summaries: impl IntoIterator<Item = Summary>) -> Summary {
+    let join = |mut all: Summary, next: Summary| {
+        all.cpu_time += next.cpu_time;
+        all.isolation.contacts.extend(next.isolation.contacts);
+        all.has_reused |= next.has_reused;
+        all.late_wakeups.extend(next.late_wakeups);
+        all.must_repeat |= next.must_repeat;
+        all
+    };
+    summaries.into_iter().reduce(join).unwrap_or_default()
+}
+
+/// Names the processes of a scenario, whatever its timeline.
+pub(crate) fn application_key(scenario: &Scenario) -> String {
+    let application = &scenario.application;
+    let commands: Vec<_> = application.processes.iter().map(|process| &process.command).collect();
+    format!("{:?} {:?} {commands:?}", scenario.working_directory(), application.setup)
+}
+
+/// A late wake-up may be what made a program fail, so such a failure is Ferret's. A pass stays valid, and the result
+/// then has its notes.
+pub(crate) fn report_late_wakeups(record: &mut RunRecord, late_wakeups: Vec<String>) -> Vec<String> {
+    let reasons: Vec<String> = late_wakeups
+        .into_iter()
+        .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
+        .collect();
+    if record.verdict() == Verdict::Pass || reasons.is_empty() {
+        return reasons;
+    }
+    record.invariants.clear();
+    record.reasons = reasons.into_iter().map(|error| Reason::Internal { error }).collect();
+    Vec::new()
+}
+
+/// Replaces the verdict of a run that ended for a reason other than its faults.
+pub(crate) fn abandon(record: &mut RunRecord, error: Error) {
+    record.invariants.clear();
+    record.reasons = vec![match error {
+        Error::Simulation(_) => Reason::Internal { error: error.to_string() },
+        _ => Reason::Abandoned { error: error.to_string() },
+    }];
+}
