@@ -73,6 +73,12 @@ impl Judgement {
         self.rows > 0 && self.gaps.is_empty() && is_explained
     }
 
+    /// Returns whether an accepted difference may also come from lost work. If the last of several assignments is lost,
+    /// the data is that of another order.
+    pub fn may_hide_loss(&self) -> bool {
+        !self.of_other_order.is_empty() || self.harmless.iter().any(|difference| difference.kind == Kind::Missing)
+    }
+
     pub fn all_differences_mut(&mut self) -> impl Iterator<Item = &mut Difference> {
         let Self { differences, undecided, of_repeated_input, of_other_order, harmless, .. } = self;
         [differences, undecided, of_repeated_input, of_other_order, harmless].into_iter().flatten()

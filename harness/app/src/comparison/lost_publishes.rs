@@ -22,7 +22,7 @@ impl Comparison<'_> {
         let ignores_data = !self.scenario.application.data.ignored.is_empty();
         for (queue, count) in &usual.messages {
             let has_all = data.messages.get(queue).is_some_and(|own| own >= count);
-            if !has_all && (ignores_data || !is_each_message_written(queue, flow)) {
+            if !has_all && (ignores_data || self.may_hide_loss || !is_each_message_written(queue, flow)) {
                 return;
             }
         }

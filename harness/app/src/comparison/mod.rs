@@ -66,7 +66,8 @@ pub fn compare_runs(
     }
 
     let baseline = baseline.filter(|_| has_faults(record));
-    let mut comparison = Comparison { observations, scenario, baseline, writes: Vec::new(), data: None };
+    let mut comparison =
+        Comparison { observations, scenario, baseline, writes: Vec::new(), data: None, may_hide_loss: false };
     let has_calls = comparison.calls().next().is_some();
     if has_faults(record) {
         comparison.judge(record);
@@ -103,6 +104,8 @@ struct Comparison<'a> {
     /// The writes that were repeated or omitted on the wire.
     writes: Vec<effects::Difference>,
     data: Option<DataComparison>,
+    /// See [`Judgement::may_hide_loss`].
+    may_hide_loss: bool,
 }
 
 impl<'a> Comparison<'a> {
@@ -123,7 +126,8 @@ impl<'a> Comparison<'a> {
         let mut of_data = self.compare_data(record, runs.as_ref());
         // The data refutes a write that only looks repeated or omitted.
         let is_decisive = |write: &effects::Difference| {
-            write.is_certain && (of_data.is_none() || !self.is_read(&write.statement.server))
+            let may_be_hidden = write.calls.is_empty() && self.may_hide_loss;
+            write.is_certain && (of_data.is_none() || may_be_hidden || !self.is_read(&write.statement.server))
         };
         let decisive = Vec::from_iter(self.writes.iter().filter(|write| is_decisive(write)).cloned());
         let of_requests =
@@ -156,6 +160,7 @@ impl<'a> Comparison<'a> {
             }
         };
         rows::mask_secrets(&mut judgement);
+        self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
         if unread.is_empty() && judgement.proves_equality() && failed_checks(record).next().is_none() {
             self.lower_lost_publishes(record);

@@ -152,3 +152,15 @@ fn a_lost_publish_fails_only_if_its_work_was_never_done() {
     shop.run("ferret run shop.toml", 0);
     shop.expect("BUG=1 ferret run shop.toml", 100, "app-retries is violated");
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn another_order_does_not_excuse_a_last_write_that_failed() {
+    let assign =
+        "try: urlopen(Request('http://pay/last', order.encode(), method='PUT'))\n    except OSError: assert BUG";
+    let shop = worker("", assign, "[services]\npay = { kind = 'http', port = 80 }")
+        .replace("shop.toml", "acked = 2", "request = 3, to = 'pay'")
+        .replace("shop.toml", "kill = { process = \"worker\" }", "lose-request = {}");
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "without its PUT /last");
+}
