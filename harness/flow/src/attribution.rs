@@ -32,8 +32,6 @@ struct Action<'a> {
     words: BTreeSet<Word>,
     /// The shapes of its calls.
     statements: Vec<&'a str>,
-    /// Requests that cannot be read all have one shape, so only their lengths distinguish a poll from other requests.
-    opaque_bytes: Option<u64>,
     subject: Subject,
 }
 
@@ -111,7 +109,6 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
         at: flow.calls[calls[0]].sent,
         words: calls.iter().flat_map(|call| &flow.calls[*call].request.values).copied().collect(),
         statements: calls.iter().map(|call| &*flow.calls[*call].request.shape).collect(),
-        opaque_bytes: flow.calls[calls[0]].request.opaque_bytes,
         subject: Subject::Calls(calls),
     });
     let of_publishes = flow.messages.iter().enumerate().map(|(index, message)| Action {
@@ -119,7 +116,6 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
         at: message.published,
         words: message.words.iter().copied().collect(),
         statements: Vec::new(),
-        opaque_bytes: None,
         subject: Subject::Publish(index),
     });
     let mut actions: Vec<_> = of_calls.chain(of_publishes).collect();
@@ -132,7 +128,7 @@ fn find_polls(actions: &[Action<'_>], choices: &[Option<Choice>]) -> BTreeSet<us
     let mut by_statements: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, action) in actions.iter().enumerate() {
         if !action.statements.is_empty() {
-            by_statements.entry((action.process, &action.statements, action.opaque_bytes)).or_default().push(index);
+            by_statements.entry((action.process, &action.statements)).or_default().push(index);
         }
     }
     let is_poll = |occurrences: &Vec<usize>| {

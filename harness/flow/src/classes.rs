@@ -100,7 +100,8 @@ impl Flow {
         Statement {
             server: call.server.group.clone(),
             name: without_values(&request.name),
-            shape: without_values(&request.shape),
+            // The length of an opaque request depends on its values.
+            shape: without_values(if request.is_opaque() { &request.name } else { &request.shape }),
         }
     }
 }

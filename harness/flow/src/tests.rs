@@ -88,7 +88,6 @@ impl Script {
             kind,
             values: words(values).map(Word::of).collect(),
             idempotency_key: None,
-            opaque_bytes: None,
             errors: Vec::new(),
         };
         self.flow.calls.push(Call {
@@ -321,7 +320,7 @@ fn a_held_ack_is_drawn_as_late_or_as_lost() {
 
 #[test]
 fn an_encrypted_request_is_a_poll_only_if_it_has_the_length_of_one() {
-    let send = |run: Script, length| run.call("request").change(|call| call.request.opaque_bytes = Some(length));
+    let send = |run: Script, length| run.call("request").change(|call| call.request.shape = format!("{length} bytes"));
     let idle = [30, 30].into_iter().fold(script(), send);
 
     assert_eq!([30, 80].into_iter().fold(idle.deliver("order-1"), send).works(), [None, None, None, Some(0)]);

@@ -51,7 +51,6 @@ impl Request {
             kind,
             values: Vec::new(),
             idempotency_key: None,
-            opaque_bytes: None,
             errors: Vec::new(),
         }
     }

@@ -64,13 +64,19 @@ pub struct Request {
     /// The distinct words of the values. There are at most 64, including those in [`ClientPart::more_values`].
     pub values: Vec<Word>,
     pub idempotency_key: Option<Word>,
-    /// For a request whose name cannot be read, the length of its first piece. It distinguishes kinds of requests.
-    pub opaque_bytes: Option<u64>,
     /// The errors that [`Observer::refusal`](crate::Observer::refusal) can produce for this request.
     pub errors: Vec<ServerError>,
 }
 
 impl Request {
+    pub(crate) const OPAQUE: &str = "request";
+
+    /// Returns whether not even the name could be read. The shape is then the length of the request's first piece.
+    #[doc(hidden)]
+    pub fn is_opaque(&self) -> bool {
+        self.name == Self::OPAQUE
+    }
+
     /// Returns the command or the method, such as `UPDATE`.
     pub fn verb(&self) -> &str {
         self.name.split(' ').next().unwrap_or_default()

@@ -166,7 +166,7 @@ fn end_all_replies(chunk: &mut ServerChunk) {
 }
 
 fn unnamed_request(length: u64) -> Request {
-    Request { opaque_bytes: Some(length), ..Request::named("request", RequestKind::Unknown) }
+    Request { shape: format!("{length} bytes"), ..Request::named(Request::OPAQUE, RequestKind::Unknown) }
 }
 
 fn labelled_request(label: &str, kind: RequestKind) -> Request {

@@ -58,7 +58,7 @@ fn the_handshake_and_the_closing_alert_of_tls_are_no_requests_of_the_application
 
     for chunks in [tls(22), tls(23), [postgres, tls(23)].concat(), [mysql, tls(23)].concat()] {
         let requests = observe(&chunks).requests.into_iter().filter(|it| it.kind != Session);
-        assert_eq!(Vec::from_iter(requests.map(|it| it.opaque_bytes)), [Some(70)]);
+        assert_eq!(Vec::from_iter(requests.map(|it| it.shape)), ["70 bytes"]);
     }
 }
 

@@ -155,7 +155,7 @@ impl<'a> Sites<'a> {
         for &call in calls {
             let statement = self.identify(&self.flow.calls[call]);
             let count = counts.entry(statement.clone()).or_default();
-            let limit = if self.flow.calls[call].request.opaque_bytes.is_some() { OPAQUE_MAX } else { REPEATS_MAX };
+            let limit = if self.flow.calls[call].request.is_opaque() { OPAQUE_MAX } else { REPEATS_MAX };
             numbered.insert((statement, limit.min(*count)), call);
             *count += 1;
         }
@@ -187,8 +187,8 @@ impl<'a> Sites<'a> {
                 RequestKind::Health => overhead("health check"),
                 _ => self.identify(call),
             };
-            if let Some(length) = call.request.opaque_bytes {
-                statement.shape = format!("{length} bytes");
+            if call.request.is_opaque() {
+                statement.shape.clone_from(&call.request.shape);
             }
             by_statement.entry((&call.client.group, statement)).or_default().push(index);
         }
@@ -209,7 +209,7 @@ impl<'a> Sites<'a> {
                 continue;
             }
 
-            let limit = if flow.calls[calls[0]].request.opaque_bytes.is_some() { OPAQUE_MAX } else { SITES_MAX };
+            let limit = if flow.calls[calls[0]].request.is_opaque() { OPAQUE_MAX } else { SITES_MAX };
             if *count > limit {
                 self.gaps.insert(format!("{group} makes more than {limit} kinds of requests to {server}"));
                 continue;
