@@ -48,10 +48,16 @@ def main() -> int:
         if arguments.step in ("reproduce", "page", "all"):
             problems += reproduction_problems(subject)
     if arguments.step in ("page", "all"):
-        (ROOT / "docs/evidence/libraries.md").write_text(page.render(load(work, [])))
+        write_page(load(work, []))
     for problem in problems:
         print(problem, file=sys.stderr)
     return 1 if problems else 0
+
+
+def write_page(subjects: list[Subject]) -> None:
+    for subject in subjects:
+        subject.summary().save(subject.folder / "results.json")
+    (ROOT / "docs/evidence/libraries.md").write_text(page.render(subjects))
 
 
 def install(subject: Subject) -> None:
@@ -66,7 +72,7 @@ def install(subject: Subject) -> None:
     build = subject.build or PYTHON_BUILD
     digest = hashlib.sha256(build.encode())
     for file in sorted(subject.folder.rglob("*")):
-        if file.is_file() and file.suffix not in (".toml", ".ini", ".md"):
+        if file.is_file() and file.suffix not in (".toml", ".ini", ".md") and file.name != "results.json":
             digest.update(file.read_bytes())
     stamp = subject.work / "built"
     if stamp.exists() and stamp.read_text() == digest.hexdigest():
@@ -160,8 +166,13 @@ def read_run(folder: Path) -> Run:
 
 
 def search_problems(subject: Subject) -> list[str]:
-    if not subject.searches():
+    summary = subject.summary()
+    if summary.search is None:
         return [f"{subject.name} has not been searched"]
+
+    undecided = summary.search.failures.keys() - {kind.key for kind in subject.kinds}
+    if undecided and not subject.searches():
+        return [f"{subject.name}: results.json has failures without a decision: search again"]
     return [
         f"{subject.name}: no decision covers {run.folder}\n  point: {run.point}\n  failure: {run.failure}"
         for run in subject.failures(None)
@@ -172,11 +183,11 @@ def reproduction_problems(subject: Subject) -> list[str]:
     problems = []
     for bug in subject.bugs:
         for name in (f"{bug.key}.virtual", f"{bug.key}.rabbitmq"):
-            result = subject.result(name)
+            result = subject.summary().reproductions.get(name)
             if result is None:
                 problems.append(f"{subject.name}: {name} has not been run")
-            elif not bug.is_reproduced_by(run := result.runs[0]):
-                problems.append(f"{subject.name}: {name} does not show the bug: {run.verdict} {run.failure}")
+            elif not result.is_reproduced:
+                problems.append(f"{subject.name}: {name} does not show the bug ({result.outcome}): see {subject.work}")
     return problems
 
 

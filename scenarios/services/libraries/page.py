@@ -1,9 +1,8 @@
 """Renders docs/evidence/libraries.md from the decisions and the stored results."""
 
 import re
-from collections import Counter
 
-from subjects import DECISIONS, Kind, Subject
+from subjects import DECISIONS, UNDECIDED, Kind, Subject
 
 EXAMPLES = "../../scenarios/services/libraries"
 
@@ -18,7 +17,7 @@ Ferret searched {subjects} libraries in {languages} languages. **{bugs} bugs** i
 - {discovered} were discovered by the search. The other {known} were known or suspected first, and the search was \
 extended for several of them. With those extensions, it finds {found} from a scenario without faults.
 - {arguable} are arguable, and their sections say why.
-- {forged} reproduce with a `connection.blocked` or a nack that Ferret's proxy forges, also on RabbitMQ.
+- {forged} reproduce with a `connection.blocked`, a nack or a cancel that Ferret's proxy forges, also on RabbitMQ.
 
 Each library runs a small [example]({examples}/README.md): a producer sends jobs, and a worker does them. The examples \
 and the decisions are model-written, and the libraries' authors have not reviewed them. Most of these bugs need a \
@@ -32,8 +31,8 @@ these faults, with this example.
 | documented | The library's manual describes the behaviour. |
 | limit | The behaviour is deliberate or cannot be avoided, and the manual promises nothing else. |
 
-The JavaScript, Go and Rust examples make the warnings `app-crashes` and `app-tags` fail a run. Without that, three of \
-their bugs are only warnings.
+The Java, JavaScript, Go and Rust examples make the warnings `app-crashes` and `app-tags` fail a run. Without that, \
+three of their bugs are only warnings.
 
 A search for public reports covers a stored copy of GitHub's issues and pull requests. It can miss recent reports, and \
 those in other trackers.
@@ -55,19 +54,19 @@ def render(subjects: list[Subject]) -> str:
 
 
 def introduction(subjects: list[Subject]) -> str:
-    searched = [subject for subject in subjects if subject.searches()]
+    searched = [subject for subject in subjects if subject.summary().search]
     brokers = set()
     affected = set()
     bugs = []
     found = []
     for subject in subjects:
         for bug in subject.bugs:
-            result = subject.result(f"{bug.key}.rabbitmq")
-            if result and bug.is_reproduced_by(result.runs[0]):
+            result = subject.summary().reproductions.get(f"{bug.key}.rabbitmq")
+            if result and result.is_reproduced:
                 brokers.add(result.broker or "RabbitMQ")
                 affected.add(subject.name)
                 bugs.append(bug)
-                if subject.failures(bug):
+                if subject.summary().faults(bug.key):
                     found.append(bug)
 
     discovered = sum(not bug.known for bug in found)
@@ -89,16 +88,12 @@ def introduction(subjects: list[Subject]) -> str:
 def search_table(subjects: list[Subject]) -> str:
     rows = []
     for subject in subjects:
-        searches = subject.searches()
-        runs = [run for result in searches for run in result.runs]
-        seeds = sum(run.fault == "swarm" for run in runs)
-        skipped = sum(result.skipped for result in searches)
         row = [f"[{subject.name}]({EXAMPLES}/{subject.folder.name})", subject.version, subject.language]
-        if searches:
-            row.append(f"{len(runs) - seeds}" + (f" of {len(runs) - seeds + skipped}" if skipped else ""))
-            row.append(str(seeds or ""))
-            row.append(str(sum(run.is_failed for run in runs)))
-            row.append(f"{sum(result.cpu_seconds for result in searches):.0f} s")
+        if search := subject.summary().search:
+            row.append(f"{search.points}" + (f" of {search.points + search.skipped}" if search.skipped else ""))
+            row.append(str(search.seeds or ""))
+            row.append(str(sum(sum(counts.values()) for counts in search.failures.values())))
+            row.append(f"{search.cpu_seconds} s")
         else:
             row += ["not run", "", "", ""]
         rows.append(row)
@@ -112,9 +107,9 @@ def failure_table(subjects: list[Subject]) -> str:
             on_rabbitmq = reproduction(subject, kind, "rabbitmq") if kind.decision == "bug" else ""
             if kind.forged:
                 on_rabbitmq += ", with a forged frame"
-            rows.append([subject.name, kind.title, decision(kind), faults(subject, kind), on_rabbitmq])
-        if subject.failures(None):
-            rows.append([subject.name, "Other failures", "**not decided**", faults(subject, None), ""])
+            rows.append([subject.name, kind.title, decision(kind), faults(subject, kind.key), on_rabbitmq])
+        if subject.summary().faults(UNDECIDED):
+            rows.append([subject.name, "Other failures", "**not decided**", faults(subject, UNDECIDED), ""])
     return table(["library", "failure", "decision", "failed runs of the search, by fault", "on RabbitMQ"], rows)
 
 
@@ -124,6 +119,8 @@ def section(subject: Subject, kind: Kind) -> str:
         facts["Arguable"] = kind.arguable
     if kind.reports:
         facts["Reports"] = kind.reports
+    if kind.known:
+        facts["Found"] = kind.known
     timeline = ""
     if kind.decision == "bug":
         file = f"{kind.key}.toml"
@@ -144,26 +141,23 @@ def decision(kind: Kind) -> str:
 
 
 def origin(subject: Subject, bug: Kind) -> str:
-    if not subject.failures(bug):
+    if not subject.summary().faults(bug.key):
         return f"Only an aimed scenario shows it. {bug.known}".strip()
     return bug.known or "The search discovered it."
 
 
-def faults(subject: Subject, kind: Kind | None) -> str:
-    counts = Counter(run.fault for run in subject.failures(kind))
-    return ", ".join(f"{fault} ({count})" for fault, count in counts.most_common()) or "none"
+def faults(subject: Subject, key: str) -> str:
+    counts = subject.summary().faults(key)
+    return ", ".join(f"{fault} ({count})" for fault, count in counts.items()) or "none"
 
 
 def reproduction(subject: Subject, bug: Kind, broker: str, *, with_headline: bool = False) -> str:
-    result = subject.result(f"{bug.key}.{broker}")
+    result = subject.summary().reproductions.get(f"{bug.key}.{broker}")
     if result is None:
         return "not run"
-    run = result.runs[0]
-    if not bug.is_reproduced_by(run):
-        return f"**not reproduced** ({run.verdict})"
-    # The details are left out, because they can quote output with this machine's paths.
-    headline = re.split(r"(?<=\)):|\. |\n", run.headline)[0]
-    return f"reproduced: {headline}" if with_headline else "reproduced"
+    if not result.is_reproduced:
+        return f"**not reproduced** ({result.outcome})"
+    return f"reproduced: {result.outcome}" if with_headline else "reproduced"
 
 
 def table(header: list[str], rows: list[list[str]]) -> str:

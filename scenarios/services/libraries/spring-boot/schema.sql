@@ -1,0 +1,1 @@
+create table result (job text primary key);
