@@ -27,6 +27,9 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
         triggered: log.triggered.clone(),
         process_faults: log.process_faults.clone(),
         changes: changes(recording, instances),
+        control_messages: (0..recording.publishes.len())
+            .filter(|index| recording.publishes[*index].is_control_traffic())
+            .collect(),
         is_truncated: log.is_truncated() || recording.publishes.len() > FLOW_MESSAGES_MAX,
         ..Flow::default()
     };

@@ -22,7 +22,7 @@ pub use ferret_record::LostWrites;
 use serde_json::Value;
 use warren_platform::NodeId;
 
-use crate::hosts::Resolver;
+use crate::{hosts::Resolver, run::Idleness};
 
 /// A backend that can run an application.
 #[expect(async_fn_in_trait, reason = "a run is single-threaded, so its futures need not be Send")]
@@ -100,6 +100,24 @@ pub trait Host: Backend {
     /// Returns a time by which the wait for late work is extended. Without one, the run does not wait for such work.
     fn late_wait(&self) -> Option<Duration> {
         None
+    }
+
+    /// Gives or withdraws the permission to suspend the processes between their wake-ups.
+    fn set_idle(&self, _idleness: Option<Idleness>) {}
+
+    /// Returns how often the host has used that permission.
+    fn suspensions(&self) -> u64 {
+        0
+    }
+
+    /// Returns whether a process that keeps crashing during a fault is restarted as seldom as under Kubernetes.
+    fn avoids_restarts(&self) -> bool {
+        false
+    }
+
+    /// Returns whether processes that have finished their work are killed in place of their shutdown.
+    fn skips_shutdown(&self) -> bool {
+        false
     }
 
     /// Names a process that is about to be stopped, and that may hold data. It does not use the broker.

@@ -24,7 +24,7 @@ pub use crate::{
         code::{CodeVersion, Difference, UsedFiles},
         programs::{ProgramError, check_programs, program_problems, programs_hash},
     },
-    run::{Judged, NotCompared, Observations, RunData, StoredData},
+    run::{Idleness, Judged, NotCompared, Observations, ProcessCost, RunCost, RunData, StoredData},
     stacks::{StackPoint, points_of_failure},
     standalone::{Accounting, StandaloneRecorder},
     tls::{add_tls_variables, uses_tls},

@@ -14,7 +14,7 @@ use std::{
 
 use ferret_app::{
     Child, Launch, Network, Variables, amqp_variables,
-    internal::{ClusterLogin, DeclaredDefinitions, Host, Links, Resolver, TestDefinitions, skipped_entries},
+    internal::{ClusterLogin, DeclaredDefinitions, Host, Idleness, Links, Resolver, TestDefinitions, skipped_entries},
     proxy::Proxy,
 };
 use ferret_driver::Machine;
@@ -36,6 +36,7 @@ use crate::{
     error::{Error, node_error, simulation_error},
     isolation::Announcer,
     programs::{Ports, Programs, Route},
+    shortcuts::Shortcuts,
 };
 
 /// The time for the nodes to start, and for a request to their API.
@@ -48,6 +49,7 @@ pub(crate) struct SimHost<'a> {
     pub programs: Rc<Programs>,
     pub notes: Vec<String>,
     pub loads: Loads<'a>,
+    pub shortcuts: Shortcuts,
     variant: &'a Variant,
     scenario: &'a Scenario,
     declared: DeclaredDefinitions,
@@ -94,6 +96,7 @@ impl<'a> SimHost<'a> {
             scenario,
             declared,
             loads: Loads::new(scenario, variant),
+            shortcuts: Shortcuts::of(scenario),
             variant,
             rabbitmq,
             ports,
@@ -267,6 +270,11 @@ impl Host for SimHost<'_> {
     }
 
     fn spawn(&mut self, mut launch: Launch) -> io::Result<Rc<dyn Child>> {
+        // The references that send the inputs in other orders branch here.
+        if self.scenario.application.processes.iter().any(|it| it.name == launch.name && it.is_simple_load()) {
+            self.programs.call(Session::save);
+        }
+
         self.loads.adapt(&mut launch);
         let is_check = self.scenario.application.checks.iter().any(|check| check.name == launch.name);
         self.programs.spawn(launch, is_check)
@@ -301,6 +309,24 @@ impl Host for SimHost<'_> {
     fn late_wait(&self) -> Option<Duration> {
         let Variant { is_late, has_other_seed, .. } = *self.variant;
         is_late.then_some(if has_other_seed { LATE_DIFFERENCE } else { Duration::ZERO })
+    }
+
+    fn set_idle(&self, idleness: Option<Idleness>) {
+        let has_diverged = self.started_faults > 0 || (self.variant.is_late && self.scenario.steps.is_empty());
+        let idle = idleness.and_then(|idleness| self.shortcuts.permit(idleness, self.zero, has_diverged));
+        self.programs.driver.set_idle(idle);
+    }
+
+    fn suspensions(&self) -> u64 {
+        self.programs.driver.suspensions()
+    }
+
+    fn avoids_restarts(&self) -> bool {
+        self.scenario.application.shortcuts == Some(true)
+    }
+
+    fn skips_shutdown(&self) -> bool {
+        self.shortcuts.skips_shutdown
     }
 
     fn note_server(&mut self, name: &str) {

@@ -1,31 +1,38 @@
 //! The run without faults, with which the runs of a command are compared, and at whose events a swarm aims.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
-use ferret_app::internal::{Judged, Observations, RunData};
+use ferret_app::internal::{Judged, Observations, RunData, compares_data};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
-use ferret_outcome::{Outcome, Variant};
-use ferret_record::Verdict;
+use ferret_outcome::{Kind, Outcome, Rules, TableId, Variant, is_shutdown_harmless};
+use ferret_record::{Source, Verdict};
 
-use crate::data::Loads;
+use crate::{data::Loads, start_seed::first_of_block, trial::Context};
 
 /// A sweep over many scenarios or blocks of seeds keeps only this many references.
 const REFERENCES_MAX: usize = 32;
 
-type Slot<T> = Arc<OnceLock<Option<Arc<T>>>>;
+/// The result of a run that is made once for all threads that ask. The inner `None` is that of a failed run.
+type Slot<T> = Arc<Mutex<Option<Option<Arc<T>>>>>;
 
 pub(crate) struct Reference {
     pub flow: Flow,
     pub survey: Survey,
     pub data: Option<RunData>,
+    /// The differences from this run that a long wait has not repaired.
+    pub lasting: Mutex<BTreeSet<(TableId, Kind)>>,
     /// The scenario without its faults.
     scenario: Scenario,
     verdict: Verdict,
+    has_assertions: bool,
     variants: Mutex<BTreeMap<Variant, Slot<Outcome>>>,
 }
 
@@ -57,11 +64,46 @@ impl Reference {
         }
         let last_event = events.last().map_or(0, |event| event.at_ns);
         survey.busy = Duration::from_nanos(last_event.saturating_sub(load_began_ns));
-        Some(Self { flow, survey, data: data.and_then(Result::ok), scenario, verdict, variants: Mutex::default() })
+        let has_assertions = output.record.invariants.iter().any(|it| it.finding.source == Source::Assertion);
+        Some(Self {
+            flow,
+            survey,
+            has_assertions,
+            data: data.and_then(Result::ok),
+            scenario,
+            verdict,
+            lasting: Mutex::default(),
+            variants: Mutex::default(),
+        })
+    }
+
+    /// Returns whether `killed`, the same run without its shutdown, shows as much as this one.
+    pub fn can_do_without_shutdown(&self, killed: &Self) -> bool {
+        // An assertion may be evaluated in the shutdown, and fail there only after a fault.
+        if self.has_assertions || killed.verdict != self.verdict || self.write_count() != killed.write_count() {
+            return false;
+        }
+
+        let Some((with, without)) = self.data.as_ref().zip(killed.data.as_ref()) else {
+            return !compares_data(&self.scenario);
+        };
+        let rules = Rules { ignored: self.scenario.application.data.ignored.clone(), ..Rules::default() };
+        is_shutdown_harmless(&without.outcome, &with.outcome, &rules)
+    }
+
+    /// Counts the writes to servers whose data was not read.
+    fn write_count(&self) -> usize {
+        let is_read = |server: &String| self.data.as_ref().is_some_and(|data| data.outcome.servers.contains(server));
+        self.flow.calls.iter().filter(|call| call.may_write() && !is_read(&call.server.process)).count()
     }
 
     /// Returns the outcome of a variant of this run. `run` is called once for all threads that ask.
-    pub fn variant(&self, variant: &Variant, run: impl FnOnce(&Scenario) -> Judged) -> Option<Arc<Outcome>> {
+    pub fn variant(
+        &self,
+        variant: &Variant,
+        stop: &AtomicBool,
+        run: impl FnOnce(&Scenario) -> Judged,
+    ) -> Option<Arc<Outcome>> {
         if *variant == Variant::default() {
             return self.data.as_ref().map(|data| Arc::clone(&data.outcome));
         }
@@ -78,7 +120,7 @@ impl Reference {
         let mut slots = self.variants.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = Arc::clone(slots.entry(variant.clone()).or_default());
         drop(slots);
-        slot.get_or_init(make).clone()
+        fill(&slot, stop, make)
     }
 }
 
@@ -87,16 +129,17 @@ impl Reference {
 pub struct References(Mutex<BTreeMap<String, Slot<Reference>>>);
 
 impl References {
-    /// Returns the run of `scenario` without its faults, for `seed`. `run` is called once for all threads that ask.
+    /// Returns the run of `scenario` without its faults. `run` is called once for all threads that ask.
     pub(crate) fn get(
         &self,
         scenario: &Scenario,
-        seed: u64,
+        context: Context<'_>,
         run: impl FnOnce(&Scenario) -> Judged,
     ) -> Option<Arc<Reference>> {
-        let mut scenario = scenario.with_steps(&[], seed).ok()?;
+        let mut scenario = scenario.with_steps(&[], first_of_block(context.seed)).ok()?;
         scenario.application.keeps_data = false;
-        let key = format!("{:?}\n{}", scenario.working_directory(), scenario.to_toml());
+        let key =
+            format!("{:?} {}\n{}", scenario.working_directory(), context.shortcuts.skips_shutdown, scenario.to_toml());
         let slot = {
             let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if slots.len() >= REFERENCES_MAX && !slots.contains_key(&key) {
@@ -104,6 +147,20 @@ impl References {
             }
             Arc::clone(slots.entry(key).or_default())
         };
-        slot.get_or_init(|| Reference::of(scenario.clone(), run(&scenario)).map(Arc::new)).clone()
+        fill(&slot, context.stop, || Reference::of(scenario.clone(), run(&scenario)).map(Arc::new))
     }
+}
+
+/// A command can go on after an interruption, so the result of an interrupted run is not kept.
+fn fill<T>(slot: &Slot<T>, stop: &AtomicBool, make: impl FnOnce() -> Option<Arc<T>>) -> Option<Arc<T>> {
+    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(known) = &*slot {
+        return known.clone();
+    }
+
+    let made = make();
+    if !stop.load(Ordering::Relaxed) {
+        *slot = Some(made.clone());
+    }
+    made
 }

@@ -3,7 +3,7 @@
 use std::{
     cell::Cell,
     sync::{
-        Arc,
+        Arc, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -14,19 +14,24 @@ use ferret_engine::{
     RunOptions,
     progress::{Phase, Progress},
 };
-use ferret_model::Scenario;
-use ferret_outcome::{Outcome, Runs, Variant};
+use ferret_flow::Flow;
+use ferret_model::{
+    Scenario,
+    findings::{EFFECTS, Severity},
+};
+use ferret_outcome::{Difference, Kind, Outcome, Runs, Variant};
 use ferret_rabbitmq_nodes::Clusters;
 use ferret_record::{InvariantResult, Reason, RunRecord, Source, Verdict};
 use ferret_supervisor::internal::{Reuse, Snapshots};
 
 use crate::{
-    confirmation::Confirmations,
+    confirmation::{Confirmations, Repetition},
     error::Error,
     isolation::Announcer,
     reference::{Reference, References},
+    shortcuts::{Shortcuts, Skipping},
     start_seed::{first_of_block, with_other_start},
-    trial::{Purpose, abandon, application_key, run_once},
+    trial::{Context, Purpose, abandon, application_key, run_once},
 };
 
 /// What a run may take over from other runs.
@@ -62,46 +67,71 @@ pub fn run(
 ) -> Judged {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
-    let further = FurtherRuns { seed, options, sharing, stop, cpu: Cell::default() };
-
     let scenario = options.applied_to(scenario);
-    let surveyed = scenario.needs_survey(seed).then(|| further.reference(&scenario)).flatten();
+    let context = Context { seed, options, sharing, shortcuts: Shortcuts::of(&scenario), stop, progress };
+    let further_cpu = Cell::default();
+    let runs = RunMaker { context, further_cpu: &further_cpu }.with_all_shortcuts(&scenario);
+
+    let surveyed = scenario.needs_survey(seed).then(|| runs.reference(&scenario)).flatten();
     let scenario = scenario.drawn_with_survey(seed, surveyed.as_ref().map(|reference| &reference.survey));
-    let run_and_compare = |sharing: &Sharing| {
-        let mut judged = run_once(&scenario, seed, options, sharing, Purpose::Verdict, stop, progress);
-        further.compare(&mut judged, &scenario, surveyed.clone());
-        judged
-    };
-    let mut judged = run_and_compare(sharing);
-    confirm_failure(&mut judged, &scenario, sharing, run_and_compare);
+    let mut judged = runs.run_and_compare(&scenario);
+    let runs = runs.confirm_without_shortcuts(&mut judged, &scenario);
+    runs.confirm_from_cold_start(&mut judged, &scenario);
 
     let Judged { output, observations } = &mut judged;
     observations.drawn = scenario.swarm.is_some().then_some(scenario);
-    output.cpu = output.cpu.map(|own| own + further.cpu.get());
+    output.cpu = output.cpu.map(|own| own + further_cpu.get());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     judged
 }
 
-/// Makes the runs with which one run is compared.
-struct FurtherRuns<'a> {
-    seed: u64,
-    options: &'a RunOptions,
-    sharing: &'a Sharing,
-    stop: &'a AtomicBool,
-    cpu: Cell<Duration>,
+/// Makes one run, and those with which it is compared.
+#[derive(Clone, Copy)]
+struct RunMaker<'a> {
+    context: Context<'a>,
+    /// The CPU time of all runs but the one that gives the result.
+    further_cpu: &'a Cell<Duration>,
 }
 
 struct Variants<'a> {
-    further: &'a FurtherRuns<'a>,
+    runs: RunMaker<'a>,
     reference: &'a Reference,
     with_faults: &'a Scenario,
     /// A run with a failed check has already waited for late work.
     has_waited: bool,
+    /// Whether the run may take over what others have learned in their wait for late work.
+    trusts_other_waits: bool,
+    late_flow: Cell<Option<Flow>>,
 }
 
-impl FurtherRuns<'_> {
-    fn compare(&self, judged: &mut Judged, scenario: &Scenario, surveyed: Option<Arc<Reference>>) {
+impl RunMaker<'_> {
+    /// Also skips the shutdown, if the scenario asks for shortcuts and the run without faults allows it.
+    fn with_all_shortcuts(self, scenario: &Scenario) -> Self {
+        if self.context.shortcuts.skipping != Skipping::Eager || scenario.application.keeps_data {
+            return self;
+        }
+
+        let killing = self.with_shortcuts(Shortcuts { skips_shutdown: true, ..self.context.shortcuts });
+        let references = self.reference(scenario).zip(killing.reference(scenario));
+        if references.is_some_and(|(stopped, killed)| stopped.can_do_without_shutdown(&killed)) {
+            killing
+        } else {
+            self
+        }
+    }
+
+    fn with_shortcuts(self, shortcuts: Shortcuts) -> Self {
+        Self { context: Context { shortcuts, ..self.context }, ..self }
+    }
+
+    fn run_and_compare(self, scenario: &Scenario) -> Judged {
+        let mut judged = run_once(scenario, self.context, Purpose::Verdict);
+        self.compare(&mut judged, scenario);
+        judged
+    }
+
+    fn compare(self, judged: &mut Judged, scenario: &Scenario) {
         let record = &mut judged.output.record;
         let observations = &mut judged.observations;
         // A further run would write to a server outside.
@@ -110,13 +140,16 @@ impl FurtherRuns<'_> {
             return compare_runs(record, observations, scenario, None);
         }
 
-        let reference = surveyed.or_else(|| self.reference(scenario));
+        let reference = self.reference(scenario);
         let has_waited = record.violated().any(|result| result.finding.source == Source::Check);
+        let trusts_other_waits = scenario.application.shortcuts == Some(true) && !can_data_decide(record, scenario);
         let variants = reference.as_deref().map(|reference| Variants {
-            further: self,
+            runs: self,
             reference,
             with_faults: scenario,
             has_waited,
+            trusts_other_waits,
+            late_flow: Cell::default(),
         });
         let baseline = variants.as_ref().map(|variants| Baseline {
             flow: &variants.reference.flow,
@@ -124,40 +157,134 @@ impl FurtherRuns<'_> {
         });
         let uncompared = (record.invariants.clone(), record.reasons.clone());
         compare_runs(record, observations, scenario, baseline);
+        observations.late_flow = variants.and_then(|variants| variants.late_flow.take());
 
         // An interrupted reference might have explained a difference.
-        if self.stop.load(Ordering::Relaxed) {
+        if self.is_stopped() {
             (record.invariants, record.reasons) = uncompared;
             observations.application.data = None;
-            record.reasons.extend((!record.reasons.contains(&Reason::Stopped)).then_some(Reason::Stopped));
+            // A finished run keeps a failure that needs no comparison.
+            if !matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::Incomplete) {
+                record.reasons.push(Reason::Stopped);
+            }
         }
     }
 
-    fn reference(&self, scenario: &Scenario) -> Option<Arc<Reference>> {
+    /// Repeats the first run with each symptom that a shortcut may have caused. If the repetition has other symptoms,
+    /// it replaces the run. Returns the maker of the result.
+    fn confirm_without_shortcuts(self, judged: &mut Judged, scenario: &Scenario) -> Self {
+        let Context { shortcuts, sharing, .. } = self.context;
+        let application = application_key(scenario);
+        let symptoms = Repetition::WithoutShortcuts.symptoms(&application, judged);
+        if shortcuts.skipping != Skipping::Eager || sharing.confirmations.has_all(&symptoms) {
+            return self;
+        }
+
+        let skips_shutdown = shortcuts.skips_shutdown && !may_need_shutdown(judged);
+        let careful = self.with_shortcuts(Shortcuts { skipping: Skipping::EagerUntilLastStep, skips_shutdown });
+        let mut repeated = careful.run_and_compare(scenario);
+        let confirmed = Repetition::WithoutShortcuts.symptoms(&application, &repeated);
+        let is_replaced = confirmed != symptoms;
+        if !self.is_stopped() {
+            sharing.confirmations.add(confirmed);
+        }
+
+        if is_replaced {
+            std::mem::swap(judged, &mut repeated);
+        }
+        self.count_cpu(&repeated);
+        if is_replaced { careful } else { self }
+    }
+
+    /// Repeats the first failure with each symptom from a cold start. If that passes, the run is undecided.
+    fn confirm_from_cold_start(self, judged: &mut Judged, scenario: &Scenario) {
+        let sharing = self.context.sharing;
+        if judged.output.record.verdict() != Verdict::Violated {
+            return;
+        }
+
+        let application = application_key(scenario);
+        let symptoms = Repetition::ColdStart.symptoms(&application, judged);
+        let Judged { output, observations } = judged;
+        observations.is_known_failure = sharing.confirmations.has_all(&symptoms);
+        if !observations.has_reused {
+            return sharing.confirmations.add(symptoms);
+        }
+        if observations.application.replayable == Some(false) || observations.is_known_failure {
+            return;
+        }
+
+        let alone = Sharing { reuse: Reuse::Nothing, ..sharing.clone() };
+        let mut cold = run_once(scenario, Context { sharing: &alone, ..self.context }, Purpose::Verdict);
+        self.compare(&mut cold, scenario);
+        self.count_cpu(&cold);
+        // An interrupted run neither confirms nor refutes the failure.
+        if self.is_stopped() {
+            return;
+        }
+
+        sharing.confirmations.add(Repetition::ColdStart.symptoms(&application, &cold));
+        if cold.output.record.trace_hash == output.record.trace_hash {
+            observations.application.replayable = Some(true);
+        }
+        if matches!(cold.output.record.verdict(), Verdict::Violated | Verdict::Incomplete) {
+            return;
+        }
+
+        sharing.snapshots.switch_off(&application, "a failure did not repeat from a cold start".to_owned());
+        let invariant = output.record.violated().next().map(|result| result.name.clone()).unwrap_or_default();
+        abandon(&mut output.record, Error::Unconfirmed { invariant });
+    }
+
+    fn reference(self, scenario: &Scenario) -> Option<Arc<Reference>> {
         let run = |scenario: &Scenario| self.run_without_faults(scenario, &Variant::default());
-        self.sharing.references.get(scenario, first_of_block(self.seed), run)
+        self.context.sharing.references.get(scenario, self.context, run)
     }
 
-    fn run_without_faults(&self, scenario: &Scenario, variant: &Variant) -> Judged {
-        let seed = if variant.has_other_seed { with_other_start(self.seed) } else { first_of_block(self.seed) };
-        self.run(scenario, seed, &RunOptions::default(), variant)
+    fn run_without_faults(self, scenario: &Scenario, variant: &Variant) -> Judged {
+        let Context { seed, shortcuts, .. } = self.context;
+        let seed = if variant.has_other_seed { with_other_start(seed) } else { first_of_block(seed) };
+        // A reference is the same for an eager run and for its confirmation.
+        let shortcuts = Shortcuts { skipping: Shortcuts::of(scenario).skipping, ..shortcuts };
+        let context = Context { seed, shortcuts, options: &RunOptions::default(), ..self.context };
+        RunMaker { context, further_cpu: self.further_cpu }.run_for_data(scenario, variant)
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64, options: &RunOptions, variant: &Variant) -> Judged {
+    fn run_for_data(self, scenario: &Scenario, variant: &Variant) -> Judged {
+        let Context { sharing, progress, .. } = self.context;
         // The variants share their start-up, even if the run with faults stands alone.
-        let reuse = if *variant == Variant::default() { self.sharing.reuse } else { Reuse::Everything };
-        let sharing = Sharing { reuse, leaves_results: false, ..self.sharing.clone() };
-        let purpose = Purpose::Data(variant.clone());
+        let reuse = if *variant == Variant::default() { sharing.reuse } else { Reuse::Everything };
+        let sharing = &Sharing { reuse, leaves_results: false, ..sharing.clone() };
+        let context = Context { sharing, progress: &progress.fork(), ..self.context };
 
-        let judged = run_once(scenario, seed, options, &sharing, purpose, self.stop, &Progress::default());
-        self.cpu.set(self.cpu.get() + judged.output.cpu.unwrap_or_default());
+        let judged = run_once(scenario, context, Purpose::Data(variant.clone()));
+        self.count_cpu(&judged);
         judged
+    }
+
+    fn count_cpu(self, further: &Judged) {
+        self.further_cpu.update(|cpu| cpu + further.output.cpu.unwrap_or_default());
+    }
+
+    fn is_stopped(self) -> bool {
+        self.context.stop.load(Ordering::Relaxed)
     }
 }
 
 impl Runs for Variants<'_> {
     fn reference(&self, variant: &Variant) -> Option<Arc<Outcome>> {
-        self.reference.variant(variant, |scenario| self.further.run_without_faults(scenario, variant))
+        self.reference
+            .variant(variant, self.runs.context.stop, |scenario| self.runs.run_without_faults(scenario, variant))
+    }
+
+    fn is_lasting(&self, difference: &Difference) -> bool {
+        let lasting = self.reference.lasting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.trusts_other_waits && lasting.contains(&(difference.table.clone(), difference.kind))
+    }
+
+    fn note_lasting(&self, difference: &Difference) {
+        let mut lasting = self.reference.lasting.lock().unwrap_or_else(PoisonError::into_inner);
+        lasting.insert((difference.table.clone(), difference.kind));
     }
 
     fn late_outcome(&self) -> Option<Arc<Outcome>> {
@@ -168,32 +295,28 @@ impl Runs for Variants<'_> {
         let mut scenario = self.with_faults.clone();
         scenario.application.keeps_data = false;
         let variant = Variant { is_late: true, ..Variant::default() };
-        let judged = self.further.run(&scenario, self.further.seed, self.further.options, &variant);
+        let judged = self.runs.run_for_data(&scenario, &variant);
+        self.late_flow.set(Some(judged.observations.flow));
         Some(judged.observations.data?.ok()?.outcome)
     }
 }
 
-/// Repeats the first failure of each cause from a cold start. If that passes, the run is undecided.
-fn confirm_failure(judged: &mut Judged, scenario: &Scenario, sharing: &Sharing, run: impl Fn(&Sharing) -> Judged) {
-    let Judged { output, observations } = judged;
-    let application = application_key(scenario);
-    if !observations.has_reused {
-        return sharing.confirmations.add(&application, &output.record);
-    }
-    if observations.application.replayable == Some(false) || !sharing.confirmations.lack(&application, &output.record) {
-        return;
-    }
+/// Returns whether the comparison of the data can change the verdict, and not only add a warning.
+fn can_data_decide(record: &RunRecord, scenario: &Scenario) -> bool {
+    record.verdict() != Verdict::Pass
+        || scenario.application.checks.is_empty()
+        || scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail)
+}
 
-    let cold = run(&Sharing { reuse: Reuse::Nothing, ..sharing.clone() }).output;
-    output.cpu = output.cpu.map(|own| own + cold.cpu.unwrap_or_default());
-    sharing.confirmations.add(&application, &cold.record);
-    if matches!(cold.record.verdict(), Verdict::Violated | Verdict::Incomplete) {
-        return;
+/// Returns whether the findings of a run may come from its skipped shutdown. The checks run before that, and a shutdown
+/// takes no repeated work back.
+fn may_need_shutdown(judged: &Judged) -> bool {
+    let record = &judged.output.record;
+    if record.verdict() != Verdict::Pass {
+        return !record.violated().any(|result| result.finding.source == Source::Check);
     }
-
-    sharing.snapshots.switch_off(&application, "a failure did not repeat from a cold start".to_owned());
-    let invariant = output.record.violated().next().map(|result| result.name.clone()).unwrap_or_default();
-    abandon(&mut output.record, Error::Unconfirmed { invariant });
+    let mut differences = judged.observations.application.data.iter().flat_map(|data| &data.differences);
+    differences.any(|difference| difference.kind == Kind::Missing.name())
 }
 
 /// Repeats a run up to one of its instants. The result has the stacks there, unless the run differed before. The rest
@@ -208,7 +331,9 @@ pub fn run_for_stacks(
 ) -> Judged {
     let mut scenario = options.applied_to(scenario);
     scenario.application.keeps_data = false;
-    run_once(&scenario, seed, options, sharing, Purpose::Stacks(point.clone()), stop, &Progress::default())
+    let shortcuts = Shortcuts::of(&scenario);
+    let context = Context { seed, options, sharing, shortcuts, stop, progress: &Progress::default() };
+    run_once(&scenario, context, Purpose::Stacks(point.clone()))
 }
 
 /// The name of the warning that a run is not replayable.

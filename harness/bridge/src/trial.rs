@@ -29,14 +29,19 @@ use ferret_stacks::stacks_at;
 use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
 
 use crate::{
+    cost::run_cost,
     data::Epilogue,
     error::Error,
     host::SimHost,
     isolation::{add_isolation, add_written_files, allowed_servers},
     run::Sharing,
+    shortcuts::{Shortcuts, Skipping},
     start_seed::start_seed,
     support::{check_support, rabbitmq_for},
 };
+
+const SKIPPED_TIME: &str = "Ferret skipped time between the wake-ups of the idle processes, so their timers fired late \
+                            and less often. `shortcuts = false` under `[application]` prevents that";
 
 #[derive(Clone)]
 pub(crate) enum Purpose {
@@ -47,16 +52,20 @@ pub(crate) enum Purpose {
     Stacks(StackPoint),
 }
 
+/// What the runs for one verdict have in common.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub seed: u64,
+    pub options: &'a RunOptions,
+    pub sharing: &'a Sharing,
+    pub shortcuts: Shortcuts,
+    pub stop: &'a AtomicBool,
+    pub progress: &'a Progress,
+}
+
 /// Makes one run of a scenario whose swarm has been drawn.
-pub(crate) fn run_once(
-    scenario: &Scenario,
-    seed: u64,
-    options: &RunOptions,
-    sharing: &Sharing,
-    purpose: Purpose,
-    stop: &AtomicBool,
-    progress: &Progress,
-) -> Judged {
+pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpose) -> Judged {
+    let Context { seed, options, sharing, shortcuts, stop, progress } = context;
     let simulate = || {
         release_of(scenario)?;
         check_support(scenario)?;
@@ -77,6 +86,7 @@ pub(crate) fn run_once(
                 sharing,
                 kept_data: kept_data.as_ref().map(|folder| folder.path().to_owned()),
                 purpose: purpose.clone(),
+                shortcuts,
             };
             let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
             ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
@@ -112,6 +122,7 @@ struct Trial {
     /// The folder that gets a copy of `FERRET_DATA` at the end.
     kept_data: Option<PathBuf>,
     purpose: Purpose,
+    shortcuts: Shortcuts,
 }
 
 /// The results that are taken from the programs before they are killed.
@@ -133,7 +144,10 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         stop: Arc::clone(stop),
         has_layer: true,
     };
-    let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
+    let mut supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
+    if !matches!(purpose, Purpose::Verdict) || trial.shortcuts.skipping == Skipping::EagerUntilLastStep {
+        supervisor.expect_no_branches();
+    }
     let cluster = rabbitmq
         .clone()
         .map(|installation| Cluster::new(scenario, installation, seed, &sharing.clusters, sharing.reuse, stop));
@@ -143,6 +157,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     };
     let mut host =
         SimHost::new(backend, scenario, variant, cluster.clone(), supervisor, setup, Arc::clone(&sharing.announcer))?;
+    host.shortcuts = trial.shortcuts;
     if let Some(allowed) = trial.allowed.clone() {
         host.programs.call(|supervisor| supervisor.close_network(allowed));
     }
@@ -152,6 +167,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
             return Err(error);
         }
         let mut run = AppRun::prepare(&mut host, scenario, None, stop).await?;
+        run.report_to(progress);
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
@@ -171,6 +187,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     host.notes.extend(host.programs.kept_files.take());
     host.notes.extend(host.programs.tls.notes());
     host.notes.extend(forgotten_replica_note(&logs));
+    let cost = run_cost(scenario, &programs, host.suspensions() > 0);
+    host.notes.extend(cost.has_skipped_time.then(|| SKIPPED_TIME.to_owned()));
     let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
@@ -203,6 +221,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.file_writers = programs.file_writers;
     observations.used_files.read = programs.file_usage.read;
     observations.used_files.changed = programs.file_usage.changed;
+    observations.cost = cost;
     observations.data = data;
     observations.caveats = programs.caveats;
     observations.has_reused = programs.has_reused;

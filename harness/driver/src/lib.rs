@@ -4,6 +4,7 @@
 //! enters the trace.
 
 mod connection;
+mod idle;
 mod machine;
 mod relay;
 mod upstream;
@@ -26,11 +27,12 @@ use warren_platform::Platform;
 
 pub use self::{
     connection::Connection,
+    idle::Idle,
     machine::Machine,
     relay::relay,
     upstream::{Dialled, Failure, errno},
 };
-use crate::upstream::simulated_timeouts;
+use crate::{idle::Suspensions, upstream::simulated_timeouts};
 
 pub struct Driver {
     supervisor: RefCell<Session>,
@@ -43,6 +45,7 @@ pub struct Driver {
     changed: Notify,
     /// When bytes last passed a connection.
     last_traffic: Cell<Nanos>,
+    suspensions: RefCell<Suspensions>,
 }
 
 /// The part that reacts to what the programs do.
@@ -71,6 +74,7 @@ impl Driver {
             sockets: RefCell::default(),
             changed: Notify::new(),
             last_traffic: Cell::default(),
+            suspensions: RefCell::default(),
         })
     }
 
@@ -106,7 +110,7 @@ impl Driver {
             self.writers.take().into_values().for_each(Waker::wake);
             // A proxy must see a frame before its process goes on, so that a crash can come right after the frame.
             yield_to_woken_tasks().await;
-            match step.next.map(|next| next.saturating_sub(now)) {
+            match step.next.map(|due| self.next_step(now, due).saturating_sub(now)) {
                 Some(Duration::ZERO) => {}
                 Some(wait) => tokio::select! {
                     biased;
@@ -116,6 +120,24 @@ impl Driver {
                 None => self.changed.notified().await,
             }
         }
+    }
+
+    /// Gives or withdraws the permission to suspend the programs.
+    pub fn set_idle(&self, idle: Option<Idle>) {
+        if self.suspensions.borrow_mut().permit(idle, Duration::from_nanos(self.now().0)) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns how often a wake-up has been postponed.
+    pub fn suspensions(&self) -> u64 {
+        self.suspensions.borrow().count
+    }
+
+    fn next_step(&self, now: Duration, due: Duration) -> Duration {
+        let last_traffic = Duration::from_nanos(self.last_traffic().0);
+        let next_work = |postponed| self.call(|supervisor| supervisor.next_work(postponed));
+        self.suspensions.borrow_mut().next_step(now, due, last_traffic, next_work)
     }
 
     /// Makes `stream` follow the timeouts that the program sets on its socket `id`.

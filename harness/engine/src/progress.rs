@@ -1,9 +1,17 @@
 //! The progress of a run, readable from other threads.
 
+#[doc(hidden)]
+pub mod monitor;
+
 use std::{
-    sync::atomic::{AtomicU8, AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU8, AtomicU64, Ordering},
+    },
     time::Duration,
 };
+
+use self::monitor::Monitor;
 
 /// A run's virtual time and phase. The simulation thread writes them and the progress display reads them. They never
 /// affect the run.
@@ -12,6 +20,7 @@ pub struct Progress {
     virtual_ns: AtomicU64,
     phase: AtomicU8,
     advances: AtomicU64,
+    monitor: Option<Arc<Monitor>>,
 }
 
 /// The current phase of a run.
@@ -43,6 +52,22 @@ impl Phase {
 }
 
 impl Progress {
+    #[doc(hidden)]
+    pub fn with_monitor(monitor: Arc<Monitor>) -> Self {
+        Self { monitor: Some(monitor), ..Self::default() }
+    }
+
+    /// Returns a new value that reports to the same monitor.
+    #[doc(hidden)]
+    pub fn fork(&self) -> Self {
+        Self { monitor: self.monitor.clone(), ..Self::default() }
+    }
+
+    #[doc(hidden)]
+    pub fn monitor(&self) -> Option<&Arc<Monitor>> {
+        self.monitor.as_ref()
+    }
+
     pub fn set_virtual_time(&self, now: Duration) {
         self.virtual_ns.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }

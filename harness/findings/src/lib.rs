@@ -10,6 +10,7 @@ mod consuming;
 pub mod differences;
 mod fates;
 pub mod lockouts;
+pub mod outages;
 mod publishing;
 mod recovery;
 mod stalls;

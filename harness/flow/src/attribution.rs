@@ -73,12 +73,19 @@ struct Attribution<'a> {
     learned: BTreeMap<Word, BTreeSet<usize>>,
     /// The works that had an action before they ended, with the statements of those actions.
     worked_while_open: BTreeMap<usize, BTreeSet<Vec<&'a str>>>,
+    /// The statements of each work's first action.
+    first_actions: BTreeMap<usize, Vec<&'a str>>,
 }
 
 pub(crate) fn attribute(flow: &mut Flow) {
     let actions = actions(flow);
-    let mut attribution =
-        Attribution { flow, frequency: BTreeMap::new(), learned: BTreeMap::new(), worked_while_open: BTreeMap::new() };
+    let mut attribution = Attribution {
+        flow,
+        frequency: BTreeMap::new(),
+        learned: BTreeMap::new(),
+        worked_while_open: BTreeMap::new(),
+        first_actions: BTreeMap::new(),
+    };
     for word in flow.works.iter().flat_map(|work| BTreeSet::from_iter(flow.words_of(work))) {
         *attribution.frequency.entry(*word).or_default() += 1;
     }
@@ -111,7 +118,8 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
         statements: calls.iter().map(|call| &*flow.calls[*call].request.shape).collect(),
         subject: Subject::Calls(calls),
     });
-    let of_publishes = flow.messages.iter().enumerate().map(|(index, message)| Action {
+    let messages = flow.messages.iter().enumerate().filter(|(index, _)| !flow.control_messages.contains(index));
+    let of_publishes = messages.map(|(index, message)| Action {
         process: &message.publisher,
         at: message.published,
         words: message.words.iter().copied().collect(),
@@ -143,8 +151,9 @@ impl<'a> Attribution<'a> {
     fn choose_all(&mut self, actions: &[Action<'a>], polls: &BTreeSet<usize>) -> Vec<Option<Choice>> {
         let flow = self.flow;
         self.worked_while_open.clear();
+        self.first_actions.clear();
         let mut processes: BTreeMap<&str, Candidates> = BTreeMap::new();
-        for (index, work) in flow.works.iter().enumerate() {
+        for (index, work) in flow.works.iter().enumerate().filter(|(_, work)| !work.is_control()) {
             processes.entry(&work.peer.process).or_default().waiting.push_back(index);
         }
         let choose = |(index, action): (usize, &Action<'a>)| {
@@ -158,6 +167,7 @@ impl<'a> Attribution<'a> {
             if self.is_open(choice.work, action.at) {
                 self.worked_while_open.entry(choice.work).or_default().insert(action.statements.clone());
             }
+            self.first_actions.entry(choice.work).or_insert_with(|| action.statements.clone());
             candidates.latest = Some((choice.work, action.at.at_ns));
             candidates.by_connection.extend(connection.map(|connection| (connection, choice.work)));
             Some(choice)
@@ -188,7 +198,16 @@ impl<'a> Attribution<'a> {
         let has_made_it = |work: usize| self.worked_while_open.get(&work).map(|made| made.contains(&action.statements));
         let is_repetition = continued.is_some_and(|work| has_made_it(work) == Some(true));
         let concurrent = open.clone().find(|work| is_repetition && has_made_it(*work) == Some(false));
-        let likeliest = concurrent.into_iter().chain(continued).chain(open.clone());
+
+        // A handler that acks early and begins again works on the next message. That ack may still be on its way.
+        let begins_again = continued
+            .is_some_and(|work| was_acked_early(work) && self.first_actions.get(&work) == Some(&action.statements));
+        let latest_ns = candidates.latest.map_or(0, |(_, at_ns)| at_ns);
+        let is_newly_acked = |work: &usize| self.flow.works[*work].ended.is_some_and(|end| end.at_ns > latest_ns);
+        let mut newer = ended.clone().filter(is_newly_acked).chain(open.clone());
+        let next = newer.find(|work| begins_again && !self.first_actions.contains_key(work));
+
+        let likeliest = concurrent.into_iter().chain(next).chain(continued).chain(open.clone());
         let scored = likeliest.clone().chain(ended.clone()).map(|work| (self.score(work, &action.words), work));
         let best = scored.reduce(|best, other| if other.0 > best.0 { other } else { best });
         if let Some((score, work)) = best.filter(|(score, _)| *score > Score::default()) {

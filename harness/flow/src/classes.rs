@@ -1,9 +1,10 @@
-//! Groups work by its code path. Two works have the same path if they have the same name, and make the same requests
-//! in the same order. Values and repetitions do not count, so a larger load adds no path.
+//! Groups work by its code path. Two works have the same path if they have the same name, and make the same writes
+//! in the same order. Values and repetitions do not count, so a larger load adds no path. Neither do reads, the
+//! filling of a cache, or a write that the process also makes in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_wire::{Protocol, Word};
+use ferret_wire::{Protocol, RequestKind, Word};
 
 use crate::{Call, Flow, Origin};
 
@@ -24,6 +25,8 @@ pub struct WorkClass {
     pub works: Vec<usize>,
     /// Whether it has works with different paths, because their name has too many.
     pub is_mixed: bool,
+    /// Whether only the first work of its name has this path, which adds writes to the commonest one.
+    pub is_warm_up: bool,
 }
 
 /// A request without its values.
@@ -39,10 +42,10 @@ impl Flow {
     pub fn work_classes(&self) -> Vec<WorkClass> {
         let calls = self.calls_by_work();
         let mut by_name: BTreeMap<_, BTreeMap<Vec<Statement>, Vec<usize>>> = BTreeMap::new();
-        for (index, work) in self.works.iter().enumerate() {
-            let mut known = BTreeSet::new();
-            let statements = calls[index].iter().map(|call| self.statement(&self.calls[*call]));
-            let path = statements.filter(|statement| known.insert(statement.clone())).collect();
+        let background = self.background_writes();
+        for (index, work) in self.works.iter().enumerate().filter(|(_, work)| !work.is_control()) {
+            let mut path = self.path(&calls[index]);
+            path.retain(|statement| !background.contains(&(&*work.peer.group, statement.clone())));
             let is_delivery = matches!(work.origin, Origin::Delivery { .. });
             let is_unnamed = is_delivery && self.message_of(work).is_none_or(|message| message.name.is_none());
             let paths = by_name.entry((&work.peer.group, self.name_of(work), is_unnamed)).or_default();
@@ -60,16 +63,18 @@ impl Flow {
                 difference,
                 works,
                 is_mixed,
+                is_warm_up: false,
             };
+            let first_work = paths.iter().map(|(_, works)| works[0]).min().unwrap_or_default();
             let mut labels = BTreeSet::new();
             for (number, (path, works)) in (1..).zip(&paths) {
                 let label = difference(path, &paths[0].0).filter(|label| labels.insert(label.clone()));
                 let label = label.unwrap_or_else(|| format!("path {number}"));
-                classes.push(class(
-                    if number == 1 { String::new() } else { format!(" ({label})") },
-                    works.clone(),
-                    false,
-                ));
+                let label = if number == 1 { String::new() } else { format!(" ({label})") };
+                let usual = &paths[0].0;
+                let extends_usual = number > 1 && !usual.is_empty() && usual.iter().all(|write| path.contains(write));
+                let is_warm_up = extends_usual && *works == [first_work];
+                classes.push(WorkClass { is_warm_up, ..class(label, works.clone(), false) });
             }
             let others = BTreeSet::from_iter(rare.into_iter().flat_map(|(_, works)| works));
             if !others.is_empty() {
@@ -78,6 +83,36 @@ impl Flow {
         }
         classes.sort_by_key(|class| class.works[0]);
         classes
+    }
+
+    /// Returns the distinct writes among the calls of one work.
+    fn path(&self, calls: &[usize]) -> Vec<Statement> {
+        let mut missed_keys = BTreeSet::new();
+        let mut known = BTreeSet::new();
+        let mut path = Vec::new();
+        for call in calls.iter().map(|call| &self.calls[*call]) {
+            let request = &call.request;
+            if call.protocol == Protocol::Redis && request.kind == RequestKind::Read && call.rows() == Some(0) {
+                missed_keys.extend(request.object());
+            }
+
+            let was_missed = request.object().is_some_and(|key| missed_keys.contains(key));
+            let fills_cache = was_missed && matches!(request.verb(), "SET" | "SETEX" | "PSETEX");
+            if call.may_write() && !fills_cache && known.insert(self.statement(call)) {
+                path.push(self.statement(call));
+            }
+        }
+        path
+    }
+
+    /// Returns the writes that a group makes more often outside its work than in it, after its start-up.
+    fn background_writes(&self) -> BTreeSet<(&str, Statement)> {
+        let mut surplus: BTreeMap<(&str, Statement), isize> = BTreeMap::new();
+        for call in self.calls.iter().filter(|call| call.is_write() && call.sent.at_ns >= self.load_began_ns) {
+            let count = surplus.entry((&call.client.group, self.statement(call))).or_default();
+            *count += if call.work.is_none() { 1 } else { -1 };
+        }
+        surplus.into_iter().filter(|(_, count)| *count > 0).map(|(write, _)| write).collect()
     }
 
     /// Returns a call's request without its values. A path or a key can have a value that looks like a word, such as a

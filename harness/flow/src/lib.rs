@@ -6,6 +6,7 @@
 //!
 //! - `attribution` finds the work that made each call and each publish.
 //! - [`classes`] groups work by its sequence of calls, for an exploration.
+//! - [`control`] recognises a library's own messages.
 //! - `jobs` groups the work that handles one message again.
 //! - [`effects`] compares the writes of each job with those of a run without faults.
 //! - [`order`] compares the order in which the two runs handled their messages.
@@ -15,6 +16,7 @@
 pub mod advice;
 mod attribution;
 pub mod classes;
+pub mod control;
 pub mod effects;
 mod jobs;
 mod model;
@@ -23,7 +25,7 @@ pub mod story;
 #[cfg(test)]
 mod tests;
 
-pub use ferret_wire::{Protocol, RequestKind, ServerError, Transaction, Word};
+pub use ferret_wire::{Protocol, Reply, Request, RequestId, RequestKind, ServerError, Transaction, Word};
 
 pub use self::model::{
     Answer, Call, Flow, InjectedFault, Instant, Message, Origin, Outcome, Peer, ProcessChange, Transit, TriggeredFault,

@@ -1,6 +1,6 @@
 //! The calls, the messages and the work of one run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::application::{ProcessFault, RequestError, RequestLabels};
 use ferret_wire::{Protocol, Reply, Request, RequestKind, ServerError, Transaction, Word};
@@ -11,6 +11,8 @@ pub struct Flow {
     pub calls: Vec<Call>,
     /// In the order in which the proxy forwarded their publishes.
     pub messages: Vec<Message>,
+    /// The indices of the messages that are [control traffic](crate::control).
+    pub control_messages: BTreeSet<usize>,
     /// In the order of their beginnings.
     pub works: Vec<Work>,
     /// The restarts and exits of processes, before Ferret stopped them.
@@ -199,6 +201,17 @@ impl Call {
         self.is_write() || self.request.kind == RequestKind::Unknown
     }
 
+    /// Returns whether the call may have written something that was not rolled back.
+    pub fn changes_data(&self) -> bool {
+        let has_matched_nothing = self.is_write() && self.rows() == Some(0);
+        self.may_write() && !has_matched_nothing && self.outcome != Outcome::Void
+    }
+
+    /// Returns whether the call reads or stores a task's state in Celery's result backend.
+    pub fn is_bookkeeping(&self) -> bool {
+        self.request.object().is_some_and(|name| name.starts_with("celery-task-meta-") || name == "celery_taskmeta")
+    }
+
     /// Returns whether the call belongs to the connection and not to any work, as a login or a health check does.
     pub fn is_overhead(&self) -> bool {
         matches!(self.request.kind, RequestKind::Session | RequestKind::Health)
@@ -258,6 +271,21 @@ impl Flow {
             call.work.into_iter().for_each(|work| all[work].push(index));
         }
         all
+    }
+
+    /// Returns the indices of each transaction's calls, by [`Call::transaction`].
+    pub fn transactions(&self) -> BTreeMap<usize, Vec<usize>> {
+        let mut all: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (index, call) in self.calls.iter().enumerate() {
+            all.entry(call.transaction).or_default().push(index);
+        }
+        all
+    }
+
+    /// Returns the messages that are not control traffic.
+    pub fn work_messages(&self) -> impl Iterator<Item = &Message> {
+        let all = self.messages.iter().enumerate();
+        all.filter(|(index, _)| !self.control_messages.contains(index)).map(|(_, message)| message)
     }
 
     /// Passes each text that the application supplied through `mask`.

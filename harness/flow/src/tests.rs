@@ -6,7 +6,7 @@ mod order;
 
 use ferret_model::application::ProcessFault;
 use ferret_record::{Arrow, ArrowOperation, FaultRecord};
-use ferret_wire::{Reply, Request, RequestId, words};
+use ferret_wire::words;
 
 use super::*;
 use crate::effects::compare;
@@ -185,6 +185,26 @@ fn classes_follow_the_statements_and_not_the_load() {
     let classes = run.finish().work_classes();
     let found: Vec<_> = classes.iter().map(|class| (&*class.difference, class.works.len())).collect();
     assert_eq!(found, [(" (with INSERT refunds)", 1), ("", 49)]);
+}
+
+#[test]
+fn a_handler_that_begins_again_after_an_early_ack_works_on_the_new_message() {
+    let handle = |run: Script, body| run.deliver(body).settle(true).call("SELECT settings").call("INSERT a");
+    assert_eq!(handle(handle(script(), "order-1"), "order-2").works(), [0, 0, 1, 1].map(Some));
+
+    let before_ack = handle(script(), "order-1").deliver("order-2").call("SELECT settings");
+    assert_eq!(before_ack.works(), [0, 0, 1].map(Some));
+}
+
+#[test]
+fn filling_a_cache_adds_no_path() {
+    let miss = script().deliver("order-1").call("GET prices").change(|call| {
+        call.protocol = Protocol::Redis;
+        call.request.kind = RequestKind::Read;
+        call.reply.as_mut().unwrap().1.rows = Some(0);
+    });
+    let run = miss.call("SETEX prices").call("INSERT bills").settle(true).handle("order-2", "INSERT bills");
+    assert_eq!(run.finish().work_classes().len(), 1);
 }
 
 #[test]

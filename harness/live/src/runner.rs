@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_app::internal::{Observations, Secrets};
+use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_model::{Action, Scenario};
 use ferret_record::{RunRecord, Verdict};
@@ -26,6 +27,7 @@ pub struct LiveRun<'a> {
     pub app: Option<&'a App<'a>>,
     /// Interrupts the run when it is set.
     pub stop: &'a AtomicBool,
+    pub progress: &'a Progress,
 }
 
 /// The result of a finished live run.
@@ -71,7 +73,7 @@ impl<'a> Runner<'a> {
     /// If the cluster cannot be started or controlled.
     #[doc(hidden)]
     pub fn execute(&mut self, run: LiveRun<'_>) -> Result<LiveOutcome, LiveError> {
-        let LiveRun { scenario, seed, folder, app, stop } = run;
+        let LiveRun { scenario, seed, folder, app, stop, progress } = run;
         let began = real::now();
         let broker = self.broker;
         let runtime = self.runtime.as_ref().expect("only a drop takes the runtime");
@@ -89,7 +91,7 @@ impl<'a> Runner<'a> {
                 Some(kept) => kept.backend.reuse(scenario, seed, &folder).await?,
                 None => LiveBackend::prepare(scenario, seed, broker, &folder, History::default()).await?,
             };
-            let running = app::run_application(backend, seed, broker, &folder, app, stop);
+            let running = app::run_application(backend, seed, broker, &folder, app, stop, progress);
             let (judged, backend) = LocalSet::new().run_until(running).await?;
             if app.is_none() && is_reusable(broker, scenario) {
                 self.kept = Some(KeptCluster { backend, folder });

@@ -149,7 +149,7 @@ pub const DISK_MIN: u64 = 16 << 20;
 pub const SECTOR: u64 = 4096;
 
 /// An inclusive range from which values are chosen at random. A fixed value has `min == max`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Spread<T> {
     pub min: T,
     pub max: T,
@@ -471,6 +471,8 @@ pub struct Step {
     pub may_miss: bool,
     /// Whether the fault lasts for its whole duration, even past the end of the load.
     pub outlasts_load: bool,
+    /// The fault ends early when a message has been retried this often through the broker.
+    pub max_retries: Option<u64>,
     pub action: Action<Vec<Target>>,
 }
 

@@ -7,7 +7,7 @@ use warren_platform::NodeId;
 
 use super::{
     Action, MachineFault, Publishers, Run, Spread, Step, Target,
-    application::{Process, ProcessFault},
+    application::{LinkFault, Process, ProcessFault},
     check::line_of,
     step_table::StepTable,
     target::TargetScope,
@@ -73,6 +73,7 @@ impl StepChecker<'_> {
             let label = "it needs `for`, and a scenario with `[[processes]]`";
             self.problems.add(&field.span, "`outlasts-load` has no effect", label, Some("leave it out".into()));
         }
+        self.check_process_options(table, &action);
         let StepSchedule { at: begins, trigger, repeat } = begins?;
         Some(Step {
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
@@ -84,8 +85,28 @@ impl StepChecker<'_> {
             lasts,
             may_miss: table.may_miss.0.as_ref().is_some_and(|at| at.value),
             outlasts_load: outlasts_load.is_some(),
+            max_retries: table.max_retries.value().copied(),
             action,
         })
+    }
+
+    /// Reports the keys that apply only to some faults of processes.
+    fn check_process_options(&mut self, table: &StepTable, action: &Action<Vec<Target>>) {
+        let fault = action.of_process().map(|action| action.fault);
+        if let Some(side) = table.reset.value().and_then(|reset| reset.side.0.as_ref())
+            && fault.is_none()
+        {
+            self.problems.add(&side.span, "`side` has no effect", "it needs `process`", Some("leave it out".into()));
+        }
+
+        let stops_server = matches!(fault, Some(ProcessFault::Kill | ProcessFault::Link(LinkFault::FailRequest)));
+        let is_outage = stops_server && table.lasts.0.is_some();
+        if let Field(Some(field)) = &table.max_retries
+            && !is_outage
+        {
+            let label = "it needs `for`, and `fail-request` or the `kill` of a process";
+            self.problems.add(&field.span, "`max-retries` has no effect", label, Some("leave it out".into()));
+        }
     }
 
     /// Parses the action of a step. Reports a step that has no action or more than one.

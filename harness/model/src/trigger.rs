@@ -60,7 +60,7 @@ impl From<ProtocolTrigger> for Trigger {
 }
 
 /// A message counter, summed over all clients and queues.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum MessageCounter {
     /// Publishes written to a socket.
     Published,
@@ -204,7 +204,11 @@ impl StepChecker<'_> {
             return None;
         }
         if trigger.is_some() {
-            let at = if delay.0.is_some() { self.start_time(delay)? } else { Spread::exactly(Duration::ZERO) };
+            let at = match delay.0 {
+                None => Spread::exactly(Duration::ZERO),
+                Some(_) if step.value.outlasts_load.value() == Some(&true) => self.range(delay)?,
+                Some(_) => self.start_time(delay)?,
+            };
             return Some(StepSchedule { at, trigger, repeat: None });
         }
         let Field(Some(field)) = every else {

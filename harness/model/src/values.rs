@@ -283,6 +283,7 @@ pub mod names {
         ServiceKindName, "kind of service", vec!["postgres", "mysql", "mariadb", "redis", "valkey", "mongodb", "http"];
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
         SituationName, "situation", crate::application::Situation::accepted_names();
+        SideName, "side", vec!["both", "client"];
         HealName, "heal target", vec!["all"];
         RingName, "ring", vec!["all"];
         DiskErrorName, "kind of disk error", vec!["sync", "read", "no-space"];

@@ -34,6 +34,13 @@ pub trait Runs {
 
     /// Repeats the run with faults, and reads its data after a long wait. `None` leaves the first outcome as final.
     fn late_outcome(&self) -> Option<Arc<Outcome>>;
+
+    /// Returns whether such a difference has outlasted the long wait in another run, and need not be waited for again.
+    fn is_lasting(&self, _difference: &Difference) -> bool {
+        false
+    }
+
+    fn note_lasting(&self, _difference: &Difference) {}
 }
 
 /// The inputs of the run with faults.
@@ -69,8 +76,12 @@ pub struct Judgement {
 impl Judgement {
     /// Returns whether there is data, all of it was compared, and references explain it.
     pub fn proves_equality(&self) -> bool {
-        let is_explained = self.differences.is_empty() && self.undecided.is_empty() && self.damaged.is_empty();
-        self.rows > 0 && self.gaps.is_empty() && is_explained
+        self.gaps.is_empty() && self.explains_compared_data()
+    }
+
+    /// Like [`Self::proves_equality`], but some data may not have been compared.
+    pub fn explains_compared_data(&self) -> bool {
+        self.rows > 0 && self.differences.is_empty() && self.undecided.is_empty() && self.damaged.is_empty()
     }
 
     /// Returns whether an accepted difference may also come from lost work. If the last of several assignments is lost,
@@ -105,7 +116,7 @@ pub fn judge(run: &Outcome, usual: &Outcome, inputs: &Inputs, rules: &Rules, run
     // A call cannot be taken back.
     let is_final =
         judgement.differences.iter().any(|it| it.table_kind == TableKind::Calls && it.kind == Kind::Repeated);
-    if is_final || (judgement.differences.is_empty() && judgement.undecided.is_empty()) {
+    if is_final || judgement.differences.iter().chain(&judgement.undecided).all(|it| runs.is_lasting(it)) {
         return judgement;
     }
 
@@ -117,6 +128,7 @@ pub fn judge(run: &Outcome, usual: &Outcome, inputs: &Inputs, rules: &Rules, run
         let expired = Vec::from_iter(judgement.differences.iter().filter(has_expired).cloned());
         let mut late = search(late);
         late.differences.extend(expired);
+        late.differences.iter().chain(&late.undecided).for_each(|difference| runs.note_lasting(difference));
 
         let remaining: BTreeSet<_> = late.differences.iter().chain(&late.undecided).map(|it| &it.table).collect();
         if remaining.is_empty() || !judgement.differences.iter().any(|it| remaining.contains(&it.table)) {
@@ -125,6 +137,22 @@ pub fn judge(run: &Outcome, usual: &Outcome, inputs: &Inputs, rules: &Rules, run
         judgement.differences.retain(|it| remaining.contains(&it.table));
     }
     judgement
+}
+
+/// Returns whether a shutdown changes no data that counts. One run has ended with it, and the same run without it.
+pub fn is_shutdown_harmless(without: &Outcome, with: &Outcome, rules: &Rules) -> bool {
+    let variation = Variation::default();
+    let comparison = Comparison::new(without, with, &variation, rules);
+    let is_harmless = |difference: Difference| {
+        // A shutdown removes files such as that of a process id.
+        let is_leftover = difference.table_kind == TableKind::Files && difference.kind == Kind::Extra;
+        is_leftover || is_trace_of_retry(&difference, with.rows(&difference.table), rules)
+    };
+
+    let has_same_parts = without.servers == with.servers
+        && without.gaps == with.gaps
+        && !with.tables.keys().any(|id| comparison.is_large_in_one(id));
+    has_same_parts && comparison.tables().into_iter().flat_map(|id| comparison.differences(id)).all(is_harmless)
 }
 
 struct Search<'a> {
@@ -206,7 +234,7 @@ impl Search<'_> {
     fn is_harmless(&self, difference: &Difference) -> bool {
         match difference.table_kind {
             TableKind::Answers => !is_mixed_up(difference, self.usual.rows(&difference.table)),
-            _ => is_trace_of_retry(difference, self.usual.rows(&difference.table)),
+            _ => is_trace_of_retry(difference, self.usual.rows(&difference.table), self.rules),
         }
     }
 
@@ -230,7 +258,7 @@ impl Search<'_> {
         let comparison = Comparison::new(self.run, &reference, &self.variation, self.rules);
         let is_explained = |id: &TableId, _: &mut _| {
             comparison.can_compare(id)
-                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, reference.rows(id)))
+                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, reference.rows(id), self.rules))
         };
         self.open.extract_if(.., is_explained).flat_map(|(_, differences)| differences).collect()
     }
@@ -313,7 +341,7 @@ impl Search<'_> {
             self.judgement.rows += self.usual.rows(id).len();
             let Some(first) = comparison.differences_with_bookkeeping(id).into_iter().next() else { continue };
             if !self.variation.has_table(id)
-                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, self.usual.rows(id)))
+                && comparison.differences(id).iter().all(|it| is_trace_of_retry(it, self.usual.rows(id), self.rules))
             {
                 self.judgement.harmless.push(first);
             }

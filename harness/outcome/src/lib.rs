@@ -25,7 +25,7 @@ mod variation;
 
 pub use self::{
     difference::{Difference, Kind},
-    judge::{Inputs, Judgement, Runs, Variant, judge},
+    judge::{Inputs, Judgement, Runs, Variant, is_shutdown_harmless, judge},
     outcome::{Outcome, TableId},
     rules::{Rules, is_table_of_celery},
     table::{Gap, OTHER_ROWS, Part, Row, Table, TableKind},

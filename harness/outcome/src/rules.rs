@@ -37,6 +37,8 @@ pub struct Rules {
     pub may_repeat: Vec<String>,
     /// Whether a request may have taken effect twice, and no reference can repeat it.
     pub has_uncertain_request: bool,
+    /// Whether no process has ended more often than without faults.
+    pub has_no_crash: bool,
     /// The processes whose group has several. Any of them may do a piece of work.
     pub processes: BTreeSet<String>,
 }
@@ -85,7 +87,7 @@ pub(crate) fn is_bookkeeping(column: &str) -> bool {
 }
 
 /// Returns whether a correct system may have the difference after a retry or a crash. `usual` are the table's rows.
-pub(crate) fn is_trace_of_retry(difference: &Difference, usual: &[Row]) -> bool {
+pub(crate) fn is_trace_of_retry(difference: &Difference, usual: &[Row], rules: &Rules) -> bool {
     let name = &difference.table.name;
     match (difference.table_kind, difference.kind) {
         (TableKind::Log, _) => true,
@@ -99,7 +101,7 @@ pub(crate) fn is_trace_of_retry(difference: &Difference, usual: &[Row]) -> bool 
             let path = difference.row().get("path").unwrap_or(name);
             let is_hidden = path.rsplit('/').next().is_some_and(|file| file.starts_with('.'));
             let has_random_part = path.split(|c: char| !c.is_alphanumeric()).any(is_random_suffix);
-            is_hidden || has_random_part || has_word(path, TEMPORARY_WORDS)
+            (is_hidden && !rules.has_no_crash) || has_random_part || has_word(path, TEMPORARY_WORDS)
         }
         _ => false,
     }

@@ -249,6 +249,21 @@ fn a_crash_may_leave_a_temporary_file_but_no_copy() {
 }
 
 #[test]
+fn a_hidden_file_counts_if_no_process_has_crashed() {
+    let mut shop = constant("files path line = out/a.done x");
+    shop.rules.has_no_crash = true;
+    shop.rejects("files path line = out/a.done x; other-files path line = out/.done x", ".done");
+}
+
+#[test]
+fn a_shutdown_may_remove_a_file_but_not_store_a_row() {
+    let is_harmless =
+        |killed| crate::is_shutdown_harmless(&outcome(killed), &outcome("bills ref = a, b"), &Rules::default());
+    assert!(is_harmless("bills ref = a, b; files path line = worker.pid 7"));
+    assert!(!is_harmless("bills ref = a"));
+}
+
+#[test]
 fn a_random_code_that_is_sent_must_be_the_stored_one() {
     let text = |stored: u32, sent: u32| format!("vouchers !ref code = a random-{stored}x; queue code = random-{sent}x");
     let shop = system(|it| if it.has_other_seed { text(2, 2) } else { text(1, 1) });

@@ -125,7 +125,6 @@ fn with_event_sink(
 }
 
 /// The copies of a run's stop flag and progress that the simulation's thread owns.
-#[derive(Default)]
 struct Relayed {
     stop: Arc<AtomicBool>,
     progress: Progress,
@@ -142,7 +141,7 @@ pub fn on_simulation_thread<T: Send + 'static>(
     progress: &Progress,
     work: impl FnOnce(&Arc<AtomicBool>, &Progress) -> T + Send + 'static,
 ) -> Result<T, SimError> {
-    let shared = Arc::new(Relayed::default());
+    let shared = Arc::new(Relayed { stop: Arc::default(), progress: progress.fork() });
     let relay = || {
         shared.stop.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
         progress.set_virtual_time(shared.progress.virtual_time());

@@ -72,6 +72,7 @@ impl Step {
             lasts: self.lasts,
             may_miss: self.may_miss,
             outlasts_load: false,
+            max_retries: None,
             action: self.action.to_model(),
         }
     }
@@ -99,6 +100,7 @@ impl Step {
         step.outlasts_load = written.outlasts_load;
         if self.action == written.action.clone().into() {
             step.action = written.action.clone();
+            step.max_retries = written.max_retries;
         }
         if self.trigger == written.trigger.clone().map(Trigger::from) {
             step.trigger.clone_from(&written.trigger);

@@ -60,5 +60,8 @@ fn run_alone(setup: &Setup, start: &Start, store: &PageStore) -> Built {
     };
     // The run's own start reports any error.
     let _ = supervisor.run_start(start, None, &mut observe);
-    Built { image, cpu_time: supervisor.end() + sys::thread_cpu_time() }
+    Built {
+        image,
+        cpu_time: supervisor.end().iter().map(|cost| cost.cpu_time).sum::<Duration>() + sys::thread_cpu_time(),
+    }
 }

@@ -1,7 +1,7 @@
 //! Commands and their processes, and the [`Context`] in which a call is handled. Threads are in `scheduler`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     fs::File,
     io::{self, Read},
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     ProcessId,
     clock::{Clock, Nanos},
-    guest::{Caller, FileId, GuestPtr, PAGE, Pid, Tracee, file_id, memory::GuestType, sys},
+    guest::{Caller, GuestPtr, PAGE, Pid, Tracee, memory::GuestType, sys},
     kernel::{Handle, Obstacle, Restored, Saver},
     report::Report,
 };
@@ -25,6 +25,8 @@ use crate::{
 const RANDOM_BYTES_MAX: u64 = 32 << 20;
 /// The size of a command's range of inode numbers, and the number of such ranges. JavaScript can represent all of them.
 const INODES_PER_COMMAND: u64 = 1 << 26;
+/// A small Django project makes more file accesses than this at its start, and a plain worker makes fewer.
+const LARGE_FILE_ACCESSES: u64 = 8_000;
 
 /// A command to start.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,8 +49,14 @@ pub(crate) struct Programs<O = File> {
     /// Indexed by [`ProcessId`].
     commands: Vec<Command<O>>,
     processes: BTreeMap<Pid, Process>,
-    /// The real CPU time of the processes that have ended.
-    exited_cpu_time: Duration,
+}
+
+/// The real CPU time that one start of a command has used in this supervisor.
+#[derive(Clone, Debug)]
+pub struct CommandCost {
+    pub name: String,
+    pub is_restart: bool,
+    pub cpu_time: Duration,
 }
 
 /// A spawned program with its descendants.
@@ -69,6 +77,10 @@ pub(crate) struct Command<O = File> {
     gets_kernel_signals: bool,
     /// A call of it whose effect no snapshot can save.
     pub unsaved_call: Option<&'static str>,
+    /// Its calls that do not count towards a turn. Nearly all of them access files.
+    pub file_accesses: u64,
+    /// The real CPU time of its processes that have ended.
+    exited_cpu_time: Duration,
 }
 
 #[derive(Clone)]
@@ -96,7 +108,7 @@ pub(crate) struct Context<'a> {
 impl Programs {
     pub fn new(seed: u64) -> Self {
         let processes = BTreeMap::new();
-        Self { seed, is_dedicated: false, commands: Vec::new(), processes, exited_cpu_time: Duration::ZERO }
+        Self { seed, is_dedicated: false, commands: Vec::new(), processes }
     }
 
     /// Returns the number of commands so far with this name.
@@ -121,6 +133,8 @@ impl Programs {
             watches_files: false,
             gets_kernel_signals: false,
             unsaved_call: None,
+            file_accesses: 0,
+            exited_cpu_time: Duration::ZERO,
         });
         self.add_process(main, id);
         id
@@ -147,13 +161,7 @@ impl Programs {
 
         let commands = self.commands.iter().map(|command| command.map_output(|output| saver.keep(output)));
         let commands = commands.collect::<Result<_, _>>()?;
-        Ok(Programs {
-            seed: self.seed,
-            is_dedicated: self.is_dedicated,
-            commands,
-            processes: self.processes.clone(),
-            exited_cpu_time: Duration::ZERO,
-        })
+        Ok(Programs { seed: self.seed, is_dedicated: self.is_dedicated, commands, processes: self.processes.clone() })
     }
 
     pub fn restore(saved: &SavedPrograms, restored: &Restored) -> io::Result<Self> {
@@ -192,7 +200,7 @@ impl Programs {
 
     pub fn remove_process(&mut self, pid: Pid) {
         let process = self.processes.remove(&pid).expect("a process ends once");
-        self.exited_cpu_time += process.real_cpu_time;
+        self.commands[process.command.0].exited_cpu_time += process.real_cpu_time;
     }
 
     pub fn command(&self, id: ProcessId) -> &Command {
@@ -215,7 +223,23 @@ impl Programs {
 
     /// Returns the real CPU time that all processes have used.
     pub fn cpu_time(&self) -> Duration {
-        self.exited_cpu_time + self.processes.keys().map(|pid| sys::cpu_time(*pid)).sum()
+        let exited = self.commands.iter().map(|command| command.exited_cpu_time);
+        exited.chain(self.processes.keys().map(|pid| sys::cpu_time(*pid))).sum()
+    }
+
+    /// The commands must have ended.
+    pub fn costs(&self) -> Vec<CommandCost> {
+        let cost = |command: &Command| CommandCost {
+            name: command.name.clone(),
+            is_restart: command.ordinal > 0,
+            cpu_time: command.exited_cpu_time,
+        };
+        self.commands.iter().map(cost).collect()
+    }
+
+    pub fn large_commands(&self) -> BTreeSet<String> {
+        let large = self.commands.iter().filter(|command| command.file_accesses >= LARGE_FILE_ACCESSES);
+        large.map(|command| command.name.clone()).collect()
     }
 
     pub fn context<'a>(&'a mut self, caller: &'a Caller, clock: &'a Clock, report: &'a mut Report) -> Context<'a> {
@@ -239,6 +263,8 @@ impl<O> Command<O> {
             watches_files: self.watches_files,
             gets_kernel_signals: self.gets_kernel_signals,
             unsaved_call: self.unsaved_call,
+            file_accesses: self.file_accesses,
+            exited_cpu_time: Duration::ZERO,
         })
     }
 }
@@ -252,10 +278,6 @@ impl Command {
     pub fn next_inode(&mut self) -> u64 {
         self.last_inode += 1;
         self.last_inode
-    }
-
-    pub fn is_output(&self, file: FileId) -> bool {
-        self.output.as_ref().and_then(|pipe| pipe.metadata().ok()).is_some_and(|metadata| file_id(&metadata) == file)
     }
 
     pub fn id(&self) -> ProcessId {

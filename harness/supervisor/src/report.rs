@@ -35,6 +35,21 @@ impl Report {
         }
     }
 
+    /// Returns whether the last event is as much output of `command` as a step may have.
+    pub fn has_much_output(&self, command: ProcessId) -> bool {
+        matches!(self.events.last(), Some(Event::Output(id, bytes)) if *id == command && bytes.len() >= OUTPUT_BYTES_MAX)
+    }
+
+    /// Adds the output and the caveats of an image, which has become `command`.
+    pub fn adopt(&mut self, image: &Self, command: ProcessId) {
+        for event in &image.events {
+            if let Event::Output(_, bytes) = event {
+                self.push_output(command, bytes.clone());
+            }
+        }
+        image.caveats.iter().for_each(|caveat| self.add_caveat(caveat.clone()));
+    }
+
     /// Makes the step return before any thread runs again.
     pub fn end_step(&mut self) {
         self.ends_step = true;

@@ -4,13 +4,16 @@
 mod answers;
 mod assertions;
 mod data;
+mod effort;
 mod hosts;
 mod isolation;
 mod links;
+mod outages;
 mod power_loss;
 mod recovery;
 mod secrets;
 mod settings;
+mod shortcuts;
 mod snapshots;
 mod sockets;
 mod stacks;
@@ -227,7 +230,7 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
         shop.run(reproduce, 0);
     }
     shop.expect("ferret explore shop.toml", 0, "pass: 0 of");
-    shop.expect("ferret explore shop.toml --live --budget 1s", 5, "planned runs were not made");
+    shop.expect("ferret explore shop.toml --live --budget 1s", 5, "the run without faults was interrupted");
 }
 
 #[test]

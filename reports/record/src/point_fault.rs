@@ -3,7 +3,7 @@
 use crate::Situation::{self, *};
 
 /// The fault of a failure point.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PointFault {
     KillBefore,
     KillAfter,
@@ -101,6 +101,12 @@ impl PointFault {
             Self::Situation(LongBlock) => "long block",
             Self::Situation(BlockedCut) => "blocked reset",
             Self::Situation(SlowQueue) => "delay-publish",
+            Self::Situation(HalfOpen) => "client reset",
+            Self::Situation(OldConnection) => "late refuse",
+            Self::Situation(NodeDown) => "long kill node",
+            Self::Situation(ServerDown) => "kill server 30s",
+            Self::Situation(LongServerDown) => "long kill server",
+            Self::Situation(ServerErrors) => "long fail-request",
         }
     }
 
@@ -145,6 +151,16 @@ impl PointFault {
             Self::Situation(SlowQueue) => {
                 "a later publish to another queue is confirmed first, with and without a reset"
             }
+            Self::Situation(HalfOpen) => {
+                "only the client's side of each connection ends, and the broker waits for its heartbeat timeout"
+            }
+            Self::Situation(OldConnection) => {
+                "the connections break when they are old, and new ones are refused for 2 s"
+            }
+            Self::Situation(NodeDown) => "one node is down for 5 min, while the others serve",
+            Self::Situation(ServerDown) => "the server is down for 30 s",
+            Self::Situation(LongServerDown) => "the server is down for 5 min",
+            Self::Situation(ServerErrors) => "the server answers each request with an error for 5 min",
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::PointFault;
 
 /// A fault that lasts, or several faults together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum Situation {
     Outage,
     LongOutage,
@@ -19,21 +19,50 @@ pub enum Situation {
     Deploy,
     PowerLoss,
     NoDns,
+    HalfOpen,
+    OldConnection,
+    NodeDown,
+    ServerDown,
+    LongServerDown,
+    ServerErrors,
 }
 
 impl Situation {
     /// In the order of their columns.
-    pub const ALL: [Self; 14] = {
+    pub const ALL: [Self; 20] = {
         use Situation::*;
         [
-            Outage, LongOutage, Silence, Balancer, NoDns, SecondCut, Forgotten, SlowJob, Deploy, PowerLoss, LongNack,
-            LongBlock, BlockedCut, SlowQueue,
+            Outage,
+            LongOutage,
+            Silence,
+            Balancer,
+            NoDns,
+            SecondCut,
+            Forgotten,
+            HalfOpen,
+            SlowJob,
+            Deploy,
+            PowerLoss,
+            LongNack,
+            LongBlock,
+            BlockedCut,
+            SlowQueue,
+            OldConnection,
+            NodeDown,
+            ServerDown,
+            LongServerDown,
+            ServerErrors,
         ]
     };
 
     /// Returns the column of the matrix, which is also the name in a scenario.
     pub fn name(self) -> &'static str {
         PointFault::Situation(self).name()
+    }
+
+    /// Returns whether its faults also reach other processes than the one at whose event they begin.
+    pub fn hits_several_processes(self) -> bool {
+        matches!(self, Self::OldConnection | Self::NodeDown | Self::ServerDown | Self::LongServerDown)
     }
 
     /// Returns the other name that a scenario may use.

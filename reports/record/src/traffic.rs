@@ -1,20 +1,21 @@
 //! The AMQP connections, publishes and deliveries of the processes in a run.
 //!
 //! An exploration reads this to list the connections that no fault reached, and to choose a usual fix. It is not
-//! stored, and its types are not a stable interface.
+//! in `run.json`, and its types are not a stable interface.
 
 use std::collections::BTreeSet;
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Traffic {
     pub connections: Vec<ConnectionTraffic>,
     /// Every publish, in order. Empty for a run with very many publishes.
+    #[serde(skip)]
     pub messages: Vec<MessageTraffic>,
     /// Whether a process exited with status 0 after a step's SIGTERM.
     pub has_orderly_stop: bool,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ConnectionTraffic {
     /// The instance, such as `billing-2`.
     pub process: String,
@@ -31,7 +32,7 @@ pub struct ConnectionTraffic {
     pub published_to: BTreeSet<(String, String)>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Subscription {
     pub queue: String,
     pub at_ns: u64,

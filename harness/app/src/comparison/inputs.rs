@@ -52,8 +52,13 @@ pub(super) fn rules(scenario: &Scenario, data: &RunData, flow: &Flow, usual: &Fl
         ignored: application.data.ignored.clone(),
         may_repeat: application.data.may_repeat.clone(),
         has_uncertain_request,
+        has_no_crash: exits(flow) <= exits(usual),
         processes: interchangeable_processes(scenario, flow),
     })
+}
+
+fn exits(flow: &Flow) -> usize {
+    flow.changes.iter().filter(|change| change.end.is_some()).count()
 }
 
 fn is_driver(process: &Process, usual: &Flow) -> bool {

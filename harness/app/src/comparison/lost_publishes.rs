@@ -13,13 +13,18 @@ pub(super) fn is_about_lost_publish(result: &InvariantResult) -> bool {
 }
 
 impl Comparison<'_> {
-    /// Call this only if the data equals that of a reference.
-    pub(super) fn lower_lost_publishes(&self, record: &mut RunRecord) {
+    /// Call this only if the compared data equals that of a reference, and no check has failed.
+    pub(super) fn lower_lost_publishes(&self, record: &mut RunRecord, has_gaps: bool) {
+        // Only the scenario's checks can stand for the data that was not compared.
+        if has_gaps && self.scenario.application.checks.is_empty() {
+            return;
+        }
+
         let Some(Ok(data)) = &self.observations.data else { return };
         let Some(Baseline { flow, data: Some((usual, _)) }) = self.baseline else { return };
 
         // Equal data says nothing about a message whose work leaves no data, or only data that is ignored.
-        let ignores_data = !self.scenario.application.data.ignored.is_empty();
+        let ignores_data = has_gaps || !self.scenario.application.data.ignored.is_empty();
         for (queue, count) in &usual.messages {
             let has_all = data.messages.get(queue).is_some_and(|own| own >= count);
             if !has_all && (ignores_data || self.may_hide_loss || !is_each_message_written(queue, flow)) {

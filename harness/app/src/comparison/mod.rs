@@ -65,6 +65,11 @@ pub fn compare_runs(
         return;
     }
 
+    if observations.has_parked_work {
+        observations.data = None;
+        return;
+    }
+
     let baseline = baseline.filter(|_| has_faults(record));
     let mut comparison =
         Comparison { observations, scenario, baseline, writes: Vec::new(), data: None, may_hide_loss: false };
@@ -162,8 +167,8 @@ impl<'a> Comparison<'a> {
         rows::mask_secrets(&mut judgement);
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
-        if unread.is_empty() && judgement.proves_equality() && failed_checks(record).next().is_none() {
-            self.lower_lost_publishes(record);
+        if unread.is_empty() && judgement.explains_compared_data() && failed_checks(record).next().is_none() {
+            self.lower_lost_publishes(record, !judgement.proves_equality());
         }
 
         let flow = &self.observations.flow;

@@ -23,6 +23,8 @@ const STOP_TIMEOUT: Time = 10 * SECOND;
 const BACKOFF_MAX: Time = 2 * SECOND;
 /// The limit on the delay of a restart while a fault lasts.
 const FAULT_BACKOFF_MAX: Time = 60 * SECOND;
+/// The first delay of Kubernetes for a crash loop.
+const CRASH_LOOP_BACKOFF: Time = 10 * SECOND;
 /// A process is not restarted after this many failures in a row without a fault, a confirm or an ack.
 const FAILURES_MAX: u32 = 6;
 
@@ -172,6 +174,9 @@ impl Instance {
                 self.note_crash(exit, status, &launcher.recorder.read());
                 launcher.recorder.write().exits.entry(self.owner.name.clone()).or_default().push(exit);
                 self.exited(now, status, faults);
+                if faults == FaultState::Active && host.avoids_restarts() {
+                    self.postpone_restart(now);
+                }
             }
             (State::Due(at), _) if at <= now && self.held_down == 0 => self.start(host, launcher),
             (State::Stopping(at), _) if at <= now => _ = self.owner.signal(Signal::Kill),
@@ -284,6 +289,17 @@ impl Instance {
             };
             self.failure = Some(what);
             self.failure_output = self.output.borrow().tail();
+        }
+    }
+
+    /// Delays the restart of a process that has failed again at once. The end of the fault ends the delay.
+    fn postpone_restart(&mut self, now: Time) {
+        if let State::Due(due) = self.state
+            && self.failures > 0
+            && self.lives.len() > 1
+        {
+            self.due_without_fault.get_or_insert(due);
+            self.state = State::Due(due.max(now + CRASH_LOOP_BACKOFF + 2 * (now - self.failing_since)));
         }
     }
 

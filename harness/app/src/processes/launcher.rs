@@ -2,14 +2,16 @@
 
 use std::{
     cell::RefCell, ffi::OsString, io, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
+    sync::Arc,
 };
 
+use ferret_engine::progress::monitor::Monitor;
 use ferret_environment::{Environment, Variables, passwords::Secrets};
 use ferret_ledger::recording::Recorder;
 use ferret_model::application::Command;
 use ferret_proxy::machine::Child;
 
-use super::output::Output;
+use super::output::{Echo, Output};
 use crate::{Launch, assertions::Assertions, host::Host, hosts::HostNames};
 
 pub type SharedOutput = Rc<RefCell<Output>>;
@@ -25,6 +27,7 @@ pub struct Launcher {
     pub placeholders: Variables,
     pub secrets: Rc<Secrets>,
     pub assertions: RefCell<Assertions>,
+    pub monitor: Option<Arc<Monitor>>,
 }
 
 impl Launcher {
@@ -33,6 +36,10 @@ impl Launcher {
     }
 
     pub fn prepare(&self, name: &str, command: &Command, own: &Variables, output: &SharedOutput) -> Launch {
+        if let Some(monitor) = self.monitor.clone().filter(|monitor| monitor.wants_output()) {
+            output.borrow_mut().echo = Some(Echo { process: name.to_owned(), monitor });
+        }
+
         let mut variables = self.variables.clone();
         variables.extend(own.clone());
         variables.extend(self.assertions.borrow_mut().prepare_start(name));

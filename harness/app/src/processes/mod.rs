@@ -75,6 +75,13 @@ pub struct Services {
     groups: Vec<Group>,
 }
 
+/// A command for which the start of the application is waiting.
+pub struct Awaited<'a> {
+    pub name: &'a str,
+    pub is_setup: bool,
+    pub output: &'a SharedOutput,
+}
+
 struct Group {
     name: String,
     instances: Range<usize>,
@@ -193,6 +200,35 @@ impl Services {
 
     pub fn are_ready(&self) -> bool {
         self.groups.iter().all(|group| matches!(group.stage, Stage::Ready))
+    }
+
+    /// Returns the commands that are not ready. Once all are, returns the processes that have not used the broker.
+    pub fn awaited(&self) -> Vec<Awaited<'_>> {
+        let mut awaited = Vec::new();
+        let mut instances = Vec::new();
+        for group in &self.groups {
+            match group.stage {
+                Stage::Waiting | Stage::Ready => {}
+                Stage::SettingUp(_) => {
+                    awaited.push(Awaited { name: &group.name, is_setup: true, output: &group.setup_output });
+                }
+                Stage::Starting(_) | Stage::Probing(_) => {
+                    let members = self.instances[group.instances.clone()].iter();
+                    instances.extend(members.filter(|member| !is_ready(member, &self.launcher)));
+                }
+            }
+        }
+
+        if awaited.is_empty() && instances.is_empty() {
+            let connected = &self.launcher.recorder.read().clients;
+            instances.extend(self.under_test().filter(|it| it.is_alive() && !connected.contains(&it.owner.name)));
+        }
+        awaited.extend(instances.iter().map(|it| Awaited {
+            name: &it.owner.name,
+            is_setup: false,
+            output: &it.output,
+        }));
+        awaited
     }
 
     /// Returns the processes other than helpers and jobs.

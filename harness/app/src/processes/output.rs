@@ -1,7 +1,8 @@
 //! Collects the output of a process as lines of text, in bounded memory.
 
-use std::{collections::VecDeque, mem, rc::Rc};
+use std::{collections::VecDeque, mem, rc::Rc, sync::Arc};
 
+use ferret_engine::progress::monitor::{Monitor, Notice};
 use ferret_environment::passwords::Secrets;
 use ferret_ledger::recording::Time;
 use ferret_record::{OutputLine, QuotedOutput};
@@ -22,6 +23,14 @@ pub struct Output {
     partial: RawLine,
     /// A text that the process has not printed yet.
     pub awaited: Option<String>,
+    pub writes: u64,
+    pub echo: Option<Echo>,
+}
+
+/// Receives each line as soon as it is complete.
+pub struct Echo {
+    pub process: String,
+    pub monitor: Arc<Monitor>,
 }
 
 #[derive(Default)]
@@ -37,6 +46,7 @@ impl Output {
     }
 
     pub fn write(&mut self, now: Time, bytes: &[u8]) {
+        self.writes += 1;
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let RawLine { at, bytes: line } = &mut self.partial;
             *at = now;
@@ -50,6 +60,9 @@ impl Output {
 
     pub fn end_line(&mut self) {
         if !self.partial.bytes.is_empty() {
+            if let Some(Echo { process, monitor }) = &self.echo {
+                monitor.notify(Notice::Output { process: process.clone(), line: self.printable(&self.partial).text });
+            }
             self.lines.push_back(mem::take(&mut self.partial));
         }
         if self.lines.len() > HEAD_LINES + TAIL_LINES {
@@ -60,21 +73,28 @@ impl Output {
 
     /// Returns the lines without control characters and secrets.
     pub fn lines(&self) -> Vec<OutputLine> {
-        let line = |RawLine { at, bytes }: &RawLine| {
-            // The ellipsis also lets `mask` find a secret that the cut has split.
-            let ellipsis = if bytes.len() == LINE_BYTES_MAX { "…" } else { "" };
-            let text = format!("{}{ellipsis}", without_styles(bytes).trim_end());
-            let text = self.secrets.mask(&text).replace('\t', "    ");
-            let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
-            OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }
-        };
         let partial = Some(&self.partial).filter(|line| !line.bytes.is_empty());
-        let mut lines: Vec<OutputLine> = self.lines.iter().chain(partial).map(line).collect();
+        let mut lines: Vec<OutputLine> = self.lines.iter().chain(partial).map(|line| self.printable(line)).collect();
         if self.omitted > 0 {
             let text = format!("[{} lines omitted]", ferret_record::grouped(self.omitted));
             lines.insert(HEAD_LINES, OutputLine { at_ns: lines[HEAD_LINES].at_ns, text });
         }
         lines
+    }
+
+    /// Returns the last complete line that is not blank. An incomplete line may end with a part of a secret.
+    pub fn last_line(&self) -> Option<String> {
+        self.lines.iter().rev().map(|line| self.printable(line).text).find(|text| !text.is_empty())
+    }
+
+    fn printable(&self, RawLine { at, bytes }: &RawLine) -> OutputLine {
+        // The ellipsis also lets `mask` find a secret that the cut has split.
+        let ellipsis = if bytes.len() == LINE_BYTES_MAX { "…" } else { "" };
+        let text = format!("{}{ellipsis}", without_styles(bytes).trim_end());
+        let text = self.secrets.mask(&text).replace('\t', "    ");
+
+        let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
+        OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }
     }
 
     /// Returns the last lines that are not empty.
@@ -119,6 +139,8 @@ mod tests {
     fn output_becomes_plain_text_without_passwords() {
         let mut output = Output::default();
         output.write(0, b"\x1b[31mred\x1b[0m amqp://app:hun");
+        assert_eq!(output.last_line(), None);
+
         output.write(1, b"ter2@host \x1b[2J\x07\xff\r\n");
         let text = &output.lines()[0].text;
         assert!(text.starts_with("red amqp://app:PASSWORD@host") && !text.contains(char::is_control), "{text}");

@@ -4,6 +4,7 @@ use std::{mem, rc::Rc, time::Duration};
 
 use ferret_engine::{ProcessStep, Scheduler};
 use ferret_events::nanos;
+use ferret_findings::outages::Retries;
 use ferret_flow::InjectedFault;
 use ferret_ledger::recording::Time;
 use ferret_model::application::{LinkFault, ProcessAction, ProcessFault};
@@ -21,6 +22,9 @@ use crate::{
     hosts::HostNames,
     processes::instance::{Instance, State},
 };
+
+/// A step with `max-retries` also ends after this many errors, because a client that never pauses is costly to run.
+const ERRORS_MAX: u64 = 2_000;
 
 pub struct ProcessFaults {
     interceptor: Rc<Interceptor>,
@@ -54,6 +58,8 @@ struct ActiveFault {
     is_of_call: bool,
     /// The effect of `power-loss` on files.
     lost: LostWrites,
+    /// Set if the step has `max-retries`.
+    retries: Option<Retries>,
 }
 
 impl ActiveFault {
@@ -135,7 +141,7 @@ impl ProcessFaults {
                 fault.hits += cut(&fault.targets);
                 fault.next_cut = now + nanos(every);
             }
-            match self.is_over(now, &fault) || is_powered_on(&fault, instances) {
+            match self.has_spent_retries(&mut fault) || self.is_over(now, &fault) || is_powered_on(&fault, instances) {
                 true => self.end(fault, scheduler, instances),
                 false => self.active.push(fault),
             }
@@ -173,9 +179,22 @@ impl ProcessFaults {
         let call = self.held.iter().find(|held| held.fault == step.fault).and_then(|held| held.call);
         let is_of_call = call.is_some() || matches!(kind, Link(kind) if kind.targets_request());
         let lost = LostWrites::default();
+        let retries = step.max_retries.map(|_| Retries::from_now(&self.interceptor.recorder.read()));
         if let Link(kind) = kind {
             self.links.begin_fault(step.fault, kind, &step.action, call);
-            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now, is_of_call, lost };
+            if kind == LinkFault::FailRequest && step.lasts.is_some() {
+                self.links.repeat_fault(step.fault);
+            }
+            return ActiveFault {
+                step,
+                began: now,
+                targets: Vec::new(),
+                hits: 0,
+                next_cut: now,
+                is_of_call,
+                lost,
+                retries,
+            };
         }
         let name = step.action.process.as_deref();
         let lasts = step.lasts.is_some();
@@ -222,6 +241,10 @@ impl ProcessFaults {
                 processes
             }
             Reset => cut(&targets),
+            ClientReset => {
+                self.interceptor.begin_fault(step.fault, kind, &targets, lasts);
+                end_connections(&targets, Ending::HalfOpen(step.fault))
+            }
             Cancel => targets.iter().map(cancel).sum(),
             ConsumerTimeout => targets.iter().map(|owner| owner.for_each_relay(Relay::time_out_consumers)).sum(),
             Churn | DiskStall | Link(_) => 0,
@@ -246,7 +269,12 @@ impl ProcessFaults {
                 0
             }
         };
-        ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call, lost }
+        ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call, lost, retries }
+    }
+
+    fn has_spent_retries(&self, fault: &mut ActiveFault) -> bool {
+        let Some((retries, limit)) = fault.retries.as_mut().zip(fault.step.max_retries) else { return false };
+        retries.most(&self.interceptor.recorder.read()) >= limit || self.links.hits(fault.step.fault) >= ERRORS_MAX
     }
 
     fn is_over(&self, now: Time, ActiveFault { step, began, targets, .. }: &ActiveFault) -> bool {
@@ -254,12 +282,14 @@ impl ProcessFaults {
         match (step.lasts, step.action.fault) {
             (_, Link(_)) if self.links.is_fault_over(step.fault) => true,
             (_, Forget) if !targets.iter().any(|owner| owner.has_relay(Relay::is_forgetting)) => true,
+            // While the fault is active, the ledger allows for deliveries that the proxy does not record.
+            (_, ClientReset) if !self.interceptor.has_half_open(step.fault) => true,
             (Some(lasts), _) => began + nanos(lasts) <= now,
             (None, Kill | Stop | Restart | Reset | Cancel | ConsumerTimeout | Deploy | Link(LinkFault::Reset)) => true,
             (None, PowerLoss) => true,
             (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
             (None, Pause | DiskStall | Churn | BlackHole | Refuse | CloseOnAccept | Forget) => false,
-            (None, Block | DelayPublish | FailDns | ChangeDns | Link(_)) => false,
+            (None, ClientReset | Block | DelayPublish | FailDns | ChangeDns | Link(_)) => false,
         }
     }
 
@@ -305,6 +335,7 @@ impl ProcessFaults {
             Pause => format!("paused {names}"),
             Restart => format!("started {names}"),
             Reset | Churn | Link(LinkFault::Reset) => format!("cut {}", counted("connection")),
+            ClientReset => format!("left {} half open", counted("connection")),
             BlackHole => format!("delayed the data of {names}"),
             LoseConfirm => "dropped a confirm and cut its connection".to_owned(),
             LoseAck => "dropped an ack and cut its connection".to_owned(),
@@ -323,6 +354,7 @@ impl ProcessFaults {
             Link(LinkFault::LoseRequest) => format!("dropped {request} and cut its connection"),
             Link(LinkFault::LoseReply) => format!("dropped the reply to {request} and cut its connection"),
             Link(LinkFault::DelayReply) => format!("delayed the reply to {request}"),
+            Link(LinkFault::FailRequest) if hits > 1 => format!("answered {hits} requests with an error"),
             Link(LinkFault::FailRequest) => format!("answered {request} with an error"),
             Link(LinkFault::Hold) => format!("held {request}"),
             Link(LinkFault::Partition | LinkFault::BlackHole) => "delayed the data of the link".to_owned(),
@@ -350,5 +382,9 @@ fn is_powered_on(fault: &ActiveFault, instances: &[Instance]) -> bool {
 }
 
 fn cut(owners: &[Rc<Owner>]) -> u64 {
-    owners.iter().map(|owner| owner.for_each_relay(|relay| relay.end(Ending::Cut).into())).sum()
+    end_connections(owners, Ending::Cut)
+}
+
+fn end_connections(owners: &[Rc<Owner>], ending: Ending) -> u64 {
+    owners.iter().map(|owner| owner.for_each_relay(|relay| relay.end(ending).into())).sum()
 }

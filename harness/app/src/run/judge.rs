@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
 use ferret_environment::passwords::mask_scenario;
 use ferret_events::{History, Nanos, nanos};
-use ferret_findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, stale_tag_note};
+use ferret_findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, outages, stale_tag_note};
 use ferret_flow::Flow;
 use ferret_ledger::{
     Evidence, Ledger,
@@ -58,10 +58,17 @@ pub struct Observations {
     pub result_files: Vec<crate::result_files::ResultFile>,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
+    /// Whether an earlier run of the command has failed in the same way, and was repeated.
+    pub is_known_failure: bool,
     /// Whether the run has continued from a snapshot or a recording of another.
     pub has_reused: bool,
+    pub cost: super::RunCost,
+    /// Whether a server's outage has left work in a dead-letter queue. The data is then not compared.
+    pub has_parked_work: bool,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
+    /// The flow of the same run with a wait for late work, if the comparison of its data has needed that.
+    pub late_flow: Option<Flow>,
     /// `None` unless the host has tried to read the data.
     pub data: Option<Result<super::RunData, super::NotCompared>>,
     /// The instants at which a replay can take stacks. A live run has none.
@@ -121,6 +128,8 @@ impl AppRun<'_> {
             raw.found.push(InvariantResult { required: !has_failed, ..result });
             application.checks.push(record);
         }
+        let parked = outages::revise(&mut raw.found, &ledger, &self.scenario, &raw.faults);
+        application.notes.extend(parked.clone());
         let assertions = self.assertion_results(&raw.faults, interim.is_none());
         let unless_failed =
             |result: InvariantResult| InvariantResult { required: result.required && !has_failed, ..result };
@@ -154,6 +163,7 @@ impl AppRun<'_> {
                 events: self.interceptor.events(),
                 frames: self.interceptor.frames(),
                 load_began_ns: self.load_began,
+                has_parked_work: parked.is_some(),
                 flow: if interim.is_none() { self.flow(recording) } else { Flow::default() },
                 ..Observations::default()
             },
@@ -191,6 +201,11 @@ impl AppRun<'_> {
     /// Describes a fault that the end of the load has reduced to less than half of its duration.
     fn shortened(&self, fault: &FaultRecord) -> Option<String> {
         let step = self.scenario.steps.iter().find(|step| step.number == fault.step && !step.may_miss)?;
+        // Such a fault has ended for a reason of its own.
+        if step.outlasts_load || step.max_retries.is_some() {
+            return None;
+        }
+
         let planned = nanos(step.lasts?.min);
         let lasted = fault.ended_ns.filter(|ended| *ended >= self.healed)?.checked_sub(fault.began_ns?)?;
         (lasted < planned / 2 && self.scenario.has_processes()).then(|| {

@@ -2,10 +2,14 @@
 //! computes the verdict.
 
 mod checks;
+mod cost;
 mod data;
 mod faults;
+mod idle;
 mod judge;
+mod late_work;
 mod limits;
+mod monitoring;
 mod phases;
 mod processes;
 mod quiet;
@@ -27,7 +31,9 @@ use ferret_events::{Nanos, nanos};
 use ferret_model::Scenario;
 
 pub use self::{
+    cost::{ProcessCost, RunCost},
     data::{NotCompared, RunData, StoredData},
+    idle::Idleness,
     judge::{Judged, Observations},
 };
 use ferret_environment::{Environment, Variables, passwords::Secrets};
@@ -50,7 +56,9 @@ use ferret_proxy::{
 use self::{
     checks::CheckRun,
     faults::ProcessFaults,
+    idle::IdleState,
     limits::Limits,
+    monitoring::Reported,
     quiet::{Activity, QuietDetector},
 };
 use crate::{
@@ -90,6 +98,7 @@ pub struct AppRun<'a> {
     services: Services,
     faults: ProcessFaults,
     quiet: QuietDetector,
+    idle: IdleState,
     builtin: Option<Rc<WorkloadState>>,
     checks: Vec<CheckRun>,
     /// The state of the application when the checks last began.
@@ -104,6 +113,7 @@ pub struct AppRun<'a> {
     /// When the application last became quiet, or Ferret last stopped waiting for it.
     waited_until: Time,
     conclusion: Option<Conclusion>,
+    reported: Reported,
 }
 
 impl<'a> AppRun<'a> {
@@ -147,6 +157,7 @@ impl<'a> AppRun<'a> {
             placeholders: crate::processes::ready_made::placeholders(scenario, host),
             secrets,
             assertions,
+            monitor: None,
         };
         let mut services = Services::new(host, application, launcher, &interceptor).await?;
         let links = Links::new(&interceptor);
@@ -188,8 +199,10 @@ impl<'a> AppRun<'a> {
             load_began: 0,
             healed: Time::MAX,
             calm_from: 0,
+            idle: IdleState::default(),
             waited_until: 0,
             conclusion: None,
+            reported: Reported::default(),
             scenario: scenario.clone(),
             attached,
             stop,
@@ -231,9 +244,11 @@ impl<'a> AppRun<'a> {
                 false => FaultState::None,
             };
             self.services.poll(host, faults_now);
+            self.report_progress(host.scheduler());
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
             }
+            host.set_idle(self.idleness(host));
             let limit = self.time_to_next_poll(host, end);
             host.advance_up_to(faults, limit).await?;
         }

@@ -11,11 +11,11 @@ use ferret_events::{Nanos, nanos};
 use ferret_findings::Conclusion;
 use ferret_ledger::recording::TOOLS;
 use ferret_model::application::{Check, Role};
+use ferret_proxy::machine::Signal;
 
 use super::{
     AppRun,
     checks::{CheckError, CheckRun},
-    limits::LATE_PUBLISHES_MAX,
     quiet::Activity,
 };
 use crate::{
@@ -26,14 +26,6 @@ use crate::{
     },
 };
 
-/// A failed check is repeated after this many times `quiet`, in case the application works without using the broker.
-const RECHECK_FACTOR: u32 = 3;
-/// A check whose output keeps changing is repeated at most this often.
-const RECHECKS_MAX: u32 = 4;
-/// In virtual time, a failed check is finally repeated after at least this time, in case a job outlasts its ack.
-const LONG_RECHECK: Duration = Duration::from_secs(300);
-/// That is repeated at most this often, while messages flow and the check's output changes.
-const LONG_RECHECKS_MAX: u32 = 12;
 /// After the checks, a process is killed this long after SIGTERM.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -63,8 +55,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         }
         self.run_checks(host).await?;
         if let Some(extension) = host.late_wait() {
-            self.pause(host, self.long_pause() + extension).await?;
-            self.wait_until_quiet(host).await?;
+            self.wait_for_late_data(host, extension).await?;
         }
         if self.is_viable() {
             self.services.fail_unfinished_loads();
@@ -80,17 +71,19 @@ impl<H: Host> Workload<H> for AppRun<'_> {
                 host.note_server(&instance.owner.name);
             }
         }
+
+        self.idle.needs_exact_time = true;
         for helpers in [false, true] {
             self.retire(|role| (role == Role::Helper) == helpers);
+            if host.skips_shutdown() && self.final_activity == Activity::Finished {
+                self.services.under_test().for_each(|instance| _ = instance.owner.signal(Signal::Kill));
+            }
             let have_exited = |run: &mut Self, _: &mut H| {
                 !run.services.instances.iter().any(|it| matches!(it.state, State::Stopping(_)))
             };
             self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, have_exited).await?;
         }
-        self.services
-            .instances
-            .iter()
-            .for_each(|instance| _ = instance.owner.signal(ferret_proxy::machine::Signal::Kill));
+        self.services.instances.iter().for_each(|instance| _ = instance.owner.signal(Signal::Kill));
         let are_gone =
             |run: &mut Self, _: &mut H| run.serves() || run.recorder.read().consumers.iter().all(|it| it.end.is_some());
         self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, are_gone).await
@@ -116,6 +109,7 @@ impl AppRun<'_> {
             // As in a live run, a fault that comes after the command's exit must not count.
             None if is_command && run.services.under_test().all(|it| it.state == State::Finished) => true,
             None if run.load_left(host).is_zero() => true,
+            None if run.awaits_recovery(host) => false,
             None => !host.scheduler().has_timed_work() && run.has_finished_early(),
         };
         self.wait_while_viable(host, Duration::MAX, Faults::On, is_over).await
@@ -169,7 +163,7 @@ impl AppRun<'_> {
                 return Ok(());
             }
             let needs_more_time = has_fired || self.faults.outlasts_load(host.scheduler()) || may_fire(self, host);
-            if !needs_more_time {
+            if !needs_more_time && !self.wait_for_late_trigger(host).await? {
                 return Ok(());
             }
         }
@@ -216,7 +210,7 @@ impl AppRun<'_> {
         has_only_consumers && self.activity() == Activity::Finished
     }
 
-    fn activity(&mut self) -> Activity {
+    pub(super) fn activity(&mut self) -> Activity {
         match self.builtin.is_none() && self.services.under_test().all(Instance::is_over) {
             true => Activity::Finished,
             false => self.quiet.activity(&self.interceptor, &self.services),
@@ -228,12 +222,18 @@ impl AppRun<'_> {
         chosen.for_each(|instance| instance.retire(self.recorder.now()));
     }
 
-    async fn wait_until_quiet<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+    pub(super) async fn wait_until_quiet<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         let is_quiet = |run: &mut Self, _: &mut H| run.activity() != Activity::Working;
         loop {
             self.quiet.limits.has_virtual_time = host.has_virtual_time();
             self.wait_while_viable(host, self.scenario.run.liveness, Faults::Off, is_quiet).await?;
             self.final_activity = self.activity();
+            if self.wait_for_poll(host).await? {
+                continue;
+            }
+            if self.final_activity != Activity::Working && self.catch_up(host).await? {
+                self.final_activity = self.activity();
+            }
             self.waited_until = self.recorder.now();
             if !self.is_viable() || self.final_activity != Activity::Working {
                 return Ok(());
@@ -241,67 +241,15 @@ impl AppRun<'_> {
         }
     }
 
-    /// Runs the checks, and repeats them if more time can change a failure.
-    async fn run_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
-        self.run_all_checks(host).await?;
-        for _ in 0..RECHECKS_MAX {
-            // Ending the load early must not be the reason for a failure.
-            let skipped = if self.attached.is_none() { self.load_left(host) } else { Duration::ZERO };
-            if !self.recheck(host, skipped.max(RECHECK_FACTOR * self.scenario.application.quiet)).await? {
-                break;
-            }
-        }
-        for _ in 0..LONG_RECHECKS_MAX {
-            let publishes = self.recorder.read().publishes.len();
-            let pause = self.long_pause();
-            let has_changed = host.has_virtual_time() && self.recheck(host, pause).await?;
-            let new = self.recorder.read().publishes.len() - publishes;
-            let is_worth_repeating = has_changed && (1..LATE_PUBLISHES_MAX).contains(&new);
-            if !is_worth_repeating {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn long_pause(&self) -> Duration {
-        LONG_RECHECK.max(self.longest_sleep() + self.scenario.application.quiet)
-    }
-
-    /// Lets time pass. The pause ends early if the application publishes many messages.
-    async fn pause<H: Host>(&mut self, host: &mut H, pause: Duration) -> PhaseResult<H::Error> {
-        let publishes_max = self.recorder.read().publishes.len() + LATE_PUBLISHES_MAX;
-        let is_costly = |run: &mut Self, _: &mut H| run.recorder.read().publishes.len() >= publishes_max;
-        self.wait_while_viable(host, pause, Faults::Off, is_costly).await
-    }
-
-    /// Returns when the last sleeping thread of the application wakes up, within the time that Ferret waits for a job.
-    fn longest_sleep(&self) -> Duration {
-        let sleeps = self.services.under_test().flat_map(Instance::sleeps).map(|sleep| sleep.remaining);
-        sleeps.filter(|sleep| !self.quiet.limits.is_out_of_reach(nanos(*sleep))).max().unwrap_or_default()
-    }
-
-    /// Repeats failed checks after `pause`. Returns whether they ran, and their output changed.
-    async fn recheck<H: Host>(&mut self, host: &mut H, pause: Duration) -> Result<bool, Halt<H::Error>> {
-        let is_final = !self.checks.iter().any(CheckRun::has_failed)
-            || self.checks.iter().any(|check| check.has_connected)
-            || self.final_activity != Activity::Finished
-            || self.services.under_test().all(Instance::is_over);
-        if is_final {
-            return Ok(false);
-        }
-        self.pause(host, pause).await?;
-        let earlier = std::mem::take(&mut self.checks);
-        self.run_all_checks(host).await?;
-        Ok(self.checks.iter().zip(&earlier).any(|(now, earlier)| !now.has_same_result(earlier)))
-    }
-
-    async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+    pub(super) async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         self.wait_until_quiet(host).await?;
+
+        self.idle.needs_exact_time = true;
         for check in self.scenario.application.checks.clone() {
             let run = self.run_check(host, check).await?;
             self.checks.push(run);
         }
+        self.idle.needs_exact_time = false;
         Ok(())
     }
 

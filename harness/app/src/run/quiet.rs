@@ -139,17 +139,28 @@ impl QuietDetector {
         deadlines.into_iter().chain(self.unseen.deadline()).filter(|at| *at > now).min()
     }
 
-    pub fn activity(&mut self, interceptor: &Interceptor, services: &Services) -> Activity {
-        let now = interceptor.recorder.now();
-        interceptor.recorder.write().observed_until = now;
-        let recording = &*interceptor.recorder.read();
+    /// Returns the time of the last fault, or of the last event that was not background traffic.
+    pub fn last_activity(&mut self, interceptor: &Interceptor) -> Time {
+        self.read_traffic(interceptor);
+        self.traffic.active_at.max(self.disturbed_at)
+    }
+
+    fn read_traffic(&mut self, interceptor: &Interceptor) {
         let active_before = self.traffic.active_at;
-        self.traffic.update(recording, &interceptor.exports.borrow(), &self.limits);
+        self.traffic.update(&interceptor.recorder.read(), &interceptor.exports.borrow(), &self.limits);
         if self.traffic.active_at != active_before {
             // An outdated result may delay the end of the wait, but it must not cause it.
             let lasts = if self.unfinished.is_some() { self.limits.liveness } else { self.limits.quiet };
             self.valid_until = self.valid_until.min(self.traffic.active_at + lasts);
         }
+    }
+
+    pub fn activity(&mut self, interceptor: &Interceptor, services: &Services) -> Activity {
+        let now = interceptor.recorder.now();
+        interceptor.recorder.write().observed_until = now;
+        self.read_traffic(interceptor);
+
+        let recording = &*interceptor.recorder.read();
         if let Some(endless) = &self.traffic.endless {
             return Activity::Endless(endless.clone());
         }

@@ -43,7 +43,7 @@ const START_INTERVAL: u64 = 100_000_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
 
 pub struct Programs {
-    driver: Rc<Driver>,
+    pub driver: Rc<Driver>,
     /// Why the supervisor has stopped.
     pub failure: RefCell<Option<String>>,
     /// Set if the connections between processes pass through the simulation.

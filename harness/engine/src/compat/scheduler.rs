@@ -93,7 +93,7 @@ impl Scheduler {
     ///
     /// A fault that [`ProcessAction`] cannot express is left out. It has no effect, which fails the run.
     pub fn begin_process_steps(&mut self) -> Vec<ProcessStep> {
-        let convert = |crate::ProcessStep { fault, action, lasts }| {
+        let convert = |crate::ProcessStep { fault, action, lasts, .. }| {
             Some(ProcessStep { fault, action: ProcessAction::from_model(&action)?, lasts })
         };
         self.start_process_steps().into_iter().filter_map(convert).collect()

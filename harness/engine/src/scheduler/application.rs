@@ -26,6 +26,7 @@ pub struct ProcessStep {
     pub fault: u32,
     pub action: ProcessAction,
     pub lasts: Option<Duration>,
+    pub max_retries: Option<u64>,
 }
 
 impl Scheduler {
@@ -84,7 +85,8 @@ impl Scheduler {
             record.began_ns = Some(now.0.saturating_sub(held));
             self.recorder.record(EventKind::FaultBegan { fault });
             self.activate(fault, &step);
-            Some(ProcessStep { fault, action, lasts: step.lasts })
+            let max_retries = self.scenario.steps[step.step].max_retries;
+            Some(ProcessStep { fault, action, lasts: step.lasts, max_retries })
         };
         due.into_iter().filter_map(begin).collect()
     }

@@ -65,6 +65,7 @@ pub async fn run_application(
     folder: &Path,
     app: Option<&App<'_>>,
     stop: &AtomicBool,
+    progress: &Progress,
 ) -> Result<(Judged, LiveBackend), LiveError> {
     let scenario = &*Rc::clone(&backend.scenario);
     let control = &Control::open().await.map_err(LiveError::io("open a port"))?;
@@ -80,13 +81,14 @@ pub async fn run_application(
     };
     let attached = app.map(|app| Attached { command: app.command, aliases: app.variables, lasts: app.lasts });
     let mut run = AppRun::prepare(&mut host, scenario, attached, stop).await?;
+    run.report_to(progress);
     run.needs_attention = Box::new(|| control.has_pending());
     if app.is_some_and(|app| app.command.is_empty()) {
         let lines = VARIABLES.map(|name| format!("{name}={}\n", masked(&run.variables[name]))).concat();
         io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("print the cluster's addresses"))?;
     }
     let mut session = Session { run, control, scenario, seed, broker };
-    run_phases(&mut host, &mut session, &Progress::default()).await?;
+    run_phases(&mut host, &mut session, progress).await?;
     let mut judged = session.judge(&host, None);
     if scenario.application.keeps_data {
         judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));

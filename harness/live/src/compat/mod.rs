@@ -65,7 +65,8 @@ impl Runner<'_> {
         app: Option<&App<'_>>,
         stop: &AtomicBool,
     ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
-        self.execute(LiveRun { scenario: &scenario.to_model(), seed, folder, app, stop }).map(released_outcome)
+        self.execute(LiveRun { scenario: &scenario.to_model(), seed, folder, app, stop, progress: &Default::default() })
+            .map(released_outcome)
     }
 
     /// Like [`Self::run`], but empties `folder` first, and afterwards keeps only the nodes' logs in it.
@@ -79,8 +80,15 @@ impl Runner<'_> {
         app: Option<&App<'_>>,
         stop: &AtomicBool,
     ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
-        self.execute_and_clean_up(LiveRun { scenario: &scenario.to_model(), seed, folder, app, stop })
-            .map(released_outcome)
+        self.execute_and_clean_up(LiveRun {
+            scenario: &scenario.to_model(),
+            seed,
+            folder,
+            app,
+            stop,
+            progress: &Default::default(),
+        })
+        .map(released_outcome)
     }
 }
 

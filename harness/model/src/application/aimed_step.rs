@@ -9,7 +9,7 @@ use super::{ApplicationTrigger, ProcessAction};
 use crate::faults::format_duration;
 
 /// A generated step. Unlike a [`Step`](crate::Step), it has exact times and belongs to no scenario.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct AimedStep {
     pub trigger: ApplicationTrigger,
     /// The time from the event to the fault. It is written in whole milliseconds.
@@ -18,9 +18,11 @@ pub struct AimedStep {
     pub lasts: Option<Duration>,
     /// Applies only with `lasts`.
     pub outlasts_load: bool,
+    /// Applies only with `lasts`.
+    pub max_retries: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum AimedAction {
     Process(Box<ProcessAction>),
     KillNode(NodeId),
@@ -35,7 +37,7 @@ impl From<ProcessAction> for AimedAction {
 impl AimedStep {
     /// Returns a step without a delay or a duration.
     pub fn new(trigger: ApplicationTrigger, action: impl Into<AimedAction>) -> Self {
-        Self { trigger, delay: None, action: action.into(), lasts: None, outlasts_load: false }
+        Self { trigger, delay: None, action: action.into(), lasts: None, outlasts_load: false, max_retries: None }
     }
 
     /// Returns the step as an inline table.
@@ -64,6 +66,7 @@ impl AimedStep {
             if self.outlasts_load {
                 entries.push(entry("outlasts-load", true));
             }
+            entries.extend(self.max_retries.map(|retries| entry("max-retries", retries)));
         }
         entries
     }

@@ -26,8 +26,12 @@ fn step_fault(column: PointFault) -> ProcessFault {
         | PointFault::KillLater
         | PointFault::KillNode
         | PointFault::KillServer
-        | PointFault::KillServerLong => ProcessFault::Kill,
+        | PointFault::KillServerLong
+        | PointFault::Situation(Situation::NodeDown | Situation::ServerDown | Situation::LongServerDown) => {
+            ProcessFault::Kill
+        }
         PointFault::Reset | PointFault::Situation(Situation::SecondCut | Situation::BlockedCut) => ProcessFault::Reset,
+        PointFault::Situation(Situation::HalfOpen) => ProcessFault::ClientReset,
         PointFault::LoseConfirm => ProcessFault::LoseConfirm,
         PointFault::LoseAck => ProcessFault::LoseAck,
         PointFault::Nack | PointFault::Situation(Situation::LongNack) => ProcessFault::Nack,
@@ -37,9 +41,13 @@ fn step_fault(column: PointFault) -> ProcessFault {
         PointFault::LoseRequest => ProcessFault::Link(LinkFault::LoseRequest),
         PointFault::LoseReply => ProcessFault::Link(LinkFault::LoseReply),
         PointFault::DelayReply => ProcessFault::Link(LinkFault::DelayReply),
-        PointFault::FailRequest => ProcessFault::Link(LinkFault::FailRequest),
+        PointFault::FailRequest | PointFault::Situation(Situation::ServerErrors) => {
+            ProcessFault::Link(LinkFault::FailRequest)
+        }
         PointFault::Hold | PointFault::Situation(Situation::SlowJob) => ProcessFault::Link(LinkFault::Hold),
-        PointFault::Situation(Situation::Outage | Situation::LongOutage) => ProcessFault::Refuse,
+        PointFault::Situation(Situation::Outage | Situation::LongOutage | Situation::OldConnection) => {
+            ProcessFault::Refuse
+        }
         PointFault::Situation(Situation::Silence) => ProcessFault::BlackHole,
         PointFault::Situation(Situation::Balancer) => ProcessFault::CloseOnAccept,
         PointFault::Situation(Situation::NoDns) => ProcessFault::FailDns,

@@ -50,6 +50,16 @@ impl Scenario {
         Self::parse(&self.path, &file.to_string())
     }
 
+    /// Returns the scenario with `shortcuts = true`.
+    ///
+    /// # Errors
+    /// If a file of the scenario can no longer be read.
+    pub fn with_shortcuts(&self) -> Result<Self, Vec<Problem>> {
+        let mut file = self.document();
+        file.entry("application").or_insert(Table::new().into())["shortcuts"] = true.into();
+        Ok(Self { sabotage: self.sabotage, ..Self::parse(&self.path, &file.to_string())? })
+    }
+
     /// Returns the text for a copy of this scenario in `folder`, which must exist. The copy refers to the same programs
     /// and definitions.
     pub fn text_for_folder(&self, folder: &Path) -> String {

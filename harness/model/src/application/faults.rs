@@ -28,7 +28,7 @@ use crate::{
     write::{quoted, time},
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum ProcessFault {
     Kill,
     Stop,
@@ -52,12 +52,14 @@ pub enum ProcessFault {
     PowerLoss,
     FailDns,
     ChangeDns,
+    /// `reset` with `side = "client"`.
+    ClientReset,
     /// A fault between two processes.
     Link(LinkFault),
 }
 
 /// The fault of a step, with its target.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ProcessAction {
     pub fault: ProcessFault,
     /// A group, or one process of a group. `None` targets the whole application.
@@ -94,7 +96,7 @@ const NOT_CONNECTING: &str = "the process had no connection, and tried to open n
 
 impl ProcessFault {
     /// The faults of one process and of its connections to the broker.
-    pub const ALL: [Self; 22] = {
+    pub const ALL: [Self; 23] = {
         use ProcessFault::*;
         [
             Kill,
@@ -105,6 +107,7 @@ impl ProcessFault {
             DiskStall,
             Restart,
             Reset,
+            ClientReset,
             Churn,
             BlackHole,
             Refuse,
@@ -165,6 +168,12 @@ impl ProcessFault {
                 fault: Fault { key: "reset", no_effect: NOT_CONNECTED, ..INSTANT },
                 verb: "cut the connections of",
                 summary: "the process loses its connections",
+            },
+            Self::ClientReset => &Descriptor {
+                fault: Fault { key: "reset", no_effect: NOT_CONNECTED, ..LASTING },
+                verb: "cut only the client's side of the connections of",
+                summary: "with `side = \"client\"`, the broker keeps its side, with its exclusive queues and \
+                          deliveries, until its heartbeat timeout or the end of the step",
             },
             Self::Churn => &Descriptor {
                 fault: Fault { key: "churn", no_effect: NOT_CONNECTED, ..LASTING },
@@ -279,6 +288,11 @@ impl ProcessFault {
         self.descriptor().fault.accepts_for
     }
 
+    /// Returns whether a swarm may draw a `for`. Its `fail-request` hits one request, which stored seeds rely on.
+    pub(crate) fn lasts_in_swarm(self) -> bool {
+        self.accepts_for() && self != Self::Link(LinkFault::FailRequest)
+    }
+
     /// Returns a step for a process `billing`.
     pub fn example(self) -> String {
         let every = (self == Self::Churn).then_some(Duration::from_millis(500));
@@ -304,13 +318,14 @@ impl ProcessAction {
 
     pub fn describe(&self, lasts: Option<Duration>) -> String {
         let process = match self.fault {
-            ProcessFault::Link(fault) => self.describe_link(fault),
+            ProcessFault::Link(fault) => self.describe_link(fault, lasts),
             ProcessFault::FailDns | ProcessFault::ChangeDns => self.describe_dns(),
             _ => self.process.as_deref().unwrap_or("the application").to_owned(),
         };
         let queue = self.queue.as_ref().map(|queue| format!(" on {queue}")).unwrap_or_default();
         let verb = match (self.fault, lasts) {
             (ProcessFault::Nack, Some(_)) => "nack the publishes of",
+            (ProcessFault::Link(LinkFault::FailRequest), Some(_)) => "keep failing from",
             (ProcessFault::Deploy, None) => "replace",
             (fault, _) => fault.descriptor().verb,
         };
@@ -332,7 +347,8 @@ impl ProcessAction {
         }
         let process = self.process.as_deref().map(quoted);
         let queue = self.queue.as_deref().map(quoted);
-        inline_table(&[("process", process), ("queue", queue), ("every", self.every.map(time))])
+        let side = (self.fault == ProcessFault::ClientReset).then(|| quoted("client"));
+        inline_table(&[("process", process), ("side", side), ("queue", queue), ("every", self.every.map(time))])
     }
 }
 
@@ -413,7 +429,8 @@ impl StepTable {
         }
         if let Some(At { value, span }) = &self.reset.0 {
             let is_set = value.node.0.is_some() || value.client.0.is_some();
-            add(Reset, span, &value.process, Some(("`node`, `client`", is_set)));
+            let fault = if value.side.name() == Some("client") { ClientReset } else { Reset };
+            add(fault, span, &value.process, Some(("`node`, `client`", is_set)));
         }
         if let Some(At { value, span }) = &self.churn.0 {
             add(Churn, span, &value.process, Some(("`client`", value.client.0.is_some())));

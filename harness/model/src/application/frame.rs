@@ -34,7 +34,7 @@ pub struct FrameEvent {
 }
 
 /// The `nth` set-up frame that matches every field that is set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FrameTrigger {
     pub moment: Moment,
     /// Counts from 1, since the start of the run.

@@ -38,7 +38,7 @@ pub enum Machine {
 }
 
 /// The settings of `fail-dns` and `change-dns`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DnsOptions {
     /// `None` stands for all names.
     pub host: Option<String>,

@@ -23,7 +23,7 @@ use crate::{
 /// [`LinkOptions::loss`] counts in parts of this.
 pub const LOSS_SCALE: u32 = 1_000_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum LinkFault {
     LoseRequest,
     LoseReply,
@@ -38,7 +38,7 @@ pub enum LinkFault {
 }
 
 /// An error with which a server may answer a correct request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum RequestError {
     Deadlock,
     Shutdown,
@@ -48,7 +48,7 @@ pub enum RequestError {
 }
 
 /// The settings of a [`LinkFault`]. The action's `process` is the client, or one end of the link.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LinkOptions {
     /// The server, or the other end of the link.
     pub peer: Option<String>,
@@ -129,9 +129,9 @@ impl LinkFault {
                 summary: "the request takes effect, and its reply waits until the step ends or the client gives up",
             },
             Self::FailRequest => &Descriptor {
-                fault: Fault { key: "fail-request", no_effect: "no request could get this error", ..INSTANT },
+                fault: Fault { key: "fail-request", no_effect: "no request could get this error", ..LASTING },
                 verb: "fail",
-                summary: "the request has no effect, and gets an error that the server may give",
+                summary: "the request, or with `for` each one, has no effect and gets an error that the server may give",
             },
             Self::Hold => &Descriptor {
                 fault: Fault { key: "hold", no_effect: NO_REQUEST, ..LASTING },
@@ -206,23 +206,26 @@ impl ProcessAction {
     }
 
     /// Describes the target of a link's fault: "the next COMMIT of billing to postgres".
-    pub(super) fn describe_link(&self, fault: LinkFault) -> String {
+    pub(super) fn describe_link(&self, fault: LinkFault, lasts: Option<Duration>) -> String {
         if !fault.targets_request() {
             let [one, other] = [&self.process, &self.link.peer].map(|name| name.as_deref().unwrap_or_default());
             return format!("the link between {one} and {other}");
         }
         let filter = self.request_filter();
         let error = self.link.error.map(|error| format!(" with {}", error.describe())).unwrap_or_default();
+        let which = if fault == LinkFault::FailRequest && lasts.is_some() { "each" } else { "the next" };
         match filter == RequestFilter::default() {
-            true => format!("the next request{error}"),
-            false => format!("the next {}{}{error}", filter.noun(), filter.describe_ends()),
+            true => format!("{which} request{error}"),
+            false => format!("{which} {}{}{error}", filter.noun(), filter.describe_ends()),
         }
     }
 
     /// Describes a fault of the very request at which its step begins: "hold COMMIT 2 of billing to postgres for 1s".
     pub fn describe_at(&self, trigger: &RequestTrigger, lasts: Option<Duration>) -> Option<String> {
         let ProcessFault::Link(fault) = self.fault else { return None };
+        let hits_several = fault == LinkFault::FailRequest && lasts.is_some();
         let hits_it = fault.targets_request()
+            && !hits_several
             && trigger.moment == Moment::Before
             && self.request_filter() == RequestFilter::default();
         let request = RequestTrigger { part: RequestPart::Request, ..trigger.clone() }.describe();

@@ -65,6 +65,8 @@ pub struct Application {
     /// The application is quiet after this time without a publish, a confirm, a delivery or an ack.
     pub quiet: Duration,
     pub keeps_data: bool,
+    /// The key `shortcuts`. An exploration sets it for a large application.
+    pub shortcuts: Option<bool>,
     pub data: DataRules,
     /// The key `outside`. Without it, a run may reach any server.
     pub outside: Option<Vec<OutsideServer>>,
@@ -243,6 +245,7 @@ impl Default for Application {
             setup: None,
             quiet: QUIET,
             keeps_data: false,
+            shortcuts: None,
             data: DataRules::default(),
             outside: None,
             links: None,

@@ -10,14 +10,14 @@ use crate::{
     write::quoted,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum RequestPart {
     Request,
     Reply,
 }
 
 /// The `nth` request that passes a filter, or the `nth` reply to such a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RequestTrigger {
     pub moment: Moment,
     pub part: RequestPart,
@@ -27,7 +27,7 @@ pub struct RequestTrigger {
 }
 
 /// A request passes if it matches every field that is set.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RequestFilter {
     /// The client: a group, or one process of a group.
     pub process: Option<String>,

@@ -60,6 +60,9 @@ pub(crate) struct ApplicationTable {
     quiet: Field<DurationText>,
     /// Whether a copy of `FERRET_DATA` and of the other changed files is kept after the run. Default false.
     keep_data: Field<bool>,
+    /// Whether a run skips idle time after its faults, and a shutdown that changes no data. By default, only an
+    /// exploration of a large application does. With false, no timer is ever late.
+    shortcuts: Field<bool>,
     /// The data that `app-effects` does not compare: a store, `store:table` or `store:table.column`, with `*` for any
     /// text.
     #[schemars(extend("examples" = [["postgres:outbox.sent_by"]]))]
@@ -196,6 +199,7 @@ impl Checker<'_> {
             setup: self.command(&table.setup, &settings),
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
+            shortcuts: table.shortcuts.value().copied(),
             data: self.data_rules(&settings),
             outside: table.outside.value().map(|entries| self.outside_servers(entries)),
             links: table.links.value().copied(),

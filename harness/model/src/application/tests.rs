@@ -18,7 +18,11 @@ fn with_step(step: &str) -> Result<Scenario, String> {
 fn every_fault_and_trigger_survives_writing_and_parsing() {
     let before = "{ before = { acked = 3, process = 'billing-2', queue = 'q', redelivered = true }, nack = {} }";
     let frame = "{ before = { frame = 2, name = 'basic.qos-ok' }, refuse = {}, for = '1h', outlasts-load = true }";
-    for step in ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before, frame].map(str::to_owned)) {
+    let outage = "{ after = { acked = 1 }, delay = '1h', fail-request = {}, for = '9s', outlasts-load = true, \
+                  max-retries = 3 }";
+    for step in
+        ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before, frame, outage].map(str::to_owned))
+    {
         let scenario = with_step(&step).unwrap();
         let again = Scenario::parse("shop.toml", &scenario.to_toml()).unwrap();
         let Step { action, trigger, .. } = &scenario.steps[0];
@@ -26,6 +30,7 @@ fn every_fault_and_trigger_survives_writing_and_parsing() {
         assert_eq!(again.steps[0].action, *action);
         assert_eq!(again.steps[0].trigger, *trigger);
         assert_eq!(again.steps[0].outlasts_load, step.contains("outlasts-load"));
+        assert_eq!(again.steps[0].max_retries.is_some(), step.contains("max-retries"));
     }
 }
 
@@ -34,6 +39,8 @@ fn a_key_that_cannot_work_in_its_step_is_refused() {
     for (step, message) in [
         ("{ before = { frame = 1, name = 'basic.qos' }, reset = { process = 'billing' } }", "unknown frame"),
         ("{ before = { frame = 1, queue = 'q' }, reset = { process = 'billing' } }", "does not apply to a `frame`"),
+        ("{ at = '0s', refuse = {}, for = '1s', max-retries = 3 }", "`max-retries` has no effect"),
+        ("{ at = '0s', reset = { node = 'n1', side = 'client' } }", "`side` has no effect"),
         ("{ at = '0s', refuse = {}, outlasts-load = true }", "`outlasts-load` has no effect"),
         ("{ at = '0s', disk-stall = { process = 'billing', what = 'all' } }", "does not apply to a process"),
         ("{ at = '0s', disk-stall = {} }", "needs exactly one of `node` or `process`"),
@@ -105,7 +112,8 @@ fn a_swarm_adds_the_faults_of_links_to_its_steps_only_on_request() {
 #[test]
 fn the_application_is_written_from_the_model_and_not_from_the_text() {
     let mut scenario = parse(&format!(
-        "application = {{ folder = 'app', env.A = '1', setup = ['migrate'], quiet = '3s', keep-data = true, links = true }}\n\
+        "application = {{ folder = 'app', env.A = '1', setup = ['migrate'], quiet = '3s', keep-data = true, links = true, \
+         shortcuts = false }}\n\
          checks = [{{ name = 'c', description = 'd', command = ['sh', '-c', \"a\\nb\"], env.A = '2', timeout = '9s' }}]\n\
          {BILLING}depends-on = ['db']\nrestart = 'always'\nrole = 'load'\nready.consumes = 'q'\nsetup = ['x']\n\
          [[processes]]\nname = 'db'\ncommand = ['db']\nrole = 'helper'\nready.command = ['ping']\nenv.B = '3'\n\

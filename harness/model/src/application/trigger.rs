@@ -7,14 +7,14 @@ use super::{FrameTrigger, RequestTrigger};
 use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, trigger::span, write::quoted};
 
 /// Whether the fault happens before or after the proxy forwards the event's frames.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum Moment {
     Before,
     After,
 }
 
 /// A trigger that the application's proxies count.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ApplicationTrigger {
     Message(ProtocolTrigger),
     Request(RequestTrigger),
@@ -22,7 +22,7 @@ pub enum ApplicationTrigger {
 }
 
 /// The `nth` event of one kind that passes a filter.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ProtocolTrigger {
     pub moment: Moment,
     pub kind: MessageCounter,
@@ -32,7 +32,7 @@ pub struct ProtocolTrigger {
 }
 
 /// An event passes if it matches every field that is set.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct EventFilter {
     /// A group, or one process of a group.

@@ -40,6 +40,7 @@ impl Application {
             ("env", self.setup.iter().chain(self.data.dumps.values()).find_map(env)),
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
+            ("shortcuts", self.shortcuts.map(Value::from)),
             (
                 "outside",
                 self.outside.as_ref().map(|servers| Vec::from_iter(servers.iter().map(ToString::to_string)).into()),

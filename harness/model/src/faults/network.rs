@@ -391,7 +391,7 @@ pub(crate) const RESET: Fault = Fault {
     ..DEFAULTS
 };
 
-/// The connections to reset. Set exactly one key.
+/// The connections to reset. Set exactly one of `node`, `client` and `process`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct ResetTable {
@@ -401,6 +401,8 @@ pub(crate) struct ResetTable {
     pub(crate) client: Field<String>,
     /// Every connection of this process of `[[processes]]`.
     pub(crate) process: Field<String>,
+    /// With `client`, the broker does not learn that the connections of `process` have ended. Default: `both`.
+    pub(crate) side: Field<Name<names::SideName>>,
 }
 
 impl StepChecker<'_> {

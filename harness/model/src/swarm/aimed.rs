@@ -127,7 +127,7 @@ fn kinds(fault: ProcessFault) -> &'static [MessageCounter] {
         LoseAck => &[Acked],
         Nack | DelayPublish | Block => &[Published],
         Cancel | ConsumerTimeout | DiskStall | Deploy => &[Delivered],
-        Link(_) | PowerLoss | FailDns | ChangeDns => &[],
+        Link(_) | PowerLoss | FailDns | ChangeDns | ClientReset => &[],
         Kill | Stop | Pause | Restart | Reset | Churn | BlackHole | Refuse | CloseOnAccept => &MessageCounter::ALL,
     }
 }
@@ -214,6 +214,7 @@ impl<'a> Draw<'a> {
             action: ProcessAction::new(fault, &process.name).into(),
             lasts: lasts.map(Duration::from_millis),
             outlasts_load: true,
+            max_retries: None,
         };
         if !self.allowed.contains(&Reset) || !self.rng.coin() {
             return vec![first];
@@ -287,7 +288,7 @@ impl<'a> Draw<'a> {
         fault: ProcessFault,
     ) -> Option<AimedStep> {
         let mut part = RequestPart::Request;
-        let mut lasts = fault.accepts_for();
+        let mut lasts = fault.lasts_in_swarm();
         let action = if let Link(fault) = fault {
             let mut action = ProcessAction::on_link(fault, &client.name, &server.name);
             let latency = Spread { min: Duration::from_millis(20), max: Duration::from_millis(200) };

@@ -82,7 +82,7 @@ fn faults(swarm: &Swarm) -> Vec<ProcessFault> {
 
 fn step(rng: &mut Pcg64, swarm: &Swarm, Pair { client, server }: Pair<'_>, fault: ProcessFault) -> Option<String> {
     let mut part = RequestPart::Request;
-    let mut lasts = fault.accepts_for();
+    let mut lasts = fault.lasts_in_swarm();
     let action = match fault {
         ProcessFault::Link(fault) => {
             let mut action = ProcessAction::on_link(fault, &client.name, &server.name);

@@ -23,6 +23,9 @@ impl Scenario {
         if step.outlasts_load && step.lasts.is_some() {
             text.push_str(", outlasts-load = true");
         }
+        if let Some(retries) = step.max_retries.filter(|_| step.lasts.is_some()) {
+            let _ = write!(text, ", max-retries = {retries}");
+        }
         if step.may_miss {
             text.push_str(", may-miss = true");
         }

@@ -26,13 +26,15 @@ struct ActiveFault {
     call: Option<usize>,
     effect: Effect,
     is_over: bool,
+    /// Whether it hits every request that passes its filter, and not only the first.
+    repeats: bool,
 }
 
 /// The effect of a fault so far.
 #[derive(Default)]
 pub struct Effect {
     pub hits: u64,
-    /// The request that it hit: "COMMIT of worker to postgres".
+    /// The last request that it hit: "COMMIT of worker to postgres".
     pub request: String,
 }
 
@@ -54,22 +56,40 @@ pub(super) struct Hit {
 
 impl LinkFaults {
     pub fn begin(&mut self, number: u32, kind: LinkFault, action: &ProcessAction, call: Option<usize>) {
-        let fault = ActiveFault { kind, action: action.clone(), call, effect: Effect::default(), is_over: false };
+        let fault = ActiveFault {
+            kind,
+            action: action.clone(),
+            call,
+            effect: Effect::default(),
+            is_over: false,
+            repeats: false,
+        };
         self.0.insert(number, fault);
+    }
+
+    pub fn repeat(&mut self, number: u32) {
+        if let Some(fault) = self.0.get_mut(&number) {
+            fault.repeats = true;
+            fault.call = None;
+        }
+    }
+
+    pub fn hits(&self, number: u32) -> u64 {
+        self.0.get(&number).map_or(0, |fault| fault.effect.hits)
     }
 
     pub fn is_over(&self, number: u32) -> bool {
         self.0.get(&number).is_none_or(|fault| fault.is_over)
     }
 
-    /// Ends a fault before its time, because it can have no further effect.
+    /// Ends a fault that has had its effect on a request, unless it repeats.
     pub fn finish(&mut self, number: u32) {
-        self.0.entry(number).and_modify(|fault| fault.is_over = true);
+        self.0.entry(number).and_modify(|fault| fault.is_over = !fault.repeats);
     }
 
     /// Takes back a hit that cannot have its effect yet.
     pub fn postpone(&mut self, number: u32) {
-        self.0.entry(number).and_modify(|fault| fault.effect.hits = 0);
+        self.0.entry(number).and_modify(|fault| fault.effect.hits -= 1);
     }
 
     /// Ends the faults of a call whose connection has ended.
@@ -97,9 +117,13 @@ impl LinkFaults {
                 continue;
             }
             let Link { client, server, .. } = target.link;
-            fault.call = Some(target.call);
-            fault.effect =
-                Effect { hits: 1, request: format!("{} of {} to {}", target.name, client.name, server.name) };
+            fault.effect.request = format!("{} of {} to {}", target.name, client.name, server.name);
+            if fault.repeats {
+                fault.effect.hits += 1;
+            } else {
+                fault.effect.hits = 1;
+                fault.call = Some(target.call);
+            }
             return Some(Hit { number, kind: fault.kind, error });
         }
         None

@@ -91,6 +91,15 @@ impl Links {
         self.wake();
     }
 
+    /// Makes a fault of one request hit each request that passes its filter.
+    pub fn repeat_fault(&self, number: u32) {
+        self.faults.borrow_mut().repeat(number);
+    }
+
+    pub fn hits(&self, number: u32) -> u64 {
+        self.faults.borrow().hits(number)
+    }
+
     pub fn is_fault_over(&self, number: u32) -> bool {
         self.faults.borrow().is_over(number)
     }

@@ -115,6 +115,20 @@ fn a_refused_command_of_a_pipeline_gets_its_error_in_its_place() {
 }
 
 #[test]
+fn a_lasting_error_hits_each_matching_request_until_its_step_ends() {
+    let links = links();
+    begin(&links, LinkFault::FailRequest, "INCR");
+    links.repeat_fault(0);
+
+    for _ in 0..3 {
+        assert_ne!(Connection::open(&links).send(Side::Client, INCR), INCR.as_bytes());
+        assert_eq!(Connection::open(&links).send(Side::Client, GET), GET.as_bytes());
+    }
+    assert_eq!(links.end_fault(0).hits, 3);
+    assert_eq!(Connection::open(&links).send(Side::Client, INCR), INCR.as_bytes());
+}
+
+#[test]
 fn a_hold_keeps_the_request_of_its_trigger_and_lets_other_connections_go_on() {
     let links = links();
     let [held, other] = [(); 2].map(|()| Connection::open(&links));

@@ -22,10 +22,10 @@ use ferret_ledger::{
 use ferret_model::application::{
     ApplicationTrigger, FrameEvent, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use warren_platform::NodeId;
 
-use super::relay::Relay;
+use super::relay::{Ending, Relay};
 use crate::{
     machine::{Child, Network, Signal},
     tracker::PendingEvent,
@@ -107,6 +107,8 @@ struct ConnectionFault {
     /// Whether the fault affects only one command.
     is_single: bool,
     hits: u64,
+    /// Each connection that the fault keeps half open has a receiver, which learns when the fault is dropped.
+    half_open: Vec<oneshot::Sender<()>>,
 }
 
 impl ConnectionFault {
@@ -381,7 +383,7 @@ impl Interceptor {
     pub fn begin_fault(&self, number: u32, kind: ProcessFault, targets: &[Rc<Owner>], lasts: bool) {
         use ProcessFault::{DelayPublish, LoseAck, LoseConfirm, Nack};
         let is_single = matches!((kind, lasts), (LoseConfirm | LoseAck | DelayPublish, _) | (Nack, false));
-        let fault = ConnectionFault { kind, targets: targets.to_vec(), is_single, hits: 0 };
+        let fault = ConnectionFault { kind, targets: targets.to_vec(), is_single, hits: 0, half_open: Vec::new() };
         self.state.borrow_mut().faults.insert(number, fault);
         targets.iter().for_each(|owner| owner.fault_began.notify_waiters());
     }
@@ -389,6 +391,22 @@ impl Interceptor {
     /// Returns how often the fault has affected a command.
     pub fn hits(&self, number: u32) -> u64 {
         self.state.borrow().faults.get(&number).map_or(0, |fault| fault.hits)
+    }
+
+    /// Counts a connection as half open while the result lives. Returns `None` if the fault has ended.
+    pub(super) fn keep_half_open(&self, number: u32) -> Option<oneshot::Receiver<()>> {
+        let (sender, receiver) = oneshot::channel();
+        self.state.borrow_mut().faults.get_mut(&number)?.half_open.push(sender);
+        Some(receiver)
+    }
+
+    /// Returns whether the broker still has a connection whose client's side the fault has ended.
+    pub fn has_half_open(&self, number: u32) -> bool {
+        let state = self.state.borrow();
+        let Some(fault) = state.faults.get(&number) else { return false };
+        let is_closing = |relay: &Relay| relay.ending == Some(Ending::HalfOpen(number));
+        fault.half_open.iter().any(|sender| !sender.is_closed())
+            || fault.targets.iter().any(|owner| owner.has_relay(is_closing))
     }
 
     pub fn end_fault(&self, number: u32) {

@@ -155,7 +155,7 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
     let Ok(mut broker) = network.connect(tracker.node).await else {
         return tracker.closed(tracker.recorder().now(), false);
     };
-    let relay = Relay::new(tracker, proxy, Rc::clone(&network));
+    let relay = Relay::new(tracker, proxy.clone(), Rc::clone(&network));
     relay.borrow_mut().half(Side::Broker).output.extend_from_slice(&header);
     // After `forget`, a stream whose other end stays open and silent takes the broker's place.
     let mut silent_end = None;
@@ -187,11 +187,26 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
     };
     let unsent = relay.borrow_mut().close(ending);
     drop((client, relay));
-    if matches!(ending, Ending::Cut | Ending::Crashed) {
+
+    let mut until_broker_closes =
+        pin!(async { broker.write_all(&unsent).await.and(io::copy(&mut broker, &mut io::sink()).await) });
+
+    // The broker gets no heartbeats and no FIN, and its frames are discarded.
+    if let Ending::HalfOpen(fault) = ending
+        && silent_end.is_none()
+        && let Some(half_open) = proxy.and_then(|proxy| proxy.interceptor.keep_half_open(fault))
+    {
+        tokio::select! {
+            biased;
+            _ = half_open => {}
+            _ = &mut until_broker_closes => return,
+        }
+    }
+    if !matches!(ending, Ending::ClosedBy(_)) {
         tokio::select! {
             biased;
             () = network.sleep(LINGER) => {}
-            _ = async { broker.write_all(&unsent).await.and(io::copy(&mut broker, &mut io::sink()).await) } => {}
+            _ = until_broker_closes => {}
         }
     }
 }

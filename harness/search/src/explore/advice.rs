@@ -34,7 +34,7 @@ pub struct FailedRun<'a> {
 }
 
 /// The evidence about a mistake in the traffic of a failed run.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Diagnosis {
     pub advice: Option<Advice>,
     /// Sentences about what happened, such as a refusal by the broker or the last error of a process.

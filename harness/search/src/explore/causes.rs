@@ -110,7 +110,9 @@ impl<'a> Signature<'a> {
 
         let shares_finding = self.findings == other.findings || !self.findings.is_disjoint(&other.findings);
         let includes_fault = (shares_finding || self.fault == other.fault) && other.demands.contains(&self.demands[0]);
-        self.group == other.group && self.has_related_remedy(other).unwrap_or(includes_fault)
+        let hits_several =
+            matches!(other.fault, PointFault::Situation(situation) if situation.hits_several_processes());
+        (self.group == other.group || hits_several) && self.has_related_remedy(other).unwrap_or(includes_fault)
     }
 }
 
@@ -122,13 +124,19 @@ fn demands(point: &Point) -> Vec<Demand> {
         (Some(Situation::LongBlock), _) | (None, Some(ProcessFault::Block)) => vec![Block],
         (None, Some(ProcessFault::Cancel)) => vec![Cancel],
         (None, _) => vec![Interruption],
-        (Some(own @ Situation::PowerLoss), _) => vec![Demand::Situation(own), Interruption],
+        (Some(own @ (Situation::PowerLoss | Situation::HalfOpen)), _) => vec![Demand::Situation(own), Interruption],
         (Some(Situation::Outage | Situation::LongOutage), _) => vec![outage, Interruption],
-        (Some(own @ (Situation::Balancer | Situation::Silence | Situation::NoDns)), _) => {
+        (Some(own @ (Situation::Balancer | Situation::Silence | Situation::NoDns | Situation::NodeDown)), _) => {
             vec![Demand::Situation(own), outage, Interruption]
         }
         (Some(own @ Situation::SecondCut), _) => {
             vec![Demand::Situation(own), Demand::Situation(Situation::Balancer), outage, Interruption]
+        }
+        (Some(Situation::ServerDown | Situation::LongServerDown | Situation::ServerErrors), _) => {
+            vec![Demand::Situation(Situation::ServerDown), Interruption]
+        }
+        (Some(own @ Situation::OldConnection), _) => {
+            vec![Demand::Situation(own), Demand::Situation(Situation::BlockedCut), outage, Block, Interruption]
         }
         (Some(own @ Situation::BlockedCut), _) => vec![Demand::Situation(own), Block, Interruption],
         (Some(own @ (Situation::Forgotten | Situation::SlowQueue | Situation::SlowJob | Situation::Deploy)), _) => {

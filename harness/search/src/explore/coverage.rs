@@ -20,7 +20,7 @@ use super::{
 /// A note names at most this many queues or addresses.
 const NAMES_MAX: usize = 4;
 
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 pub struct Coverage {
     /// The instances at whose events a fault had an effect.
     instances: BTreeSet<String>,
@@ -39,6 +39,14 @@ impl Coverage {
         let routes = self.routes.entry(point.group.clone()).or_default();
         if !routes.contains(&site.route) {
             routes.push(site.route.clone());
+        }
+    }
+
+    /// Adds the runs that `other` has recorded.
+    pub fn join(&mut self, other: &Self) {
+        self.instances.extend(other.instances.iter().cloned());
+        for (group, routes) in &other.routes {
+            self.routes.entry(group.clone()).or_default().extend(routes.iter().cloned());
         }
     }
 

@@ -3,7 +3,8 @@
 //! Events are equivalent if they have the same process, kind, queue, routing key and `behaviour`, and so probably come
 //! from the same code. Every fault is tried at one early event of each class. The commonest faults are also tried at
 //! its first and its last event, where start-up and shutdown code runs. `requests` plans the points between processes,
-//! and `situations` the longer and combined faults that each process gets once.
+//! and `situations` the longer and combined faults that each process gets once. `schedule` orders the points, and
+//! leaves the optional ones out of a large plan.
 
 pub(crate) mod advice;
 mod behaviour;
@@ -14,6 +15,8 @@ mod observations;
 pub(crate) mod planner;
 pub(crate) mod point;
 mod probes;
+pub(crate) mod reaction;
+pub(crate) mod recovery;
 mod requests;
 pub(crate) mod schedule;
 pub(crate) mod situations;

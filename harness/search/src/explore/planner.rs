@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_flow::Flow;
+use ferret_flow::{Flow, Origin, control::is_control_event};
 use ferret_model::{
     MessageCounter,
     application::{
@@ -13,6 +13,7 @@ use ferret_model::{
         ProtocolTrigger, Restart, Role,
     },
 };
+use ferret_record::PointFault;
 
 use super::{
     behaviour::{Behaviour, behaviours},
@@ -29,6 +30,8 @@ const KEYS_MAX: usize = 12;
 
 /// A process is crashed at no more than this many times around the fsyncs of one message.
 const FSYNC_DELAYS_MAX: usize = 24;
+/// A class of control traffic with fewer events belongs to the start-up or the shutdown.
+const CONTROL_EVENTS_MIN: usize = 3;
 
 pub struct Planner<'a> {
     pub application: &'a Application,
@@ -71,24 +74,66 @@ impl Planner<'_> {
     /// Returns the points for the `events` of a run without faults. The likeliest failures come first.
     pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
         let mut points = Vec::new();
-        for class in self.classes(events) {
+        let classes = self.classes(events);
+        for class in &classes {
+            let is_largest = is_largest(class, &classes, events);
             let last = class.events.len() - 1;
             let steady = class.steady_position();
             for position in BTreeSet::from([0, steady, last]) {
                 let round = if position == steady { Round::Typical } else { Round::Edge };
-                points.extend(self.points(events, &class, class.events[position], round));
+                for mut point in self.points(events, class, class.events[position], round) {
+                    // The client library handles these faults, whatever the message is.
+                    if !is_largest
+                        && matches!(
+                            point.fault,
+                            PointFault::Cancel | PointFault::Block | PointFault::KillNode | PointFault::Stop
+                        )
+                    {
+                        point.round = Round::Similar;
+                    }
+                    // Many publishers open their channel at their first message.
+                    if is_largest && round == Round::Edge && position == 0 && point.fault == PointFault::Reset {
+                        point.round = Round::Late;
+                    }
+                    points.push(point);
+                }
             }
         }
+
+        points.extend(self.control_points(events));
         points.extend(self.requests().iter().flat_map(RequestPlanner::points));
         points.sort_by_key(|point| (point.round, point.rank));
         points
     }
 
+    /// Breaks the connections of each process once as it publishes control traffic.
+    fn control_points(&self, events: &[ProtocolEvent]) -> Vec<Point> {
+        let began_ns = self.flow.map_or(0, |flow| flow.load_began_ns);
+        let mut groups = BTreeSet::new();
+        let mut points = Vec::new();
+        for mut class in classes(events, &[]) {
+            let event = &events[class.events[0]];
+            class.events.retain(|index| events[*index].at_ns >= began_ns);
+            let is_regular = event.kind == MessageCounter::Published && class.events.len() >= CONTROL_EVENTS_MIN;
+            if is_control_event(event) && is_regular && groups.insert(&event.group) {
+                points.extend(self.points(events, &class, class.events[0], Round::Late));
+            }
+        }
+
+        points.retain(|point| point.fault == PointFault::Reset);
+        points
+    }
+
     /// Returns the points that add a fault to `first`. `events` are from its run, whose fault began at `began_ns`.
     ///
-    /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
+    /// The second fault comes at the affected process's next event and effect of each class, and at each class of
+    /// redeliveries.
     pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {
-        if first.round != Round::Typical || first.site.as_ref().is_none_or(|site| !site.is_common) {
+        let is_common = match &first.site {
+            Some(site) => site.is_common,
+            None => matches!(first.fault, PointFault::LoseReply | PointFault::LoseRequest | PointFault::KillAfter),
+        };
+        if first.round != Round::Typical || !is_common {
             return Vec::new();
         }
         let is_recovery =
@@ -96,14 +141,10 @@ impl Planner<'_> {
         let mut points = Vec::new();
         for class in self.classes(events) {
             let Some(index) = class.events.iter().find(|index| is_recovery(&events[**index])) else { continue };
-            points.extend(self.points(events, &class, *index, Round::Pair).into_iter().map(|second| Point {
-                steps: [first.steps.clone(), second.steps].concat(),
-                event: format!("after a fault: {}", second.event),
-                condition: format!("{}, and then {}", first.condition, second.condition),
-                ..second
-            }));
+            points.extend(self.points(events, &class, *index, Round::Pair));
         }
-        points
+        points.extend(self.requests().iter().flat_map(|requests| requests.pair_points(&first.group, began_ns)));
+        points.into_iter().map(|second| second.preceded_by(first)).collect()
     }
 
     /// Returns a sentence for each kind of point that the plan leaves out.
@@ -148,6 +189,9 @@ impl Planner<'_> {
                 "a crash between each two writes of {names}, because Ferret saw no fsync for a message, or too many"
             ));
         }
+        if events.iter().any(is_control_event) {
+            notes.push("most of Celery's control traffic: events, gossip and remote control".to_owned());
+        }
         if !self.can_kill_nodes {
             notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());
         }
@@ -172,8 +216,28 @@ impl Planner<'_> {
         self.requests().is_some_and(|requests| requests.sees_writes(group, server))
     }
 
+    /// Returns the classes that are not control traffic.
     pub(super) fn classes(&self, events: &[ProtocolEvent]) -> Vec<Class> {
-        classes(events, &self.flow.map(|flow| behaviours(flow, events)).unwrap_or_default())
+        let mut all = classes(events, &self.flow.map(|flow| behaviours(flow, events)).unwrap_or_default());
+        all.retain(|class| !is_control_event(&events[class.events[0]]));
+        all
+    }
+
+    /// Returns whether the handler of the event with this index makes writes at which it is crashed.
+    fn is_crashed_at_writes(&self, event: &ProtocolEvent, index: usize) -> bool {
+        let Some(flow) = self.flow else { return false };
+        let Some(number) = flow.event_messages.get(index).copied().flatten() else { return false };
+        let work = match event.kind {
+            MessageCounter::Published | MessageCounter::Confirmed => flow.messages[number].work,
+            MessageCounter::Delivered | MessageCounter::Acked => flow.works.iter().position(|work| {
+                let has_message = matches!(work.origin, Origin::Delivery { message, .. } if message == Some(number));
+                has_message && work.peer.process == event.process
+            }),
+        };
+
+        let mut writes =
+            flow.calls.iter().filter(|call| call.work == work && call.is_write() && !call.is_bookkeeping());
+        work.is_some() && writes.any(|call| self.sees_writes(&event.group, Some(&call.server.group)))
     }
 
     /// Describes the helpers and the other servers that the processes may use, for a run without links.
@@ -204,7 +268,7 @@ impl Planner<'_> {
         starts.flat_map(|start| [start.max(1), start + 1]).collect()
     }
 
-    fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, round: Round) -> Vec<Point> {
+    pub(super) fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, round: Round) -> Vec<Point> {
         let event @ ProtocolEvent { group, .. } = &events[index];
         let process = self.application.processes.iter().find(|it| it.name == *group && it.role != Role::Helper);
         let Some(process) = process.filter(|it| it.faults != Some(false)) else { return Vec::new() };
@@ -233,12 +297,14 @@ impl Planner<'_> {
 
             let work = working_time(events, index).as_millis() as u64;
             let mut delays: BTreeSet<_> = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect();
-            if probe.follows_fsyncs {
-                let all = self.fsync_delays(events, index);
-                delays.extend(all.iter().step_by(all.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
-            }
+            let at_fsyncs = if probe.follows_fsyncs { self.fsync_delays(events, index) } else { BTreeSet::new() };
+            delays.extend(at_fsyncs.iter().step_by(at_fsyncs.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
+
+            // A crash between two effects leaves the same state as one just after the first of them.
+            let is_covered = probe.column == PointFault::KillLater && self.is_crashed_at_writes(event, index);
 
             for millis in delays {
+                let round = if is_covered && !at_fsyncs.contains(&millis) { Round::Similar } else { round };
                 let delay = (millis > 0).then(|| Duration::from_millis(millis));
                 points.push(Point {
                     steps: vec![AimedStep { delay, lasts: probe.lasts, ..step.clone() }],
@@ -265,12 +331,23 @@ impl Planner<'_> {
     }
 }
 
+/// Returns whether no other class of its process, kind and queue has more events.
+fn is_largest(class: &Class, all: &[Class], events: &[ProtocolEvent]) -> bool {
+    let event = &events[class.events[0]];
+    let peers = all.iter().filter(|other| {
+        let first = &events[other.events[0]];
+        first.group == event.group && first.kind == event.kind && other.route.queue == class.route.queue
+    });
+    peers.rev().max_by_key(|other| other.events.len()).is_some_and(|largest| largest.events == class.events)
+}
+
 /// Returns the time from an event until its process next publishes or acks, or else until its next event.
 pub(super) fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
     let event = &events[index];
     let unknown = Duration::from_millis(20);
-    let mut later =
-        events[index + 1..].iter().filter(|later| later.process == event.process && later.at_ns > event.at_ns);
+    let mut later = events[index + 1..]
+        .iter()
+        .filter(|later| later.process == event.process && later.at_ns > event.at_ns && !is_control_event(later));
     let sent = later.clone().find(|later| matches!(later.kind, MessageCounter::Published | MessageCounter::Acked));
     let time = sent.or(later.next()).map_or(unknown, |next| Duration::from_nanos(next.at_ns - event.at_ns));
     time.max(Duration::from_millis(1))

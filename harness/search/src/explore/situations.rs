@@ -4,6 +4,8 @@
 //! consumer and once as a publisher, in its largest class of events. Some are planned from the run of a simpler point.
 
 mod power_loss;
+mod servers;
+mod shared;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,6 +20,7 @@ use ferret_model::{
 };
 use ferret_record::{PointFault, traffic::Traffic};
 
+pub use self::shared::Failover;
 use super::{
     planner::{Class, Planner, working_time},
     point::{EventSite, Point, Round},
@@ -44,13 +47,19 @@ const REAL_TIME_MAX: Duration = OUTAGE;
 const STALE_ACKS_MAX: usize = 2;
 
 /// The points that are planned from the run of another one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum FollowUp {
-    Point(Box<Point>),
+    Points(Vec<Point>),
     /// A cut at the frames of the reconnect, and just after it. The point has everything but that step.
     SecondCuts(Box<Point>),
     /// A crash after each ack that may have had the tag of an earlier channel.
     StaleAcks,
+}
+
+impl FollowUp {
+    fn later(points: impl IntoIterator<Item = Option<Point>>) -> Self {
+        Self::Points(points.into_iter().flatten().map(|point| Point { round: Round::FollowUp, ..point }).collect())
+    }
 }
 
 /// The events of one run.
@@ -68,6 +77,7 @@ pub struct SituationPlanner<'a> {
     /// The duration of the load. A step's delay must be shorter.
     pub load: Duration,
     pub has_virtual_time: bool,
+    pub failover: Failover,
     /// For each file that was written in that run, the commands that had it open for writing.
     pub file_writers: &'a BTreeSet<BTreeSet<String>>,
 }
@@ -112,6 +122,7 @@ impl SituationPlanner<'_> {
         let classes = self.planner.classes(events);
         let mut rows = FIRST_ROW..;
         let mut planned = Vec::new();
+        let mut anchors = Vec::new();
         let mut notes = Vec::new();
         for process in application.processes.iter().filter(|it| it.role != Role::Helper && it.faults != Some(false)) {
             for kind in [Delivered, Published] {
@@ -125,6 +136,10 @@ impl SituationPlanner<'_> {
                 let index = class.events[class.steady_position()];
                 let anchor = Anchor { process, class, index, row: rows.next().unwrap_or_default() };
                 planned.extend(self.of_connection(anchor));
+                if !anchors.iter().any(|other: &Anchor<'_>| other.process.name == process.name) {
+                    planned.push(self.half_open(anchor));
+                }
+                anchors.push(anchor);
                 planned.extend(if kind == Delivered { self.of_consumer(anchor) } else { self.of_publisher(anchor) });
                 planned.extend(self.power_losses(anchor, &classes));
                 self.add_second_cuts(anchor, points);
@@ -133,6 +148,13 @@ impl SituationPlanner<'_> {
                 );
             }
         }
+
+        planned.extend(self.server_outages(&mut rows, &mut notes));
+        if !anchors.is_empty() {
+            planned.extend(self.node_outages(&anchors, rows.start, &mut notes));
+            planned.push(self.old_connections(rows.start, &mut notes));
+        }
+
         notes.extend(self.spared_machines());
         if !planned.is_empty() && !self.has_virtual_time {
             notes.push(format!(
@@ -141,13 +163,24 @@ impl SituationPlanner<'_> {
             ));
         }
         if !application.unexplored.is_empty() {
-            let mut excluded = application.unexplored.clone();
-            excluded.extend(excluded.contains(&Situation::Outage).then_some(Situation::LongOutage));
+            let excluded = self.excluded();
             let names = Vec::from_iter(excluded.iter().map(|situation| situation.name()));
             notes.push(format!("{}, because of `unexplored`", names.join(", ")));
         }
         points.extend(planned.into_iter().flatten());
         notes
+    }
+
+    /// Returns the situations of `unexplored`, and those that include one of them.
+    fn excluded(&self) -> BTreeSet<Situation> {
+        let mut excluded = self.planner.application.unexplored.clone();
+        if excluded.contains(&Situation::Outage) {
+            excluded.extend([Situation::LongOutage, Situation::OldConnection]);
+        }
+        if excluded.contains(&Situation::ServerDown) {
+            excluded.insert(Situation::LongServerDown);
+        }
+        excluded
     }
 
     /// Returns a sentence for each kind of situation that the process cannot get in this role.
@@ -173,8 +206,7 @@ impl SituationPlanner<'_> {
             let what = format!("the broker is unreachable for {}", format_duration(lasts));
             self.point(anchor, situation, &what, [anchor.fault(Refuse).lasting(lasts)])
         };
-        let longer = outage(Situation::LongOutage, LONG_OUTAGE).map(|it| Point { round: Round::FollowUp, ..it });
-        let follow_up = longer.map(|point| FollowUp::Point(Box::new(point)));
+        let follow_up = Some(FollowUp::later([outage(Situation::LongOutage, LONG_OUTAGE)]));
         let balancer = format!("a load balancer closes each connection for {}", format_duration(RECONNECT));
         let silence = format!("no data passes for {}", format_duration(SILENCE));
         let forgotten = "the network forgets the connection as soon as it is idle";
@@ -185,6 +217,12 @@ impl SituationPlanner<'_> {
             self.point(anchor, Situation::Forgotten, forgotten, [anchor.fault(Forget).lasting(DETECTION)]),
             self.without_dns(anchor),
         ]
+    }
+
+    /// It cuts all connections of the process, so one role is enough.
+    fn half_open(&self, anchor: Anchor<'_>) -> Option<Point> {
+        let what = "its connection breaks while the broker keeps it open";
+        self.point(anchor, Situation::HalfOpen, what, [anchor.fault(ClientReset).lasting(DETECTION)])
     }
 
     /// A failed lookup is another error than a refused connection, and many clients do not retry after it.
@@ -309,9 +347,8 @@ impl SituationPlanner<'_> {
         faults: impl IntoIterator<Item = Fault>,
     ) -> Option<Point> {
         let faults = Vec::from_iter(faults);
-        let is_too_long = !self.has_virtual_time && faults.iter().any(|fault| fault.lasts >= Some(REAL_TIME_MAX));
         let outlasts_process = process.role == Role::Load && faults.iter().any(|it| it.lasts >= Some(self.load / 2));
-        if is_too_long || outlasts_process || self.planner.application.unexplored.contains(&situation) {
+        if outlasts_process {
             return None;
         }
 
@@ -328,25 +365,43 @@ impl SituationPlanner<'_> {
                 action: action.clone().into(),
                 lasts: *lasts,
                 outlasts_load: lasts.is_some(),
+                max_retries: None,
             }
         };
 
         let name = &process.name;
         let role = if is_publisher { "publisher" } else { "consumer" };
         let fault = faults.last().map(|fault| fault.action.fault);
+        let point = self.unnamed_point(situation, name, row, faults.iter().map(step).collect())?;
         Some(Point {
-            steps: faults.iter().map(step).collect(),
             event: format!("{name} as a {role}"),
             condition: format!("{name} {} and {what}", class.predicate),
-            group: name.clone(),
-            row,
             subject: role.to_owned(),
+            site: Some(EventSite { trigger, route: class.route.clone(), fault, is_common: false }),
+            ..point
+        })
+    }
+
+    /// Returns a point without its texts, unless the scenario excludes the situation or it needs virtual time.
+    fn unnamed_point(&self, situation: Situation, group: &str, row: usize, steps: Vec<AimedStep>) -> Option<Point> {
+        let is_too_long = !self.has_virtual_time && steps.iter().any(|step| step.lasts >= Some(REAL_TIME_MAX));
+        if is_too_long || self.excluded().contains(&situation) {
+            return None;
+        }
+
+        Some(Point {
+            steps,
+            event: String::new(),
+            condition: String::new(),
+            group: group.to_owned(),
+            row,
+            subject: String::new(),
             fault: PointFault::Situation(situation),
             rank: rank(situation),
             round: Round::Typical,
             request: None,
             follow_up: None,
-            site: Some(EventSite { trigger, route: class.route.clone(), fault, is_common: false }),
+            site: None,
         })
     }
 }
@@ -362,6 +417,8 @@ fn rank(situation: Situation) -> usize {
         Situation::Forgotten | Situation::Silence => 96,
         Situation::LongBlock | Situation::Deploy => 155,
         Situation::PowerLoss => 25,
+        Situation::ServerDown | Situation::HalfOpen => 77,
+        Situation::LongServerDown | Situation::ServerErrors | Situation::NodeDown | Situation::OldConnection => 156,
     }
 }
 
@@ -370,7 +427,7 @@ impl Point {
     pub fn follow_ups(&self, run: Observed<'_>, began_ns: u64) -> Vec<Self> {
         match &self.follow_up {
             None => Vec::new(),
-            Some(FollowUp::Point(point)) => vec![(**point).clone()],
+            Some(FollowUp::Points(points)) => points.clone(),
             Some(FollowUp::SecondCuts(first_cut)) => [
                 first_cut.second_cuts(run.frames, began_ns),
                 Vec::from_iter(first_cut.cut_at_first_use(run.events, began_ns)),

@@ -73,12 +73,15 @@ pub(super) fn is_log<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
     let mut log_records = 0;
     let mut other_records = 0;
     let mut follows_frame = false;
+    // A record whose message begins on the next line, such as a table, lasts until the next record.
+    let mut is_in_message = false;
     for line in lines {
         let is_frame = line.is_empty() || line.starts_with([' ', '\t']) || line.starts_with("Traceback ");
         let is_exception = follows_frame && log_records > 0;
         if is_log_record(line) {
             log_records += 1;
-        } else if !is_frame && !is_exception {
+            is_in_message = line.trim_end().ends_with(" -");
+        } else if !is_frame && !is_exception && !is_in_message {
             other_records += 1;
         }
         follows_frame = is_frame;

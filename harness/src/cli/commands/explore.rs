@@ -10,14 +10,14 @@ use std::{
 };
 
 use clap::{Args, ValueHint, value_parser};
-use ferret_app::internal::check_programs;
+use ferret_app::internal::{CodeVersion, check_programs};
 use ferret_live::{
     Broker, Commands, HttpApi,
     internal::{check_api, unsupported},
 };
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
-use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
+use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRuns, Slice, SweepRecord, SweptScenario, Verdict};
 use ferret_search::{internal::results_hash, results};
 use warren_types::text::quoted;
 
@@ -41,17 +41,16 @@ use crate::cli::{
     runner::{
         broker::{self, BrokerName, BrokerOption},
         cpu_meter::CpuMeter,
+        cutoff::Cutoff,
         explorer::{Exploration, Explorer},
         interrupt::Interrupt,
         simulate::Simulate,
         sweep,
-        ticker::{Ticker, now},
-        trials,
+        ticker::now,
         trials::{Backend, Trials},
     },
     terminal::{
         assertions,
-        escape::CLEAR_LINE,
         exploration::exploration,
         failure::failure,
         invalid::{pluralize, require_valid},
@@ -70,6 +69,8 @@ Examples:
       scenario's own timeline is not used.
   ferret explore shop.toml --depth 2 --budget 10m
       Also tries a second fault while the application recovers from the first.
+  ferret explore shop.toml --partition slice:1/2 --out part-1
+      One of two parts. When both are there: ferret merge part-1 part-2
   ferret explore shop.toml --broker rabbitmq
       Uses the RabbitMQ that is installed here, in real time.
   ferret explore shop.toml --broker rabbitmq --virtual
@@ -78,9 +79,6 @@ Examples:
 Each run is saved with a scenario that repeats it. The matrix is in the report and in exploration.json.
 
 Exit codes: as in `ferret run`. If the budget is spent before a failure is found: 5.";
-
-/// The interval between progress lines when standard error is not a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Try a fault at each kind of message and request of your application
 #[derive(Debug, Args)]
@@ -92,12 +90,15 @@ pub(crate) struct ExploreArgs {
     /// The number of faults in one run: 1 or 2
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u8).range(1..=2))]
     depth: u8,
-    /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
+    /// Stop after this time, even during a run: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
     /// Stop starting runs after N failures
     #[arg(long, value_name = "N")]
     max_fail: Option<NonZeroUsize>,
+    /// Try only the Kth of N parts of the points; combine the parts with `ferret merge`
+    #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
+    partition: Option<Slice>,
     /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
@@ -125,6 +126,9 @@ pub(crate) struct ExploreArgs {
     /// Also print the matrix, every warning and all that was not tested
     #[arg(long, short)]
     verbose: bool,
+    /// Print the output of the application's processes as it arrives, on standard error
+    #[arg(long)]
+    show_output: bool,
     /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     pub(crate) message_format: MessageFormat,
@@ -151,51 +155,69 @@ pub(crate) fn explore(
     let live_broker = args.prepare(scenario, virtual_broker, simulate, streams)?;
     let scenario = &*scenario;
     let artifacts = &Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)?;
-    let meter = CpuMeter::new(simulate);
-    let simulator = trials::simulator(&meter, interrupt);
-    let backend = live_broker.as_ref().map_or(Backend::Simulation(&*simulator), Backend::Live);
-    let jobs = if live_broker.is_some() { args.jobs } else { broker::jobs(args.jobs, [scenario]) };
-    let failed = &AtomicUsize::new(0);
-    let is_spent = &|| {
-        let is_past_deadline = args.budget.is_some_and(|budget| began.elapsed() >= budget);
-        is_past_deadline || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get())
-    };
-    let trials =
-        &Trials { app: None, workers: backend.workers(jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
-    let name = &scenario.name;
-    let seed = args.seed;
-    let depth = args.depth;
-    let broker_options = &args.broker_options();
-    let explorer = Explorer { scenario, name, seed, depth, backend, broker_options, trials };
+    if args.partition.is_some() {
+        artifacts.code().insert(&scenario.name, CodeVersion::of(scenario, &[]));
+    }
 
-    let mut progress =
-        Progress { format, verbose: args.verbose, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
-    // A closed stream is reported when the result is printed.
-    let result = explorer.run(|run, folder, planned| _ = progress.show(run, folder, planned, streams));
-    if streams.progress {
-        write!(streams.err, "{CLEAR_LINE}")?;
+    let meter = CpuMeter::new(simulate);
+    let backend = live_broker.as_ref().map_or(Backend::Simulation(&meter), Backend::Live);
+    let jobs = if live_broker.is_some() { args.jobs } else { broker::jobs(args.jobs, [scenario]) };
+    let cutoff = &Cutoff::new(interrupt, args.budget.and_then(|budget| began.checked_add(budget)));
+    let failed = AtomicUsize::new(0);
+    let is_spent = &|| args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get());
+    let explorer = Explorer {
+        scenario,
+        name: &scenario.name,
+        seed: args.seed,
+        depth: args.depth,
+        backend,
+        broker_options: &args.broker_options(),
+        trials: &Trials { app: None, workers: backend.workers(jobs), keep: Keep::Failed, artifacts, cutoff, is_spent },
+        slice: args.partition,
+        shows_output: args.show_output,
+    };
+
+    let mut has_faults = false;
+    let result = explorer.run(streams, &mut |run, folder, streams| {
+        // A closed stream is reported when the result is printed.
+        let _ = args.print_run(run, folder, has_faults, streams);
+        failed.fetch_add(usize::from(!matches!(run.verdict(), Verdict::Pass | Verdict::Incomplete)), Relaxed);
+        has_faults = true;
+    })?;
+
+    let mut sweep = SweepRecord { slice: args.partition, ..sweep_record(&result) };
+    if args.partition.is_some() {
+        sweep.request += &format!(" --depth {} --seed {}", args.depth, args.seed);
     }
-    let Exploration { record, runs, verdict } = result?;
-    let sweep = sweep_record(&runs, verdict);
-    artifacts.set_options(SweepOptions::of_command("explore"));
-    artifacts.write_sweep(&sweep);
-    artifacts.write_summary(&runs, &sweep, &SkippedRuns::default(), Summary::Exploration(&record));
+    write_result(&result, &sweep, artifacts);
     if format == MessageFormat::Human {
-        write!(streams.out, "{}", exploration(&record, args.verbose, streams.out_style))?;
-        write!(streams.out, "{}", assertions::reached(&Vec::from_iter(&runs), "", streams.out_style))?;
-        let counts = record.counts();
-        let points = pluralize(counts.tested() as u64, "point");
-        writeln!(
-            streams.out,
-            "{}: {} of {points} failed{}, in {:.0} s{}",
-            outcome::verdict_name(verdict),
-            counts.failed,
-            record.qualifications(),
-            began.elapsed().as_secs_f64(),
-            meter.summary_suffix()
-        )?;
+        let effort = format!("{:.0} s{}", began.elapsed().as_secs_f64(), meter.summary_suffix());
+        print_result(&result, args.verbose, &effort, streams)?;
     }
-    artifacts.finish(verdict, format, streams)
+    artifacts.finish(result.verdict, format, streams)
+}
+
+pub(super) fn write_result(result: &Exploration, sweep: &SweepRecord, artifacts: &Artifacts) {
+    artifacts.set_options(SweepOptions::of_command("explore"));
+    artifacts.write_sweep(sweep);
+    artifacts.write_summary(&result.runs, sweep, &SkippedRuns::default(), Summary::Exploration(&result.record));
+}
+
+/// `effort` ends the last line: "12 s" or "2 parts".
+pub(super) fn print_result(
+    result: &Exploration,
+    verbose: bool,
+    effort: &str,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    let Exploration { record, runs, verdict } = result;
+    write!(streams.out, "{}", exploration(record, verbose, streams.out_style))?;
+    write!(streams.out, "{}", assertions::reached(&Vec::from_iter(runs), "", streams.out_style))?;
+
+    let counts = record.counts();
+    let verdict = outcome::verdict_name(*verdict);
+    let points = pluralize(counts.tested() as u64, "point");
+    writeln!(streams.out, "{verdict}: {} of {points} failed{}, in {effort}", counts.failed, record.qualifications())
 }
 
 impl ExploreArgs {
@@ -230,9 +252,14 @@ impl ExploreArgs {
                     broker::announce_boot([&*scenario], streams)?;
                     return Ok(None);
                 }
-                Err(why) if self.is_virtual || scenario.uses_rabbitmq() => return Err(why.into()),
+                Err(why) if self.is_virtual || self.partition.is_some() || scenario.uses_rabbitmq() => {
+                    return Err(why.into());
+                }
                 Err(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
             }
+        }
+        if self.partition.is_some() {
+            return Err(UsageError::PartitionInRealTime.into());
         }
         self.live_broker(scenario).map(Some)
     }
@@ -260,44 +287,24 @@ impl ExploreArgs {
             options.filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted(value.as_ref()?)))).collect();
         ferret_app::mask_command(&words)
     }
-}
 
-struct Progress<'a> {
-    format: MessageFormat,
-    verbose: bool,
-    finished: usize,
-    failed: &'a AtomicUsize,
-    ticker: Ticker,
-}
-
-impl Progress<'_> {
-    fn show(&mut self, run: &RunRecord, folder: &Path, planned: usize, streams: &mut Streams<'_>) -> io::Result<()> {
+    fn print_run(&self, run: &RunRecord, folder: &Path, has_faults: bool, streams: &mut Streams<'_>) -> io::Result<()> {
         let style = streams.out_style;
-        if self.format == MessageFormat::Json {
+        if self.message_format == MessageFormat::Json {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
-        } else if self.finished == 0 {
+        } else if !has_faults {
             let place = run.broker_label().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
             let verdict = outcome::verdict_name(run.verdict());
             let messages = pluralize(run.messages.published, "message");
             writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
             write!(streams.out, "{}", failure(run, "", self.verbose, style))?;
         }
-        streams.out.flush()?;
-        let has_failed = self.finished > 0 && !matches!(run.verdict(), Verdict::Pass | Verdict::Incomplete);
-        self.failed.fetch_add(usize::from(has_failed), Relaxed);
-        let line =
-            format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
-        self.finished += 1;
-        match streams.progress {
-            true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),
-            false if self.ticker.poll_tick() => writeln!(streams.err, "{line}"),
-            false => Ok(()),
-        }
+        streams.out.flush()
     }
 }
 
 /// Lists each run as a scenario of its own.
-fn sweep_record(runs: &[RunRecord], verdict: Verdict) -> SweepRecord {
+pub(super) fn sweep_record(Exploration { runs, verdict, .. }: &Exploration) -> SweepRecord {
     let plan: Vec<PlannedRun> =
         (0..).zip(runs).map(|(scenario, run)| PlannedRun { scenario, seed: run.seed }).collect();
     let folders: Vec<String> = runs.iter().map(|run| run.scenario.name.clone()).collect();
@@ -317,6 +324,6 @@ fn sweep_record(runs: &[RunRecord], verdict: Verdict) -> SweepRecord {
         open: false,
         slice: None,
         stopped: None,
-        verdict,
+        verdict: *verdict,
     }
 }

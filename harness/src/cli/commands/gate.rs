@@ -267,6 +267,7 @@ pub(crate) fn gate<S: Simulate>(
     let thresholds = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
     let sweep = Sweep {
         leaves_results: false,
+        shows_output: false,
         scenarios: &selection.scenarios,
         plan,
         open: false,

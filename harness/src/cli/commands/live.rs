@@ -39,6 +39,7 @@ use crate::cli::{
         sweep_options::SweepOptions,
     },
     runner::{
+        cutoff::Cutoff,
         interrupt::Interrupt,
         sweep, trials,
         trials::{Backend, Outcome, Trials},
@@ -112,7 +113,8 @@ pub(crate) fn live(
     };
     let runs: Vec<_> = planned.iter().map(run_of).collect();
     let workers = runs.iter().map(|run| run.backend.workers(Some(args.jobs))).min().unwrap_or(1);
-    let pool = Trials { app, workers, keep: Keep::All, artifacts: &artifacts, interrupt, is_spent: &|| false };
+    let cutoff = &Cutoff::new(interrupt, None);
+    let pool = Trials { app, workers, keep: Keep::All, artifacts: &artifacts, cutoff, is_spent: &|| false };
     let mut named = BTreeSet::new();
     let outcomes = pool.run(&runs, |_, outcome| {
         let broker = outcome.record.broker.clone().filter(|broker| named.insert(broker.clone()));

@@ -1,4 +1,6 @@
-//! `ferret merge`: combines the parts of a sweep that was partitioned across machines.
+//! `ferret merge`: combines the parts of a sweep or an exploration that was partitioned across machines.
+
+mod exploration;
 
 use std::path::{Path, PathBuf};
 
@@ -38,6 +40,9 @@ Examples:
       verdicts, and the same hash of results, as one sweep on one machine.
   ferret gate --from whole
       Then judge it by a policy.
+  ferret merge part-1 part-2
+      Also merges the outputs of `ferret explore --partition`. Such a part may have ended early;
+      its remaining points count as not run.
 
 The parts must form one complete sweep. The merge fails with exit code 5 if a run is missing (a
 part is absent or ended early) or duplicated; if the parts differ in build, scenario text, seeds,
@@ -51,11 +56,11 @@ whether a bug planted by name was detected.
 
 Exit codes: as in `ferret run`.";
 
-/// Merge the parts of a partitioned sweep
+/// Merge the parts of a partitioned sweep or exploration
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret merge --help` for examples and what is refused.")]
 pub(crate) struct MergeArgs {
-    /// Output folders of `ferret run --partition`
+    /// Output folders of `ferret run --partition` or `ferret explore --partition`
     #[arg(required = true, value_name = "RUN")]
     runs: Vec<PathBuf>,
 
@@ -71,6 +76,8 @@ pub(crate) enum MergeFailure {
     Read(StoredRunsError),
     #[error(transparent)]
     Join(parts::MergeError),
+    #[error(transparent)]
+    Exploration(#[from] exploration::PartsError),
     #[error(
         "in {folder}, {difference} from the earlier parts: use one commit and one build of the application on all \
          machines"
@@ -79,31 +86,39 @@ pub(crate) enum MergeFailure {
 }
 
 pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResult {
+    let stored: Result<Vec<_>, _> = args.runs.iter().map(|folder| stored_runs::read_complete(folder)).collect();
+    let stored = stored.map_err(MergeFailure::Read)?;
+    if stored.iter().any(exploration::is_part) {
+        return exploration::merge(args, &stored, streams);
+    }
+    merge_sweep(args, &stored, streams)
+}
+
+fn join_code(folders: &[PathBuf], stored: &[StoredRuns]) -> Result<CodeVersions, MergeFailure> {
+    let mut code = CodeVersions::default();
+    for (folder, part) in folders.iter().zip(stored) {
+        code.join(&part.applications)
+            .map_err(|difference| MergeFailure::Code { folder: folder.shown(), difference })?;
+    }
+    Ok(code)
+}
+
+fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_>) -> CommandResult {
     let mut parts = Vec::new();
-    let mut all = Vec::new();
     let mut all_units = Vec::new();
-    let mut all_applications = Vec::new();
-    let mut all_options = Vec::new();
-    for folder in &args.runs {
-        let StoredRuns { sweep, records, units, applications, options } =
-            stored_runs::read_complete(folder).map_err(MergeFailure::Read)?;
-        all_applications.push(applications);
-        all_options.push(options);
-        parts.push(Part { folder: folder.shown(), sweep });
-        all.push(records);
-        all_units.push(units);
+    for (folder, part) in args.runs.iter().zip(stored) {
+        parts.push(Part { folder: folder.shown(), sweep: part.sweep.clone() });
+        all_units.push(part.units.clone());
     }
     let joined = parts::join(&parts).map_err(MergeFailure::Join)?;
     let joined_units = join_units(&parts, &all_units).map_err(MergeFailure::Join)?;
-    let mut code = CodeVersions::default();
-    for (part, applications) in parts.iter().zip(&all_applications) {
-        code.join(applications).map_err(|difference| MergeFailure::Code { folder: part.folder.clone(), difference })?;
-    }
+    let code = join_code(&args.runs, stored)?;
+
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     *artifacts.code() = code;
     // `parts::join` has checked that all parts have the same options.
-    let options = &all_options[0];
+    let options = &stored[0].options;
     artifacts.set_options(options.clone());
     let first = &parts[0].sweep;
     let names: Vec<&str> = first.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
@@ -111,7 +126,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
     let mut records = Vec::new();
     for (part, made) in &joined {
         let position = parts[*part].sweep.runs.iter().position(|run| run == *made).expect("it is one of the part's");
-        records.push(all[*part][position].clone());
+        records.push(stored[*part].records[position].clone());
         let to = artifacts.run_folder(&folders[made.scenario as usize], made.seed);
         artifacts.record_write(copy_run(&args.runs[*part].join(&made.folder), &to));
     }

@@ -107,10 +107,10 @@ a name or a path. Put a text with parentheses in quotes: name('a (b)').
 Seeds that once failed are kept beside the scenario (those of FILE.toml in regressions/FILE.seeds,
 or in regressions/rabbitmq/FILE.seeds) and run before any others, except with --seed.
 
-When the budget is spent, the active runs finish and the sweep ends. If requested seeds remain, the
-sweep is incomplete (exit code 5). An open range (--seeds A..) needs only one finished run, but
-every required `sometimes` condition must have occurred by the end. An open range cannot be
-partitioned. After --max-fail, the failures decide the exit code.
+When the budget is spent, active runs of an application are interrupted, and other runs finish. If
+requested seeds remain, the sweep is incomplete (exit code 5). An open range (--seeds A..) needs
+only one finished run, but every required `sometimes` condition must have occurred by the end. An
+open range cannot be partitioned. After --max-fail, the failures decide the exit code.
 With --partition, two checks are left to `ferret merge`: the `sometimes` conditions, and whether a
 bug planted by name was detected.
 
@@ -153,7 +153,7 @@ pub(crate) struct RunArgs {
     #[arg(short = 'E', long, value_name = "FILTER")]
     filter: Option<String>,
 
-    /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
+    /// Stop after this time: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
 
@@ -198,6 +198,10 @@ pub(crate) struct RunArgs {
     /// List every invariant with its check count, including invariants that hold
     #[arg(short, long)]
     verbose: bool,
+
+    /// Print the output of the application's processes as it arrives, on standard error
+    #[arg(long)]
+    show_output: bool,
 
     /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
@@ -334,6 +338,7 @@ pub(crate) fn run<S: Simulate>(
     broker::announce_boot(&selection.scenarios, streams)?;
     let sweep = Sweep {
         leaves_results: plan.len() == 1 && !args.shrink,
+        shows_output: args.show_output,
         scenarios: &selection.scenarios,
         plan,
         open: is_open,

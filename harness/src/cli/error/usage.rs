@@ -16,6 +16,8 @@ pub(crate) enum UsageError {
     // Options that conflict, or that do not fit the scenario.
     #[error("no command after `--`")]
     EmptyCommand,
+    #[error("--partition needs virtual time, so that all parts plan the same points: add --virtual, without --live")]
+    PartitionInRealTime,
     #[error("--seeds without an end would run forever: add --budget 10m, --max-fail 1 or an end, as in --seeds 1..100")]
     EndlessSeeds,
     #[error(

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 pub(crate) const SWEEP_FILE: &str = "sweep.json";
 
 pub(crate) const EXPLORATION_FILE: &str = "exploration.json";
+/// What `ferret merge` needs from one part of an exploration. Its format is internal.
+pub(crate) const PART_FILE: &str = "exploration-part.json";
 pub(crate) const RUN_FILE: &str = "run.json";
 
 pub(crate) const HISTORY_FILE: &str = "history.jsonl.gz";
@@ -16,7 +18,7 @@ pub(crate) const PER_RUN_FILES: &[&str] = &[RUN_FILE, HISTORY_FILE, REPORT_FILE,
 
 /// The summary files in the top-level folder of a sweep.
 pub(crate) const SUMMARY_FILES: &[&str] =
-    &[SWEEP_FILE, "gate.json", EXPLORATION_FILE, REPORT_FILE, "junit.xml", "summary.md"];
+    &[SWEEP_FILE, "gate.json", EXPLORATION_FILE, PART_FILE, REPORT_FILE, "junit.xml", "summary.md"];
 
 pub(crate) fn seed_folder(seed: u64) -> String {
     format!("seed-{seed}")

@@ -147,7 +147,7 @@ fn validate_references(sweep: &SweepRecord, path: &Path) -> Result<(), StoredRun
     }
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoredRunsError> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoredRunsError> {
     let text = reading::read(path).map_err(|error| StoredRunsError::Unreadable { path: path.to_owned(), error })?;
     serde_json::from_slice(&text).map_err(|error| StoredRunsError::Malformed { path: path.to_owned(), error })
 }

@@ -38,7 +38,7 @@ pub(crate) fn simulate_with_bug<S: Simulate>(simulate: &S, mut request: RunReque
 /// Whether a run is repeated to verify that it is deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verify {
-    /// Only an application's failure is repeated.
+    /// Only the first failure of each kind in an application is repeated.
     Failures,
     /// The run is repeated. For an application a difference is only a warning, because it need not be Ferret's fault.
     Sample,
@@ -60,6 +60,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     let is_repeated = match &first.observations {
         _ if verify == Verify::Strictly => true,
         Some(it) if it.application.replayable == Some(false) => false,
+        Some(it) if it.is_known_failure || it.application.replayable == Some(true) => verify == Verify::Sample,
         Some(_) if matches!(first.record.verdict(), Verdict::Violated | Verdict::Threshold) => true,
         _ => verify == Verify::Sample,
     };
@@ -74,7 +75,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     if verify == Verify::Strictly || first.observations.is_none() {
         compare::<S>(request, &mut first, &second);
     }
-    if let Some(observations) = first.observations.as_mut().filter(|it| it.application.replayable.is_none()) {
+    if let Some(observations) = first.observations.as_mut().filter(|it| it.application.replayable != Some(false)) {
         observations.application.replayable = Some(true);
         let difference = history_difference(&first.history, &second.history);
         if difference.is_some() || first.record.trace_hash != second.record.trace_hash {

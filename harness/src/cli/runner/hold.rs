@@ -65,6 +65,10 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
         self.simulate.check_rabbitmq(scenario)
     }
 
+    fn take_notes(&self) -> Vec<String> {
+        self.simulate.take_notes()
+    }
+
     fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {
         self.simulate.bare(scenario, simulated)
     }

@@ -10,11 +10,11 @@ use ferret_record::RunRecord;
 use ferret_reports::{Stopped, Verdict};
 use ferret_search::internal::crosses_threshold;
 
-/// The limits that stop a sweep early. Runs already in progress still finish and count.
+/// The limits that stop a sweep early. Runs in progress still finish, unless a `Cutoff` interrupts them.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
     /// No run starts after this time.
-    deadline: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
     /// No run starts after this many failures.
     failures_max: Option<usize>,
     /// A run that crosses one of these counts as a failure.

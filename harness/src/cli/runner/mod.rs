@@ -2,6 +2,7 @@
 
 pub(crate) mod broker;
 pub(crate) mod cpu_meter;
+pub(crate) mod cutoff;
 pub(crate) mod detection;
 pub(crate) mod determinism;
 pub(crate) mod explorer;
@@ -16,6 +17,7 @@ pub(crate) mod simulate;
 pub(crate) mod simulation;
 pub(crate) mod sometimes;
 pub(crate) mod stacks;
+pub(crate) mod status;
 pub(crate) mod sweep;
 pub(crate) mod ticker;
 pub(crate) mod trial_runner;

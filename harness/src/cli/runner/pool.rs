@@ -5,10 +5,13 @@
 
 use std::{collections::BTreeMap, io, num::NonZeroUsize, path::PathBuf, sync::Arc, thread};
 
-use ferret_engine::{RunOptions, progress::Progress};
+use ferret_engine::{
+    RunOptions,
+    progress::{Progress, monitor::Stage},
+};
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
-use ferret_reports::Verdict;
+use ferret_reports::{Stopped, Verdict};
 use ferret_search::internal::slim;
 use warren::platform::Sabotage;
 
@@ -20,6 +23,7 @@ use crate::cli::{
         writing::{copy_for_folder, write_file},
     },
     runner::{
+        cutoff::{Cutoff, mark_interrupted},
         detection::ExpectedDetection,
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
@@ -27,8 +31,11 @@ use crate::cli::{
         simulate::{RunRequest, Simulate},
         sometimes,
         stacks::add_stacks,
+        status::{Count, Slowness, StatusDisplay},
+        ticker::now,
         workers::{Event, Workers},
     },
+    terminal::streams::Streams,
 };
 
 /// One scenario with one seed.
@@ -61,7 +68,12 @@ pub(crate) struct Pool<'a, S> {
     /// The number of jobs that run in parallel.
     pub(crate) workers: usize,
     pub(crate) interrupt: &'a Interrupt,
+    /// Stops the runs of applications.
+    pub(crate) cutoff: Cutoff,
     pub(crate) limits: &'a Limits,
+    /// Whether the range of seeds has no end. The budget is then the normal end, and leaves no incomplete run.
+    pub(crate) is_open: bool,
+    pub(crate) shows_output: bool,
     pub(crate) keep: Keep,
     /// Whether to list every invariant, including invariants that hold.
     pub(crate) verbose: bool,
@@ -79,64 +91,93 @@ pub(crate) struct Running {
     pub(crate) progress: Arc<Progress>,
 }
 
+/// The runs that were made, in the order of their jobs.
+#[derive(Default)]
+pub(crate) struct Finished<'a> {
+    /// The job of each record.
+    pub(crate) jobs: Vec<&'a Job<'a>>,
+    pub(crate) records: Vec<RunRecord>,
+}
+
+struct JobResult {
+    record: RunRecord,
+    slowness: Option<Slowness>,
+}
+
 impl<S: Simulate> Pool<'_, S> {
     /// Runs the jobs and returns their records.
     ///
-    /// Calls `finished` for each job, in job order, with all records so far. Calls `tick` periodically with the number
-    /// of finished jobs and the running jobs. No job starts after an interrupt, a reached limit or a write error.
+    /// Calls `report` for each job, in job order, with all runs so far. Unless an application is running, calls `tick`
+    /// periodically with the number of finished jobs and the running jobs. No job starts after an interrupt, a reached
+    /// limit or a write error.
     ///
     /// # Errors
-    /// Returns the first error from `finished`.
-    pub(crate) fn run(
+    /// Returns the first error from `report`.
+    pub(crate) fn run<'a>(
         &self,
-        jobs: &[Job<'_>],
-        mut finished: impl FnMut(&[RunRecord]) -> io::Result<()>,
-        mut tick: impl FnMut(usize, &[Running]),
-    ) -> io::Result<Vec<RunRecord>> {
+        jobs: &'a [Job<'a>],
+        streams: &mut Streams<'_>,
+        mut report: impl FnMut(&Finished<'_>, &mut Streams<'_>) -> io::Result<()>,
+        mut tick: impl FnMut(usize, &[Running], &mut Streams<'_>),
+    ) -> io::Result<Finished<'a>> {
+        let began = now();
+        let mut display = StatusDisplay::new(self.shows_output);
         let mut running: Vec<Running> = Vec::new();
         let mut out_of_order = BTreeMap::new();
-        let mut records = Vec::new();
+        let mut finished = Finished::default();
+        let mut next = 0;
         let mut failed = 0;
 
         let work = |Running { job, progress }| self.run_job(&jobs[job], &progress);
         Workers::new(self.workers, jobs.len()).run(work, |queue| {
-            while let Some(event) = queue.next(|job| self.start(job, failed, &mut running)) {
+            while let Some(event) =
+                queue.next(|job| (!self.must_stop(failed)).then(|| start(jobs, job, &mut running, &mut display)))
+            {
                 let Event::Finished { index, result } = event else {
-                    tick(records.len() + out_of_order.len(), &running);
+                    let done = next + out_of_order.len();
+                    if display.is_watching() {
+                        let planned = (!self.is_open).then_some(jobs.len());
+                        let budget_left = self.cutoff.time_left();
+                        let count = Count { unit: "runs", done, planned, failed, spent: began.elapsed(), budget_left };
+                        display.draw((jobs.len() > 1).then_some(count), streams);
+                    } else {
+                        tick(done, &running, streams);
+                    }
                     continue;
                 };
+
+                if let Some(JobResult { record, slowness }) = &result {
+                    failed += usize::from(self.limits.is_failure(record));
+                    slowness.iter().for_each(|slowness| display.explain(slowness));
+                }
+                self.simulate.take_notes().iter().for_each(|note| display.note(note));
+                if index == 0 && self.cutoff.stop.asked() {
+                    display.explain_stop(index);
+                }
+                display.finish(index, streams);
+                display.clear(streams);
                 running.retain(|one| one.job != index);
-                failed += usize::from(self.limits.is_failure(&result));
                 out_of_order.insert(index, result);
 
-                while let Some(record) = out_of_order.remove(&records.len()) {
+                while let Some(result) = out_of_order.remove(&next) {
+                    next += 1;
+                    let Some(JobResult { record, .. }) = result else { continue };
                     let is_counted = self.limits.is_failure(&record);
-                    records.push(record);
-                    self.judge_seeds(jobs, &mut records);
+                    finished.jobs.push(&jobs[next - 1]);
+                    finished.records.push(record);
                     // A scenario's last seed also fails if a `sometimes` condition never occurred.
-                    failed += usize::from(!is_counted && records[records.len() - 1].verdict() != Verdict::Pass);
+                    failed += usize::from(self.judge_seeds(&mut finished, jobs.len()) != Verdict::Pass && !is_counted);
 
-                    finished(&records).inspect_err(|_| self.interrupt.ask())?;
+                    report(&finished, streams).inspect_err(|_| self.interrupt.ask())?;
                     if self.slim
-                        && let Some(last) = records.pop_if(|record| record.verdict() == Verdict::Pass)
+                        && let Some(last) = finished.records.pop_if(|record| record.verdict() == Verdict::Pass)
                     {
-                        records.push(slim(last));
+                        finished.records.push(slim(last));
                     }
                 }
             }
-            Ok(records)
+            Ok(finished)
         })
-    }
-
-    /// Adds `job` to `running`, unless the sweep must stop.
-    fn start(&self, job: usize, failed: usize, running: &mut Vec<Running>) -> Option<Running> {
-        if self.must_stop(failed) {
-            return None;
-        }
-
-        let progress = Arc::new(Progress::default());
-        running.push(Running { job, progress: progress.clone() });
-        Some(Running { job, progress })
     }
 
     /// Returns whether no further job may start, given `failed` failures so far.
@@ -145,8 +186,8 @@ impl<S: Simulate> Pool<'_, S> {
     }
 
     /// Applies the checks that span several runs: `sometimes` conditions after a scenario's last seed, and planted-bug
-    /// detection after the last job.
-    fn judge_seeds(&self, jobs: &[Job<'_>], records: &mut [RunRecord]) {
+    /// detection after the last job. Returns the verdict of the latest run.
+    fn judge_seeds(&self, Finished { jobs, records }: &mut Finished<'_>, planned: usize) -> Verdict {
         let last = records.len() - 1;
         let mut changed = false;
         if self.sometimes && jobs[last].last {
@@ -154,24 +195,43 @@ impl<S: Simulate> Pool<'_, S> {
             let mut seeds: Vec<&mut RunRecord> = same.map(|(_, record)| record).collect();
             changed = sometimes::judge(&mut seeds);
         }
-        if self.is_complete_sweep && records.len() == jobs.len() {
+        if self.is_complete_sweep && records.len() == planned {
             changed |= self.expected_detection.judge_all(records);
         }
         if changed {
             self.artifacts.record_write(artifacts::update_record(&jobs[last].folder, &records[last]));
         }
+        records[last].verdict()
     }
 
-    fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
+    /// Returns `None` if the budget of an open range has interrupted the run.
+    fn run_job(&self, job: &Job<'_>, progress: &Progress) -> Option<JobResult> {
         let sabotage = job.sabotage.or(self.request.sabotage);
         let spool = Some(self.artifacts.folder());
         let options = RunOptions { sabotage, spool, ..self.request };
         let request = RunRequest::new(job.scenario, job.seed).with_options(options);
         let with_results = RunRequest { leaves_results: self.leaves_results, ..request };
-        let mut first = simulate_and_verify(self.simulate, with_results, job.verify, self.interrupt, progress);
+        let stop = if job.scenario.has_processes() { &self.cutoff.stop } else { self.interrupt };
+        let mut first = simulate_and_verify(self.simulate, with_results, job.verify, stop, progress);
+
+        if stop.asked() && !self.interrupt.asked() {
+            let _ = self.limits.stop_reason.set(Stopped::Budget);
+            mark_interrupted(&mut first.record);
+            if self.is_open && first.record.verdict() == Verdict::Incomplete {
+                return None;
+            }
+        }
+
         self.expected_detection.judge_run(&mut first.record);
         self.artifacts.code().add_run(job.scenario_folder, first.observations.as_ref());
-        add_stacks(self.simulate, request, &mut first, self.interrupt);
+        if let Some(monitor) = progress.monitor().filter(|_| first.record.verdict() != Verdict::Pass) {
+            monitor.update(|status| status.stage = Stage::Stacks);
+        }
+        add_stacks(self.simulate, request, &mut first, stop);
+
+        // Each scenario and each block of seeds has its own start-up.
+        let observations = first.observations.as_ref();
+        let slowness = observations.and_then(|it| Slowness::of(job.scenario, &first.record, it, !it.has_reused));
         for file in first.observations.iter().flat_map(|observations| &observations.result_files) {
             self.artifacts.record_write(file.write());
         }
@@ -196,8 +256,21 @@ impl<S: Simulate> Pool<'_, S> {
                 self.artifacts.record_write(write_file(&job.generated_scenario_path(), copy));
             }
         }
-        first.record
+        Some(JobResult { record: first.record, slowness })
     }
+}
+
+/// Adds the job with the index `job` to `running`, and the run of an application also to `display`.
+fn start(jobs: &[Job<'_>], job: usize, running: &mut Vec<Running>, display: &mut StatusDisplay) -> Running {
+    let Job { scenario, seed, .. } = jobs[job];
+    let progress = Arc::new(if scenario.has_processes() {
+        Progress::with_monitor(display.watch(job, format!("{} seed {seed}", scenario.name)))
+    } else {
+        Progress::default()
+    });
+
+    running.push(Running { job, progress: progress.clone() });
+    Running { job, progress }
 }
 
 impl Job<'_> {

@@ -19,7 +19,7 @@ use ferret_reports::{
 use crate::cli::{
     files::artifacts::read_observations,
     runner::{
-        pool::{Job, Pool, Running},
+        pool::{Finished, Job, Pool, Running},
         simulate::Simulate,
         ticker::{Ticker, now},
     },
@@ -43,69 +43,70 @@ const LINES_MAX: usize = 50;
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// Runs the jobs, and prints one line per run followed by each scenario's metrics and invariants. Progress goes to
-/// standard error. `open` means that the total number of runs is unknown.
-pub(crate) fn run_with_text_output<S: Simulate>(
+/// standard error.
+pub(crate) fn run_with_text_output<'a, S: Simulate>(
     pool: &Pool<'_, S>,
-    jobs: &[Job<'_>],
-    open: bool,
+    jobs: &'a [Job<'a>],
     streams: &mut Streams<'_>,
-) -> io::Result<Vec<RunRecord>> {
-    let Streams { out, err, out_style, err_style, progress } = streams;
-    let out_style = *out_style;
-    let width = err_style.width;
+) -> io::Result<Finished<'a>> {
+    let out_style = streams.out_style;
+    let width = streams.err_style.width;
     let name_width = jobs.iter().map(|job| job.scenario.name.len()).max().unwrap_or(0);
     let quiet = jobs.len() > LINES_MAX;
     // If the runs of several scenarios are interleaved, each summary must name its scenario.
     let mixed = jobs.windows(2).any(|pair| pair[0].group != pair[1].group && !pair[0].last);
-    let block = |records: &[RunRecord], group: usize| {
-        scenario_block(jobs, records, group, mixed || quiet, pool.verbose, out_style)
+    let block = |finished: &Finished<'_>, group: usize| {
+        scenario_block(finished, group, mixed || quiet, pool.verbose, out_style)
     };
     // A `RefCell`, because both closures below write to the display.
     let screen = RefCell::new(ProgressDisplay {
-        err: &mut **err,
         shown: false,
         heartbeat: Ticker::every(HEARTBEAT),
-        tally: Tally::new((!open).then_some(jobs.len())),
+        tally: Tally::new((!pool.is_open).then_some(jobs.len())),
         width,
     });
-    let records = pool.run(
+    let finished = pool.run(
         jobs,
-        |records| {
+        streams,
+        |finished, Streams { out, err, .. }| {
             let mut screen = screen.borrow_mut();
-            screen.clear()?;
-            let index = records.len() - 1;
-            let record = &records[index];
+            screen.clear(*err)?;
+            let index = finished.records.len() - 1;
+            let record = &finished.records[index];
+            let job = finished.jobs[index];
             screen.tally.add(record);
+
             if !quiet || record.verdict() != Verdict::Pass {
                 writeln!(out, "{}", outcome::run_line(record, name_width, out_style))?;
-                write!(out, "{}", run_details(&jobs[index], record, jobs.len() == 1, pool.verbose, out_style))?;
-                if jobs[index].uses_swarm() && record.verdict() != Verdict::Pass {
-                    writeln!(out, "  drawn:  {}", jobs[index].generated_scenario_path().shown())?;
+                write!(out, "{}", run_details(job, record, jobs.len() == 1, pool.verbose, out_style))?;
+                if job.uses_swarm() && record.verdict() != Verdict::Pass {
+                    writeln!(out, "  drawn:  {}", job.generated_scenario_path().shown())?;
                 }
             }
-            if jobs[index].last {
-                write!(out, "{}", block(records, jobs[index].group))?;
+            if job.last {
+                write!(out, "{}", block(finished, job.group))?;
             }
             out.flush()
         },
-        |done, running| {
+        |done, running, streams| {
             let mut screen = screen.borrow_mut();
-            if *progress {
-                screen.show(done, jobs, running);
+            if streams.progress {
+                screen.show(done, jobs, running, streams.err);
             } else {
-                screen.print_heartbeat(done);
+                screen.print_heartbeat(done, streams.err);
             }
         },
     )?;
-    screen.borrow_mut().clear()?;
+    screen.borrow_mut().clear(streams.err)?;
+
     // Also summarise scenarios that were only partly run when the sweep stopped.
-    let begun: BTreeSet<usize> = jobs.iter().take(records.len()).map(|job| job.group).collect();
-    let whole: BTreeSet<usize> = jobs.iter().take(records.len()).filter(|job| job.last).map(|job| job.group).collect();
+    let begun: BTreeSet<usize> = finished.jobs.iter().map(|job| job.group).collect();
+    let whole: BTreeSet<usize> = finished.jobs.iter().filter(|job| job.last).map(|job| job.group).collect();
     for group in begun.difference(&whole) {
-        write!(out, "{}", block(&records, *group))?;
+        write!(streams.out, "{}", block(&finished, *group))?;
     }
-    write!(out, "{}", first_failure(&records, out_style))?;
-    Ok(records)
+    write!(streams.out, "{}", first_failure(&finished.records, out_style))?;
+    Ok(finished)
 }
 
 /// Formats a run's failure. An application has also stored its stacks and the fates of its messages in its folder.
@@ -124,8 +125,7 @@ fn run_details(job: &Job<'_>, record: &RunRecord, is_only_run: bool, verbose: bo
 
 /// Formats a scenario's metrics and invariants over all its finished seeds.
 fn scenario_block(
-    jobs: &[Job<'_>],
-    records: &[RunRecord],
+    Finished { jobs, records }: &Finished<'_>,
     group: usize,
     named: bool,
     verbose: bool,
@@ -151,24 +151,23 @@ fn scenario_block(
     text + &format_metrics(&records, style) + &outcome::invariants(&records, verbose, style)
 }
 
-struct ProgressDisplay<'a> {
-    err: &'a mut dyn Write,
+struct ProgressDisplay {
     shown: bool,
     heartbeat: Ticker,
     tally: Tally,
     width: usize,
 }
 
-impl ProgressDisplay<'_> {
-    fn clear(&mut self) -> io::Result<()> {
+impl ProgressDisplay {
+    fn clear(&mut self, err: &mut dyn Write) -> io::Result<()> {
         if std::mem::take(&mut self.shown) {
-            write!(self.err, "{CLEAR_LINE}")?;
-            self.err.flush()?;
+            write!(err, "{CLEAR_LINE}")?;
+            err.flush()?;
         }
         Ok(())
     }
 
-    fn show(&mut self, done: usize, jobs: &[Job<'_>], running: &[Running]) {
+    fn show(&mut self, done: usize, jobs: &[Job<'_>], running: &[Running], err: &mut dyn Write) {
         let mut line = self.tally.line(done, elapsed_since(self.tally.began));
         for one in running {
             let job = &jobs[one.job];
@@ -178,14 +177,14 @@ impl ProgressDisplay<'_> {
         }
         let line: String = line.chars().take(self.width.saturating_sub(1)).collect();
         // A failure to write the progress line must not stop the runs.
-        let _ = write!(self.err, "{CLEAR_LINE}{line}");
-        let _ = self.err.flush();
+        let _ = write!(err, "{CLEAR_LINE}{line}");
+        let _ = err.flush();
         self.shown = true;
     }
 
-    fn print_heartbeat(&mut self, done: usize) {
+    fn print_heartbeat(&mut self, done: usize, err: &mut dyn Write) {
         if self.heartbeat.poll_tick() {
-            let _ = writeln!(self.err, "{}", self.tally.line(done, elapsed_since(self.tally.began)));
+            let _ = writeln!(err, "{}", self.tally.line(done, elapsed_since(self.tally.began)));
         }
     }
 }
@@ -242,21 +241,21 @@ fn elapsed_since(since: Instant) -> Duration {
 }
 
 /// Runs the jobs and prints one JSON object per run.
-pub(crate) fn run_with_json_output<S: Simulate>(
+pub(crate) fn run_with_json_output<'a, S: Simulate>(
     pool: &Pool<'_, S>,
-    jobs: &[Job<'_>],
+    jobs: &'a [Job<'a>],
     streams: &mut Streams<'_>,
-) -> io::Result<Vec<RunRecord>> {
-    let out = &mut streams.out;
+) -> io::Result<Finished<'a>> {
     pool.run(
         jobs,
-        |records| {
+        streams,
+        |Finished { jobs, records }, Streams { out, .. }| {
             let index = records.len() - 1;
             let report = jobs[index].folder.join(crate::cli::files::artifacts::page_name(&jobs[index].folder));
             writeln!(out, "{}", run_object(&records[index], &report.to_string_lossy()))?;
             out.flush()
         },
-        |_, _| (),
+        |_, _, _| (),
     )
 }
 

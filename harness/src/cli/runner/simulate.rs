@@ -109,6 +109,11 @@ pub trait Simulate: Sync {
         ferret_bridge::internal::check_support(scenario)
     }
 
+    /// Returns the notes of [`Self::end_command`] that are already known. Each note is returned once.
+    fn take_notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Forgets the runs of a command. Returns what the user should know about them, apart from their results.
     fn end_command(&self) -> Vec<String> {
         Vec::new()

@@ -1,9 +1,6 @@
 //! Implements [`Simulate`] with the real simulator.
 
-use std::{
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
 
 use ferret_app::internal::Judged;
 use ferret_bridge::internal::{Announcer, Sharing, SupportError};
@@ -78,14 +75,20 @@ impl Simulate for Simulator {
         Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
     }
 
-    fn end_command(&self) -> Vec<String> {
-        // The application's files may change before the next command, as they do in the demo.
-        let ended = self.shared().map(|mut shared| {
-            let next = Sharing { announcer: Arc::clone(&shared.announcer), ..Sharing::default() };
-            mem::replace(&mut *shared, next)
-        });
-        let reasons = ended.iter().flat_map(|it| [it.snapshots.take_reasons(), it.clusters.take_reasons()]).flatten();
+    fn take_notes(&self) -> Vec<String> {
+        let shared = self.shared();
+        let reasons = shared.iter().flat_map(|it| [it.snapshots.take_reasons(), it.clusters.take_reasons()]).flatten();
         reasons.map(|reason| format!("each run repeated the start-up, without a snapshot, because {reason}")).collect()
+    }
+
+    fn end_command(&self) -> Vec<String> {
+        let notes = self.take_notes();
+
+        // The application's files may change before the next command, as they do in the demo.
+        if let Some(mut shared) = self.shared() {
+            *shared = Sharing { announcer: Arc::clone(&shared.announcer), ..Sharing::default() };
+        }
+        notes
     }
 
     fn bare(&self, scenario: &Scenario, simulated: Simulated<TraceEvent>) -> Option<Bare> {

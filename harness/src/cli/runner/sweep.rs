@@ -28,11 +28,12 @@ use crate::cli::{
         sweep_options::SweepOptions,
     },
     runner::{
+        cutoff::Cutoff,
         detection::{ExpectedDetection, MATCHING},
         determinism::Verify,
         interrupt::Interrupt,
         limits::Limits,
-        pool::{Job, Pool},
+        pool::{Finished, Job, Pool},
         reporter,
         simulate::Simulate,
         sometimes,
@@ -79,6 +80,8 @@ pub(crate) struct Sweep<'a> {
     pub(crate) verbose: bool,
     /// Whether the plan is a single run, which leaves the result files of its application.
     pub(crate) leaves_results: bool,
+    /// Whether to print the output of the processes as it arrives.
+    pub(crate) shows_output: bool,
 }
 
 /// The results of a sweep.
@@ -118,7 +121,7 @@ impl Sweep<'_> {
         format: MessageFormat,
         streams: &mut Streams<'_>,
     ) -> io::Result<SweepResult> {
-        let planned = plan::part(&self.plan, self.slice);
+        let mut planned = plan::part(&self.plan, self.slice);
         let names: Vec<&str> = self.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
         let folders = folder_names(&names);
         for (scenario, folder) in self.scenarios.iter().zip(&folders) {
@@ -159,27 +162,37 @@ impl Sweep<'_> {
             is_complete_sweep: self.slice.is_none(),
             workers: self.workers,
             interrupt,
+            cutoff: Cutoff::new(interrupt, self.limits.deadline),
             limits: &self.limits,
+            is_open: self.open,
+            shows_output: self.shows_output,
             keep: self.keep,
             verbose: self.verbose,
             artifacts,
             slim: jobs.len() > FULL_RECORDS_MAX,
             leaves_results: self.leaves_results,
         };
-        let mut records = match format {
-            MessageFormat::Human => reporter::run_with_text_output(&pool, &jobs, self.open, streams)?,
+        let Finished { jobs: made, mut records } = match format {
+            MessageFormat::Human => reporter::run_with_text_output(&pool, &jobs, streams)?,
             MessageFormat::Json => reporter::run_with_json_output(&pool, &jobs, streams)?,
         };
+        // In an open range, the budget can leave gaps between the runs that were made.
+        for (run, job) in planned.iter_mut().zip(&made) {
+            *run = PlannedRun { scenario: job.group as u32, seed: job.seed };
+        }
+
+        let has_incomplete_run = records.iter().any(|record| record.verdict() == Verdict::Incomplete);
         let stopped =
             self.limits.stop_reason.get().copied().or_else(|| interrupt.asked().then_some(Stopped::Interrupt));
-        let stopped = stopped.filter(|_| records.len() < jobs.len());
+        let stopped = stopped.filter(|_| records.len() < jobs.len() || has_incomplete_run);
         let is_intended_stop = stopped == Some(Stopped::Failures) || (self.open && stopped == Some(Stopped::Budget));
         if is_intended_stop && self.slice.is_none() {
             self.judge_after_early_stop(&mut records, &planned, &folders, artifacts, format, streams)?;
         }
         let record = self.record(&records, &planned, &folders, stopped, build_id::build_label());
         artifacts.write_sweep(&record);
-        let twice = jobs.iter().take(records.len()).filter(|job| job.verify != Verify::Failures).count();
+        let complete = made.iter().zip(&records).filter(|(_, record)| record.verdict() != Verdict::Incomplete);
+        let twice = complete.filter(|(job, _)| job.verify != Verify::Failures).count();
         // For an open seed range, only the finished runs count as planned.
         let planned = if self.open { &planned[..records.len()] } else { &planned[..] };
         let mut skipped = self.skipped_runs(&planned[records.len()..], stopped);
@@ -280,7 +293,7 @@ impl Sweep<'_> {
             Some(Stopped::Budget) if self.open && result.records.is_empty() => {
                 notes.push("the budget is spent: no run was made".to_owned())
             }
-            Some(Stopped::Budget) if self.open => notes.push("the budget is spent".to_owned()),
+            Some(Stopped::Budget) if self.open || missing == 0 => notes.push("the budget is spent".to_owned()),
             Some(Stopped::Budget) => notes.push(format!("the budget is spent: {missing} planned {runs_were} not made")),
             Some(Stopped::Failures) if self.open => notes.push("the failure limit was reached".to_owned()),
             Some(Stopped::Interrupt) if self.open => notes.push("interrupted".to_owned()),

@@ -12,10 +12,7 @@ use ferret_live::{
 };
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
-use ferret_reports::{
-    CauseStacks, ExplorationRecord,
-    internal::{NodeLine, summarize_stacks},
-};
+use ferret_reports::internal::{NodeLine, summarize_stacks};
 
 use crate::cli::{
     files::{
@@ -24,62 +21,77 @@ use crate::cli::{
         node_logs,
     },
     runner::{
+        cutoff::{Cutoff, mark_interrupted},
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
         pool,
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate, Simulated},
         stacks::add_stacks,
-        workers::{Event, Workers},
+        workers::{Event, Queue, Workers},
     },
 };
 
 /// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
 const STACK_BYTES: usize = 32 << 20;
+/// The threads of an exploration start before the number of its points is known.
+const WORKERS_MAX: usize = 512;
 /// A live run of an application mostly waits.
 const LIVE_RUNS_PER_CORE: usize = 3;
 
-/// Simulates a scenario with a seed.
-pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64, Purpose) -> FinishedRun + Sync + 'a;
-
-#[derive(Clone, Copy)]
-pub(crate) enum Purpose {
-    Verdict,
-    /// The run has failed before, and is repeated for its stacks.
-    Stacks,
-}
-
-/// A live or simulated run, before its files are written.
+/// A live or simulated run.
 pub(crate) struct FinishedRun {
-    record: RunRecord,
+    pub(crate) record: RunRecord,
     history: History,
-    observations: Option<Observations>,
+    pub(crate) observations: Option<Observations>,
     node_logs: Vec<NodeLine>,
 }
 
-/// Returns the function for [`Backend::Simulation`].
-pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
-    Box::new(move |scenario, seed, purpose| {
-        let request = RunRequest::new(scenario, seed);
-        let Simulated { record, history, observations, log, machines, .. } = match purpose {
-            Purpose::Verdict => {
-                simulate_and_verify(simulate, request, Verify::Failures, interrupt, &Progress::default())
-            }
-            Purpose::Stacks => {
-                let mut simulated = simulate_on_new_thread(simulate, request, interrupt);
-                add_stacks(simulate, request, &mut simulated, interrupt);
-                simulated
-            }
-        };
+impl<E> From<Simulated<E>> for FinishedRun {
+    fn from(Simulated { record, history, observations, log, machines, .. }: Simulated<E>) -> Self {
         let node_logs = node_logs::of_run(&record, &log, &machines);
-        FinishedRun { record, history, observations, node_logs }
-    })
+        Self { record, history, observations, node_logs }
+    }
+}
+
+/// [`Simulate`] without its type of events.
+pub(crate) trait TrialSimulator: Sync {
+    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun;
+
+    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun;
+
+    /// Adds the stacks to `run`, which is the result of `request`.
+    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun;
+
+    /// See [`Simulate::take_notes`].
+    fn notes(&self) -> Vec<String>;
+}
+
+impl<S: Simulate> TrialSimulator for S {
+    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun {
+        simulate_and_verify(self, request, Verify::Failures, stop, progress).into()
+    }
+
+    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun {
+        simulate_on_new_thread(self, request, stop).into()
+    }
+
+    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun {
+        let FinishedRun { record, history, observations, node_logs } = run;
+        let mut simulated = Simulated { observations, ..Simulated::of(record, history) };
+        add_stacks(self, request, &mut simulated, stop);
+        FinishedRun { node_logs, ..simulated.into() }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.take_notes()
+    }
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Backend<'a> {
     Live(&'a Broker),
-    Simulation(&'a SimulateFn<'a>),
+    Simulation(&'a dyn TrialSimulator),
 }
 
 impl Backend<'_> {
@@ -94,10 +106,10 @@ impl Backend<'_> {
     }
 }
 
-pub(crate) struct Trial<'a> {
+pub(crate) struct Trial<'a, 'broker> {
     pub(crate) scenario: &'a Scenario,
     pub(crate) seed: u64,
-    pub(crate) backend: Backend<'a>,
+    pub(crate) backend: Backend<'broker>,
     pub(crate) folder: PathBuf,
     /// The command that repeats the run.
     pub(crate) command: String,
@@ -112,7 +124,7 @@ pub(crate) struct Trials<'a> {
     pub(crate) workers: usize,
     pub(crate) keep: Keep,
     pub(crate) artifacts: &'a Artifacts,
-    pub(crate) interrupt: &'a Interrupt,
+    pub(crate) cutoff: &'a Cutoff,
     /// No run starts once this returns true.
     pub(crate) is_spent: &'a (dyn Fn() -> bool + Sync),
 }
@@ -125,7 +137,7 @@ pub(crate) struct Outcome {
 
 /// The live runner that a worker reuses for runs on the same broker.
 #[derive(Default)]
-struct KeptRunner<'a>(Option<(&'a Broker, Runner<'a>)>);
+pub(crate) struct KeptRunner<'a>(Option<(&'a Broker, Runner<'a>)>);
 
 impl Drop for KeptRunner<'_> {
     fn drop(&mut self) {
@@ -143,14 +155,17 @@ impl Trials<'_> {
     /// The first error of a live run. No run starts after it.
     pub(crate) fn run(
         &self,
-        trials: &[Trial<'_>],
+        trials: &[Trial<'_, '_>],
         mut finished: impl FnMut(usize, &mut Outcome),
     ) -> Result<Vec<Outcome>, LiveError> {
         let mut results = Vec::new();
         let mut has_failed = false;
-        let workers = Workers::new(self.workers, trials.len()).with_stack(STACK_BYTES);
-        let started = workers.run_with_state(
-            |kept: &mut KeptRunner<'_>, trial| self.run_one(trial, &mut kept.0),
+        self.with_workers(
+            trials.len(),
+            |kept, trial| {
+                let FinishedRun { record, observations, .. } = self.run_one(trial, kept, &Progress::default())?;
+                Ok(Outcome { record, observations })
+            },
             |queue| {
                 while let Some(event) = queue.next(|index| (!has_failed && !self.must_stop()).then(|| &trials[index])) {
                     let Event::Finished { index, mut result } = event else { continue };
@@ -161,72 +176,72 @@ impl Trials<'_> {
                     results.push((index, result));
                 }
             },
-        );
-        started.map_err(|source| LiveError::Io { what: "start a thread".to_owned(), source })?;
+        )?;
 
         results.sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 
-    fn must_stop(&self) -> bool {
-        self.interrupt.asked() || self.artifacts.write_error().is_some() || (self.is_spent)()
+    /// Like [`Workers::run`], for at most `jobs` jobs.
+    pub(crate) fn with_workers<'broker, J: Send, R: Send>(
+        &self,
+        jobs: usize,
+        work: impl Fn(&mut KeptRunner<'broker>, J) -> R + Sync,
+        control: impl FnOnce(&mut Queue<J, R>),
+    ) -> Result<(), LiveError> {
+        let workers = Workers::new(self.workers.min(WORKERS_MAX), jobs).with_stack(STACK_BYTES);
+        workers.run_with_state(work, control).map_err(|source| LiveError::Io { what: "start a thread".into(), source })
     }
 
-    /// Adds stacks to the files of the first run of each cause, and their summary to `exploration`. `runs` has the run
-    /// without faults, and then the run of each point.
+    pub(crate) fn must_stop(&self) -> bool {
+        (self.is_spent)() || self.cutoff.stop.asked() || self.artifacts.write_error().is_some()
+    }
+
+    /// Adds stacks to the files of a failed run, which is repeated unless it was `kept`. Returns their summary, or
+    /// `None` if there was no time for them.
     pub(crate) fn add_stacks(
         &self,
-        backend: Backend<'_>,
-        exploration: &mut ExplorationRecord,
-        runs: &[RunRecord],
-        scenarios: &[Scenario],
-    ) {
-        let Backend::Simulation(simulate) = backend else { return };
-        for point in exploration.causes.iter().filter_map(|cause| cause.points.first().copied()) {
-            let run = &runs[point + 1];
-            let scenario = scenarios.iter().find(|scenario| scenario.name == run.scenario.name);
-            let mut stacks = CauseStacks::default();
-            stacks.point = point;
-            stacks.lines = scenario.and_then(|it| self.add_stacks_to_run(simulate, it, run)).unwrap_or_default();
-            exploration.stacks.push(stacks);
-        }
-    }
-
-    /// Returns the summary of the stacks.
-    fn add_stacks_to_run(
-        &self,
-        simulate: &SimulateFn<'_>,
-        scenario: &Scenario,
-        run: &RunRecord,
+        trial: &Trial<'_, '_>,
+        record: &RunRecord,
+        kept: Option<FinishedRun>,
     ) -> Option<Vec<String>> {
-        let folder = self.artifacts.run_folder(&scenario.name, run.seed);
-        let mut stored = artifacts::read_observations(&folder).filter(|_| !self.interrupt.asked())?;
+        let Backend::Simulation(simulator) = trial.backend else { return None };
+        let Some(mut stored) = artifacts::read_observations(&trial.folder) else { return Some(Vec::new()) };
         if stored.application.replayable == Some(false) {
             return Some(vec!["no stack, because this run is not replayable".to_owned()]);
         }
-        let FinishedRun { record, history, observations, node_logs } = simulate(scenario, run.seed, Purpose::Stacks);
-        if record.trace_hash != run.trace_hash {
-            return (!self.interrupt.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
+
+        let stop = &self.cutoff.stop;
+        let request = RunRequest::new(trial.scenario, trial.seed);
+        let run = kept.unwrap_or_else(|| simulator.repeat(request, stop));
+        if run.record.trace_hash != record.trace_hash {
+            return (!stop.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
         }
-        stored.application.stacks = observations?.application.stacks;
-        let files = RunFiles {
-            record: run,
-            observations: Some(&stored),
-            history: &history,
-            spool: None,
-            node_logs: &node_logs,
-        };
-        self.artifacts.record_write(artifacts::write_run(&folder, files, self.keep));
-        Some(summarize_stacks(run, &stored.application.stacks))
+
+        let FinishedRun { history, observations, node_logs, .. } = simulator.with_stacks(request, run, stop);
+        stored.application.stacks = observations.unwrap_or_default().application.stacks;
+        if stop.asked() && stored.application.stacks.is_empty() {
+            return None;
+        }
+
+        let files =
+            RunFiles { record, observations: Some(&stored), history: &history, spool: None, node_logs: &node_logs };
+        self.artifacts.record_write(artifacts::write_run(&trial.folder, files, self.keep));
+        Some(summarize_stacks(record, &stored.application.stacks))
     }
 
-    fn run_one<'a>(
+    /// Makes a run, and writes its files.
+    pub(crate) fn run_one<'broker>(
         &self,
-        trial: &Trial<'a>,
-        kept: &mut Option<(&'a Broker, Runner<'a>)>,
-    ) -> Result<Outcome, LiveError> {
+        trial: &Trial<'_, 'broker>,
+        KeptRunner(kept): &mut KeptRunner<'broker>,
+        progress: &Progress,
+    ) -> Result<FinishedRun, LiveError> {
+        let stop = &self.cutoff.stop;
         let FinishedRun { mut record, history, observations, node_logs } = match trial.backend {
-            Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed, Purpose::Verdict),
+            Backend::Simulation(simulator) => {
+                simulator.run_and_verify(RunRequest::new(trial.scenario, trial.seed), stop, progress)
+            }
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
                 let (_, runner) = match kept {
@@ -240,7 +255,8 @@ impl Trials<'_> {
                     seed: trial.seed,
                     folder: &nodes,
                     app: self.app,
-                    stop: self.interrupt.flag(),
+                    stop: stop.flag(),
+                    progress,
                 };
                 let LiveOutcome { mut record, history, mut observations, .. } = runner.execute_and_clean_up(run)?;
                 if let Some(observations) = &mut observations {
@@ -250,6 +266,11 @@ impl Trials<'_> {
                 FinishedRun { record, history, observations, node_logs: Vec::new() }
             }
         };
+
+        // Ctrl-C is a normal end of `ferret live`, which then reports what it has seen.
+        if stop.asked() && (trial.exploration.is_some() || self.cutoff.time_left().is_some_and(|it| it.is_zero())) {
+            mark_interrupted(&mut record);
+        }
         if let Some(name) = trial.exploration {
             self.artifacts.code().add_run(name, observations.as_ref());
         }
@@ -263,6 +284,6 @@ impl Trials<'_> {
             node_logs: &node_logs,
         };
         self.artifacts.record_write(artifacts::write_run(&trial.folder, run, self.keep));
-        Ok(Outcome { record, observations })
+        Ok(FinishedRun { record, history, observations, node_logs })
     }
 }

@@ -25,7 +25,7 @@ const LOAD_AVERAGE: &str = "0.00 0.00 0.00 1/1 1\n";
 const PROCESS_MEMORY: &str = "100000 30000 3000 1000 0 40000 0\n";
 const CPU_TIMES: &str = "1000 0 1000 100000000 0 0 0 0 0 0";
 
-/// Fields of `/proc/self/stat`, by their numbers in proc_pid_stat(5). The others are equal in every run.
+/// Fields of `/proc/PID/stat`, by their numbers in proc_pid_stat(5). The others are equal in every run.
 const STATE_FIELD: usize = 3;
 const USER_TIME_FIELD: usize = 14;
 /// The sizes of virtual and resident memory, as in [`PROCESS_MEMORY`].
@@ -72,8 +72,7 @@ impl FixedFiles {
         if flags & libc::O_ACCMODE != libc::O_RDONLY {
             return Ok(None);
         }
-        if path == Path::new("/proc/self/stat") {
-            let text = describe_process(context);
+        if let Some(text) = describe_process(context, path) {
             return Ok(self.open_text(context, &text, flags)?.map(|opened| opened.outcome));
         }
         self.replacement(path).map_or(Ok(None), |replacement| open_instead(context, replacement, flags))
@@ -110,22 +109,27 @@ fn open_instead(context: &mut Context, path: &CString, flags: i32) -> io::Result
     (result >= 0).then(|| Outcome::answer(context.caller, result)).transpose()
 }
 
-/// Returns the caller's `/proc/self/stat`, with its virtual CPU time and without the other figures that vary.
-fn describe_process(context: &Context) -> String {
+/// If `path` is `/proc/PID/stat`, returns that without the figures that vary. psutil identifies a process by its start
+/// time, which would differ in the copy of a snapshot.
+fn describe_process(context: &Context, path: &Path) -> Option<String> {
+    let name = path.to_str()?.strip_prefix("/proc/")?.strip_suffix("/stat")?;
     let caller = context.caller;
     // Its own `/proc` has the ids that it knows.
-    let id = proc_field(&caller.proc_file("status"), "NStgid:", 10);
+    let own_id = proc_field(&caller.proc_file("status"), "NStgid:", 10);
+    let id = if name == "self" { own_id } else { name.parse().ok()? };
     let real = caller.proc_file(&format!("root/proc/{id}/stat"));
-    let Some((id_and_name, rest)) = real.rsplit_once(") ") else { return real };
-    let user_time = (context.virtual_cpu_time() / TICK).to_string();
+    let (id_and_name, rest) = real.rsplit_once(") ")?;
+
+    let user_time = if id == own_id { context.virtual_cpu_time() / TICK } else { 0 }.to_string();
     let show = |(number, real)| match number {
-        STATE_FIELD => "R",
+        STATE_FIELD if id == own_id => "R",
+        STATE_FIELD if real == "t" => "S",
         USER_TIME_FIELD => user_time.as_str(),
         _ if ZERO_FIELDS.contains(&number) => "0",
         _ => MEMORY_FIELDS.iter().find(|(field, _)| *field == number).map_or(real, |(_, fixed)| *fixed),
     };
     let fields: Vec<_> = (STATE_FIELD..).zip(rest.split_whitespace()).map(show).collect();
-    format!("{id_and_name}) {}\n", fields.join(" "))
+    Some(format!("{id_and_name}) {}\n", fields.join(" ")))
 }
 
 /// Describes the machine's real memory, of which half is free, as `sysinfo` does.

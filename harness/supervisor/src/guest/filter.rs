@@ -4,7 +4,7 @@ use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SECCOMP_RET_ALLOW,
 
 use super::{
     vdso::UNTRACED_RETURN,
-    x86_64::{UNTRACED, UNTRACED_REQUESTS},
+    x86_64::{Sysno, UNTRACED, UNTRACED_REQUESTS},
 };
 
 // Offsets of 32-bit words in `struct seccomp_data`.
@@ -12,6 +12,9 @@ const NUMBER: u32 = 0;
 const ADDRESS_LOW: u32 = 8;
 const ADDRESS_HIGH: u32 = 12;
 const SECOND_ARGUMENT: u32 = 24;
+
+/// The event message of a stop that only [prepares memory](super::borrowed).
+pub(super) const MEMORY_CALL: u32 = 1;
 
 /// The word of `struct seccomp_data` at `offset` has this `value`.
 struct Condition {
@@ -31,12 +34,19 @@ pub(super) fn filter() -> Vec<sock_filter> {
     }
     let is_batch = Condition { offset: ADDRESS_LOW, value: UNTRACED_RETURN as u32 };
     filter.extend(allow(&[is_batch, Condition { offset: ADDRESS_HIGH, value: 0 }]));
+    for call in [Sysno::madvise, Sysno::mremap] {
+        filter.extend(rule(&[Condition { offset: NUMBER, value: call as u32 }], SECCOMP_RET_TRACE | MEMORY_CALL));
+    }
     filter.push(instruction(BPF_RET, SECCOMP_RET_TRACE));
     filter
 }
 
-/// Returns the instructions that let a call pass if all `conditions` hold.
 fn allow(conditions: &[Condition]) -> Vec<sock_filter> {
+    rule(conditions, SECCOMP_RET_ALLOW)
+}
+
+/// Returns the instructions that give a call this `action` if all `conditions` hold.
+fn rule(conditions: &[Condition], action: u32) -> Vec<sock_filter> {
     let mut instructions = Vec::new();
     for (index, condition) in conditions.iter().enumerate() {
         let remaining_instructions = 2 * (conditions.len() - index) as u8 - 1;
@@ -44,7 +54,7 @@ fn allow(conditions: &[Condition]) -> Vec<sock_filter> {
         instructions
             .push(sock_filter { jf: remaining_instructions, ..instruction(BPF_JMP | BPF_JEQ, condition.value) });
     }
-    instructions.push(instruction(BPF_RET, SECCOMP_RET_ALLOW));
+    instructions.push(instruction(BPF_RET, action));
     instructions
 }
 

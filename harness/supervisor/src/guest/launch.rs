@@ -312,11 +312,17 @@ pub(crate) fn find_auxiliary_entry(
     let mut entry = variable.element(1).cast();
     loop {
         match tracee.read(field!(entry, AuxiliaryEntry.key))? as libc::c_ulong {
-            libc::AT_NULL => return Ok(None),
             found if found == key => return Ok(Some(entry)),
+            libc::AT_NULL => return Ok(None),
             _ => entry = entry.element(1),
         }
     }
+}
+
+/// Returns the address after the auxiliary vector of a program that has not run yet.
+pub(crate) fn auxiliary_vector_end(tracee: &Tracee) -> io::Result<u64> {
+    let last = find_auxiliary_entry(tracee, libc::AT_NULL)?.expect("the search ends at this entry");
+    Ok(last.element(1).address())
 }
 
 /// Sets the first 32 inheritable capabilities, and clears the rest. The ambient ones are a subset of these.

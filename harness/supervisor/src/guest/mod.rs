@@ -5,10 +5,12 @@
 pub(crate) mod abi;
 pub(crate) mod affinity;
 pub(crate) mod batch;
+pub(crate) mod borrowed;
 pub(crate) mod call;
 pub(crate) mod exports;
 mod filter;
 pub(crate) mod launch;
+pub(crate) mod maps;
 pub(crate) mod memory;
 pub(crate) mod spin_loop;
 pub(crate) mod sys;

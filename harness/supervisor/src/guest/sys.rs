@@ -73,6 +73,21 @@ pub(crate) fn ptrace_word(request: WordRequest, tid: Pid, mut word: u64) -> io::
     Ok(word)
 }
 
+/// Returns false if neither a stopped thread nor its process has a queued signal. That is much cheaper than `/proc`.
+pub(crate) fn may_have_signal(tid: Pid) -> bool {
+    const PEEK_SIGNALS: u32 = 0x4209;
+    const OF_THREAD: u32 = 0;
+    const OF_PROCESS: u32 = 1;
+
+    [OF_THREAD, OF_PROCESS].into_iter().any(|queue| {
+        // `struct ptrace_peeksiginfo_args`: an offset of 64 bits, the flags and the number of signals.
+        let args = [0, 0, queue, 1];
+        let mut info = [0_u8; size_of::<libc::siginfo_t>()];
+        // SAFETY: the kernel reads `args`, and writes at most one `siginfo_t`.
+        unsafe { libc::ptrace(PEEK_SIGNALS as _, tid, args.as_ptr(), info.as_mut_ptr()) != 0 }
+    })
+}
+
 /// Transfers registers, and returns their size in bytes.
 pub(crate) fn ptrace_registers(
     request: RegisterRequest,

@@ -20,7 +20,9 @@ use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use super::{
     GuestPtr,
+    borrowed::Borrowed,
     call::{Args, RESTART, failure},
+    filter::MEMORY_CALL,
     sys::{self, Pid, Request, WordRequest},
     watchdog::Watchdog,
     x86_64::{Registers, Sysno},
@@ -79,11 +81,20 @@ pub(crate) struct Tracee {
     last_stop: Rc<Cell<Stop>>,
     /// The `pidfd` of its process, once that has been needed.
     process: Rc<OnceCell<OwnedFd>>,
+    /// Shared by the threads of a process.
+    pub borrowed: Rc<RefCell<Borrowed>>,
 }
 
 impl Tracee {
     pub fn new(pid: Pid, tid: Pid, tracer: &Rc<Tracer>) -> Self {
-        Self { tid, pid, tracer: Rc::clone(tracer), last_stop: Rc::new(Cell::new(Stop::Idle)), process: Rc::default() }
+        Self {
+            tid,
+            pid,
+            tracer: Rc::clone(tracer),
+            last_stop: Rc::new(Cell::new(Stop::Idle)),
+            process: Rc::default(),
+            borrowed: Rc::default(),
+        }
     }
 
     pub fn is_main_thread(&self) -> bool {
@@ -107,17 +118,35 @@ impl Tracee {
     /// Runs the thread to its next stop. `signal` is delivered, unless it is 0.
     pub fn resume(&self, request: Request, signal: i32) -> io::Result<Stop> {
         sys::ptrace(request, self.tid, signal)?;
-        match self.wait()? {
-            Stop::Idle => self.resume(request, 0),
-            stop => Ok(stop),
-        }
+        self.watched(|| {
+            loop {
+                match self.next_stop()? {
+                    Stop::Idle => {}
+                    Stop::CallEntry if self.event_message()? == MEMORY_CALL.into() => self.prepare_memory_call()?,
+                    stop => return Ok(stop),
+                }
+                sys::ptrace(request, self.tid, 0)?;
+            }
+        })
     }
 
     pub fn wait(&self) -> io::Result<Stop> {
+        self.watched(|| self.next_stop())
+    }
+
+    fn watched(&self, wait: impl FnOnce() -> io::Result<Stop>) -> io::Result<Stop> {
         self.tracer.watchdog.watch(self.pid, self.tid);
-        let status = self.next_status();
+        let stop = wait();
         self.tracer.watchdog.watch(0, 0);
-        let status = status?;
+        stop
+    }
+
+    fn event_message(&self) -> io::Result<u64> {
+        sys::ptrace_word(WordRequest::EventMessage, self.tid, 0)
+    }
+
+    fn next_stop(&self) -> io::Result<Stop> {
+        let status = self.next_status()?;
         if !libc::WIFSTOPPED(status) {
             self.tracer.statuses.borrow_mut().insert(self.tid, status);
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
@@ -180,14 +209,15 @@ impl Tracee {
 
     /// Returns whether a stopped thread has been killed. This is true as soon as `SIGKILL` has been sent.
     pub fn is_dying(&self) -> bool {
-        sys::ptrace_word(WordRequest::EventMessage, self.tid, 0).is_err()
+        self.event_message().is_err()
     }
 
     /// At [`Stop::Spawned`], returns the new thread or process, stopped.
     pub fn child(&self) -> io::Result<Tracee> {
-        let tid = sys::ptrace_word(WordRequest::EventMessage, self.tid, 0)? as Pid;
+        let tid = self.event_message()? as Pid;
         let is_thread = fs::exists(format!("/proc/{}/task/{tid}", self.pid))?;
-        let child = Tracee::new(if is_thread { self.pid } else { tid }, tid, &self.tracer);
+        let mut child = Tracee::new(if is_thread { self.pid } else { tid }, tid, &self.tracer);
+        child.borrowed = if is_thread { Rc::clone(&self.borrowed) } else { Rc::new(RefCell::clone(&self.borrowed)) };
         child.wait().map(|_| child)
     }
 

@@ -57,15 +57,13 @@ pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC
 pub(super) const CALL_INSTRUCTION: [u8; 2] = [0x0f, 0x05];
 
 /// Frequent calls that neither block nor depend on time. They do not stop.
-pub(super) const UNTRACED: [Sysno; 24] = {
+pub(super) const UNTRACED: [Sysno; 22] = {
     use Sysno::*;
     [
         brk,
         mmap,
         munmap,
         mprotect,
-        madvise,
-        mremap,
         rt_sigaction,
         rt_sigprocmask,
         rt_sigreturn,
@@ -139,6 +137,11 @@ impl Registers {
 
     pub fn stack(&self) -> GuestPtr<u64> {
         GuestPtr::new(self.0[RSP])
+    }
+
+    pub fn with_stack(mut self, address: u64) -> Self {
+        self.0[RSP] = address;
+        self
     }
 
     /// Returns the address of the next instruction.

@@ -4,17 +4,25 @@ use std::{
     fs::File,
     io,
     ops::Range,
-    os::unix::fs::FileExt,
+    os::{fd::AsFd, unix::fs::FileExt},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use super::{
     Obstacle, PageStore, Saver,
     files::SharedMapping,
+    page_files::{PageFile, take_large_ranges},
     pages::{Pages, Zeros, chosen_ranges},
+    table::{receiving_message, send_descriptor},
 };
 use crate::guest::{
-    Batch, FileId, GuestPtr, PAGE, Sysno, Tracee, abi::MemoryLayout, launch::CURRENT_FOLDER, sys, tracee::proc_field,
+    Batch, GuestPtr, PAGE, Sysno, Tracee,
+    abi::MemoryLayout,
+    borrowed::Borrowed,
+    launch::CURRENT_FOLDER,
+    maps::{Mapping, parse_mappings},
+    sys,
     vdso::SHARED,
 };
 
@@ -23,6 +31,8 @@ const ADDRESS_END: u64 = 0x7fff_ffff_f000;
 /// The number of pages in one query of `pagemap` or `mincore`.
 const QUERY_PAGES: u64 = 1 << 16;
 const HUGE_PAGE: u64 = 2 << 20;
+/// A process with less memory of its own gets no file of pages.
+const FILE_BYTES_MIN: u64 = 4 << 20;
 const PAGE_PRESENT_OR_SWAPPED: u64 = 3 << 62;
 const PAGE_OF_FILE: u64 = 1 << 61;
 const PAGE_SWAPPED: u64 = 1 << 62;
@@ -38,6 +48,9 @@ pub(super) struct Memory {
     areas: Vec<Area>,
     /// The kernel's vDSO and its data. A copy gets them at the same addresses by executing the same program.
     kernel_areas: Vec<Range<u64>>,
+    /// Parts of the anonymous areas.
+    mapped: Vec<Mapped>,
+    /// These are written over the areas and over `mapped`.
     pages: Pages,
     layout: MemoryLayout,
     auxiliary_vector: Vec<u8>,
@@ -65,6 +78,15 @@ enum Backing {
     SystemV { id: u64 },
 }
 
+/// Memory whose contents are in a file of pages.
+#[derive(Clone)]
+struct Mapped {
+    addresses: Range<u64>,
+    access: i32,
+    file: Arc<PageFile>,
+    offset: u64,
+}
+
 /// The pages of a mapping that differ from its backing.
 #[derive(Default)]
 struct OwnPages {
@@ -72,19 +94,8 @@ struct OwnPages {
     guards: Vec<Range<u64>>,
 }
 
-/// An entry of `/proc/PID/maps` or `smaps`.
-struct Mapping<'a> {
-    addresses: Range<u64>,
-    permissions: &'a str,
-    offset: u64,
-    file: FileId,
-    name: &'a str,
-    /// The following lines of `smaps`.
-    details: &'a str,
-}
-
 impl Memory {
-    /// `program_break` is the end of the heap. The page `scratch` is saved as zeros.
+    /// `program_break` is the end of the heap. The contents of the page `scratch` do not matter.
     pub fn save(
         saver: &mut Saver,
         tracee: &Tracee,
@@ -97,19 +108,29 @@ impl Memory {
         let mut memory = Self {
             areas: Vec::new(),
             kernel_areas: kernel_areas(&mappings),
+            mapped: Vec::new(),
             pages: Pages::default(),
             layout: read_layout(tracee, program_break)?,
             auxiliary_vector: std::fs::read(format!("/proc/{}/auxv", tracee.pid))?,
         };
         let is_programs = |mapping: &&Mapping| !mapping.is_kernels() && !SHARED.contains(&mapping.addresses.start);
+        let own_bytes = 1024 * mappings.iter().map(|mapping| mapping.kibibytes("Anonymous:")).sum::<u64>();
+        let file = if own_bytes >= FILE_BYTES_MIN { saver.store.files.create(own_bytes) } else { None };
         for mapping in mappings.iter().filter(is_programs) {
-            memory.add_area(saver, &reader, mapping)?;
+            memory.add_area(saver, &reader, mapping, file.as_ref())?;
         }
         scratch.into_iter().for_each(|page| memory.pages.remove(page.address()));
         Ok(memory)
     }
 
-    fn add_area(&mut self, saver: &mut Saver, reader: &Reader, mapping: &Mapping) -> Result<(), Obstacle> {
+    /// Large parts of an anonymous area go to `file`.
+    fn add_area(
+        &mut self,
+        saver: &mut Saver,
+        reader: &Reader,
+        mapping: &Mapping,
+        file: Option<&Arc<PageFile>>,
+    ) -> Result<(), Obstacle> {
         let addresses = mapping.addresses.clone();
         let is_shared = mapping.permissions.ends_with('s');
         let is_ordinary = !mapping.has_flag("io") && !mapping.name.starts_with("anon_inode:");
@@ -117,7 +138,8 @@ impl Memory {
             return Err(Obstacle::Mapping(mapping.name.to_owned()));
         }
         let backing = save_backing(saver, reader.tracee, mapping, is_shared)?;
-        let is_deleted_file = backing == Backing::Anonymous && mapping.name.starts_with('/');
+        let lender = saver.store.files.find(mapping.file);
+        let is_deleted_file = backing == Backing::Anonymous && mapping.name.starts_with('/') && lender.is_none();
         let has_own_pages = !is_shared && mapping.kibibytes("Anonymous:") + mapping.kibibytes("Swap:") > 0;
         let is_small_and_anonymous =
             backing == Backing::Anonymous && addresses.end - addresses.start <= UNTOUCHED_BYTES_MAX;
@@ -130,25 +152,76 @@ impl Memory {
             ranges.clear();
         }
 
-        let zeros = if backing == Backing::Anonymous { Zeros::Omit } else { Zeros::Keep };
-        let pages_before = self.pages.len();
-        for range in &ranges {
-            self.pages.add(saver.store, range.clone(), zeros, |address, buffer| reader.read(address, buffer))?;
-        }
-        let saved_bytes = (self.pages.len() - pages_before) as u64 * PAGE;
-        let is_dense = saved_bytes >= HUGE_PAGE && 2 * saved_bytes >= addresses.end - addresses.start;
         let sharing = if is_shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
         let values = |table: [(&str, i32); 2]| table.map(|(name, value)| mapping.has_flag(name).then_some(value));
-        self.areas.push(Area {
-            addresses,
+        let mut area = Area {
+            addresses: addresses.clone(),
             access: mapping.access(),
             flags: sharing | values(MAP_FLAGS).into_iter().flatten().sum::<i32>(),
             advice: values(ADVICE).into_iter().flatten().collect(),
             guards,
             backing,
             has_pages: !ranges.is_empty(),
-            is_dense,
-        });
+            is_dense: false,
+        };
+
+        let read = |address, buffer: &mut [u8]| reader.read(address, buffer);
+        let access = area.first_access();
+        let zeros = if area.backing == Backing::Anonymous && lender.is_none() { Zeros::Omit } else { Zeros::Keep };
+        let mapped_before = self.mapped.len();
+        self.mapped.extend(lender.map(|file| Mapped { addresses, access, file, offset: mapping.offset }));
+        if let Some(file) = file
+            && area.can_borrow()
+        {
+            for addresses in take_large_ranges(&mut ranges) {
+                let offset = file.add(&addresses, read)?;
+                self.mapped.push(Mapped { addresses, access, file: Arc::clone(file), offset });
+            }
+        }
+
+        let pages_before = self.pages.len();
+        for range in ranges {
+            self.pages.add(saver.store, range, zeros, read)?;
+        }
+        let saved_bytes = (self.pages.len() - pages_before) as u64 * PAGE;
+        area.is_dense =
+            self.mapped.len() == mapped_before && saved_bytes >= HUGE_PAGE && 2 * saved_bytes >= area.length();
+        self.areas.push(area);
+        Ok(())
+    }
+
+    /// Maps the files of pages into a process that has no descriptor.
+    fn borrow_pages(&self, tracee: &Tracee) -> io::Result<()> {
+        if self.mapped.is_empty() {
+            return Ok(());
+        }
+
+        let mut batch = Batch::default();
+        let ends = batch.reserve::<[i32; 2]>(1);
+        batch.require(Sysno::socketpair, &[libc::AF_UNIX as u64, libc::SOCK_STREAM as u64, 0, ends.address()]);
+        batch.run(tracee)?;
+        let sender = tracee.duplicate(0)?;
+
+        // The files get the descriptors from 2 on.
+        let mut files: Vec<&Arc<PageFile>> = Vec::new();
+        let mut batch = Batch::default();
+        let message = receiving_message(&mut batch);
+        for Mapped { addresses, access, file, offset } in &self.mapped {
+            let index = files.iter().position(|known| Arc::ptr_eq(known, file)).unwrap_or(files.len());
+            if index == files.len() {
+                send_descriptor(sender.as_fd(), file.as_fd())?;
+                batch.require(Sysno::recvmsg, &[1, message]);
+                files.push(file);
+            }
+
+            let length = addresses.end - addresses.start;
+            let flags = (libc::MAP_PRIVATE | libc::MAP_FIXED) as u64;
+            batch.require(Sysno::mmap, &[addresses.start, length, *access as u64, flags, 2 + index as u64, *offset]);
+        }
+        batch.require(Sysno::close_range, &[0, 1 + files.len() as u64]);
+        batch.run(tracee)?;
+
+        tracee.borrowed.replace(Borrowed(self.mapped.iter().map(|mapped| mapped.addresses.clone()).collect()));
         Ok(())
     }
 
@@ -178,6 +251,7 @@ impl Memory {
         batch.require(Sysno::prctl, &args);
         batch.run(tracee)?;
 
+        self.borrow_pages(tracee)?;
         self.pages.write_to_process(tracee.pid, 0)?;
         let mut batch = Batch::default();
         for area in &self.areas {
@@ -198,6 +272,12 @@ impl Memory {
 impl Area {
     fn length(&self) -> u64 {
         self.addresses.end - self.addresses.start
+    }
+
+    /// A mapping of a file cannot grow, have guard pages or be wiped, and advice would be lost when it is replaced.
+    fn can_borrow(&self) -> bool {
+        let grows = self.flags & libc::MAP_GROWSDOWN != 0;
+        self.backing == Backing::Anonymous && !grows && self.guards.is_empty() && self.advice.is_empty()
     }
 
     /// Returns the access while the pages are written.
@@ -336,50 +416,6 @@ impl<'a> Reader<'a> {
 fn query_parts(addresses: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let starts = addresses.clone().step_by((QUERY_PAGES * PAGE) as usize);
     starts.map(|start| start..addresses.end.min(start + QUERY_PAGES * PAGE))
-}
-
-impl<'a> Mapping<'a> {
-    fn parse(line: &'a str, details: &'a str) -> Option<Self> {
-        let hex = |text| u64::from_str_radix(text, 16).ok();
-        let mut words = line.splitn(6, ' ');
-        let (start, end) = words.next()?.split_once('-')?;
-        let permissions = words.next()?;
-        let offset = hex(words.next()?)?;
-        let (major, minor) = words.next()?.split_once(':')?;
-        let file = (libc::makedev(hex(major)? as u32, hex(minor)? as u32), words.next()?.parse().ok()?);
-        let name = words.next().unwrap_or_default().trim_start();
-        Some(Self { addresses: hex(start)?..hex(end)?, permissions, offset, file, name, details })
-    }
-
-    fn is_kernels(&self) -> bool {
-        self.name.starts_with("[v")
-    }
-
-    fn access(&self) -> i32 {
-        let bits = [('r', libc::PROT_READ), ('w', libc::PROT_WRITE), ('x', libc::PROT_EXEC)];
-        bits.into_iter().filter(|(letter, _)| self.permissions.contains(*letter)).map(|(_, bit)| bit).sum()
-    }
-
-    fn has_flag(&self, flag: &str) -> bool {
-        let flags = self.details.rsplit_once("VmFlags:").map_or("", |(_, flags)| flags);
-        flags.split_whitespace().any(|word| word == flag)
-    }
-
-    fn kibibytes(&self, key: &str) -> u64 {
-        let line = self.details.lines().find(|line| line.starts_with(key)).unwrap_or_default();
-        proc_field(line.trim_end_matches("kB"), key, 10)
-    }
-}
-
-fn parse_mappings(mut text: &str) -> io::Result<Vec<Mapping<'_>>> {
-    let mut mappings = Vec::new();
-    while let Some((line, rest)) = text.split_once('\n') {
-        let is_detail = |line: &&str| line.starts_with(|first: char| first.is_ascii_uppercase());
-        let (details, following) = rest.split_at(rest.split_inclusive('\n').take_while(is_detail).map(str::len).sum());
-        mappings.push(Mapping::parse(line, details).ok_or(io::ErrorKind::InvalidData)?);
-        text = following;
-    }
-    Ok(mappings)
 }
 
 fn kernel_areas(mappings: &[Mapping]) -> Vec<Range<u64>> {

@@ -15,11 +15,13 @@
 //! | [`unix_sockets`] | sockets, including those that stand for TCP |
 //! | [`system_v`] | System V shared memory and semaphores |
 //! | [`pages`] | the contents of memory and files |
+//! | [`page_files`] | the contents of memory that copies map |
 
 mod descriptions;
 mod files;
 mod memory;
 mod obstacle;
+mod page_files;
 mod pages;
 mod process;
 mod settings;

@@ -16,7 +16,7 @@ use rustix::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Obstacle;
+use super::{Obstacle, page_files::PageFiles};
 use crate::guest::{PAGE, Pid, sys};
 
 const PAGE_BYTES: usize = PAGE as usize;
@@ -30,6 +30,7 @@ pub(crate) type Page = Arc<[u8; PAGE_BYTES]>;
 pub struct PageStore {
     by_hash: Mutex<BTreeMap<u128, Page>>,
     bytes_max: usize,
+    pub(super) files: PageFiles,
 }
 
 /// Pages at addresses, or at offsets in a file.
@@ -51,9 +52,9 @@ pub(super) enum Zeros {
 }
 
 impl PageStore {
-    /// Creates a store that refuses to grow beyond `bytes_max`.
+    /// Creates a store that refuses to grow beyond `bytes_max`. Its files of pages have twice as much room.
     pub fn new(bytes_max: usize) -> Self {
-        Self { by_hash: Mutex::default(), bytes_max }
+        Self { by_hash: Mutex::default(), bytes_max, files: PageFiles::new((bytes_max as u64).saturating_mul(2)) }
     }
 
     /// Frees the pages that no snapshot has. Returns the size of the others.

@@ -281,7 +281,7 @@ impl Lock {
 }
 
 /// Returns the address of a `msghdr` with room for one byte and one descriptor.
-fn receiving_message(batch: &mut Batch) -> u64 {
+pub(super) fn receiving_message(batch: &mut Batch) -> u64 {
     let start = batch.reserve(1);
     let buffers = batch.put(IoVector { start, length: 1 });
     let control = batch.reserve(CONTROL_BYTES);
@@ -289,7 +289,7 @@ fn receiving_message(batch: &mut Batch) -> u64 {
     batch.put(MessageHeader { buffers, buffer_count: 1, control, control_length, ..MessageHeader::default() }).address()
 }
 
-fn send_descriptor(socket: BorrowedFd, fd: BorrowedFd) -> io::Result<()> {
+pub(super) fn send_descriptor(socket: BorrowedFd, fd: BorrowedFd) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     let descriptors = [fd];

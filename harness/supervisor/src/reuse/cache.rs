@@ -70,8 +70,8 @@ pub(super) struct Application {
     setbacks: u32,
     /// Why runs have executed their start-up again.
     reason: Option<String>,
-    /// The real time that its last snapshot took.
-    pub snapshot_time: Duration,
+    original_snapshot_time: Duration,
+    copy_snapshot_time: Duration,
     /// The number of attempts to take a snapshot that have failed.
     pub refusals: u32,
 }
@@ -122,6 +122,13 @@ pub(super) enum ImageLookup {
     /// The caller builds the image, and adds it.
     Wanted,
     None,
+}
+
+impl Application {
+    /// The real time that its last such snapshot took. That of a copy saves only the changed pages.
+    pub fn snapshot_time(&mut self, is_copy: bool) -> &mut Duration {
+        if is_copy { &mut self.copy_snapshot_time } else { &mut self.original_snapshot_time }
+    }
 }
 
 impl Default for Snapshots {

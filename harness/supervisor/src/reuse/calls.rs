@@ -3,6 +3,7 @@
 //! Once a session has failed, its calls have no effect, and the next step returns the error.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -18,7 +19,8 @@ use crate::{
     disk::{Disk, PowerLoss, SyncOutcome},
     files::{FileUsage, FileWriters, WrittenFiles},
     hosts::{HostTable, Lookups},
-    programs::Program,
+    programs::{CommandCost, Program},
+    scheduler::Timeouts,
     sockets::{Allowed, BRIDGE_BUFFER_BYTES, Dial, LinkEnds, TcpTimeouts},
     stacks::{Dump, DumpError},
     supervisor::inspection::Inspection,
@@ -31,6 +33,9 @@ use crate::{
 pub struct Summary {
     /// The real CPU time of the programs that this run has executed.
     pub cpu_time: Duration,
+    pub costs: Vec<CommandCost>,
+    /// The commands that have loaded much code.
+    pub large_commands: BTreeSet<String>,
     pub isolation: Isolation,
     /// Whether the run has taken over any work of another.
     pub has_reused: bool,
@@ -157,6 +162,12 @@ impl Session {
     pub fn timed_waits(&mut self, command: ProcessId) -> Vec<TimedWait> {
         let Reply::TimedWaits(waits) = self.call(Request::TimedWaits(command)) else { return Vec::new() };
         waits
+    }
+
+    /// Returns when a program can next run for another reason than one of the `postponed` timeouts.
+    pub fn next_work(&mut self, postponed: Timeouts) -> Option<Duration> {
+        let Reply::Time(time) = self.call(Request::NextWork(postponed)) else { return None };
+        time
     }
 
     pub fn set_hosts(&mut self, table: HostTable) {
@@ -287,11 +298,12 @@ impl Session {
     /// Returns the part of the summary that describes the programs' behaviour so far.
     pub fn summary(&mut self) -> Summary {
         let mut summary = Summary::default();
-        if let Reply::Notes { caveats, late_wakeups, assertions, file_writers, file_usage, isolation } =
+        if let Reply::Notes { caveats, large_commands, late_wakeups, assertions, file_writers, file_usage, isolation } =
             self.call(Request::Notes)
         {
             summary = Summary {
                 caveats,
+                large_commands,
                 late_wakeups,
                 assertions,
                 file_writers,
@@ -310,7 +322,8 @@ impl Session {
     pub fn finish_with(&mut self, mut summary: Summary) -> Summary {
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {
-            summary.cpu_time = supervisor.end() + self.image_cpu_time;
+            summary.costs = supervisor.end();
+            summary.cpu_time = summary.costs.iter().map(|cost| cost.cpu_time).sum::<Duration>() + self.image_cpu_time;
         }
         Summary { must_repeat: self.must_repeat, has_reused: self.has_reused, ..summary }
     }

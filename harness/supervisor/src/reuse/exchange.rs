@@ -9,6 +9,7 @@ use crate::{
     files::{FileUsage, FileWriters, WrittenFiles},
     hosts::{HostTable, Lookups},
     programs::Program,
+    scheduler::Timeouts,
     sockets::{Allowed, Dial, LinkEnds, TcpTimeouts},
     supervisor::{Isolation, TimedWait, inspection::Inspection},
 };
@@ -47,6 +48,7 @@ pub(super) enum Request {
     /// With the ticket.
     FinishSync(ProcessId, u64, SyncOutcome),
     TimedWaits(ProcessId),
+    NextWork(Timeouts),
     SetHosts(Box<HostTable>),
     CloseNetwork(Box<Allowed>),
     WrittenFiles,
@@ -80,6 +82,7 @@ pub(super) enum Reply {
     Lookups(Lookups),
     Step(Step, SocketChanges),
     TimedWaits(Vec<TimedWait>),
+    Time(Option<Duration>),
     Bytes(Vec<u8>),
     Count(usize),
     StalledCalls(u64),
@@ -91,6 +94,7 @@ pub(super) enum Reply {
     Inspection(Inspection),
     Notes {
         caveats: Vec<String>,
+        large_commands: BTreeSet<String>,
         late_wakeups: Vec<String>,
         assertions: AssertionWrites,
         file_writers: FileWriters,
@@ -155,6 +159,7 @@ impl Request {
             Self::HoldSyncs(command) => done(|| supervisor.hold_syncs(command)),
             Self::FinishSync(command, ticket, outcome) => done(|| supervisor.finish_sync(command, ticket, outcome)),
             Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
+            Self::NextWork(postponed) => Ok(Reply::Time(supervisor.next_work(postponed))),
             Self::SetHosts(ref table) => done(|| supervisor.set_hosts(table)),
             Self::CloseNetwork(ref allowed) => done(|| supervisor.close_network(allowed)),
             Self::WrittenFiles => Ok(Reply::WrittenFiles(supervisor.written_files())),
@@ -177,6 +182,7 @@ impl Request {
             Self::Timeouts(id) => Ok(Reply::Timeouts(supervisor.timeouts(id))),
             Self::Notes => Ok(Reply::Notes {
                 caveats: supervisor.caveats(),
+                large_commands: supervisor.large_commands(),
                 late_wakeups: supervisor.late_wakeups(),
                 assertions: supervisor.assertion_writes(),
                 file_writers: supervisor.file_writers(),

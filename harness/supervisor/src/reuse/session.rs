@@ -65,6 +65,9 @@ struct Sharing {
     unsaved_work: Duration,
     /// Whether the run has come from a snapshot or has taken one.
     has_snapshot: bool,
+    is_copy: bool,
+    /// Whether later runs are likely to branch from this one after its start-up.
+    expects_branches: bool,
     /// Why the last snapshot was refused.
     refusal: Option<SnapshotError>,
 }
@@ -92,6 +95,8 @@ impl Session {
             is_recording: reuse == Reuse::Everything,
             unsaved_work: Duration::ZERO,
             has_snapshot: false,
+            is_copy: false,
+            expects_branches: true,
             refusal: None,
         });
         let report_outside_change: ReportChange = {
@@ -132,6 +137,11 @@ impl Session {
             sharing.record(Exchange { request, reply: reply.clone() });
         }
         reply
+    }
+
+    /// Makes a run that comes from a snapshot take no further one.
+    pub fn expect_no_branches(&mut self) {
+        self.sharing.iter_mut().for_each(|sharing| sharing.expects_branches = false);
     }
 
     /// Takes a snapshot for later runs that will branch here. This does not change the run.
@@ -201,6 +211,7 @@ impl Session {
             }
         }
         sharing.has_snapshot = true;
+        sharing.is_copy = true;
         sharing.cache.count(|counts| &mut counts.copies);
         Some(replayed[..index].iter().map(|part| part.length).sum::<usize>() + length)
     }
@@ -294,15 +305,16 @@ impl Session {
         let Some(sharing) = self.sharing.as_mut().filter(|sharing| sharing.is_recording) else { return };
         let Some(supervisor) = &self.supervisor else { return };
         let Sharing { cache, application, .. } = &*sharing;
-        let cost = cache.with_application(application, |it| it.snapshot_time).max(SAVING_MIN);
+        let is_copy = sharing.is_copy;
+        let cost = cache.with_application(application, |it| *it.snapshot_time(is_copy)).max(SAVING_MIN);
         let is_hopeless = sharing.has_snapshot && sharing.refusals() >= REFUSALS_MAX;
-        if sharing.unsaved_work < cost || is_hopeless {
+        if sharing.unsaved_work < cost || is_hopeless || (is_copy && !sharing.expects_branches) {
             return;
         }
         let began = sys::real_time();
         match cache.save(application, sharing.position, supervisor) {
             Ok(()) => {
-                cache.with_application(application, |it| it.snapshot_time = sys::real_time() - began);
+                cache.with_application(application, |it| *it.snapshot_time(is_copy) = sys::real_time() - began);
                 sharing.unsaved_work = Duration::ZERO;
                 sharing.has_snapshot = true;
             }

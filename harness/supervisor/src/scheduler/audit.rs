@@ -12,6 +12,7 @@ use crate::{
     guest::{
         Pid, Tracee,
         call::WaitKind,
+        sys,
         tracee::{pending_signals, proc_field},
     },
     log::Log,
@@ -106,6 +107,10 @@ impl Scheduler {
 
 /// A call that polls can also unblock a signal, or watch a `signalfd`.
 fn may_receive_signal(tracee: &Tracee, wait: &Wait) -> bool {
+    if !sys::may_have_signal(tracee.tid) {
+        return false;
+    }
+
     let status = tracee.proc_file("status");
     let blocked = if wait.is_polled() { 0 } else { proc_field(&status, "SigBlk:", 16) };
     pending_signals(&status) & !blocked != 0

@@ -66,6 +66,14 @@ struct Group {
     next_ticket: Option<u64>,
 }
 
+/// The timeouts that may expire late while a system is idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timeouts {
+    /// Those of calls that also wait for input, as an event loop does. A loop of sleeps may count its rounds.
+    OfEventLoops,
+    All,
+}
+
 impl Scheduler {
     pub fn new(seed: u64) -> Self {
         Self {
@@ -92,6 +100,15 @@ impl Scheduler {
     pub fn next_due(&self) -> Option<Nanos> {
         let audit = self.audit.due().filter(|_| !self.threads.is_empty());
         self.threads.iter().filter_map(|thread| self.runnable_at(thread)).chain(audit).min()
+    }
+
+    /// Returns the earliest time at which a thread can run for another reason than one of the `postponed` timeouts.
+    pub fn next_work(&self, postponed: Timeouts) -> Option<Nanos> {
+        let is_postponed = |thread: &Thread| {
+            let State::Parked(parked) = &thread.state else { return false };
+            !parked.retry && !thread.signalled && (postponed == Timeouts::All || parked.wait.is_polled())
+        };
+        self.threads.iter().filter(|thread| !is_postponed(thread)).filter_map(|thread| self.runnable_at(thread)).min()
     }
 
     /// Draws the current thread from those that can run. Returns false if there is none.

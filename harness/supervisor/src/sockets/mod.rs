@@ -249,11 +249,15 @@ impl Sockets {
         Outcome::answer(caller, result)
     }
 
-    /// Returns whether a call creates a TCP socket, or binds one to any free port. Libraries do that to detect IPv6.
+    /// Returns whether a call only tries a socket. Libraries do that to detect IPv6, and to find a name service.
     pub fn is_probe(&self, caller: &Caller, call: SocketCall) -> bool {
         let [first, second, ..] = caller.args;
         match call {
-            SocketCall::Create => matches!(first as i32, libc::AF_INET | libc::AF_INET6) && is_stream(second as i32),
+            SocketCall::Create => {
+                matches!(first as i32, libc::AF_INET | libc::AF_INET6 | libc::AF_UNIX) && is_stream(second as i32)
+            }
+            SocketCall::Connect => socket_path(caller).is_some_and(|path| path.ends_with("run/nscd/socket")),
+            SocketCall::SetOption | SocketCall::GetOption => true,
             SocketCall::Bind => {
                 let address = read_address(caller, caller.pointer(1), caller.args[2]).ok().flatten();
                 caller.fd_id(first).is_some_and(|file| self.is_tcp(file)) && address.is_some_and(|it| it.port() == 0)

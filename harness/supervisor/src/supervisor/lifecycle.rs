@@ -35,10 +35,12 @@ impl Supervisor {
     pub(super) fn after_exec(&mut self) -> io::Result<()> {
         self.scheduler.after_exec(&mut self.log);
         let tracee = self.scheduler.current().tracee().clone();
+        tracee.borrowed.take();
         self.programs.process(tracee.pid).after_exec();
         self.files.after_exec(&tracee);
         self.timers.after_exec(tracee.pid);
-        self.patch_auxiliary_vector(&tracee)
+        self.patch_auxiliary_vector(&tracee)?;
+        crate::java::add_options(&tracee)
     }
 
     /// Seeds `AT_RANDOM`, and replaces the vDSO. A program that cannot map the new one reads clocks by system calls.

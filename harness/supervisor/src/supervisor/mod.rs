@@ -55,9 +55,9 @@ use crate::{
     },
     kernel::{KernelState, SystemVUse},
     log::Log,
-    programs::{Program, Programs},
+    programs::{CommandCost, Program, Programs},
     report::Report,
-    scheduler::Scheduler,
+    scheduler::{Scheduler, Timeouts},
     sockets::Sockets,
     support::check_support,
 };
@@ -307,11 +307,11 @@ impl Supervisor {
     }
 
     /// Kills the programs, and returns the real CPU time that they have used.
-    pub(crate) fn end(mut self) -> Duration {
+    pub(crate) fn end(mut self) -> Vec<CommandCost> {
         self.log.note("supervisor", "ends");
         self.kill_all();
         self.log.close();
-        self.cpu_time()
+        self.programs.costs()
     }
 
     /// Returns a file of the machine that a program has changed.
@@ -327,6 +327,14 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn late_wakeups(&self) -> Vec<String> {
         self.scheduler.late_wakeups().to_vec()
+    }
+
+    pub(crate) fn next_work(&self, postponed: Timeouts) -> Option<Duration> {
+        self.scheduler.next_work(postponed).map(Duration::from_nanos)
+    }
+
+    pub(crate) fn large_commands(&self) -> BTreeSet<String> {
+        self.programs.large_commands()
     }
 
     /// Lists the blocking calls with a timeout that the threads of a command are in.

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// A prelude ends after this many calls and reads of a clock.
-const CALLS_MAX: u64 = 80_000;
+const CALLS_MAX: u64 = 200_000;
 /// The ids for preludes. They are below the smallest usual `pid_max`, and above those that most runs reach.
 const IDS: Range<Pid> = 10_000..32_000;
 const IDS_PER_START: Pid = 100;
@@ -106,7 +106,7 @@ impl Supervisor {
         observe: &mut dyn FnMut(&Self, Pause),
     ) -> io::Result<()> {
         let calls = |supervisor: &Self| supervisor.scheduler.prelude_calls(command, supervisor.clock.now());
-        while calls(self) < CALLS_MAX && !self.setup.stop.load(Relaxed) {
+        while calls(self) < CALLS_MAX && !self.report.has_much_output(command) && !self.setup.stop.load(Relaxed) {
             if !self.scheduler.is_current_ready() && !self.switch_threads()? {
                 break;
             }
@@ -151,19 +151,16 @@ impl Supervisor {
     }
 
     /// Returns whether a call neither observes nor affects another process. All of the caller's descriptors come from
-    /// such calls, except the one for its output.
+    /// such calls, except the one for its output, which an image keeps.
     fn is_private(&self, start: &Start, caller: &Caller, call: Call) -> bool {
         let reach = match call {
             Call::Plain => reach_of_plain_call(caller).unwrap_or(Reach::Others),
             Call::File(FileCall::Open(at, flags)) if flags & WRITING == 0 => Reach::Path(at),
             Call::File(FileCall::Stat(at, _) | FileCall::Access(at)) => Reach::Path(at),
-            Call::Transfer(transfer) => {
-                let command = self.programs.command(self.scheduler.current().command());
-                return !transfer.writes || !caller.fd_id(transfer.fd).is_some_and(|file| command.is_output(file));
-            }
             Call::Socket(call) => return self.sockets.is_probe(caller, call),
             Call::Futex => return caller.args[1] as i32 & libc::FUTEX_PRIVATE_FLAG != 0,
-            Call::File(FileCall::List)
+            Call::Transfer(_)
+            | Call::File(FileCall::List)
             | Call::Wait(WaitKind::Epoll | WaitKind::Poll | WaitKind::Select | WaitKind::Sleep { .. }, _)
             | Call::Clock(_)
             | Call::Skip(_)

@@ -122,7 +122,7 @@ impl Supervisor {
         self.sockets.skip_closed(&snapshot.sockets, command);
         self.files.adopt(&snapshot.files, &restored);
         self.clock = snapshot.clock.clone();
-        snapshot.report.caveats().into_iter().for_each(|caveat| self.report.add_caveat(caveat));
+        self.report.adopt(&snapshot.report, command);
         Ok(command)
     }
 }

@@ -168,7 +168,10 @@ impl Supervisor {
     pub(super) fn handle_stop(&mut self, stop: Stop) -> io::Result<Flow> {
         let flow = self.pass_on(stop)?;
         match flow {
-            Flow::Quiet => self.scheduler.charge_quiet(self.clock.now()),
+            Flow::Quiet => {
+                self.scheduler.charge_quiet(self.clock.now());
+                self.programs.command_mut(self.scheduler.current().command()).file_accesses += 1;
+            }
             Flow::Counted | Flow::Yield | Flow::Killed => self.charge(1),
         }
         Ok(flow)

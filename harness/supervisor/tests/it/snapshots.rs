@@ -99,6 +99,29 @@ deep(3000)
 print([hex(id(bytearray(size))) for size in (10, 100_000)], ctypes.addressof(ctypes.create_string_buffer(9 << 20)))
 print(open('/proc/self/cmdline').read(), os.readlink('/proc/self/exe'), os.urandom(8), time.time())";
 
+    borrowed_memory_can_be_discarded_freed_wiped_and_moved: "
+import mmap
+def filled():
+    memory = mmap.mmap(-1, 4 << 20, mmap.MAP_PRIVATE); memory.write(b'x' * len(memory)); return memory
+discarded, freed, wiped, moved, inherited = (filled() for _ in range(5))
+moved.madvise(mmap.MADV_DONTNEED, 1 << 20, 1 << 20)
+wait()
+discarded.madvise(mmap.MADV_DONTNEED, 4096, 4096); assert discarded[:8193:4096] == b'x\\0x'
+freed.madvise(mmap.MADV_FREE)
+wiped.madvise(18); join(child(lambda: os._exit(wiped[0]))); assert wiped[:1] == b'x'
+moved[0:1] = b'y'; moved.resize(6 << 20); assert moved[::1 << 20] == b'y\\0xx\\0\\0'
+join(child(lambda: inherited.madvise(mmap.MADV_DONTNEED) or os._exit(inherited[0])))
+assert inherited[:1] == b'x'";
+
+    another_process_keeps_its_start_time: "
+pid = child(lambda: time.sleep(3))
+time.sleep(0.1)
+before = open(f'/proc/{pid}/stat').read().split()
+wait()
+after = open(f'/proc/{pid}/stat').read().split()
+assert (after[2], after[21]) == ('S', before[21])
+join(pid)";
+
     shared_memory_stays_shared: "
 import mmap, multiprocessing
 anonymous = mmap.mmap(-1, 64 << 20); anonymous[1 << 20] = 1
@@ -318,7 +341,7 @@ fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
         ("fcntl.fcntl(os.memfd_create('a', os.MFD_ALLOW_SEALING), fcntl.F_ADD_SEALS, 1)", "`fcntl`"),
         ("unix = socket.socket(socket.AF_UNIX); unix.bind('old'); os.rename('old', 'new')", "has been moved"),
         ("pair = socket.socketpair(); [pair[0].send(b'x') for _ in range(100)]", "many unread writes"),
-        ("ballast = os.urandom(30 << 20)", "more than the 20 MiB"),
+        ("ballast = os.urandom(50 << 20)", "more than the 20 MiB"),
     ];
     for (script, reason) in cases {
         let mut driver = Driver::with_own_data(1);

@@ -119,7 +119,7 @@ fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced()
 fn an_exploration_that_exceeds_its_budget_never_passes() {
     let here = &shop("budget = '100ms'\nlive = true");
     ferret(here, "gate --out out", 5);
-    assert!(here.read("out/gate.json").contains("planned runs were not made"));
+    assert!(here.read("out/gate.json").contains("the run without faults was interrupted"));
     ferret(here, "merge out --out whole", 5);
     ferret(here, "gate --from whole", 5);
 }

@@ -80,9 +80,10 @@ fn without_the_key_a_server_outside_is_named_at_once_and_in_every_report() {
 #[test]
 #[ignore = "second tier: real processes"]
 fn a_failure_that_only_a_copy_has_is_undecided() {
-    // In a copy, the first process of the namespace has another start time.
+    // In a copy, the first thread of the namespace has another start time.
     let script = "import os, time; sum(range(9**7)); \
-                  started = lambda: open('/proc/1/stat').read().split()[21]; before = started(); print('up', flush=True); \
+                  started = lambda: open('/proc/1/task/1/stat').read().split()[21]; before = started(); \
+                  print('up', flush=True); \
                   time.sleep(1); assert started() == before";
     let shop = Shop::with(&format!(
         "[[processes]]\nname = 'p'\ncommand = ['python3', '-c', {script:?}]\nready = {{ output = 'up' }}"

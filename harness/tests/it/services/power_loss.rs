@@ -59,5 +59,9 @@ fn an_exploration_finds_a_missing_fsync() {
 #[ignore = "second tier: many runs"]
 fn an_exploration_names_the_reader_that_keeps_a_file_from_losing_power() {
     let shop = example(FILE).replace("shop.py", "time.sleep(0.2)", "time.sleep(0.2); Store().orders()");
-    shop.expect("MISTAKE=no-fsync ferret explore shop.toml", 0, "a power loss of billing and orders, because");
+    shop.expect(
+        "MISTAKE=no-fsync ferret explore shop.toml --verbose",
+        0,
+        "a power loss of billing and orders, because",
+    );
 }

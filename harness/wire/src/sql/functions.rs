@@ -14,7 +14,7 @@ const READ_ONLY: &str = "count sum min max avg every bool_and bool_or group_conc
     split_part format encode decode hex unhex md5 hashtext abs round floor ceil mod power random rand uuid \
     gen_random_uuid row_number rank dense_rank lag lead first_value last_value unnest generate_series cardinality \
     string_agg to_tsvector to_tsquery numeric decimal char varchar last_insert_id lastval currval sleep pg_sleep \
-    pg_advisory_lock pg_advisory_xact_lock";
+    pg_advisory_lock pg_advisory_xact_lock pg_try_advisory_xact_lock";
 const READ_ONLY_PREFIXES: [&str; 5] = ["json_", "jsonb_", "array_", "regexp_", "st_"];
 /// The longest list of columns of a `WITH` that is recognized, which keeps the time linear.
 const COLUMN_TOKENS_MAX: usize = 128;

@@ -36,6 +36,9 @@ impl PointFault {
             Self::Situation(LongBlock) => "long block",
             Self::Situation(BlockedCut) => "blocked cut",
             Self::Situation(SlowQueue) => "slow queue",
+            Self::Situation(HalfOpen | OldConnection | NodeDown | ServerDown | LongServerDown | ServerErrors) => {
+                self.name()
+            }
         }
     }
 

@@ -37,6 +37,8 @@ pub enum Ending {
     Cut,
     /// A fault killed the client's process.
     Crashed,
+    /// The fault with this number broke only the client's side.
+    HalfOpen(u32),
 }
 
 /// The state of the fault `forget` on a connection.
@@ -83,7 +85,7 @@ pub struct Relay {
     proxy: Option<Proxy>,
     network: Rc<dyn Network>,
     halves: [Half; 2],
-    ending: Option<Ending>,
+    pub(super) ending: Option<Ending>,
     diverted: DivertedPublishes,
     ended: EndedConsumers,
     pub(super) forgetting: Forgetting,
@@ -335,7 +337,7 @@ impl Relay {
         let client_left = match ending {
             Ending::Crashed => true,
             Ending::ClosedBy(Side::Client) => gave_up.is_none() || !self.half(Side::Broker).has_ended,
-            Ending::ClosedBy(Side::Broker) | Ending::Cut => false,
+            Ending::ClosedBy(Side::Broker) | Ending::Cut | Ending::HalfOpen(_) => false,
         };
         self.tracker.set_abandoned(gave_up);
         self.tracker.closed(self.tracker.recorder().now(), client_left);

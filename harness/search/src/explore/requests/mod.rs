@@ -1,21 +1,26 @@
 //! Plans the failure points at the requests between processes. `sites` finds where, and `probes` lists the faults.
+//! `selection` decides which points are optional, and `recovery` plans from runs with a fault.
 
 mod probes;
+mod recovery;
+mod selection;
 mod sites;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_flow::{Call, Flow, Protocol};
+use ferret_flow::{Call, Flow, Protocol, ServerError};
 use ferret_model::application::{
     AimedStep, Application, ApplicationTrigger, Process, RequestFilter, RequestPart, RequestTrigger, Restart,
     Role as ProcessRole,
 };
 
+pub(super) use self::recovery::KnownRequests;
 use self::{
     probes::{Probe, Role, Wording},
-    sites::{Site, Sites},
+    selection::Selection,
+    sites::{Purpose, Site, Sites},
 };
-use super::point::{Point, Round};
+use super::point::{Point, RequestSite, Round};
 
 /// The rows of requests follow those of AMQP events.
 const FIRST_ROW: usize = usize::MAX / 2;
@@ -33,33 +38,60 @@ impl<'a> RequestPlanner<'a> {
         let flow = self.flow;
         let mut sites = Sites::of(flow).all;
         sites.retain(|site| self.why_spared(&flow.calls[site.typical]).is_none());
+
+        let mut selection = Selection::new(flow);
+        let mut first_effects = BTreeMap::new();
         let mut points = Vec::new();
         for (row, site) in (FIRST_ROW..).zip(&sites) {
-            let call = &flow.calls[site.typical];
-            let restarts = |group: &str| self.process(group).is_some_and(|it| it.restart != Restart::Never);
-            let is_same_place = |other: &&Site| {
-                let other = &flow.calls[other.typical];
-                other.work == call.work && other.client.group == call.client.group && other.server == call.server
-            };
-            let nearby = || sites.iter().filter(is_same_place).filter(|other| other.role != Role::Overhead);
-            let is_site = |other: Option<&Site>| other.is_some_and(|other| other.typical == site.typical);
+            let server = &flow.calls[site.typical].server.group;
+            let is_effect = site.purpose == Purpose::Work && selection.is_effect(site);
+            let first_effect = is_effect.then(|| *first_effects.entry((&site.row.work, server)).or_insert(row));
 
-            let mut probes = vec![Probe::LoseReply, Probe::LoseRequest, Probe::Hold(site.overtaking), Probe::LateReply];
-            probes.extend(call.request.errors.iter().copied().map(Probe::Error));
-            if restarts(&call.client.group) {
-                probes.extend([Probe::CrashBefore, Probe::CrashAfter]);
+            for probe in self.probes(site, &sites, &selection) {
+                let mut point = self.point(site, probe, row, selection.place(site, probe));
+                let is_compared = matches!(probe, Probe::Error(ServerError::Shutdown | ServerError::Loading))
+                    || (probe == Probe::LoseRequest && first_effect == Some(row));
+                if is_compared && let Some(request) = &mut point.request {
+                    request.comparison = first_effect;
+                }
+                points.push(point);
             }
-            // A server's crash hits all its clients, so each work tries it once.
-            if restarts(&call.server.group) {
-                let first_effect = nearby().find(|other| other.role == Role::Effect);
-                probes.extend(is_site(first_effect.or(nearby().next())).then_some(Probe::Restart));
-                probes.extend(is_site(nearby().next()).then_some(Probe::Down));
-            }
-            // A blocking read may have had no reply to aim at.
-            probes.retain(|probe| probe.start().1 == RequestPart::Request || call.reply_began.is_some());
-            points.extend(probes.into_iter().filter(|it| it.fits(site.role)).map(|it| self.point(site, it, row)));
         }
         points
+    }
+
+    /// Returns the faults that are possible at one of the `sites`.
+    fn probes(&self, site: &Site, sites: &[Site], selection: &Selection<'_>) -> Vec<Probe> {
+        let call = &self.flow.calls[site.typical];
+        let mut probes = vec![Probe::LoseReply, Probe::LoseRequest, Probe::Hold(site.overtaking), Probe::LateReply];
+        probes.extend(call.request.errors.iter().copied().map(Probe::Error));
+        if self.restarts(&call.client.group) {
+            probes.extend([Probe::CrashBefore, Probe::CrashAfter]);
+        }
+
+        // A server's crash hits all its clients, so each handler tries it once, in its own code if possible.
+        if self.restarts(&call.server.group) {
+            let nearby = sites
+                .iter()
+                .filter(|other| other.row.work == site.row.work && other.role != Role::Overhead)
+                .filter(|other| self.flow.calls[other.typical].server == call.server);
+            let first_effect = nearby.clone().min_by_key(|other| (!selection.is_effect(other), other.purpose));
+            if first_effect.is_some_and(|first| first.typical == site.typical) {
+                probes.push(Probe::Restart);
+            }
+            if nearby.min_by_key(|other| other.purpose).is_some_and(|first| first.typical == site.typical) {
+                probes.push(Probe::Down);
+            }
+        }
+
+        // A blocking read may have had no reply to aim at.
+        probes.retain(|probe| probe.start().1 == RequestPart::Request || call.reply_began.is_some());
+        probes.retain(|probe| probe.fits(site.role));
+        probes
+    }
+
+    fn restarts(&self, group: &str) -> bool {
+        self.process(group).is_some_and(|process| process.restart != Restart::Never)
     }
 
     /// Returns a sentence for each kind of request that the plan leaves out.
@@ -126,7 +158,7 @@ impl<'a> RequestPlanner<'a> {
     }
 
     /// Returns why no fault is aimed at the link of a call.
-    fn why_spared(&self, call: &Call) -> Option<String> {
+    pub fn why_spared(&self, call: &Call) -> Option<String> {
         let client = self.process(&call.client.group)?;
         if client.role == ProcessRole::Job {
             return Some(format!("{} is a job", client.name));
@@ -150,7 +182,7 @@ impl<'a> RequestPlanner<'a> {
         process.role == ProcessRole::Load || (process.restart == Restart::Never && !is_service())
     }
 
-    fn point(&self, site: &Site, probe: Probe, row: usize) -> Point {
+    fn point(&self, site: &Site, probe: Probe, row: usize, round: Round) -> Point {
         let is_delay = matches!(probe, Probe::Hold(_) | Probe::LateReply);
         let index = if is_delay { site.first } else { site.typical };
         let call = &self.flow.calls[index];
@@ -162,8 +194,9 @@ impl<'a> RequestPlanner<'a> {
             name: Some(call.request.name.clone()),
         };
         // Within a transaction, a lost request mostly repeats what its commit and its first read show.
-        let is_unlikely =
-            site.is_rare || (probe == Probe::LoseRequest && !matches!(site.role, Role::Effect | Role::Read));
+        let is_unlikely = site.is_rare
+            || site.purpose != Purpose::Work
+            || (probe == Probe::LoseRequest && !matches!(site.role, Role::Effect | Role::Read));
 
         let (moment, part) = probe.start();
         let matching = self.flow.calls.iter().enumerate().filter(|(_, other)| filter.accepts(other.labels()));
@@ -174,21 +207,25 @@ impl<'a> RequestPlanner<'a> {
         let nth = matching.filter(is_counted).count() as u64;
         let trigger = RequestTrigger { moment, part, nth, filter };
         let action = probe.action(client, &call.server.process);
-        let step = AimedStep { lasts: probe.lasts(), ..AimedStep::new(ApplicationTrigger::Request(trigger), action) };
+        let step = AimedStep {
+            lasts: probe.lasts(),
+            max_retries: probe.max_retries(),
+            ..AimedStep::new(ApplicationTrigger::Request(trigger), action)
+        };
 
         let wording =
             Wording { client, server, request: &site.request, place: site.work.as_deref().unwrap_or_default() };
         Point {
             steps: vec![step],
             event: format!("{}: {}", site.row.work, site.row.label),
-            request: Some(site.row.clone()),
+            request: Some(RequestSite { row: site.row.clone(), comparison: None, recovery_class: None }),
             condition: probe.condition(&wording),
             group: client.clone(),
             row,
             subject: server.clone(),
             fault: probe.column(),
             rank: probe.rank() + if is_unlikely { UNLIKELY_RANK } else { 0 },
-            round: Round::Typical,
+            round,
             follow_up: None,
             site: None,
         }

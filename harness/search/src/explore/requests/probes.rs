@@ -9,6 +9,9 @@ use ferret_record::PointFault;
 /// A late reply waits at most this long. That is past the usual timeout of 30 s.
 const LATE_REPLY: Duration = Duration::from_secs(35);
 const DOWNTIME: Duration = Duration::from_secs(5);
+/// The downtime ends after this many retries of a message. Those during the restart must also fit into the default
+/// delivery limit of 20.
+const DOWNTIME_RETRIES_MAX: u64 = 10;
 
 /// What a request does to the state of its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub(super) enum Role {
     Overhead,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Probe {
     LoseReply,
     LoseRequest,
@@ -126,6 +129,10 @@ impl Probe {
             Self::Down => Some(DOWNTIME),
             _ => None,
         }
+    }
+
+    pub fn max_retries(self) -> Option<u64> {
+        (self == Self::Down).then_some(DOWNTIME_RETRIES_MAX)
     }
 
     /// Describes the failure point as the clause after "If".

@@ -24,12 +24,30 @@ const REPEATS_MAX: usize = 3;
 /// Limits the sites of requests that cannot be read: in one work, and on one link outside any work.
 const OPAQUE_MAX: usize = 16;
 /// A class of work, or a link outside any work, has at most this many sites.
-const SITES_MAX: usize = 60;
+const SITES_MAX: usize = 200;
 /// A process group has at most this many classes of work.
 const CLASSES_MAX: usize = 40;
 /// A request is held for at least this long, and at most for the longer time.
 const HOLD: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30);
 const HOLD_MARGIN: Duration = Duration::from_millis(200);
+/// A request is *idle* if no message or work is within this time of it.
+const IDLE_NS: u64 = 2_000_000_000;
+/// A write is a heartbeat if most of its calls are idle, and at least this many.
+const HEARTBEATS_MIN: usize = 3;
+
+/// Why the application makes a request. The most important purpose comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    Work,
+    /// Only the first work of a handler makes it, for example to create a row that later work finds.
+    WarmUp,
+    /// That first work makes it, and so does the handler's commonest path.
+    Shared,
+    /// A library stores the state of a task.
+    Bookkeeping,
+    /// A poll, a heartbeat, a health check or a login.
+    Chatter,
+}
 
 pub(super) struct Site {
     /// The call at which the faults are tried, as an index into [`Flow::calls`].
@@ -39,6 +57,7 @@ pub(super) struct Site {
     /// The time in which the next work of its class ends.
     pub overtaking: Duration,
     pub role: Role,
+    pub purpose: Purpose,
     /// Whether it is on a rarer path of its work.
     pub is_rare: bool,
     /// "COMMIT", or "second UPDATE accounts".
@@ -51,8 +70,9 @@ pub(super) struct Site {
 
 pub(super) struct Sites<'a> {
     flow: &'a Flow,
-    /// The first write of each transaction that has one.
-    first_writes: BTreeMap<usize, usize>,
+    transactions: BTreeMap<usize, Vec<usize>>,
+    /// The times at which a message was published, or a work began or ended.
+    busy_ns: BTreeSet<u64>,
     /// The transactions of the HTTP requests whose handlers write or publish, whatever their method.
     writing_requests: BTreeSet<usize>,
     pub all: Vec<Site>,
@@ -64,13 +84,11 @@ pub(super) struct Sites<'a> {
 
 impl<'a> Sites<'a> {
     pub fn of(flow: &'a Flow) -> Self {
-        let mut first_writes = BTreeMap::new();
-        let may_write = |call: &Call| call.is_write() || call.request.kind == RequestKind::Unknown;
-        for (index, call) in flow.calls.iter().enumerate().filter(|(_, call)| may_write(call)) {
-            first_writes.entry(call.transaction).or_insert(index);
-        }
+        let works = flow.works.iter().filter(|work| !work.is_control());
+        let of_works = works.flat_map(|work| work.ended.into_iter().chain([work.began]));
+        let busy = of_works.chain(flow.work_messages().map(|message| message.published));
 
-        let writers = first_writes.values().filter_map(|call| flow.calls[*call].work);
+        let writers = flow.calls.iter().filter(|call| call.may_write()).filter_map(|call| call.work);
         let mut writing_requests = BTreeSet::new();
         for work in writers.chain(flow.messages.iter().filter_map(|message| message.work)) {
             if let Origin::Request(call) = flow.works[work].origin {
@@ -80,7 +98,8 @@ impl<'a> Sites<'a> {
 
         let mut sites = Self {
             flow,
-            first_writes,
+            transactions: flow.transactions(),
+            busy_ns: busy.map(|instant| instant.at_ns).collect(),
             writing_requests,
             all: Vec::new(),
             gaps: BTreeSet::new(),
@@ -88,11 +107,13 @@ impl<'a> Sites<'a> {
         };
         let calls = flow.calls_by_work();
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        for class in flow.work_classes() {
+        let classes = flow.work_classes();
+        let (warm_ups, others): (Vec<_>, Vec<_>) = classes.iter().partition(|class| class.is_warm_up);
+        for class in others.into_iter().chain(warm_ups) {
             let count = counts.entry(class.group.clone()).or_default();
-            *count += usize::from(!calls[class.works[0]].is_empty());
+            *count += usize::from(class.works.iter().any(|work| !calls[*work].is_empty()));
             match *count <= CLASSES_MAX {
-                true => sites.add_class(&class, &calls),
+                true => sites.add_class(class, &calls),
                 false => _ = sites.gaps.insert(format!("{} has more than {CLASSES_MAX} kinds of work", class.group)),
             }
         }
@@ -120,6 +141,12 @@ impl<'a> Sites<'a> {
             ));
         }
         typical.extend(self.numbered(&calls[works[steady_position(works.len())]]));
+
+        // The works of a class differ in their reads, such as after a cache miss.
+        for (key, call) in works.iter().flat_map(|work| self.numbered(&calls[*work])) {
+            typical.entry(key).or_insert(call);
+        }
+
         let mut in_order = Vec::from_iter(&typical);
         in_order
             .sort_by_key(|(_, call)| (flow.calls[**call].work != Some(works[steady_position(works.len())]), **call));
@@ -140,12 +167,62 @@ impl<'a> Sites<'a> {
                 overtaking: (Duration::from_millis(until_next / 1_000_000) + HOLD_MARGIN)
                     .clamp(*HOLD.start(), *HOLD.end()),
                 role: self.role(&flow.calls[call]),
+                purpose: self.purpose_in(class, &flow.calls[call]),
                 is_rare: !difference.is_empty(),
                 row: row(format!("{group} in {place}"), &request, server),
                 request,
                 work: Some(if class.is_unnamed { format!(" in {place}") } else { format!(" in `{name}`") }),
             });
         }
+    }
+
+    /// The sites of a warm-up are added after those of the other paths.
+    fn purpose_in(&self, class: &WorkClass, call: &Call) -> Purpose {
+        if self.is_bookkeeping(call) {
+            return Purpose::Bookkeeping;
+        }
+        if !class.is_warm_up {
+            return Purpose::Work;
+        }
+
+        let flow = self.flow;
+        let statement = self.identify(call);
+        let is_shared = self.all.iter().filter(|site| !site.is_rare).any(|site| {
+            let other = &flow.calls[site.typical];
+            let has_name = other.work.is_some_and(|work| flow.name_of(&flow.works[work]) == class.name);
+            has_name && other.client.group == class.group && self.identify(other) == statement
+        });
+        if is_shared { Purpose::Shared } else { Purpose::WarmUp }
+    }
+
+    fn is_bookkeeping(&self, call: &Call) -> bool {
+        self.transaction(call).any(Call::is_bookkeeping)
+            && self.transaction(call).all(|other| other.is_bookkeeping() || !other.may_write())
+    }
+
+    /// `calls` are those of one statement outside any work.
+    fn purpose_outside(&self, calls: &[usize]) -> Purpose {
+        let idle = calls.iter().filter(|call| self.distance_to_work(**call) > IDLE_NS).count();
+        let is_heartbeat = idle >= HEARTBEATS_MIN && 2 * idle > calls.len();
+        if self.is_productive(calls[0]) && !is_heartbeat { Purpose::Work } else { Purpose::Chatter }
+    }
+
+    /// Returns whether the call is part of a transaction that changes data.
+    fn is_productive(&self, index: usize) -> bool {
+        let call = &self.flow.calls[index];
+        let has_change = self.transaction(call).any(Call::changes_data);
+        !call.is_overhead() && (has_change || self.writing_requests.contains(&call.transaction))
+    }
+
+    /// Returns the nanoseconds between a call's transaction and the nearest message or work. Zero if the run has none.
+    fn distance_to_work(&self, index: usize) -> u64 {
+        let at_ns = self.flow.calls[self.flow.calls[index].transaction].sent.at_ns;
+        let nearest = [self.busy_ns.range(..at_ns).next_back(), self.busy_ns.range(at_ns..).next()];
+        nearest.into_iter().flatten().map(|busy| busy.abs_diff(at_ns)).min().unwrap_or(0)
+    }
+
+    fn transaction(&self, call: &Call) -> impl Iterator<Item = &Call> {
+        self.transactions[&call.transaction].iter().map(|index| &self.flow.calls[*index])
     }
 
     /// Returns the calls of one work by their statement, and by the number of that statement's earlier calls.
@@ -165,10 +242,9 @@ impl<'a> Sites<'a> {
     /// Like [`Flow::statement`], but the commits of different writes differ.
     fn identify(&self, call: &Call) -> Statement {
         let mut statement = self.flow.statement(call);
-        if let Some(write) =
-            self.first_writes.get(&call.transaction).filter(|_| call.request.kind == RequestKind::Commit)
-        {
-            statement.shape.clone_from(&self.flow.calls[*write].request.shape);
+        if call.request.kind == RequestKind::Commit {
+            let writes = self.transaction(call).filter(|other| other.may_write());
+            statement.shape.extend(BTreeSet::from_iter(writes.map(|write| self.flow.statement(write).shape)));
         }
         statement
     }
@@ -196,6 +272,7 @@ impl<'a> Sites<'a> {
         let first_call_of_work =
             flow.calls.iter().filter_map(|call| call.work).min().map(|it| flow.works[it].began.at_ns);
         let began_ns = first_call_of_work.unwrap_or(u64::MAX).min(flow.load_began_ns + 1);
+        let first_site = self.all.len();
         let mut in_order = Vec::from_iter(by_statement);
         in_order.sort_by_key(|((group, _), calls)| (*group, calls[0]));
         let mut names: BTreeMap<(&str, String, String), usize> = BTreeMap::new();
@@ -214,6 +291,10 @@ impl<'a> Sites<'a> {
                 self.gaps.insert(format!("{group} makes more than {limit} kinds of requests to {server}"));
                 continue;
             }
+
+            if calls.iter().any(|call| self.is_productive(*call)) {
+                calls.retain(|call| self.is_productive(*call));
+            }
             // A poll is most useful to break while the application has work, which is early.
             let typical = calls[steady_position(calls.len()).min(2)];
             let same_name = names.entry((group, server.clone(), name.clone())).or_default();
@@ -224,17 +305,25 @@ impl<'a> Sites<'a> {
                 first: calls[0],
                 overtaking: *HOLD.start(),
                 role: self.role(&flow.calls[typical]),
+                purpose: self.purpose_outside(&calls),
                 is_rare: false,
                 row: row(format!("{group}, outside its handlers"), &request, &server),
                 request,
                 work: None,
             });
         }
+
+        // A scheduler or a relay makes its important writes just before and after it publishes.
+        let mut sites = self.all.split_off(first_site);
+        sites.sort_by_key(|site| {
+            (&flow.calls[site.typical].client.group, site.purpose, self.distance_to_work(site.typical), site.typical)
+        });
+        self.all.append(&mut sites);
     }
 
     fn role(&self, call: &Call) -> Role {
         let commits = call.reply.as_ref().is_some_and(|(_, reply)| reply.transaction == Transaction::Committed);
-        let has_write = self.first_writes.contains_key(&call.transaction);
+        let has_write = self.transaction(call).any(Call::may_write);
         match call.request.kind {
             RequestKind::Session | RequestKind::Health => Role::Overhead,
             RequestKind::Unknown if call.protocol == Protocol::Other => Role::Effect,
@@ -251,7 +340,7 @@ impl<'a> Sites<'a> {
     }
 }
 
-fn row(work: String, request: &str, server: &str) -> RequestRow {
+pub(super) fn row(work: String, request: &str, server: &str) -> RequestRow {
     let mut row = RequestRow::default();
     row.work = work;
     row.label = format!("{request} to {server}");

@@ -1,6 +1,7 @@
 //! Tests of the plan of an exploration, on generated events.
 
 mod results;
+mod schedule;
 mod situations;
 
 use ferret_model::{
@@ -15,6 +16,7 @@ use super::{
     coverage::Coverage,
     planner::Planner,
     point::{Point, Round},
+    schedule::{PointResult, Schedule},
     warnings::warnings,
 };
 
@@ -39,6 +41,22 @@ fn events(count: u64, key: impl Fn(u64) -> String) -> Vec<ProtocolEvent> {
         redelivered: false,
     };
     (0..4 * count).map(event).collect()
+}
+
+/// Returns the points in the order of their starts. Of the runs in flight, the latest finishes first.
+fn run_all(schedule: &mut Schedule, jobs: usize, run: impl Fn(&Point) -> PointResult) -> Vec<Point> {
+    let mut started = Vec::new();
+    let mut running = Vec::new();
+    loop {
+        while running.len() < jobs
+            && let Some(point) = schedule.next_point()
+        {
+            running.push(started.len());
+            started.push(point);
+        }
+        let Some(index) = running.pop() else { return started };
+        schedule.add_result(index, run(&started[index]));
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ferret_record::{
 use super::{
     super::{
         schedule::Schedule,
-        situations::{Observed, SituationPlanner},
+        situations::{Failover, Observed, SituationPlanner},
     },
     *,
 };
@@ -41,7 +41,9 @@ fn plan_with_files(scenario: &Scenario, has_virtual_time: bool, files: &[&[&str]
     let baseline = Observed { events, frames, traffic: &Traffic::default() };
     let mut points = planner.first_faults(events);
     let load = Duration::from_secs(5);
-    let notes = SituationPlanner { planner, baseline, load, has_virtual_time, file_writers }.extend(&mut points);
+    let failover = Failover::OneAddress;
+    let notes =
+        SituationPlanner { planner, failover, baseline, load, has_virtual_time, file_writers }.extend(&mut points);
     (points, notes)
 }
 
@@ -78,7 +80,8 @@ fn every_situation_is_planned_with_a_valid_timeline() {
     let scenario = scenario("always");
     let (mut points, notes) = plan(&scenario, true);
     points.extend(follow_ups(&points));
-    assert_eq!(situations(&points), Situation::ALL.into());
+    let of_servers = [Situation::ServerDown, Situation::LongServerDown, Situation::ServerErrors];
+    assert_eq!(situations(&points), &BTreeSet::from(Situation::ALL) - &of_servers.into());
     assert_eq!(notes, [""; 0]);
     for point in &points {
         assert_eq!(scenario.with_steps(&point.timeline(), 1).unwrap().steps.len(), point.steps.len());
@@ -87,6 +90,17 @@ fn every_situation_is_planned_with_a_valid_timeline() {
         let is_named_after_step = point.fault.name().split(' ').any(is_key);
         assert!(is_named_after_step || point.situation() == Some(Situation::SlowJob), "{point:?}");
     }
+}
+
+#[test]
+fn clients_can_move_to_another_node_if_there_are_three_and_their_code_names_all_of_them() {
+    let one_node = scenario("always");
+    let three_nodes = Scenario::parse("s.toml", &one_node.text.replace("nodes = 1", "nodes = 3")).unwrap();
+    let code = concat!(env!("CARGO_MANIFEST_DIR"), "/src/explore/situations/shared.rs");
+
+    assert_eq!(Failover::of(&one_node, [code]), Failover::TooFewNodes);
+    assert_eq!(Failover::of(&three_nodes, ["missing.py"]), Failover::OneAddress);
+    assert_eq!(Failover::of(&three_nodes, [code]), Failover::AllAddresses);
 }
 
 #[test]
@@ -125,16 +139,13 @@ fn a_process_that_stops_with_the_load_gets_no_fault_that_would_outlast_it() {
 #[test]
 fn follow_ups_precede_edges_and_no_tag_is_blamed_for_an_early_ack() {
     for acks_early in [false, true] {
-        let mut schedule = Schedule::default();
-        schedule.add(plan(&scenario("always"), true).0);
-        let typical = schedule.next_round();
-        assert!(typical.iter().all(|point| point.round == Round::Typical));
-        schedule.add(follow_ups(&typical));
-        if acks_early {
-            schedule.record_failure(typical.iter().find(|point| point.slug() == "relay-ack-crash-after").unwrap());
-        }
-        let next = schedule.next_round();
-        assert_eq!([next[0].round, next[next.len() - 1].round], [Round::FollowUp, Round::Edge]);
+        let mut schedule = Schedule::new(plan(&scenario("always"), true).0, true);
+        let next = run_all(&mut schedule, 1, |point| PointResult {
+            has_failed: acks_early && point.slug() == "relay-ack-crash-after",
+            reaction: None,
+            next: follow_ups(std::slice::from_ref(point)),
+        });
+        assert!(next.is_sorted_by_key(|point| point.round >= Round::Edge));
         assert_eq!(next.iter().any(Point::tests_stale_tag), !acks_early);
         assert_eq!(schedule.waiting(), 0);
     }
@@ -203,10 +214,11 @@ fn the_processes_that_share_files_lose_power_together_unless_a_crash_has_failed(
     assert_eq!(power_losses(&points), ["api and relay lose power", "db loses power"].repeat(2));
     assert_eq!(notes, ["a power loss of load, because load has no `restart` policy"]);
 
-    let mut schedule = Schedule::default();
-    schedule.add(points);
-    let typical = schedule.next_round();
-    schedule.record_failure(typical.iter().find(|point| point.fault == PointFault::KillLater).unwrap());
-    assert_eq!(power_losses(&[typical, schedule.next_round()].concat()), [""; 0]);
-    assert_eq!(schedule.untested().unwrap(), "power losses, because a crash already fails");
+    let mut schedule = Schedule::new(points, false);
+    let tried = run_all(&mut schedule, 1, |point| PointResult {
+        has_failed: point.fault == PointFault::KillLater,
+        ..PointResult::default()
+    });
+    assert_eq!(power_losses(&tried), [""; 0]);
+    assert_eq!(schedule.untested()[0], "power losses, because a crash already fails");
 }

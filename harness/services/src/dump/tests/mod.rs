@@ -60,6 +60,11 @@ fn a_log_is_recognized() {
 }
 
 #[test]
+fn a_table_in_a_message_belongs_to_its_record() {
+    assert!(text::is_log("[12:00] INFO - \n=====\nfile runs\na.py 1".lines()));
+}
+
+#[test]
 fn data_with_a_level_word_is_no_log() {
     for data in ["17,ERROR,3", "17 ERROR", "mail to info@shop", r#"{"id":1,"level":"critical"}"#, "INFO up\n1\n2", ""] {
         assert!(!text::is_log(data.lines()), "{data}");

@@ -17,6 +17,7 @@ use ferret_search::{
 };
 
 use crate::cli::runner::{
+    cutoff::Cutoff,
     interrupt::Interrupt,
     limits::Limits,
     run_thread::simulate_on_new_thread,
@@ -90,13 +91,15 @@ impl<S: Simulate> MoreSeeds<'_, S> {
         }
     }
 
-    /// Runs `jobs` in parallel and returns their records in order. Jobs that did not start within the budget are
+    /// Runs `jobs` in parallel and returns their records in order. Jobs that did not finish within the budget are
     /// omitted.
     fn run(&self, jobs: &[RunRequest<'_>]) -> Vec<RunRecord> {
         let may_start = || !self.interrupt.asked() && !self.limits.is_past_deadline();
+        let cutoff = Cutoff::new(self.interrupt, self.limits.deadline);
         let records = Workers::new(self.workers, jobs.len()).map(may_start, |index| {
-            let simulated = simulate_on_new_thread(self.simulate, jobs[index], self.interrupt);
-            (!self.interrupt.asked()).then(|| slim(simulated.record))
+            let stop = if jobs[index].scenario.has_processes() { &cutoff.stop } else { self.interrupt };
+            let simulated = simulate_on_new_thread(self.simulate, jobs[index], stop);
+            (!stop.asked()).then(|| slim(simulated.record))
         });
         records.into_iter().flatten().collect()
     }

@@ -28,17 +28,15 @@ use crate::cli::{
     },
     runner::{
         broker,
+        cutoff::Cutoff,
         explorer::{Exploration, Explorer},
         interrupt::Interrupt,
         limits::Limits,
-        reporter::HEARTBEAT,
         simulate::Simulate,
         sweep::Sweep,
-        ticker::Ticker,
-        trials::{Backend, Outcome, Trial, Trials, simulator},
+        trials::{Backend, Outcome, Trial, Trials},
     },
     terminal::{
-        escape::CLEAR_LINE,
         exploration::exploration,
         failure::failure,
         outcome,
@@ -78,9 +76,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
         match &task.entry.mode {
             Mode::Live { command, .. } => self.run_live(task, broker, command, &mut units, streams),
             Mode::Explore { depth, budget, .. } => {
-                let simulator = simulator(self.simulate, self.interrupt);
                 let backend =
-                    if task.is_simulated() { Backend::Simulation(&*simulator) } else { Backend::Live(broker) };
+                    if task.is_simulated() { Backend::Simulation(self.simulate) } else { Backend::Live(broker) };
                 self.explore(task, backend, *depth, *budget, units[0], streams)?;
             }
         }
@@ -105,12 +102,14 @@ impl<S: Simulate> UnitRunner<'_, S> {
             folder: self.artifacts.run_folder(&task.name, seed),
             command: rerun_command(task, command, seed),
         };
-        let runs: Vec<Trial<'_>> = units.iter().map(|unit| trial(unit.seed)).collect();
+        let runs: Vec<Trial<'_, '_>> = units.iter().map(|unit| trial(unit.seed)).collect();
         let words: Vec<OsString> = command.iter().map(OsString::from).collect();
         let app = App { command: &words, variables: &[], lasts: None };
         let workers = task.entry.jobs.map_or(1, NonZeroUsize::get);
         let is_spent = || self.is_spent();
-        let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &is_spent) };
+        let has_application = scenario.has_processes() || !words.is_empty();
+        let cutoff = Cutoff::new(self.interrupt, if has_application { self.sweep.limits.deadline } else { None });
+        let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &cutoff, &is_spent) };
         let result = trials.run(&runs, |index, Outcome { record: run, .. }| {
             self.count(self.sweep.limits.is_failure(run));
             self.print_run(run, &runs[index].folder, streams);
@@ -135,24 +134,28 @@ impl<S: Simulate> UnitRunner<'_, S> {
     ) -> io::Result<()> {
         let own_limits = Limits::new(budget, None);
         let is_spent = || self.is_spent() || own_limits.is_past_deadline();
+        let cutoff =
+            Cutoff::new(self.interrupt, own_limits.deadline.into_iter().chain(self.sweep.limits.deadline).min());
         let simulated = matches!(backend, Backend::Simulation(_)).then_some(&task.scenario);
         broker::announce_boot(simulated, streams)?;
-        let trials = &self.trials(backend.workers(broker::jobs(task.entry.jobs, simulated)), &is_spent);
+        let trials = &self.trials(backend.workers(broker::jobs(task.entry.jobs, simulated)), &cutoff, &is_spent);
         let Task { scenario, name, .. } = task;
         let broker_options = task.broker_options();
-        let explorer = Explorer { scenario, name, seed: unit.seed, depth, backend, broker_options, trials };
-        let mut heartbeat = Ticker::every(HEARTBEAT);
-        let result = explorer.run(|run, folder, planned| {
+        let explorer = Explorer {
+            scenario,
+            name,
+            seed: unit.seed,
+            depth,
+            backend,
+            broker_options,
+            trials,
+            slice: None,
+            shows_output: false,
+        };
+        let result = explorer.run(streams, &mut |run, folder, streams| {
             if unit.runs.is_empty() || self.format == MessageFormat::Json {
                 self.print_run(run, folder, streams);
             }
-            let line = format!("{name}: {} of {} failure points tried", unit.runs.len(), planned - 1);
-            // A failure to write the progress line must not stop the exploration.
-            let _ = match streams.progress {
-                true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),
-                false if heartbeat.poll_tick() => writeln!(streams.err, "{line}"),
-                false => Ok(()),
-            };
             // A violation still counts if a later run ends the exploration with an error.
             unit.runs.push(run.clone());
         });
@@ -167,9 +170,6 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let is_crossed =
             unit.runs.iter().any(|run| run.verdict() == Verdict::Pass && self.sweep.limits.is_failure(run));
         self.count(unit.verdict() != Verdict::Pass || is_crossed);
-        if streams.progress {
-            write!(streams.err, "{CLEAR_LINE}")?;
-        }
         match unit.exploration().filter(|_| self.format == MessageFormat::Human) {
             Some(record) => write!(streams.out, "{}", exploration(record, false, streams.out_style)),
             None => Ok(()),
@@ -185,12 +185,11 @@ impl<S: Simulate> UnitRunner<'_, S> {
         UnitState::Error(ferret_live::mask_urls_in(&error.to_string()))
     }
 
-    fn trials<'a>(&'a self, workers: usize, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
+    fn trials<'a>(&'a self, workers: usize, cutoff: &'a Cutoff, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
         let workers = self.jobs_max.map_or(workers, |most| workers.min(most.get()));
-        let Self { artifacts, interrupt, .. } = self;
         // The report of an application's run is not regenerated on demand.
         let keep = if self.sweep.keep == Keep::Minimal { Keep::Failed } else { self.sweep.keep };
-        Trials { app: None, workers, keep, artifacts, interrupt, is_spent }
+        Trials { app: None, workers, keep, artifacts: self.artifacts, cutoff, is_spent }
     }
 
     fn is_spent(&self) -> bool {

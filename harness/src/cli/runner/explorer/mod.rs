@@ -1,5 +1,9 @@
 //! Executes an exploration: one run without faults, and then one run for each failure point.
 
+mod examples;
+mod execution;
+pub(crate) mod parts;
+pub(crate) mod record;
 mod search;
 
 use std::{io, path::Path};
@@ -8,15 +12,19 @@ use ferret_flow::Flow;
 use ferret_live::{LiveError, internal::unsupported_thresholds};
 use ferret_model::{Scenario, faults::Capability};
 use ferret_record::RunRecord;
-use ferret_reports::{ExplorationRecord, Verdict};
+use ferret_reports::{ExplorationRecord, Slice, Verdict};
 use ferret_search::internal::Point;
 use ferret_text::problem::Problem;
 use warren_types::text::quoted;
 
-use self::search::{PlannedPoint, Search};
+use self::{execution::Report, record::Scope};
 use crate::cli::{
-    files::writing::{make_folder, write_file},
-    runner::trials::{Backend, Outcome, Trial, Trials},
+    files::{
+        layout::PART_FILE,
+        writing::{copy_for_folder, make_folder, write_file},
+    },
+    runner::trials::{Backend, Trial, Trials},
+    terminal::streams::Streams,
 };
 
 /// The file in a run's folder that repeats the run.
@@ -33,6 +41,10 @@ pub(crate) struct Explorer<'a> {
     /// The options of `ferret live` that select the broker, each after a space.
     pub(crate) broker_options: &'a str,
     pub(crate) trials: &'a Trials<'a>,
+    /// The part of the exploration to make.
+    pub(crate) slice: Option<Slice>,
+    /// Whether to print the output of the processes as it arrives.
+    pub(crate) shows_output: bool,
 }
 
 pub(crate) struct Exploration {
@@ -42,51 +54,20 @@ pub(crate) struct Exploration {
     pub(crate) verdict: Verdict,
 }
 
-impl Explorer<'_> {
-    /// Calls `progress` with each finished run, its folder, and the number of runs that are planned so far.
-    ///
+impl<'a> Explorer<'a> {
     /// # Errors
-    /// If a live run fails, or a file cannot be written.
-    pub(crate) fn run(&self, mut progress: impl FnMut(&RunRecord, &Path, usize)) -> Result<Exploration, LiveError> {
-        let mut search = Search::new(self.scenario, self.can_kill_nodes());
-        let mut runs = Vec::new();
-        let mut scenarios = vec![self.derive(self.name.to_owned(), None)?];
-        let has_virtual_time = matches!(self.backend, Backend::Simulation(_));
-        while runs.len() < scenarios.len() {
-            let first = runs.len();
-            let reference = search.reference.clone();
-            let trials: Vec<Trial<'_>> =
-                scenarios[first..].iter().map(|it| self.trial(it, reference.as_ref())).collect();
-            let mut next = vec![Vec::new(); trials.len()];
-            let outcomes = self.trials.run(&trials, |index, Outcome { record: run, observations }| {
-                let observations = observations.take().unwrap_or_default();
-                self.trials.artifacts.record_write(self.save(trials[index].scenario, &trials[index].folder));
-                next[index] = match (first + index).checked_sub(1) {
-                    None => search.add_baseline(run, observations, has_virtual_time),
-                    Some(point) => search.add_run(point, run, &observations, self.depth > 1),
-                };
-                let waiting = search.schedule.waiting() + next.iter().map(Vec::len).sum::<usize>();
-                progress(run, &trials[index].folder, scenarios.len() + waiting);
-            })?;
-            runs.extend(outcomes.into_iter().map(|outcome| outcome.record));
-            search.schedule.add(next.into_iter().flatten());
-            if runs.len() < scenarios.len() {
-                break;
-            }
-            for point in search.schedule.next_round() {
-                let name = format!("{}.{:03}-{}", self.name, scenarios.len(), point.slug());
-                scenarios.push(self.derive(name, Some(&point))?);
-                search.planned.push(PlannedPoint::new(point));
-            }
+    /// If a live run fails.
+    pub(crate) fn run(&self, streams: &mut Streams<'_>, report: &mut Report<'_>) -> Result<Exploration, LiveError> {
+        let mut evidence = execution::execute(self, streams, report)?;
+        if self.slice.is_some() {
+            let artifacts = self.trials.artifacts;
+            let file = artifacts.folder().join(PART_FILE);
+            artifacts.record_write(evidence.store().and_then(|json| write_file(&file, json)));
         }
-        let mut exploration = search.finish(runs);
-        self.trials.add_stacks(self.backend, &mut exploration.record, &exploration.runs, &scenarios);
-        exploration.record.scenario.clone_from(&self.scenario.name);
-        exploration
-            .record
-            .untested
-            .extend(crate::cli::terminal::assertions::untested(&Vec::from_iter(&exploration.runs)));
+
+        let mut exploration = evidence.into_exploration(self.scenario, self.slice.map_or(Scope::Whole, Scope::Part));
         if let Backend::Live(_) = self.backend {
+            exploration.record.stacks.clear();
             let unmeasured = unsupported_thresholds(self.scenario).map(|limit| limit.metric.name());
             let notes = unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit"));
             exploration.record.untested.extend(notes);
@@ -101,23 +82,27 @@ impl Explorer<'_> {
         }
     }
 
-    /// Returns the scenario of one run.
-    fn derive(&self, name: String, point: Option<&Point>) -> Result<Scenario, LiveError> {
-        let derived = with_fault_steps(self.scenario, &point.map(Point::timeline).unwrap_or_default(), self.seed);
-        let mut scenario = derived.map_err(|problems| LiveError::Io {
-            what: format!("derive the scenario {name}"),
-            source: io::Error::other(problems[0].message.clone()),
-        })?;
+    /// The parts of an exploration take turns with the numbers, so their folders can be merged.
+    fn name_of(&self, index: usize, point: &Point) -> String {
+        let Slice { part, of } = self.slice.unwrap_or(Slice { part: 1, of: 1 });
+        format!("{}.{:03}-{}", self.name, index * of as usize + part as usize, point.slug())
+    }
+
+    fn derive(&self, name: String, point: Option<&Point>, has_shortcuts: bool) -> Result<Scenario, LiveError> {
+        let what = format!("derive the scenario {name}");
+        let derived = base_of_run(self.scenario, has_shortcuts).and_then(|base| derive(&base, name, point, self.seed));
+        let mut scenario = derived.map_err(|source| LiveError::Io { what, source })?;
+
         // A live run relays the connections between processes only on request.
         if let Backend::Live(_) = self.backend {
             scenario.application.links.get_or_insert(true);
         }
-        Ok(Scenario { name, description: point.map_or("no fault".to_owned(), |it| it.condition.clone()), ..scenario })
+        Ok(scenario)
     }
 
-    fn trial<'a>(&'a self, scenario: &'a Scenario, reference: Option<&'a Flow>) -> Trial<'a> {
+    fn trial<'run>(&'run self, scenario: &'run Scenario, reference: Option<&'run Flow>) -> Trial<'run, 'a> {
         let folder = self.trials.artifacts.run_folder(&scenario.name, self.seed);
-        let file = quoted(&folder.join(SCENARIO_FILE).to_string_lossy());
+        let file = quoted_scenario_file(&folder);
         let command = match self.backend {
             Backend::Live(_) => format!("ferret live {file}{}", self.broker_options),
             Backend::Simulation(_) => format!("ferret run {file}"),
@@ -132,18 +117,33 @@ impl Explorer<'_> {
             exploration: Some(self.name),
         }
     }
+}
 
-    fn save(&self, scenario: &Scenario, folder: &Path) -> io::Result<()> {
-        make_folder(folder)?;
-        let point = ferret_text::visible::escape_line(&scenario.description);
-        write_file(
-            &folder.join(SCENARIO_FILE),
-            format!(
-                "# Written by `ferret explore`: {point}.\n\n{}",
-                crate::cli::files::writing::copy_for_folder(scenario, folder)
-            ),
-        )
+/// Returns the scenario from which a run is derived.
+pub(crate) fn base_of_run(scenario: &Scenario, has_shortcuts: bool) -> io::Result<Scenario> {
+    if !has_shortcuts {
+        return Ok(scenario.clone());
     }
+    scenario.with_shortcuts().map_err(|problems| io::Error::other(problems[0].message.clone()))
+}
+
+/// Returns the scenario of one run.
+pub(crate) fn derive(scenario: &Scenario, name: String, point: Option<&Point>, seed: u64) -> io::Result<Scenario> {
+    let derived = with_fault_steps(scenario, &point.map(Point::timeline).unwrap_or_default(), seed);
+    let derived = derived.map_err(|problems| io::Error::other(problems[0].message.clone()))?;
+    Ok(Scenario { name, description: point.map_or("no fault".to_owned(), |it| it.condition.clone()), ..derived })
+}
+
+/// Writes the scenario of a run into its folder.
+pub(crate) fn save(scenario: &Scenario, folder: &Path) -> io::Result<()> {
+    make_folder(folder)?;
+    let point = ferret_text::visible::escape_line(&scenario.description);
+    let text = format!("# Written by `ferret explore`: {point}.\n\n{}", copy_for_folder(scenario, folder));
+    write_file(&folder.join(SCENARIO_FILE), text)
+}
+
+pub(crate) fn quoted_scenario_file(folder: &Path) -> String {
+    quoted(&folder.join(SCENARIO_FILE).to_string_lossy())
 }
 
 /// Replaces the timeline with a point's steps. A run passes if it does not reach them, but a saved copy does not.

@@ -1,0 +1,184 @@
+//! Judges the retries and the dead letters during a server's *outage*: a step with `max-retries`.
+//!
+//! No application retries without end. So the step ends after a number of retries, and a message that waits in a
+//! dead-letter queue afterwards is not lost, although its work is not done.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use ferret_events::QueueId;
+use ferret_ledger::{
+    Account, Entry, Ledger, Outcome,
+    intervals::TRANSIT_TIME_MAX,
+    lineage::Lineage,
+    message::Properties,
+    recording::{NEVER, Recording, Time},
+};
+use ferret_model::{
+    Scenario,
+    findings::{POISON, Severity},
+};
+use ferret_record::{FaultRecord, InvariantResult, InvariantVerdict, Remedy, Source};
+
+use super::{Case, counted, duration, quoted, violated_by};
+
+/// Revises the results of a run for its outages. Returns a sentence if they have left work in a dead-letter queue.
+pub fn revise(
+    results: &mut [InvariantResult],
+    ledger: &Ledger<'_>,
+    scenario: &Scenario,
+    faults: &[FaultRecord],
+) -> Option<String> {
+    let mut parked = Vec::new();
+    for outage in faults.iter().filter_map(|fault| Outage::of(fault, scenario)) {
+        if let Some(poison) = results.iter_mut().find(|result| result.name == POISON) {
+            outage.warn_of_delivery_limit(poison, ledger);
+        }
+        parked.extend(outage.parked(ledger));
+    }
+
+    let queue = ledger.evidence.recording.queue(parked.first()?.queue);
+    let sentence = format!(
+        "During the outage, {} moved to a dead-letter queue ({queue}). That work is neither lost nor done, so the data \
+         was not judged",
+        counted(parked.len(), "message was", "messages were")
+    );
+
+    // A check that names another message has found something else.
+    let is_parked = |id: &String| parked.iter().any(|message| message.id.as_ref() == Some(id));
+    for check in results.iter_mut().filter(|result| result.finding.source == Source::Check) {
+        if check.verdict == InvariantVerdict::Violated && check.finding.subjects.messages.iter().all(is_parked) {
+            check.set_severity(Severity::Warn);
+            check.finding.circumstances.push(sentence.clone());
+        }
+    }
+    Some(sentence)
+}
+
+struct Outage {
+    period: RangeInclusive<Time>,
+    max_retries: u64,
+}
+
+/// A message that waits in a dead-letter queue.
+struct Parked {
+    queue: QueueId,
+    id: Option<String>,
+}
+
+impl Outage {
+    fn of(fault: &FaultRecord, scenario: &Scenario) -> Option<Self> {
+        let step = scenario.steps.iter().find(|step| step.number == fault.step)?;
+        let period = fault.began_ns?..=fault.ended_ns.unwrap_or(NEVER) + TRANSIT_TIME_MAX;
+        Some(Self { period, max_retries: step.max_retries? })
+    }
+
+    /// The outage has ended before the delivery limit, but a longer one would have lost the message.
+    fn warn_of_delivery_limit(&self, poison: &mut InvariantResult, ledger: &Ledger<'_>) {
+        let cases: Vec<Case> = ledger.entries().filter_map(|(it, entry)| self.near_limit(ledger, it, entry)).collect();
+        if cases.is_empty() || poison.has_occurred() || poison.verdict == InvariantVerdict::Undecided {
+            return;
+        }
+
+        let summary = |count| {
+            format!("a longer outage would drop {} at the delivery limit", counted(count, "message", "messages"))
+        };
+        *poison = violated_by(poison.clone(), ledger.evidence.recording, cases, summary, Some(Remedy::KeepDeadLetters));
+        poison.set_severity(Severity::Warn);
+    }
+
+    fn near_limit(&self, ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<Case> {
+        let recording = ledger.evidence.recording;
+        let queue = entry.queue?;
+        let rules = ledger.evidence.topology.rules(queue, *self.period.start());
+        let limit = rules.delivery_limit?;
+        if rules.kind != "quorum" || rules.dead_letter_exchange.is_some() {
+            return None;
+        }
+
+        let mut retries = account.consumed_from(queue, recording).skip(1).filter(|it| self.period.contains(&it.at));
+        let last = retries.nth(self.max_retries.saturating_sub(1) as usize)?;
+        let text = format!(
+            "had returned {} to queue {} {} times within {}. That queue drops a message after {limit} returns",
+            quoted(recording, account.index),
+            recording.queue(queue),
+            self.max_retries,
+            duration(last.at - self.period.start())
+        );
+        Some(Case { at: last.at, channel: last.channel, publish: Some(account.index), text })
+    }
+
+    /// Returns the messages that are left in a queue which no consumer reads, and which only the outage has filled.
+    fn parked(&self, ledger: &Ledger<'_>) -> Vec<Parked> {
+        let recording = ledger.evidence.recording;
+        let lineage = Lineage::of(recording);
+        let mut by_queue: BTreeMap<QueueId, Vec<_>> = BTreeMap::new();
+        for (account, entry) in ledger.entries() {
+            if let Some(queue) = entry.queue {
+                by_queue.entry(queue).or_default().push((account, entry));
+            }
+        }
+
+        let mut parked = Vec::new();
+        for (queue, entries) in by_queue {
+            // Some libraries publish a failed message to an error queue. A queue for results also fills at other times.
+            let is_error_queue = entries.iter().all(|(account, _)| {
+                lineage.descent(account.index).rounds > 0 && self.period.contains(&account.publish.at)
+            });
+            for (account, entry) in entries {
+                let has_met_outage = account.deliveries.iter().any(|delivery| {
+                    let is_consumed = !recording.connection(delivery.channel).is_drain;
+                    is_consumed && delivery.at <= *self.period.end() && delivery.until() >= *self.period.start()
+                });
+                let has_failed = is_error_queue || (entry.is_dead_letter && has_met_outage);
+                if has_failed && entry.outcome == Outcome::Queued && entry.deliveries == 0 {
+                    parked.push(Parked { queue, id: account.message_id.clone() });
+                }
+            }
+        }
+        parked
+    }
+}
+
+/// Counts how often each message comes back to its consumers, requeued or published again. It follows a growing
+/// recording.
+#[derive(Default)]
+pub struct Retries {
+    examined: usize,
+    lineage: Lineage,
+    by_message: BTreeMap<(QueueId, Identity), u64>,
+    most: u64,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Identity {
+    Id(String),
+    Publish(usize),
+}
+
+impl Retries {
+    pub fn from_now(recording: &Recording) -> Self {
+        let mut retries = Self::default();
+        retries.most(recording);
+        retries.by_message.values_mut().for_each(|count| *count = 0);
+        retries.most = 0;
+        retries
+    }
+
+    /// Returns the largest number of retries of one message.
+    pub fn most(&mut self, recording: &Recording) -> u64 {
+        self.lineage.update(recording);
+        for delivery in &recording.deliveries[self.examined..] {
+            let Some(index) = delivery.publish else { continue };
+
+            // Celery keeps the id of a task in a header.
+            let Properties { message_id, headers, .. } = Properties::decode(&recording.publishes[index].properties);
+            let task_id = headers.get("task").and(headers.get("id")).map(ToString::to_string);
+            let identity = task_id.or(message_id).map_or(Identity::Publish(index), Identity::Id);
+
+            let count = self.by_message.entry((delivery.queue, identity)).and_modify(|count| *count += 1).or_default();
+            self.most = self.most.max(*count).max(self.lineage.descent(index).rounds.into());
+        }
+        self.examined = recording.deliveries.len();
+        self.most
+    }
+}
