@@ -1,4 +1,4 @@
-//! Gives each JVM the options for a short life. They make the start of a Spring Boot service three times cheaper.
+//! Gives each JVM the options for a short life. They about halve the cost of a start of Spring Boot.
 //!
 //! `JAVA_TOOL_OPTIONS` would add a line to the JVM's output, so the options are inserted before the program's own
 //! arguments, which can override them.
