@@ -52,7 +52,7 @@ pub(crate) enum Purpose {
     Stacks(StackPoint),
 }
 
-/// What the runs for one verdict have in common.
+/// The settings that all runs for one verdict share.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub seed: u64,

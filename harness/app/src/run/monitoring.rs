@@ -17,7 +17,7 @@ use crate::processes::Awaited;
 /// This many crashes without a fault are reported as a loop.
 const LOOP_CRASHES_MIN: usize = 2;
 
-/// What the monitor already knows.
+/// The state that was last reported to the monitor.
 #[derive(Default)]
 pub(super) struct Reported {
     /// The name of each process that is not ready, and the number of its writes.

@@ -21,7 +21,7 @@ const REPETITION_RANK: usize = 20;
 const FULL_RECOVERIES_MAX: usize = 6;
 const RECOVERIES_MAX: usize = 20;
 
-/// What the schedule needs to know of a finished run.
+/// The result of a finished run, for the schedule.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct PointResult {
     pub has_failed: bool,

@@ -29,7 +29,7 @@ pub(crate) struct Evidence {
     pub(super) left_out: Vec<String>,
 }
 
-/// What follows from the run without faults. It is empty unless that run has passed.
+/// The plan from the run without faults. It is empty unless that run has passed.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(super) events: u64,
