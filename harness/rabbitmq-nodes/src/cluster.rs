@@ -255,7 +255,7 @@ impl Cluster {
             None => self.fail(format!("the files of {id} could not be read")),
         }
         self.add_summary(node.driver.call(Session::finish));
-        self.replicas.borrow_mut().end_node(id, (self.world().clock)());
+        self.replicas.borrow_mut().end_node(id);
         self.note_leaders();
     }
 

@@ -22,7 +22,7 @@ pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait};
 use self::{
     ignored_snapshots::IgnoredSnapshots,
     known_acks::KnownAcks,
-    replica::Replica,
+    replica::{Replica, TimedObservation},
     report::{Report, Started, Step},
 };
 
@@ -70,6 +70,7 @@ pub struct Replicas {
     group_by_id: BTreeMap<String, GroupId>,
     /// The latest group of each virtual host and queue.
     group_by_queue: BTreeMap<(String, String), GroupId>,
+    /// Only the events of each replica are in the order of their times.
     events: Vec<Event>,
     /// Each replica's last vote for another node.
     votes: BTreeMap<(NodeId, GroupId), (Term, NodeId)>,
@@ -107,10 +108,10 @@ impl Replicas {
     }
 
     /// Ends the replicas of a node whose VM has ended.
-    pub fn end_node(&mut self, node: NodeId, now: Nanos) {
+    pub fn end_node(&mut self, node: NodeId) {
         let ended: Vec<_> = self.running.extract_if(.., |(of, _), _| *of == node).collect();
         for (_, replica) in ended {
-            self.record(node, replica.end(), now);
+            self.record(node, replica.end());
         }
     }
 
@@ -126,9 +127,9 @@ impl Replicas {
         let replica = Replica::new(node, group, status, state, now);
         let recovery = replica.recovery(queue, self.votes.get(&(node, group)).copied());
         if let Some(crashed) = self.running.insert((node, id), replica) {
-            self.record(node, crashed.end(), now);
+            self.record(node, crashed.end());
         }
-        self.record(node, recovery, now);
+        self.record(node, recovery);
     }
 
     fn step(&mut self, node: NodeId, id: String, step: Step, now: Nanos) {
@@ -136,11 +137,11 @@ impl Replicas {
         self.known_acks.observe(replica, &step, self.events.len());
         let observations = replica.step(step, now);
         self.ignored_snapshots.observe(replica, now);
-        self.record(node, observations, now);
+        self.record(node, observations);
     }
 
-    fn record(&mut self, node: NodeId, observations: Vec<Observation>, at: Nanos) {
-        for observation in observations {
+    fn record(&mut self, node: NodeId, observations: Vec<TimedObservation>) {
+        for TimedObservation { at, observation } in observations {
             if let Observation::VoteGranted { group, term, candidate } = observation {
                 self.votes.insert((node, group), (term, candidate));
             }

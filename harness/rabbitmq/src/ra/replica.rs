@@ -3,6 +3,9 @@
 //! Ra differs from Warren in two ways. Its commit index can exceed the log and can decrease, so an entry counts as
 //! committed when the replica applies it. It can also cut its log without writing to the disk, so a truncation is
 //! observed with the append that follows it.
+//!
+//! Only the next status shows whether an append has succeeded. That report can arrive after the leader's report of the
+//! commit, because a replica does not wait for its probe. So an append keeps the time of its own report.
 
 use std::mem;
 
@@ -28,9 +31,19 @@ pub(super) struct Replica {
     /// An entry that has been overwritten, and that the replica still names as the last one on its disk.
     pub stale_synced: Option<Position>,
     /// The appends since the last status.
-    appends: Vec<Entry>,
+    appends: Vec<Append>,
     /// The applied entries and installed snapshots since the last status.
     applies: Vec<Observation>,
+}
+
+struct Append {
+    entry: Entry,
+    reported_at: Nanos,
+}
+
+pub(super) struct TimedObservation {
+    pub at: Nanos,
+    pub observation: Observation,
 }
 
 impl Replica {
@@ -51,7 +64,7 @@ impl Replica {
     }
 
     /// Returns the observations about what the replica has read from its files.
-    pub fn recovery(&self, queue: String, last_vote: Option<(Term, NodeId)>) -> Vec<Observation> {
+    pub fn recovery(&self, queue: String, last_vote: Option<(Term, NodeId)>) -> Vec<TimedObservation> {
         let group = self.group;
         let Status { term, mut vote, last, snapshot, .. } = self.status;
 
@@ -72,19 +85,20 @@ impl Replica {
             snapshot: (snapshot.index, snapshot.term),
             last: (last.index, last.term),
         };
-        vec![Observation::GroupOpened { group, queue }, Observation::Recovered(Box::new(recovered)), self.members()]
+        let opened = Observation::GroupOpened { group, queue };
+        timed(self.started_at, [opened, Observation::Recovered(Box::new(recovered)), self.members()])
     }
 
     /// Ends the process. Its last appends may have reached the disk.
-    pub fn end(self) -> Vec<Observation> {
-        self.appends.iter().map(|entry| self.appended(entry)).collect()
+    pub fn end(self) -> Vec<TimedObservation> {
+        self.appends.iter().map(|append| self.appended(append)).collect()
     }
 
-    pub fn step(&mut self, step: Step, now: Nanos) -> Vec<Observation> {
+    pub fn step(&mut self, step: Step, now: Nanos) -> Vec<TimedObservation> {
         let group = self.group;
         let state_hash = self.state_hash();
         match step {
-            Step::Append(entry) => self.appends.push(entry),
+            Step::Append(entry) => self.appends.push(Append { entry, reported_at: now }),
             Step::Apply(Entry { position: Position { index, term }, hash }) => {
                 self.applied = index;
                 self.applies.push(Observation::Committed { group, index, term });
@@ -97,14 +111,13 @@ impl Replica {
             Step::State(state) => self.set_state(state),
             Step::Status(status) => return self.set_status(status, now),
             Step::Vote(term) => {
-                return Vec::from_iter(self.status.vote.map(|candidate| Observation::VoteGranted {
-                    group,
-                    term,
-                    candidate,
-                }));
+                return timed(
+                    now,
+                    self.status.vote.map(|candidate| Observation::VoteGranted { group, term, candidate }),
+                );
             }
             Step::Acknowledge { term, entry } => {
-                return vec![Observation::AppendAcknowledged { group, term, index: entry.index }];
+                return timed(now, [Observation::AppendAcknowledged { group, term, index: entry.index }]);
             }
         }
         Vec::new()
@@ -124,18 +137,22 @@ impl Replica {
         }
     }
 
-    fn set_status(&mut self, status: Status, now: Nanos) -> Vec<Observation> {
+    fn set_status(&mut self, status: Status, now: Nanos) -> Vec<TimedObservation> {
         let before = mem::replace(&mut self.status, status);
-        let mut observations = self.election_changes(&before, now);
+
+        // A replica enters a term before it appends in that term.
+        let entered_at = self.appends.first().map_or(now, |append| append.reported_at);
+        let mut observations = timed(entered_at, self.election_changes(&before, now));
         observations.extend(self.log_changes(&before, now));
         if self.status.members != before.members {
-            observations.push(self.members());
+            observations.push(TimedObservation { at: now, observation: self.members() });
         }
-        observations.append(&mut self.applies);
+        observations.extend(timed(now, mem::take(&mut self.applies)));
 
         let Position { index, term } = self.status.snapshot;
         if index > before.snapshot.index {
-            observations.push(Observation::Compacted { group: self.group, index, term });
+            let observation = Observation::Compacted { group: self.group, index, term };
+            observations.push(TimedObservation { at: now, observation });
         }
         observations
     }
@@ -161,37 +178,43 @@ impl Replica {
         observations
     }
 
-    fn log_changes(&mut self, before: &Status, now: Nanos) -> Vec<Observation> {
+    fn log_changes(&mut self, before: &Status, now: Nanos) -> Vec<TimedObservation> {
         let Status { last, synced, .. } = self.status;
 
         // An append fails while the process of the write-ahead log is down.
         let mut appends = mem::take(&mut self.appends);
-        appends.truncate(appends.iter().rposition(|entry| entry.position == last).map_or(0, |found| found + 1));
+        appends.truncate(appends.iter().rposition(|append| append.entry.position == last).map_or(0, |found| found + 1));
         // Ra repeats an append when its table in memory is full.
-        appends.dedup_by_key(|entry| entry.position);
+        appends.dedup_by_key(|append| append.entry.position);
 
-        let first_changed = appends.first().map_or(LogIndex(last.index.0 + 1), |entry| entry.position.index);
+        let first_changed = appends.first().map_or(LogIndex(last.index.0 + 1), |append| append.entry.position.index);
         if first_changed <= before.last.index {
             self.truncated_at = Some(now);
         }
 
-        let mut observations: Vec<_> = appends.iter().map(|entry| self.appended(entry)).collect();
+        let mut observations: Vec<_> = appends.iter().map(|append| self.appended(append)).collect();
         if synced != before.synced {
             self.stale_synced = None;
-            observations.push(Observation::Persisted { group: self.group, last: synced.index });
+            let observation = Observation::Persisted { group: self.group, last: synced.index };
+            observations.push(TimedObservation { at: now, observation });
         } else if first_changed <= synced.index {
             self.stale_synced = Some(synced);
         }
         observations
     }
 
-    fn appended(&self, entry: &Entry) -> Observation {
-        let Position { index, term } = entry.position;
-        Observation::Appended { group: self.group, index, term, hash: entry.hash }
+    fn appended(&self, append: &Append) -> TimedObservation {
+        let Entry { position: Position { index, term }, hash } = append.entry;
+        let observation = Observation::Appended { group: self.group, index, term, hash };
+        TimedObservation { at: append.reported_at, observation }
     }
 
     fn members(&self) -> Observation {
         let Members { index, voters, learners } = self.status.members.clone();
         Observation::Members { group: self.group, index, voters, learners }
     }
+}
+
+fn timed(at: Nanos, observations: impl IntoIterator<Item = Observation>) -> Vec<TimedObservation> {
+    observations.into_iter().map(|observation| TimedObservation { at, observation }).collect()
 }

@@ -10,12 +10,14 @@ use super::*;
 struct Queue {
     replicas: Replicas,
     statuses: BTreeMap<u64, Value>,
+    now: Nanos,
 }
 
 impl Queue {
     /// Returns a queue whose leader in term 1 is n1. All replicas have synced and applied entry 1.
     fn new() -> Self {
-        let mut queue = Self { replicas: Replicas::new(Visibility::LogsAndStates), statuses: BTreeMap::new() };
+        let replicas = Replicas::new(Visibility::LogsAndStates);
+        let mut queue = Self { replicas, statuses: BTreeMap::new(), now: Nanos(0) };
         queue.declare();
         queue
     }
@@ -46,8 +48,18 @@ impl Queue {
         queue
     }
 
+    /// Returns a queue in which n1 has committed entry 2. n2 has reported its append of it, but not its next status.
+    fn with_late_status() -> Self {
+        let mut queue = Self::new();
+        queue.append_and_sync(1, 2..=2, 1);
+        queue.begin_append(2, [2, 1]);
+        queue.apply(1, [2, 1], 7);
+        queue
+    }
+
     fn send(&mut self, node: u64, report: &Value) {
-        self.replicas.read(NodeId(node), report.to_string().as_bytes(), Nanos(0));
+        self.now = Nanos(self.now.0 + 1);
+        self.replicas.read(NodeId(node), report.to_string().as_bytes(), self.now);
     }
 
     fn step(&mut self, node: u64, step: &Value) {
@@ -77,9 +89,13 @@ impl Queue {
         self.set(node, &json!({ "role": "leader" }));
     }
 
+    fn begin_append(&mut self, node: u64, position: [u64; 2]) {
+        self.step(node, &json!({ "append": { "position": position, "hash": position[0] } }));
+    }
+
     fn append(&mut self, node: u64, indexes: std::ops::RangeInclusive<u64>, term: u64) {
         for index in indexes.clone() {
-            self.step(node, &json!({ "append": { "position": [index, term], "hash": index } }));
+            self.begin_append(node, [index, term]);
         }
         self.set(node, &json!({ "last": [indexes.end(), term] }));
     }
@@ -113,6 +129,51 @@ impl Queue {
 }
 
 const NOTHING: [&str; 0] = [];
+
+#[test]
+fn an_append_counts_for_a_commit_although_its_status_is_reported_later() {
+    let mut queue = Queue::with_late_status();
+    queue.set(2, &json!({ "last": [2, 1] }));
+    assert_eq!(queue.reported(&[]), NOTHING);
+}
+
+#[test]
+fn an_append_counts_for_a_commit_although_a_crash_loses_its_status() {
+    let mut queue = Queue::with_late_status();
+    queue.restart(2, &json!({ "last": [2, 1], "synced": [2, 1] }));
+    assert_eq!(queue.reported(&[]), NOTHING);
+}
+
+#[test]
+fn a_failed_append_does_not_count_for_a_commit() {
+    let mut queue = Queue::with_late_status();
+    queue.set(2, &json!({ "last": [1, 1] }));
+    assert_eq!(queue.reported(&KnownBug::ALL), ["quorum"]);
+}
+
+#[test]
+fn an_append_after_a_commit_does_not_count_for_it() {
+    let mut queue = Queue::with_late_status();
+    queue.append_and_sync(1, 3..=3, 1);
+    queue.apply(1, [3, 1], 7);
+    queue.append_and_sync(2, 3..=3, 1);
+    assert_eq!(queue.reported(&KnownBug::ALL), ["quorum"]);
+}
+
+#[test]
+fn an_append_belongs_to_the_term_of_the_next_status() {
+    let mut queue = Queue::new();
+    queue.append_and_sync(1, 2..=2, 1);
+    queue.set(3, &json!({ "term": 2 }));
+    queue.set(1, &json!({ "term": 3, "role": "candidate" }));
+    queue.set(1, &json!({ "role": "leader" }));
+    queue.append_and_sync(1, 3..=3, 3);
+
+    // Term 2 had no leader that could have sent this entry.
+    queue.begin_append(3, [2, 1]);
+    queue.set(3, &json!({ "term": 3, "last": [2, 1] }));
+    assert_eq!(queue.reported(&[]), NOTHING);
+}
 
 #[test]
 fn a_follower_may_acknowledge_an_entry_only_after_its_fsync() {
@@ -222,7 +283,7 @@ fn an_unknown_version_or_an_unreadable_report_makes_every_result_vacuous_with_a_
 
 #[test]
 fn the_situations_show_an_uncommitted_tail_and_its_truncation() {
-    let has = |queue: &Queue, state| queue.replicas.situations(Nanos(0)).iter().any(|it| it.state == state);
+    let has = |queue: &Queue, state| queue.replicas.situations(queue.now).iter().any(|it| it.state == state);
     let mut queue = Queue::new();
     assert!(!has(&queue, ReplicaState::UncommittedTail));
 
