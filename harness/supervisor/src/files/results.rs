@@ -17,7 +17,7 @@ use crate::container::{CONTAINERS, FILES};
 
 const REPORT_EXTENSIONS: [&str; 5] = ["html", "log", "tap", "trx", "xml"];
 /// Coverage tools read their own files, and may share one between processes.
-const COVERAGE_NAMES: [&str; 4] = ["coverage", "htmlcov", ".nyc_output", "cover.out"];
+const COVERAGE_NAMES: [&str; 4] = [".coverage", "htmlcov", ".nyc_output", "cover.out"];
 const COVERAGE_EXTENSIONS: [&str; 5] = ["exec", "gcda", "lcov", "profraw", "coverprofile"];
 
 /// The regular files that a run has written outside its data folder.
@@ -61,12 +61,24 @@ impl Results {
     fn is_result(&self, path: &Path) -> bool {
         match self.looks.get(path.as_os_str()) {
             _ if is_library(path) || is_installed(path) => false,
-            _ if is_coverage(path) => true,
+            _ if self.is_coverage(path) => true,
             None => true,
             // A test runner checks the path of its report. Another file may mean that some work is done.
             Some(Look::Existence) => has_extension(path, &REPORT_EXTENSIONS),
             Some(Look::Contents) => false,
         }
+    }
+
+    fn is_coverage(&self, path: &Path) -> bool {
+        let last_names = Vec::from_iter(path.iter().rev().take(2).map(|name| name.to_string_lossy()));
+        let is_of_tool = |name: &str| COVERAGE_NAMES.contains(&name) || name.starts_with(".coverage.");
+        if has_extension(path, &COVERAGE_EXTENSIONS) || last_names.iter().any(|name| is_of_tool(name)) {
+            return true;
+        }
+
+        // An application may also have data with this name. Unlike a report, that data is read.
+        let is_read = self.looks.get(path.as_os_str()) == Some(&Look::Contents);
+        !is_read && last_names.iter().any(|name| name == "coverage" || name.starts_with("coverage."))
     }
 }
 
@@ -93,7 +105,7 @@ impl Files {
     pub fn written_paths(&self) -> Vec<PathBuf> {
         let written = self.regular_files_of_layer().filter(|(_, metadata)| self.times.is_written(metadata));
         let paths = written.map(|(path, _)| path).filter(|path| self.layer.iter().all(|it| it.may_hold_data(path)));
-        paths.filter(|path| !is_bytecode(path) && !is_coverage(path)).collect()
+        paths.filter(|path| !is_bytecode(path) && !self.results.is_coverage(path)).collect()
     }
 
     /// Copies the layer's regular files into `folder`, with their whole paths. A container's begin with its name.
@@ -109,12 +121,6 @@ impl Files {
     fn regular_files_of_layer(&self) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
         self.volume.list_layer().into_iter().filter(|(_, metadata)| metadata.is_file())
     }
-}
-
-fn is_coverage(path: &Path) -> bool {
-    let mut last_names = path.iter().rev().take(2).map(|name| name.to_string_lossy());
-    let is_named = |name: &str| COVERAGE_NAMES.contains(&name) || name.trim_start_matches('.').starts_with("coverage.");
-    has_extension(path, &COVERAGE_EXTENSIONS) || last_names.any(|name| name == ".coverage" || is_named(&name))
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {

@@ -25,8 +25,7 @@ use crate::{
 /// The containers' `/sys`.
 const SYSTEM: &str = "/.containers/sys";
 /// The files in these folders of a container are not the application's data.
-const SCRATCH_FOLDERS: [&str; 8] =
-    ["/etc", "/run", "/tmp", "/var/cache", "/var/lock", "/var/log", "/var/run", "/var/tmp"];
+const SCRATCH_FOLDERS: [&str; 6] = ["/etc", "/run", "/var/cache", "/var/lock", "/var/log", "/var/run"];
 
 /// Adds the containers' mount points to the skeleton, which the supervisor reaches at `skeleton`.
 pub(super) fn write_skeleton(skeleton: &Path, containers: &[Container]) -> io::Result<()> {
@@ -87,7 +86,7 @@ impl Layer {
         Some(self.view(name)?.container.owners.get(&inner).copied().unwrap_or_default())
     }
 
-    /// Returns false for the temporary files of a container, and for those that only a server's container has.
+    /// Returns false for the system files of a container, and for those that only a server's container has.
     pub fn may_hold_data(&self, path: &Path) -> bool {
         if container_path(path).is_none() {
             return true;

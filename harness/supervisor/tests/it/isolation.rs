@@ -165,13 +165,17 @@ fn a_report_is_a_result_and_a_file_that_is_read_is_state() {
     let driver = run(&format!(
         "os.chdir({:?}); os.path.isdir('out.xml'); os.path.exists('migrated'); os.rename('a.log', 'old')
 modes = {{'out.xml': 'w', '.coverage': 'a+', 'shop.db': 'a+', 'done': 'x', 'migrated': 'w', 'a.log': 'w'}}
+os.path.exists('coverage.json'); modes.update({{'coverage.json': 'w', 'coverage.db': 'a+'}})
 for name, mode in modes.items(): open(name, mode).write('x')",
         folder.path()
     ));
     let files = driver.supervisor.written_files();
     let results: Vec<PathBuf> = files.results.into_iter().map(|file| file.path).collect();
-    assert_eq!(results, [".coverage", "out.xml"].map(|name| folder.path().join(name)));
-    assert_eq!(files.state, ["a.log", "done", "migrated", "shop.db"].map(|name| folder.path().join(name)));
+    assert_eq!(results, [".coverage", "coverage.json", "out.xml"].map(|name| folder.path().join(name)));
+    assert_eq!(
+        files.state,
+        ["a.log", "coverage.db", "done", "migrated", "shop.db"].map(|name| folder.path().join(name))
+    );
 }
 
 /// Tries each kind of listener, and then prints which calls failed.

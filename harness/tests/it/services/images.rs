@@ -174,3 +174,19 @@ steps = [{ at = '1s', kill = { process = 'locker' } }]";
     shop.expect("ferret run shop.toml --show-output", 0, "password = PASSWORD");
     shop.replace("shop.toml", "tmpfs:", "kept:").expect("ferret run shop.toml", 100, "File exists");
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_data_in_tmp_of_a_container_is_compared() {
+    let shop = shop(
+        "command = ['sh', '-c', '''echo bonus >>/tmp/paid
+exec ferret internal demo-worker --payments payments:80 --idempotency-key true''']
+[expect]
+findings = { app-effects = 'fail' }
+[timeline]
+steps = [{ at = '1s', kill = { process = 'worker' } }]",
+    );
+    shop.expect("ferret run shop.toml", 100, "tmp/paid");
+
+    shop.replace("shop.toml", ">>", ">").run("ferret run shop.toml", 0);
+}
