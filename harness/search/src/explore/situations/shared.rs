@@ -45,7 +45,8 @@ impl Failover {
 }
 
 fn names_all_nodes(text: &str) -> bool {
-    ALL_NODES_VARIABLES.iter().any(|name| text.contains(name))
+    let is_comment = |line: &str| ["# ", "//"].iter().any(|start| line.trim_start().starts_with(start));
+    text.lines().any(|line| !is_comment(line) && ALL_NODES_VARIABLES.iter().any(|name| line.contains(name)))
 }
 
 fn own_code(path: &Path) -> Option<String> {

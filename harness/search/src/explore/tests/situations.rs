@@ -101,6 +101,9 @@ fn clients_can_move_to_another_node_if_there_are_three_and_their_code_names_all_
     assert_eq!(Failover::of(&one_node, [code]), Failover::TooFewNodes);
     assert_eq!(Failover::of(&three_nodes, ["missing.py"]), Failover::OneAddress);
     assert_eq!(Failover::of(&three_nodes, [code]), Failover::AllAddresses);
+
+    let commented = Scenario::parse("s.toml", &format!("# Clients may use AMQP_URLS.\n{}", three_nodes.text)).unwrap();
+    assert_eq!(Failover::of(&commented, ["missing.py"]), Failover::OneAddress);
 }
 
 #[test]
