@@ -69,8 +69,9 @@ fn remedy(key: &str, is_image: bool) -> String {
         "network_mode" | "dns" | "dns_search" | "domainname" | "external_links" => {
             "All processes share one network. Add the names that they need to [hosts]."
         }
-        "stop_signal" | "stop_grace_period" if is_image => "Ferret stops the process with the signal of its image.",
-        "stop_signal" | "stop_grace_period" => "Ferret stops a process with SIGTERM.",
+        "stop_grace_period" => "Ferret uses its own time limit when it stops a process.",
+        "stop_signal" if is_image => "Ferret stops the process with the signal of its image.",
+        "stop_signal" => "Ferret stops a process with SIGTERM.",
         "tmpfs" | "volumes_from" => "Keep files below ${FERRET_DATA}.",
         "post_start" | "pre_stop" => "A command that must run first can be the process's `setup`.",
         "devices" | "gpus" | "use_api_socket" => "Ferret passes on no device or socket of this machine.",

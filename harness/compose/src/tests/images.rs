@@ -207,3 +207,9 @@ fn a_secret_in_an_inline_config_is_moved() {
         assert_eq!(expand(&converted, written), content);
     }
 }
+
+#[test]
+fn the_image_of_mysql_gets_a_note_and_that_of_mariadb_does_not() {
+    let converted = images("api: { build: . }, first: { image: 'mysql:8' }, second: { image: 'mariadb:11' }");
+    converted.expect_note("first", "MySQL does not start in virtual time");
+}

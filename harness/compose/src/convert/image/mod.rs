@@ -104,6 +104,12 @@ pub(super) fn convert(
         process.port = service.exposed_ports.iter().copied().find(may_be_http);
     }
 
+    if container.server_kind == Some(ServerKind::MySql) && !container.image.base.contains("mariadb") {
+        let text =
+            "MySQL does not start in virtual time. Unless this image has MariaDB, set `image = \"mariadb:10.11\"`.";
+        draft.note(&service.name, text);
+    }
+
     settings.ready = ready::choose(container, &mut process, draft);
     process.image = Some(settings);
     dropped::note_keys(container, draft);
