@@ -17,7 +17,10 @@ use crate::{
     management::Management,
     operator::{AdminServer, ApiHandler},
     planted::EnabledBug,
-    platform::{GroupId, NodeId, Observation, Platform},
+    platform::{
+        GroupId, NodeId, Observation, Platform,
+        erased::{BoxFuture, ErasedPlatform},
+    },
     replication::{
         Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig, Storage,
     },
@@ -195,20 +198,34 @@ pub async fn run_until<P: Platform, T>(
     config: Config,
     stop: impl Future<Output = T>,
 ) -> Result<T, NodeError> {
-    let end = serve(platform.clone(), config, stop).await;
-    if let Err(error) = &end {
-        // The text is part of the trace hash: rewording an error changes the traces of runs in which it occurs.
-        platform.observe(Observation::Fatal { reason: error.to_string() });
-    }
-    end
+    let mut reason = None;
+    let stop = Box::pin(async { reason = Some(stop.await) });
+    run_erased(ErasedPlatform::new(platform), config, stop).await?;
+    Ok(reason.expect("a node ends without an error only after `stop`"))
 }
 
-async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Future<Output = T>) -> Result<T, NodeError> {
-    let mut stop = std::pin::pin!(stop);
+/// This function is neither generic nor async, so the node is compiled once, in this crate.
+#[inline(never)]
+fn run_erased(
+    platform: ErasedPlatform,
+    config: Config,
+    stop: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<(), NodeError>> {
+    Box::pin(async move {
+        let end = serve(platform.clone(), config, stop).await;
+        if let Err(error) = &end {
+            // The text is part of the trace hash: rewording an error changes the traces of runs in which it occurs.
+            platform.observe(Observation::Fatal { reason: error.to_string() });
+        }
+        end
+    })
+}
+
+async fn serve(platform: ErasedPlatform, mut config: Config, mut stop: BoxFuture<'_, ()>) -> Result<(), NodeError> {
     let (cluster, driver, admin) = tokio::select! {
         biased;
         joined = join_with_admin_server(platform, &config) => joined?,
-        reason = &mut stop => return Ok(reason),
+        () = &mut stop => return Ok(()),
     };
     let addresses: Vec<String> = std::iter::once(config.client_address).chain(config.client_tls_address).collect();
     let wanted = config.clients.connections_max;
@@ -253,9 +270,8 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         }
     };
     let stopped = async {
-        let reason = stop.await;
+        stop.await;
         server.shut_down().await;
-        reason
     };
     let removed = async {
         cluster.leave_when_removed().await;
@@ -268,7 +284,7 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         error = driver.run() => Err(error.into()),
         Err(end) = clients => Err(cannot_listen(end)),
         Err(end) = http => Err(cannot_listen(end)),
-        reason = stopped => Ok(reason),
+        () = stopped => Ok(()),
         never = removed => match never {},
     }
 }

@@ -68,7 +68,7 @@ impl Launch {
     }
 }
 
-/// Runs the node. This function is not generic, so the broker is compiled once here instead of in every calling crate.
+/// Runs the node. This function is not generic, so the real platform is compiled once, in this crate.
 fn run_boxed(
     launch: Launch,
     stop: Pin<Box<dyn Future<Output = &'static str> + '_>>,

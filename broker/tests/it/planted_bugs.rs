@@ -34,8 +34,9 @@ fn only_the_macro_and_feature_gated_modules_query_planted_bugs() {
                 assert_eq!(previous, r#"#[cfg(feature = "planted-bugs")]"#, "{place}: the module must be gated");
                 gated_modules += 1;
             }
+            let is_platform = path.ends_with("platform/real.rs") || path.ends_with("platform/erased/mod.rs");
             let implements_platform =
-                path.ends_with("platform/real.rs") && (line.starts_with("use ") || line.starts_with("fn sabotaged("));
+                is_platform && ["use ", "fn sabotaged(", "plain_methods!("].iter().any(|start| line.starts_with(start));
             let queries = line.contains("Sabotage") || line.contains("sabotaged");
             assert!(!queries || implements_platform, "{place}: use `planted!`");
             previous = line;
