@@ -3,14 +3,8 @@
 use std::process::ExitCode;
 
 use ferret::cli;
+use ferret_allocator as _;
 use include_dir::{Dir, DirEntry, include_dir};
-
-/// A simulation makes millions of small allocations, which mimalloc serves faster than the C library.
-///
-/// It gets its random numbers from a raw system call, so it does not draw from a simulation's generator. On a
-/// simulation's thread it reads the virtual clock, which changes only when it returns free memory to the kernel.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The built-in scenarios. They are embedded here so that editing a scenario does not recompile the library.
 const SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/scenarios");

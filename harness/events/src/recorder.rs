@@ -106,7 +106,11 @@ impl Recorder {
             self.finalized.set(history.events.len());
         }
         let finalized = self.finalized.get();
-        let position = finalized + history.events[finalized..].partition_point(|other| other.at <= at);
+        let position = if history.events.last().is_none_or(|last| last.at <= at) {
+            history.events.len()
+        } else {
+            finalized + history.events[finalized..].partition_point(|other| other.at <= at)
+        };
         // An event that is not stored must not change the time of one that is.
         let before = history.events[..position].iter().rfind(|other| other.kind.is_stored());
         let at = before.map_or(at, |before| before.at.max(at));

@@ -35,6 +35,22 @@ impl<W: Write> GzipJsonLines<W> {
     }
 }
 
+impl GzipJsonLines<File> {
+    /// Like [`Self::write`]. It is not generic, so it is compiled in this optimized crate.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn write_events(&mut self, events: &[&Event]) -> io::Result<()> {
+        self.write(events)
+    }
+}
+
+/// Reads one line of [`GzipJsonLines::write_events`]. It is compiled here for the same reason.
+#[doc(hidden)]
+#[inline(never)]
+pub fn parse_event(line: &str) -> serde_json::Result<Event> {
+    serde_json::from_str(line)
+}
+
 /// Writes events to an anonymous temporary file, which is deleted when it is closed.
 pub struct SpoolWriter(io::Result<GzipJsonLines<File>>);
 
@@ -49,7 +65,7 @@ impl SpoolWriter {
     pub fn append(&mut self, events: &[Event]) {
         let events: Vec<&Event> = events.iter().filter(|event| event.kind.is_stored()).collect();
         if let Ok(lines) = &mut self.0
-            && let Err(error) = lines.write(&events)
+            && let Err(error) = lines.write_events(&events)
         {
             self.0 = Err(error);
         }

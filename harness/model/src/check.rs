@@ -7,6 +7,7 @@ mod fields;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -92,8 +93,11 @@ impl Scenario {
     }
 
     fn read(path: &str, text: &str, clients: Clients) -> Result<Self, Vec<Problem>> {
+        // An exploration parses a scenario for each run.
+        static SCHEMA: LazyLock<schemars::Schema> = LazyLock::new(schema);
+
         let mut problems = Problems::new(path, text);
-        let Some(file) = shape::read::<File>("scenario", EXAMPLE, schema().as_value(), text, &mut problems) else {
+        let Some(file) = shape::read::<File>("scenario", EXAMPLE, SCHEMA.as_value(), text, &mut problems) else {
             return Err(problems.into_sorted());
         };
         let standstill = file.expect.thresholds.get(STANDSTILL_MAX).map(|at| at.span.clone());

@@ -9,6 +9,7 @@ use std::{
 };
 
 use amq_protocol::types::FieldTable;
+use ferret_load::{Client, ClientError, LoadStats, PublisherLoad, run_all};
 use ferret_reports::{LoadRound, LoadedBroker};
 use ferret_workload::{
     link::{LinkEvent, LinkSetup},
@@ -18,11 +19,7 @@ use tokio::task::LocalSet;
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
-use super::{
-    Load, Subject,
-    client::{Client, ClientError, PublisherLoad, consume, publish, run_all},
-    stats::LoadStats,
-};
+use super::{Load, Subject};
 use crate::{Cluster, LiveError};
 
 /// The initial period that is not measured, while connections and caches warm up.
@@ -161,7 +158,7 @@ async fn run_clients(
     let publishers = |stats: &Rc<LoadStats>, work: PublisherLoad| -> Vec<Client> {
         let publisher = |number| -> Client {
             let setup = setup(load, queue(number));
-            Box::pin(publish(platform.clone(), url(number), setup, Rc::clone(stats), work))
+            ferret_load::publisher(platform.clone(), url(number), setup, Rc::clone(stats), work)
         };
         (0..load.publishers).map(publisher).collect()
     };
@@ -185,7 +182,7 @@ async fn run_clients(
     clients.extend((0..load.consumers).map(|number| -> Client {
         let setup = setup(load, queue(number));
         let stats = Rc::clone(&stats);
-        Box::pin(consume(platform.clone(), url(number), setup, stats, WARM_UP + load.duration))
+        ferret_load::consumer(platform.clone(), url(number), setup, stats, WARM_UP + load.duration)
     }));
     run_all(clients).await?;
     stats.fill(&mut turn, load.duration);

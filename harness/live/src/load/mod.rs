@@ -8,14 +8,12 @@
 //! second.
 
 pub(crate) mod benchmark;
-pub(crate) mod client;
-mod stats;
 
 use std::time::Duration;
 
+pub use ferret_load::BODY_BYTES_MIN;
 use ferret_model::QueueKind;
 
-pub use self::client::BODY_BYTES_MIN;
 use crate::Broker;
 pub use crate::compat::load::measure;
 

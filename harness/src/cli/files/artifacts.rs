@@ -431,7 +431,7 @@ fn try_write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
     lines.write(&[header])?;
     match spool {
         Some(spool) => spool.copy_to(&mut lines.finish()?),
-        None => lines.write(&history.events).and_then(|()| lines.finish()).map(drop),
+        None => lines.write_events(&Vec::from_iter(&history.events)).and_then(|()| lines.finish()).map(drop),
     }
 }
 

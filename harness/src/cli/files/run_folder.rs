@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_events::{Event, History, Publishing, QueueId, QueueRules};
+use ferret_events::{History, Publishing, QueueId, QueueRules, spool::parse_event};
 use ferret_explain::internal::Excerpt;
 use ferret_record::RunRecord;
 use ferret_reports::Verdict;
@@ -129,7 +129,7 @@ impl RunFolder {
         let mut excerpt = hold.map(|hold| Excerpt::new(history.clone(), &self.record, message, hold));
         let mut read = 0;
         for line in lines {
-            let event = serde_json::from_str::<Event>(&line.map_err(unreadable)?).map_err(unknown)?;
+            let event = parse_event(&line.map_err(unreadable)?).map_err(unknown)?;
             read += 1;
             match &mut excerpt {
                 Some(excerpt) => excerpt.push(event),

@@ -9,13 +9,11 @@ use ferret_reports::{LoadRound, Quantiles};
 use hdrhistogram::Histogram;
 use tokio::sync::Barrier;
 
-use crate::now;
-
 /// The histogram's upper bound, one hour. Longer latencies are clamped to it.
 const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 
 /// The statistics of one measurement. Its clock starts when all clients are ready.
-pub(super) struct LoadStats {
+pub struct LoadStats {
     ready: Barrier,
     began: OnceCell<Instant>,
     /// Events before this time are not counted.
@@ -80,7 +78,7 @@ impl Series {
 
 impl LoadStats {
     /// Creates statistics whose clock starts when `clients` clients are ready.
-    pub(super) fn new(clients: usize, warm_up: Duration) -> Self {
+    pub fn new(clients: usize, warm_up: Duration) -> Self {
         Self {
             ready: Barrier::new(clients),
             began: OnceCell::new(),
@@ -95,12 +93,12 @@ impl LoadStats {
     /// Waits until every client is ready.
     pub(super) async fn start(&self) {
         self.ready.wait().await;
-        self.began.get_or_init(now);
+        self.began.get_or_init(Instant::now);
     }
 
     /// Returns the time since all clients became ready.
-    pub(super) fn elapsed(&self) -> Duration {
-        self.began.get().map_or(Duration::ZERO, |began| now().duration_since(*began))
+    pub fn elapsed(&self) -> Duration {
+        self.began.get().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Records an event at time `at`, unless it is in the warm-up. Its latency counts from `due`, if given.
@@ -133,7 +131,7 @@ impl LoadStats {
     }
 
     /// Writes the results into `turn`. `duration` is the length of the measurement.
-    pub(super) fn fill(&self, turn: &mut LoadRound, duration: Duration) {
+    pub fn fill(&self, turn: &mut LoadRound, duration: Duration) {
         turn.duration_ns = nanos(duration);
         let confirms = self.confirms.borrow();
         turn.confirmed = confirms.per_second(duration);

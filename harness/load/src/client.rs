@@ -9,10 +9,10 @@ use ferret_workload::{
     link::{LinkEvent, LinkSetup, Route},
     native::NativeLink,
 };
+use tokio::time::sleep;
 use warren::platform::real::RealPlatform;
 
 use super::stats::LoadStats;
-use crate::sleep;
 
 /// The minimum body size. Each body starts with the message's scheduled send time.
 pub const BODY_BYTES_MIN: usize = 8;
@@ -36,22 +36,22 @@ pub enum ClientError {
     Task(#[from] tokio::task::JoinError),
 }
 
-pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), ClientError>>>>;
+pub type Client = Pin<Box<dyn Future<Output = Result<(), ClientError>>>>;
 
 /// The workload of one publisher.
 #[derive(Clone, Copy)]
-pub(super) struct PublisherLoad {
+pub struct PublisherLoad {
     /// The number of messages to publish and await confirms for. With `None`, the publisher runs until the load ends.
-    pub(super) messages: Option<u64>,
+    pub messages: Option<u64>,
     /// The time between publishes. With `None`, only the in-flight limit restricts the rate.
-    pub(super) interval: Option<Duration>,
-    pub(super) in_flight: usize,
-    pub(super) body: usize,
-    pub(super) until: Option<Duration>,
+    pub interval: Option<Duration>,
+    pub in_flight: usize,
+    pub body: usize,
+    pub until: Option<Duration>,
 }
 
 /// Runs all clients concurrently, and returns at the first error.
-pub(super) async fn run_all(clients: Vec<Client>) -> Result<(), ClientError> {
+pub async fn run_all(clients: Vec<Client>) -> Result<(), ClientError> {
     let mut running: tokio::task::JoinSet<Result<(), ClientError>> = tokio::task::JoinSet::new();
     for client in clients {
         running.spawn_local(client);
@@ -62,8 +62,19 @@ pub(super) async fn run_all(clients: Vec<Client>) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Publishes to the queue of `setup`.
-pub(super) async fn publish(
+/// Returns a client that publishes to the queue of `setup`. It is boxed here, so that it is compiled in this crate.
+#[inline(never)]
+pub fn publisher(
+    platform: RealPlatform,
+    url: String,
+    setup: LinkSetup,
+    stats: Rc<LoadStats>,
+    work: PublisherLoad,
+) -> Client {
+    Box::pin(publish(platform, url, setup, stats, work))
+}
+
+async fn publish(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
@@ -136,8 +147,19 @@ pub(super) async fn publish(
     Ok(())
 }
 
-/// Consumes from the queue of `setup`, and acks each message, until the load ends.
-pub(super) async fn consume(
+/// Returns a client that consumes from the queue of `setup`, and acks each message, until the load ends.
+#[inline(never)]
+pub fn consumer(
+    platform: RealPlatform,
+    url: String,
+    setup: LinkSetup,
+    stats: Rc<LoadStats>,
+    until: Duration,
+) -> Client {
+    Box::pin(consume(platform, url, setup, stats, until))
+}
+
+async fn consume(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
