@@ -182,8 +182,8 @@ pub(super) struct ClusterTable {
     /// The number of broker nodes. They are named n1, n2, ….
     #[schemars(range(min = 1, max = 7))]
     pub(super) nodes: Field<u64>,
-    /// The broker of runs in virtual time. `rabbitmq` runs the installed RabbitMQ, which is much slower. `--broker`
-    /// overrides it. Default warren.
+    /// The broker of runs in virtual time. `rabbitmq` runs an installation or an `image` of RabbitMQ, and is much
+    /// slower. `--broker` overrides it. Default warren.
     pub(super) broker: Field<Name<names::BrokerName>>,
     /// With `broker = "rabbitmq"`: the version that must be installed. Ferret writes it into records and reproducers.
     /// Default: any version.
@@ -239,7 +239,8 @@ pub(super) struct ClusterTable {
     /// Whether RabbitMQ nodes keep RabbitMQ's own defaults. Otherwise they pause in a minority, and the quorum queues
     /// of built-in clients have no default delivery limit. Default false, or true with `rabbitmq-conf-file`.
     pub(super) rabbitmq_defaults: Field<bool>,
-    /// The container image of RabbitMQ nodes in virtual time. Warren ignores it. Default: the installed RabbitMQ.
+    /// The container image of RabbitMQ nodes in virtual time. Warren ignores it. Default: `FERRET_RABBITMQ_IMAGE`, or
+    /// else the installed RabbitMQ.
     #[schemars(extend("examples" = ["rabbitmq:4.2-management"]))]
     pub(super) image: Field<String>,
     /// The plugins that RabbitMQ nodes enable, such as `rabbitmq_management`. Default: those of `image`, or none.
@@ -560,8 +561,9 @@ pub(super) struct TimelineTable {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct SwarmTable {
-    /// The fault kinds to choose from. Default: all except `lose-file`, `back-up`, `restore`, `aimed-power-loss` and
-    /// `drain`. `add-member` raises `spares` as needed. `remove-member` keeps at least three members.
+    /// The fault kinds to choose from. Default: all except `lose-file`, `back-up`, `restore`, `aimed-power-loss`,
+    /// `disk-fill`, `frame-loss` and `drain`. `add-member` raises `spares` as needed. `remove-member` keeps at least
+    /// three members.
     pub(super) faults: Field<Vec<At<Name<names::SwarmKindName>>>>,
     /// The fault kinds to exclude.
     pub(super) without: Vec<At<Name<names::SwarmKindName>>>,

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 const EXIT_CODES: &str = "\
 Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
     0  pass                             99  a threshold was crossed
-    1  internal error                  100  an invariant was violated
+    1  internal error                  100  an invariant or a check failed
     2  wrong usage                     102  undecided
     3  invalid scenario or policy      103  not deterministic
     4  nothing selected                104  vacuous: a fault had no effect, or something

@@ -320,6 +320,7 @@ impl Schema {
         let mut text = "\n| key | type | meaning |\n|---|---|---|\n".to_owned();
         for (key, property, is_required) in properties(path, table) {
             let kind = match self.table(property) {
+                _ if is_fault(path, key) && !is_cluster_fault(key) => "[fault](faults-application.md)".to_owned(),
                 _ if is_fault(path, key) => "[fault](faults.md#faults-by-backend)".to_owned(),
                 Some(_) if property["type"] == "array" => format!("[list of tables](#{}{key})", path.replace('.', "")),
                 Some(_) => format!("[table](#{}{key})", path.replace('.', "")),
@@ -365,9 +366,11 @@ fn properties<'a>(path: &str, table: &'a Value) -> Vec<(&'a str, &'a Value, bool
 }
 
 fn is_fault(path: &str, key: &str) -> bool {
-    path == "timeline.steps"
-        && (GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key)
-            || ProcessFault::with_links().any(|fault| fault.key() == key))
+    path == "timeline.steps" && (is_cluster_fault(key) || ProcessFault::with_links().any(|fault| fault.key() == key))
+}
+
+fn is_cluster_fault(key: &str) -> bool {
+    GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key)
 }
 
 /// Returns the meaning of a key that has no description in the schema.

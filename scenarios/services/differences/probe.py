@@ -36,6 +36,7 @@ def start_fault(channel: BlockingChannel) -> None:
 
 
 def frame_size() -> None:
+    pika.spec.FRAME_MIN_SIZE = 4096  # pika 1.5 would refuse this size before it asks the broker.
     channel = connect(1, frame_max=4096)
     channel.queue_declare("jobs", durable=True, arguments=QUORUM)
     channel.basic_publish("", "jobs", b"job", PERSISTENT)

@@ -34,13 +34,14 @@ these faults, with this example.
 The Java, JavaScript, Go and Rust examples make the warnings `app-crashes` and `app-tags` fail a run. Without that, \
 three of their bugs are only warnings.
 
-A search for public reports covers a stored copy of GitHub's issues and pull requests. It can miss recent reports, and \
+A search for public reports covers GitHub's issues and pull requests. It can miss recent reports, and \
 those in other trackers.
 
 ## The search
 
 The search is `ferret explore scenario.toml`, and for some libraries also `ferret run scenario.toml --swarm`. The CPU \
-time includes the example's processes. The hardware is a Linux virtual machine with two cores.
+time includes the example's processes. The hardware is a Linux virtual machine with two cores. \
+The figures are as of b14ddcac, or of 1d3241a8 for Java, Watermill and Symfony.
 """
 
 

@@ -63,7 +63,7 @@ vacuous.
 
 ## Excuses
 
-No broker can recover if a majority loses fsynced data, or if a voter with undetected data loss decides an election.
+No broker can recover from [some losses of fsynced data](output.md#not-recoverable).
 Where this excuses a later violation, the verdict is *not recoverable* and the run passes. A violation that was visible
 before the loss still fails the run.
 

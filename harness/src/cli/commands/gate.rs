@@ -119,7 +119,7 @@ checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
 
 Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
     0  pass                             99  a threshold was crossed
-    1  internal error                  100  an invariant was violated
+    1  internal error                  100  an invariant or a check failed
     2  wrong usage, or results         102  undecided
        that cannot be written
     3  invalid policy or scenario      103  not deterministic

@@ -354,7 +354,8 @@ fn summary(history: &History, judgement: &Judgement) -> String {
         count => format!(", {} reads of nil that say nothing", grouped(count as u64)),
     };
     let format = history.format.name();
-    format!("{objects}: {checked} operations, {unknown} of unknown outcome{nil_reads}{skipped} ({format})")
+    let operations = if judgement.checked == 1 { "operation" } else { "operations" };
+    format!("{objects}: {checked} {operations}, {unknown} of unknown outcome{nil_reads}{skipped} ({format})")
 }
 
 fn judgement_json(path: &str, history: &History, judgement: &Judgement, report: Option<&str>) -> Value {

@@ -124,7 +124,7 @@ Planned runs that did not start are listed in summary.md and marked as skipped i
 
 Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 104):
     0  pass                             99  a threshold was crossed
-    1  internal error                  100  an invariant was violated
+    1  internal error                  100  an invariant or a check failed
     2  wrong usage, or results         102  undecided
        that cannot be written
     3  invalid scenario                103  not deterministic

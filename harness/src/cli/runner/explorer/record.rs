@@ -258,6 +258,7 @@ fn note_untested_points(record: &mut ExplorationRecord, without_faults: Option<&
     }
     let is_missed = |point: &&FailurePoint| !points.iter().filter(is_reached).any(|other| other.event == point.event);
     let (verdict, why) = match points.iter().filter(|point| point.steps.len() == 1).find(is_missed) {
+        _ if *skipped == 1 => (Verdict::Incomplete, "1 planned run was not made".to_owned()),
         _ if *skipped > 0 => (Verdict::Incomplete, format!("{skipped} planned runs were not made")),
         _ if without_faults.is_some_and(|run| run.verdict() == Verdict::Incomplete) => {
             (Verdict::Incomplete, "no fault was tried, because the run without faults was interrupted".to_owned())
