@@ -72,6 +72,7 @@ pub fn render_exploration_html(
 /// An exploration on the page of a gate. The causes are folded, because the gate lists them as checks.
 pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup {
     let folded_legend = html! { details.fold { summary { "Legend" } (legend(record)) } };
+    let warnings_shown = if record.causes.is_empty() { WARNINGS_SHOWN } else { 0 };
     html! {
         details.scenario-runs.exploration open[is_open] {
             summary { h3 { (record.headline()) } }
@@ -84,7 +85,7 @@ pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup 
             (causes(record, 0, "."))
             @if record.warnings_under_faults().next().is_some() {
                 h4 { "Warnings under faults" }
-                (warnings(record, WARNINGS_SHOWN, "."))
+                (warnings(record, warnings_shown, "."))
             }
             (notes(record))
         }

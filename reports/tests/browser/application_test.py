@@ -63,7 +63,7 @@ def test_the_first_screen_explains_the_failure(browser: Browser, reports: Report
     text = browser.text("header") + browser.text("#diagnosis")
     for part in ["order-3 was never billed", "Failure point", "<img src=x", "acked order-3", "ferret live"]:
         assert text.count(part) == 1, f"{part}: {text}"
-    assert "after the ack" in browser.text(".incident") and "ack only after the work" in text, text
+    assert "after the ack" in browser.text(".incident"), text
     assert browser.js("return document.images.length") == 0
 
 
@@ -177,7 +177,7 @@ def test_a_served_exploration_leads_to_its_runs(browser: Browser, reports: Repor
             click(browser, "a[href='/files/exploration/report.html']")
             page = browser.driver.current_url
             assert is_in_sight(browser, "#causes .replay")
-            for link, text in {"#causes .seeds a": "Usual fix", "#matrix a.bad": "Violated"}.items():
+            for link, text in {"#causes .seeds a": "Ack only after the work", "#matrix a.bad": "Violated"}.items():
                 click(browser, link)
                 assert text in browser.text("header") + browser.text("#diagnosis")
                 browser.open(page)
