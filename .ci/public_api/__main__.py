@@ -15,7 +15,7 @@ from .additions import additions
 from .checks import Check, Generator
 from .interface import Interface, Json
 
-RELEASE = "a747376b"
+RELEASE = "2e1cb54e"
 
 # A package whose description has these words is not part of the stable interface.
 INTERNAL = "internal to ferret"
