@@ -18,10 +18,10 @@ use ferret_rabbitmq::{
     policies::{default_limit_note, with_default_limit},
 };
 use ferret_rabbitmq_nodes::{
-    BOOT_SEED, Cluster, Installation, Remains, add_logs, add_replicas, add_unfinished_boot,
+    BOOT_SEED, Cluster, Installation, Remains, add_findings,
     search::{self, Guide, GuidedClients},
 };
-use ferret_record::InvariantResult;
+use ferret_record::{InvariantResult, Reason};
 use ferret_run::internal::{RunSeeds, SimBackend};
 use ferret_supervisor::internal::Reuse;
 
@@ -130,13 +130,14 @@ fn execute(
     }
     let is_complete = !raw.stopped && raw.failure.is_none();
     raw.sampled_leaders = leaders.since(raw.load_began);
-    add_logs(&mut raw, logs, scenario);
-    ferret_sim::without_watchdog(|| add_replicas(&mut raw, &replicas, scenario));
+    ferret_sim::without_watchdog(|| add_findings(&mut raw, logs, &replicas, scenario));
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
     output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
     if is_complete {
-        booting.into_iter().for_each(|(node, lasted)| add_unfinished_boot(&mut output, node, lasted, scenario));
+        for (node, lasted) in booting {
+            output.record.reasons.push(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
+        }
     }
     let record = &mut output.record;
     let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));

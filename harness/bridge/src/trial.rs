@@ -21,7 +21,7 @@ use ferret_events::{EventKind, Victim};
 use ferret_model::Scenario;
 use ferret_outcome::Variant;
 use ferret_rabbitmq_nodes::{
-    BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_logs, add_replicas, forgotten_replica_note,
+    BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_findings, forgotten_replica_note,
 };
 use ferret_record::{REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
@@ -205,8 +205,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         if cluster.is_some() {
-            add_logs(&mut raw, logs, scenario);
-            add_replicas(&mut raw, &replicas, scenario);
+            add_findings(&mut raw, logs, &replicas, scenario);
             raw.sampled_leaders = leaders.since(raw.load_began);
         } else {
             let white_box: Vec<_> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();

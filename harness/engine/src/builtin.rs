@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_events::{nanos, recorder::Recorder};
-use ferret_model::Scenario;
+use ferret_model::{DisconnectMode, Scenario};
 
 use crate::{
     Backend, Faults, PhaseResult, Workload,
@@ -12,6 +12,9 @@ use crate::{
 
 /// The clients count as idle after this time without a confirm or a delivery.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
+const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Moves the built-in clients through the phases. The backend runs their tasks.
 pub struct BuiltinClients<'a> {
@@ -68,6 +71,12 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
             self.state.busy.get() == 0 && recorder.now().since(idle_since).0 >= nanos(IDLE_TIME)
         };
         backend.wait(self.stop, run.liveness.max(IDLE_TIME) + run.publish_timeout, Faults::Off, is_idle).await?;
+
+        // The broker must have noticed each consumer that has vanished, and have requeued its messages.
+        if self.scenario.consumers.iter().any(|group| group.habits.leave != DisconnectMode::Close) {
+            let rest = DEAD_CLIENT_TIMEOUT.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0));
+            backend.wait(self.stop, rest, Faults::Off, |_| false).await?;
+        }
         if self.state.busy.get() == 0 && backend.has_recovered() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Derives the metadata of a history from a scenario: its clients, queues and nodes, and the rules that checkers need.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use ferret_events::{
     ClientId, History, Publishing, QueueId, QueueRules,
@@ -79,7 +79,8 @@ fn conditions(scenario: &Scenario) -> Conditions {
 
     let mut priorities = Vec::new();
     for group in &scenario.publishers {
-        let own = if group.properties { Priorities::Rotating } else { Priorities::Fixed(group.priority) };
+        let own =
+            if group.properties { Priorities::Rotating } else { Priorities::Fixed(scenario.published_priority(group)) };
         priorities.extend((0..group.count).map(|_| own));
     }
     // A consumer that forwards messages sets all properties.
@@ -91,6 +92,7 @@ fn conditions(scenario: &Scenario) -> Conditions {
         queues: queues.collect(),
         priorities,
         is_always_disturbed: is_always_disturbed(scenario),
+        clock_faults: Some(BTreeMap::new()),
         ..Conditions::default()
     }
 }

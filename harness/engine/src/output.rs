@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_check::{Invariant, LivenessCheck, internal::violated_check};
+use ferret_check::Invariant;
 use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
@@ -56,25 +56,23 @@ impl RawRun {
     }
 }
 
-/// The effects of an accepted bug, which do not fail the run.
-pub enum Excuse {
-    /// The bug has destroyed data of the broker. Any invariant can fail after that.
-    LostData(KnownBug),
-    /// The bug has held back the deliveries of a node.
-    StalledDeliveries(KnownBug),
+/// An accepted bug has destroyed data of a queue. That queue's invariants can fail from then on.
+pub struct Excuse {
+    pub bug: KnownBug,
+    pub queue: String,
+    pub from: Nanos,
+    /// Whether a loss of the queue's messages passes. For built-in clients, the checkers decide that by message.
+    pub covers_loss: bool,
 }
 
 impl Excuse {
     pub(crate) fn apply(&self, result: &mut InvariantResult) {
-        use LivenessCheck::{IgnoredSettle, StarvedConsumer, UnreleasedChannel, UnsentDelivery};
-        let is_stall = matches!(
-            violated_check(result),
-            Some(UnreleasedChannel | IgnoredSettle | StarvedConsumer | UnsentDelivery)
-        );
-        match self {
-            Self::LostData(bug) if Invariant::from_name(&result.name).is_some() => bug.excuse(result),
-            Self::StalledDeliveries(bug) if is_stall => bug.excuse(result),
-            Self::LostData(_) | Self::StalledDeliveries(_) => {}
+        let Some(invariant) = Invariant::from_name(&result.name) else { return };
+        let is_loss = matches!(invariant, Invariant::NoConfirmedLoss | Invariant::DeadLetter);
+        let queues = &result.finding.subjects.queues;
+        let is_of_queue = queues.len() == 1 && queues.contains(&self.queue);
+        if is_of_queue && result.broken_ns() >= self.from.0 && (self.covers_loss || !is_loss) {
+            self.bug.excuse(result);
         }
     }
 }
@@ -110,26 +108,40 @@ pub fn rebase_fault_times(fault: &mut FaultRecord, zero: Nanos) {
     for time in [&mut fault.began_ns, &mut fault.ended_ns].into_iter().flatten() {
         *time = time.saturating_sub(zero.0);
     }
+    for target in &mut fault.targets {
+        target.began_ns = target.began_ns.saturating_sub(zero.0);
+        target.ended_ns = target.ended_ns.map(|time| time.saturating_sub(zero.0));
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use ferret_record::InvariantVerdict;
+    use ferret_record::{InvariantVerdict, WitnessEvent, WitnessKind};
 
     use super::*;
 
+    /// Returns whether destroyed data of `orders` at 5 ns excuses this violation.
+    fn is_excused(invariant: Invariant, queue: &str, at_ns: u64, covers_loss: bool) -> bool {
+        let mut result = InvariantResult::holding(invariant.name(), "", 1, "entries");
+        result.verdict = InvariantVerdict::Violated;
+        result.finding.subjects.queues.insert(queue.to_owned());
+        result.witness.push(WitnessEvent { at_ns, who: "n1".into(), kind: WitnessKind::Node, what: String::new() });
+
+        let excuse = Excuse { bug: KnownBug::StaleWrittenIndex, queue: "orders".into(), from: Nanos(5), covers_loss };
+        excuse.apply(&mut result);
+        result.verdict == InvariantVerdict::NotRecoverable
+    }
+
     #[test]
-    fn stalled_deliveries_excuse_a_waiting_consumer_and_no_waiting_publisher() {
-        let verdict = |check: LivenessCheck| {
-            let mut result =
-                ferret_check::internal::check(&History::default(), &Default::default(), &[Invariant::Liveness])
-                    .remove(0);
-            result.verdict = InvariantVerdict::Violated;
-            result.finding.kind = check.name().to_owned();
-            Excuse::StalledDeliveries(KnownBug::IgnoredSnapshot).apply(&mut result);
-            result.verdict
-        };
-        assert_eq!(verdict(LivenessCheck::UnsentDelivery), InvariantVerdict::NotRecoverable);
-        assert_eq!(verdict(LivenessCheck::UnansweredPublish), InvariantVerdict::Violated);
+    fn destroyed_data_excuses_only_later_violations_of_its_queue() {
+        assert!(is_excused(Invariant::CommittedStays, "orders", 5, false));
+        assert!(!is_excused(Invariant::CommittedStays, "orders", 4, false));
+        assert!(!is_excused(Invariant::CommittedStays, "other", 5, false));
+    }
+
+    #[test]
+    fn destroyed_data_excuses_a_loss_only_if_the_user_accepts_that() {
+        assert!(is_excused(Invariant::NoConfirmedLoss, "orders", 5, true));
+        assert!(!is_excused(Invariant::NoConfirmedLoss, "orders", 5, false));
     }
 }

@@ -15,13 +15,18 @@ use std::{
     time::Duration,
 };
 
-use ferret_events::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_events::{
+    ClusterView, EventKind, History, Nanos,
+    conditions::{Conditions, Reach},
+    nanos,
+    recorder::Recorder,
+};
 use ferret_model::{
     Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent,
-    faults::{ResolvedTargets, format_duration},
+    faults::{ResolvedTargets, format_duration, format_nodes},
     resolve,
 };
-use ferret_record::{FaultRecord, LostWrites};
+use ferret_record::{FaultRecord, FaultTarget, LostWrites};
 use warren_platform::NodeId;
 
 use self::{triggers::TriggerTracker, victims::victims};
@@ -120,10 +125,27 @@ impl Scheduler {
             armed: 0,
             heal: None,
         };
+        let mut repetitions: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for step in steps {
-            scheduler.enqueue(step);
+            repetitions.entry(step.step).or_default().push(scheduler.enqueue(step));
+        }
+        for (step, faults) in repetitions {
+            scheduler.note_missing_repetitions(step, &faults);
         }
         scheduler
+    }
+
+    /// Marks the last repetition of a step if the load ends before the step's `count` is reached.
+    fn note_missing_repetitions(&mut self, step: usize, faults: &[u32]) {
+        let Some(repeat) = self.scenario.steps[step].repeat else { return };
+        let drawn = faults.len() as u64;
+        if let Some((count, last)) = repeat.count.zip(faults.last())
+            && drawn < count
+            && repeat.until >= self.scenario.run.duration
+        {
+            let missing = format!("only {drawn} of its {count} repetitions began before the load ended");
+            self.records[*last as usize].unfinished = Some(missing);
+        }
     }
 
     /// Starts the timeline's clock.
@@ -209,13 +231,7 @@ impl Scheduler {
         record.description = description;
         record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
-        self.recorder.update_conditions(|conditions| _ = conditions.reach.insert(fault, victims::reach(&action)));
-        if let Action::Operate { admin_action, .. } = &action
-            && let Some(queue) = admin_action.queue()
-        {
-            let name = self.scenario.queues[queue].name.clone();
-            self.recorder.update_conditions(|conditions| _ = conditions.operated_queues.insert(fault, name));
-        }
+        self.recorder.update_conditions(|conditions| self.describe_to_checkers(fault, &action, conditions));
 
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.read(|history| victims(&action, &roster.members, history)) {
@@ -224,6 +240,24 @@ impl Scheduler {
         let ends = step.lasts.map(|lasts| Nanos(began.0.saturating_add(nanos(lasts))));
         let notes = unmatched.into_iter().map(|reason| format!("{reason}, for {waited} now")).collect();
         BegunStep { fault, action, began, lasts: step.lasts, ends, notes }
+    }
+
+    /// Records what the fault that begins now can excuse.
+    fn describe_to_checkers(&self, fault: u32, action: &Action<ResolvedTargets>, conditions: &mut Conditions) {
+        // Faults of one kind add up, so only one of them at a time is known to be harmless.
+        let adds_up =
+            self.active.keys().any(|other| *other != fault && self.fault_record(*other).kind == action.kind());
+        let reach = if victims::is_mild(action) && !adds_up { Reach::Harmless } else { victims::reach(action) };
+        conditions.reach.insert(fault, reach);
+
+        if let Some(strength) = victims::clock_fault(action) {
+            conditions.clock_faults.get_or_insert_default().insert(fault, strength);
+        }
+        if let Action::Operate { admin_action, .. } = action
+            && let Some(queue) = admin_action.queue()
+        {
+            conditions.operated_queues.insert(fault, self.queue_name(queue));
+        }
     }
 
     /// Records that the backend has undone a fault.
@@ -243,6 +277,27 @@ impl Scheduler {
             record.bit = had_effect;
             record.effect = description;
         }
+    }
+
+    /// Records what a fault has done to each target. Without this, all targets get the times of the step.
+    #[doc(hidden)]
+    pub fn set_targets(&mut self, fault: u32, targets: Vec<FaultTarget>) {
+        self.assert_scheduled(fault);
+        self.records[fault as usize].targets = targets;
+    }
+
+    /// Records that a rolling restart has ended before it reached these nodes.
+    #[doc(hidden)]
+    pub fn set_not_restarted(&mut self, fault: u32, nodes: &[NodeId]) {
+        self.assert_scheduled(fault);
+        if nodes.is_empty() {
+            return;
+        }
+
+        let record = &mut self.records[fault as usize];
+        record.nodes.retain(|name| nodes.iter().all(|node| node.to_string() != *name));
+        let were = if nodes.len() == 1 { "was" } else { "were" };
+        record.unfinished = Some(format!("{} {were} not restarted", format_nodes(nodes)));
     }
 
     /// Records the processes that a fault has hit, and the writes that they lost.
@@ -317,6 +372,20 @@ impl Scheduler {
             records[*fault as usize].effect =
                 triggers::describe_unfired(trigger, &self.triggers, |queue| self.queue_name(queue));
         }
+
+        for record in records.iter_mut().filter(|record| record.targets.is_empty()) {
+            let Some(began_ns) = record.began_ns else { continue };
+            let ended_ns = record.ended_ns;
+            let active_ns = ended_ns.unwrap_or(self.recorder.now().0).saturating_sub(began_ns);
+            let target = |name: &String| FaultTarget {
+                name: name.clone(),
+                began_ns,
+                ended_ns,
+                active_ns,
+                ..FaultTarget::default()
+            };
+            record.targets = record.nodes.iter().chain(&record.processes).map(target).collect();
+        }
         records
     }
 
@@ -337,6 +406,7 @@ impl Scheduler {
             kind: kind.into(),
             description: kind.into(),
             may_miss: written.may_miss,
+            planned_ns: step.lasts.map(nanos),
             ..FaultRecord::default()
         });
         if written.trigger.is_some() {

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use warren_platform::NodeId;
 
-use crate::MessageId;
+use crate::{EventKind, MessageId, Nanos, QueueId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,6 +23,45 @@ pub struct Conditions {
     pub operated_queues: BTreeMap<u32, String>,
     /// Whether delays and disconnects can happen at any time, because of chaos points or a bad network or disk.
     pub is_always_disturbed: bool,
+    /// The strength of each clock fault that has begun, by fault number. `None` in the histories of earlier versions.
+    pub clock_faults: Option<BTreeMap<u32, ClockFault>>,
+    /// The effects of the broker's accepted bugs in this run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted_effects: Vec<BugEffect>,
+}
+
+/// The effect of one occurrence of a known bug on one queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BugEffect {
+    pub queue: QueueId,
+    pub harm: Harm,
+    pub from: Nanos,
+    pub to: Nanos,
+}
+
+/// The effect of a bug on the clients of a queue during the period of its [`BugEffect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Harm {
+    /// The deliveries to this node's consumers wait.
+    HeldDeliveries(NodeId),
+    /// The settles of the channels that were open on this node at the start take no effect.
+    HeldSettles(NodeId),
+    /// The publishes of the channels that were open on this node at the start get no answer.
+    HeldPublishes(NodeId),
+    /// The messages that were confirmed may be gone.
+    LostMessages,
+}
+
+/// How far a fault moves a clock from the true time, in either direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClockFault {
+    Jump {
+        nanos: u64,
+    },
+    /// A clock that stands still has a drift of one million.
+    Drift {
+        parts_per_million: u64,
+    },
 }
 
 /// The broker whose documented behaviour applies.
@@ -54,6 +94,8 @@ pub enum Priorities {
 /// The consumers whose nodes a fault can disconnect from their queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reach {
+    /// None. The fault had no effect, or is as mild as an ordinary network, disk or clock. It excuses nothing.
+    Harmless,
     /// Only those on the nodes that it targets, as in a crash.
     Targets,
     /// Those on any node, because both ends of a broken link consider the other end lost.
@@ -61,6 +103,15 @@ pub enum Reach {
 }
 
 impl Conditions {
+    pub fn is_of_harmless_fault(&self, event: &EventKind) -> bool {
+        let (EventKind::FaultBegan { fault } | EventKind::FaultHits { fault, .. } | EventKind::FaultEnded { fault }) =
+            event
+        else {
+            return false;
+        };
+        self.reach.get(fault) == Some(&Reach::Harmless)
+    }
+
     /// Returns whether the message has no `priority` property.
     pub fn omits_priority(&self, message: MessageId) -> bool {
         self.priorities.get(message.publisher.0 as usize) == Some(&Priorities::Fixed(0))

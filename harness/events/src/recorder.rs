@@ -1,7 +1,7 @@
 //! Records the history during a run, and tracks the progress counters that the running scenario needs.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeSet,
 };
 
@@ -16,6 +16,7 @@ pub struct Recorder {
     /// Cleared when the history is finished, to break the reference cycle between the world and this recorder.
     world: RefCell<Option<WorldHooks>>,
     history: RefCell<History>,
+    watch: OnceCell<Watcher>,
     /// The number of leading events whose order is final. New events are inserted after them.
     finalized: Cell<usize>,
     channels: Cell<u32>,
@@ -30,6 +31,8 @@ pub struct Recorder {
     /// Publishes without an outcome that no client has received yet.
     open_unseen: RefCell<BTreeSet<MessageId>>,
 }
+
+type Watcher = Box<dyn Fn(&Event)>;
 
 /// Callbacks from the recorder into the world.
 struct WorldHooks {
@@ -51,6 +54,7 @@ impl Recorder {
         Self {
             world: RefCell::new(Some(WorldHooks { clock: Box::new(clock), trace: Box::new(trace) })),
             history: RefCell::new(history),
+            watch: OnceCell::new(),
             finalized: Cell::new(0),
             channels: Cell::new(0),
             channels_lost: Cell::new(0),
@@ -118,11 +122,23 @@ impl Recorder {
         if event.kind.is_stored() && !matches!(event.kind, EventKind::Observed { .. }) {
             let world = self.world.borrow();
             world.as_ref().inspect(|hooks| (hooks.trace)(&event));
+            if let Some(watch) = self.watch.get().filter(|_| !history.conditions.is_of_harmless_fault(&event.kind)) {
+                watch(&event);
+            }
         }
         if is_barrier(&event.kind) {
             self.finalized.set(position + 1);
         }
         history.events.insert(position, event);
+    }
+
+    /// Calls `watch` for each later event of a client, a fault or the run. It skips the events of harmless faults.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    #[doc(hidden)]
+    pub fn watch(&self, watch: impl Fn(&Event) + 'static) {
+        assert!(self.watch.set(Box::new(watch)).is_ok(), "a recorder has one watcher");
     }
 
     /// Adds a fact that became known during the run. It does not enter the trace hash.

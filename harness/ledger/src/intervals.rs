@@ -90,8 +90,8 @@ pub struct Disturbances {
     pub node_failures: Vec<NodeFailure>,
     /// The start times of the faults that the application requested through the control API.
     pub requested: Vec<Time>,
-    /// Some fault changed a node's clock, so messages can expire early.
-    pub skews_clocks: bool,
+    /// How much too early messages can expire, because faults have moved the nodes' clocks.
+    pub clock_error: Time,
 }
 
 impl Disturbances {
@@ -114,6 +114,8 @@ impl Disturbances {
                 node_failures.push(NodeFailure { node, at: event.at.0, until });
             }
         }
+        let has_unknown_clock_fault =
+            history.conditions.clock_faults.is_none() && faults.iter().any(|fault| fault.kind.starts_with("clock-"));
         Self {
             of_cluster: of_cluster.into_iter().map(|(from, to)| (from, to + RECOVERY_TIME)).collect(),
             outages: outages(faults, &history.nodes),
@@ -123,7 +125,7 @@ impl Disturbances {
                 .filter(|fault| fault.written_at().is_none())
                 .filter_map(|fault| fault.began_ns)
                 .collect(),
-            skews_clocks: faults.iter().any(|fault| fault.kind.starts_with("clock-")),
+            clock_error: if has_unknown_clock_fault { NEVER } else { history.clock_error_ns() },
             ..Self::during(active.into_iter().collect())
         }
     }

@@ -12,7 +12,7 @@ use std::{
 
 use ferret_engine::LocalBoxFuture;
 use ferret_events::simulation::MachineId;
-use ferret_model::ClientFault;
+use ferret_model::{ClientFault, faults::overlap};
 use ferret_run::{ClientHost, faults::PublisherControls};
 use tokio::task::AbortHandle;
 use warren::platform::real::RealPlatform;
@@ -68,6 +68,8 @@ pub struct Clients {
     /// The AMQP address and credentials of each node.
     endpoints: Rc<BTreeMap<NodeId, NodeEndpoint>>,
     clients: RefCell<Vec<Client>>,
+    /// The active faults of each group.
+    faults: RefCell<BTreeMap<String, Vec<ClientFault>>>,
     /// The number of client crashes so far.
     crashed: Cell<u64>,
     /// The number of connections that were reset so far.
@@ -81,6 +83,7 @@ impl Clients {
             proxy,
             endpoints: Rc::new(endpoints),
             clients: RefCell::default(),
+            faults: RefCell::default(),
             crashed: Cell::default(),
             reset: Cell::default(),
         }
@@ -144,25 +147,44 @@ impl ClientGroups {
         }
     }
 
-    /// Starts a client fault on every client of `group`, or ends the fault if `begins` is false.
+    /// Starts a client fault on every client of `group`, or ends the fault if `begins` is false. It combines with the
+    /// group's other faults.
     pub fn set_fault(&self, group: &str, fault: &ClientFault, begins: bool) {
-        self.for_each_client(group, |machine, client| match fault {
-            ClientFault::Slow { poll } => client.poll_delay.delay.set(if begins { *poll } else { Duration::ZERO }),
-            ClientFault::Crash if begins => {
+        let mut all = self.clients.faults.borrow_mut();
+        let active = all.entry(group.to_owned()).or_default();
+        let was_down = active.contains(&ClientFault::Crash);
+        if begins {
+            active.push(fault.clone());
+        } else if let Some(position) = active.iter().position(|other| other == fault) {
+            active.remove(position);
+        }
+
+        let mut poll_delay = Duration::ZERO;
+        let mut closes = Vec::new();
+        for fault in active.iter() {
+            match *fault {
+                ClientFault::Slow { poll } => poll_delay += poll,
+                ClientFault::ChannelClose { how, every } => closes.push((how, every)),
+                ClientFault::Crash | ClientFault::Churn { .. } | ClientFault::IgnoreFlow => {}
+            }
+        }
+        let closes = overlap::most_frequent(closes);
+        let is_down = active.contains(&ClientFault::Crash);
+
+        self.for_each_client(group, |machine, client| {
+            client.poll_delay.delay.set(poll_delay);
+            if let Some(control) = self.controls.get(&machine) {
+                control.end_channels(closes);
+                control.ignore_flow(active.contains(&ClientFault::IgnoreFlow));
+            }
+
+            if is_down && !was_down {
                 client.task.abort();
+            } else if was_down && !is_down {
+                client.task = spawn((client.boot)());
+            }
+            if begins && *fault == ClientFault::Crash {
                 self.clients.crashed.set(self.clients.crashed.get() + 1);
-            }
-            ClientFault::Crash => client.task = spawn((client.boot)()),
-            ClientFault::Churn { .. } => {}
-            ClientFault::ChannelClose { how, every } => {
-                if let Some(control) = self.controls.get(&machine) {
-                    control.end_channels(begins.then_some((*how, *every)));
-                }
-            }
-            ClientFault::IgnoreFlow => {
-                if let Some(control) = self.controls.get(&machine) {
-                    control.ignore_flow(begins);
-                }
             }
         });
     }

@@ -19,6 +19,8 @@ pub enum FaultOp {
     ClearImpairment(Vec<LinkDirection>),
     Cut(Vec<LinkDirection>),
     Reconnect(Vec<LinkDirection>),
+    /// Cuts the links if they are connected and reconnects them otherwise, repeatedly at this interval.
+    Flap(Vec<LinkDirection>, Duration),
     Kill(NodeId),
     /// Requests a graceful shutdown, which may take some time.
     Stop(NodeId),
@@ -40,6 +42,34 @@ pub enum FaultOp {
     /// Injects a fault into a client group. `RemoveClientFault` undoes it.
     InjectClientFault(String, ClientFault),
     RemoveClientFault(String, ClientFault),
+}
+
+impl FaultOp {
+    /// Returns the node that the operation acts on, if it has one.
+    pub fn node(&self) -> Option<NodeId> {
+        match *self {
+            Self::Kill(node)
+            | Self::Stop(node)
+            | Self::LosePower(node)
+            | Self::Wipe(node)
+            | Self::Start(node)
+            | Self::Pause(node)
+            | Self::Resume(node)
+            | Self::Reset(node)
+            | Self::Inject(node, _)
+            | Self::Remove(node, _)
+            | Self::FlipBits(node, _) => Some(node),
+            Self::ImpairLinks(..)
+            | Self::ClearImpairment(_)
+            | Self::Cut(_)
+            | Self::Reconnect(_)
+            | Self::Flap(..)
+            | Self::ResetClients(_)
+            | Self::Churn(..)
+            | Self::InjectClientFault(..)
+            | Self::RemoveClientFault(..) => None,
+        }
+    }
 }
 
 /// Returns the links, in both directions, between each node in `left` and each node in `right`.
@@ -102,7 +132,7 @@ pub fn machine_fault(action: &Action<ResolvedTargets>) -> Option<(&ResolvedTarge
 }
 
 /// Returns the operations that implement `action`, each with its offset from the start of the step.
-pub fn plan(action: &Action<ResolvedTargets>, lasts: Option<Duration>, nodes: &[NodeId]) -> Vec<(Duration, FaultOp)> {
+pub fn plan(action: &Action<ResolvedTargets>, nodes: &[NodeId]) -> Vec<(Duration, FaultOp)> {
     let now = |op| (Duration::ZERO, op);
     let each =
         |named: &ResolvedTargets, op: fn(NodeId) -> FaultOp| named.nodes.iter().map(|node| now(op(*node))).collect();
@@ -137,13 +167,8 @@ pub fn plan(action: &Action<ResolvedTargets>, lasts: Option<Duration>, nodes: &[
             (0..).zip(&node.nodes).flat_map(|(number, node)| turn(number, node)).collect()
         }
         Action::Flap { period, .. } => {
-            let links = affected_links(action, nodes);
             let half = (*period / 2).max(Duration::from_millis(10));
-            let turns = lasts.map_or(1, |lasts| (lasts.as_nanos() / half.as_nanos()) as u32 + 1);
-            let op = |turn: u32| {
-                if turn.is_multiple_of(2) { FaultOp::Cut(links.clone()) } else { FaultOp::Reconnect(links.clone()) }
-            };
-            (0..turns).map(|turn| (turn * half, op(turn))).collect()
+            vec![now(FaultOp::Flap(affected_links(action, nodes), half))]
         }
         _ => match affected_links(action, nodes) {
             links if links.is_empty() => Vec::new(),
@@ -186,6 +211,6 @@ mod tests {
             (3, FaultOp::Kill(NodeId(2))),
             (4, FaultOp::Start(NodeId(2))),
         ];
-        assert_eq!(plan(&action, None, &NODES), expected.map(|(after, op)| (after * second, op)));
+        assert_eq!(plan(&action, &NODES), expected.map(|(after, op)| (after * second, op)));
     }
 }

@@ -14,7 +14,7 @@ use std::{
 use ferret_engine::{BegunStep, Leaders, Roster, Scheduler, targets};
 use ferret_events::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
 use ferret_model::{Action, Scenario, faults::ResolvedTargets};
-use ferret_record::FaultRecord;
+use ferret_record::{FaultRecord, FaultTarget};
 use warren_platform::NodeId;
 
 use super::{
@@ -47,9 +47,26 @@ struct ActiveFault {
     hits_before: u64,
     /// Descriptions of the fault's effects so far.
     effects: Vec<String>,
+    targets: BTreeMap<NodeId, FaultTarget>,
 }
 
 impl ActiveFault {
+    /// Records an operation on `node`. The fault then `holds` the node until another operation undoes this one.
+    fn note_target(&mut self, node: NodeId, now: Nanos, holds: bool, effect: Option<String>) {
+        let first = || FaultTarget { name: node.to_string(), began_ns: now.0, ..FaultTarget::default() };
+        let target = self.targets.entry(node).or_insert_with(first);
+        target.ended_ns = if holds { None } else { Some(now.0) };
+        target.active_ns = now.0 - target.began_ns;
+        target.effect = effect.or(target.effect.take());
+    }
+
+    /// Returns the nodes that a rolling restart has not reached yet.
+    fn nodes_to_restart(&self) -> Vec<NodeId> {
+        let ends = self.due.iter().filter(|(_, op)| matches!(op, FaultOp::Kill(_) | FaultOp::Stop(_)));
+        let is_rolling = matches!(self.action, Action::RollingRestart { .. });
+        ends.filter(|_| is_rolling).filter_map(|(_, op)| op.node()).collect()
+    }
+
     fn is_finished(&self) -> bool {
         self.due.is_empty() && self.undo.is_empty()
     }
@@ -62,6 +79,8 @@ pub struct FaultInjector {
     active: Vec<ActiveFault>,
     /// The number of faults that keep each node down.
     down: BTreeMap<NodeId, u32>,
+    /// The number of faults that keep each node paused.
+    paused: BTreeMap<NodeId, u32>,
     /// Nodes that are shutting down gracefully, each with the deadline at which it is killed.
     stopping: BTreeMap<NodeId, Nanos>,
     /// Powered-off nodes, each with the links that stay cut until it restarts.
@@ -95,6 +114,7 @@ impl FaultInjector {
             view,
             active: Vec::new(),
             down: BTreeMap::new(),
+            paused: BTreeMap::new(),
             stopping: BTreeMap::new(),
             powered_off: BTreeMap::new(),
             clients: None,
@@ -191,7 +211,7 @@ impl FaultInjector {
     }
 
     fn inject(&mut self, step: BegunStep, cluster: &mut Cluster) -> Result<(), LiveError> {
-        let BegunStep { fault, action, began, lasts, ends, .. } = step;
+        let BegunStep { fault, action, began, ends, .. } = step;
         let nodes = cluster.nodes();
         if self.affects_all_nodes {
             for &node in &nodes {
@@ -220,7 +240,7 @@ impl FaultInjector {
             }
             _ => {}
         }
-        let ops = fault_ops::plan(&action, lasts, &nodes);
+        let ops = fault_ops::plan(&action, &nodes);
         let due = ops.into_iter().map(|(after, op)| (Nanos(began.0 + nanos(after)), op)).collect();
         let links = fault_ops::affected_links(&action, &nodes);
         let delays_before = cluster.wires.delays_on(&links);
@@ -235,6 +255,7 @@ impl FaultInjector {
             delays_before,
             hits_before,
             effects,
+            targets: BTreeMap::new(),
         });
         Ok(())
     }
@@ -262,6 +283,13 @@ impl FaultInjector {
                 undo = Some(FaultOp::Reconnect(links.clone()));
             }
             FaultOp::Reconnect(links) => cluster.wires.heal_links(links),
+            FaultOp::Flap(links, half_period) => {
+                let reconnect = FaultOp::Reconnect(links.clone());
+                let is_cut = self.active[active].undo.contains(&reconnect);
+                self.execute(active, if is_cut { reconnect } else { FaultOp::Cut(links.clone()) }, cluster)?;
+                let next = Nanos(self.recorder.now().0 + nanos(*half_period));
+                self.active[active].due.push((next, op.clone()));
+            }
             FaultOp::Kill(node) => {
                 undo = Some(FaultOp::Start(*node));
                 let killed = self.take_down(*node, NodeDown::Killed, cluster)?;
@@ -295,7 +323,7 @@ impl FaultInjector {
             FaultOp::Remove(node, machine_fault) => {
                 if let Some(machine) = cluster.machine(*node) {
                     machine.heal(machine_fault).map_err(LiveError::io(format!("remove a fault from {node}")))?;
-                    if machine_fault.slows() && !machine.is_slowed() {
+                    if machine_fault.slows() && !machine.is_slowed() && !self.paused.contains_key(node) {
                         self.recorder.record(EventKind::UpToSpeed { node: *node });
                     }
                 }
@@ -356,18 +384,29 @@ impl FaultInjector {
                 });
                 if held == 0 {
                     self.start(*node, cluster)?;
+                } else {
+                    self.credit_holders(Some(active), &op, &format!("kept {node} down"));
                 }
             }
             FaultOp::Pause(node) => {
-                if cluster.pause(*node, true)? {
+                undo = Some(FaultOp::Resume(*node));
+                let holders = self.paused.entry(*node).or_default();
+                *holders += 1;
+                if *holders == 1 && cluster.pause(*node, true)? {
                     self.recorder.record(EventKind::Slowed { node: *node });
-                    undo = Some(FaultOp::Resume(*node));
                     effects = Some(format!("paused the process of {node}"));
                 }
             }
             FaultOp::Resume(node) => {
-                if cluster.pause(*node, false)? {
-                    self.recorder.record(EventKind::UpToSpeed { node: *node });
+                let holders = self.paused.entry(*node).or_insert(1);
+                *holders -= 1;
+                if *holders > 0 {
+                    self.credit_holders(Some(active), &op, &format!("kept {node} paused"));
+                } else {
+                    self.paused.remove(node);
+                    if cluster.pause(*node, false)? && !cluster.machine(*node).is_some_and(|it| it.is_slowed()) {
+                        self.recorder.record(EventKind::UpToSpeed { node: *node });
+                    }
                 }
             }
             FaultOp::Reset(node) => {
@@ -376,10 +415,23 @@ impl FaultInjector {
             }
         }
         let active = &mut self.active[active];
+        if let Some(node) = op.node() {
+            let holds = undo.is_some() || matches!(op, FaultOp::Wipe(_));
+            active.note_target(node, self.recorder.now(), holds, effects.clone());
+        }
         active.undo.retain(|other| *other != op);
         active.undo.extend(undo);
         active.effects.extend(effects);
         Ok(())
+    }
+
+    /// Gives `effect` to the faults without one that still have to run `undo`, except the fault at `except`.
+    fn credit_holders(&mut self, except: Option<usize>, undo: &FaultOp, effect: &str) {
+        for (position, active) in self.active.iter_mut().enumerate() {
+            if Some(position) != except && active.undo.contains(undo) && active.effects.is_empty() {
+                active.effects.push(effect.to_owned());
+            }
+        }
     }
 
     /// Kills the node's process. Returns whether it was running.
@@ -393,12 +445,14 @@ impl FaultInjector {
     }
 
     fn end(&mut self, position: usize, cluster: &mut Cluster) -> Result<(), LiveError> {
+        self.scheduler.set_not_restarted(self.active[position].fault, &self.active[position].nodes_to_restart());
         self.active[position].due.clear();
         while let Some(op) = self.active[position].undo.pop() {
             self.execute(position, op, cluster)?;
         }
-        let ActiveFault { fault, action, links, delays_before, hits_before, mut effects, .. } =
+        let ActiveFault { fault, action, links, delays_before, hits_before, mut effects, targets, .. } =
             self.active.remove(position);
+        self.scheduler.set_targets(fault, targets.into_values().collect());
         let hits = self.hits(&action, cluster) - hits_before;
         if hits > 0 {
             let (verb, noun) = action.descriptor().hit_label;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_model::{DiskError, MachineFault, Spread, StallScope};
+use ferret_model::{DiskError, MachineFault, Spread, StallScope, faults::overlap};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     time::{ClockId, clock_gettime},
@@ -171,9 +171,9 @@ impl Machine {
         let mut fails = 0;
         let mut wake = Duration::ZERO;
         let mut slow = [Duration::ZERO; 2];
-        let mut gain = 0;
+        let mut gains = Vec::new();
         let mut frozen = false;
-        let mut wall_ahead = 0;
+        let mut jumps = Vec::new();
         let mut wall_frozen = false;
         for fault in &self.faults {
             match fault {
@@ -188,8 +188,8 @@ impl Machine {
                     }
                 }
                 PreloadFault::Trouble(MachineFault::SlowCpu { poll }) => wake += *poll,
-                PreloadFault::Trouble(MachineFault::ClockJump { by_nanos }) => wall_ahead += by_nanos,
-                PreloadFault::Trouble(MachineFault::ClockDrift { gain: more }) => gain += i64::from(*more),
+                PreloadFault::Trouble(MachineFault::ClockJump { by_nanos }) => jumps.push(*by_nanos),
+                PreloadFault::Trouble(MachineFault::ClockDrift { gain }) => gains.push(*gain),
                 PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: true }) => wall_frozen = true,
                 PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: false }) => frozen = true,
                 // The preload library has no part in the other faults.
@@ -205,8 +205,9 @@ impl Machine {
         // Always journal writes, because a power loss can occur at any time.
         self.write(Word::InterceptsFiles, 1)?;
         // A frozen clock is a drift of -100%. Other drifts are clamped just above that.
+        let gain = i64::from(overlap::strongest_drift(gains).unwrap_or(0));
         let gain = if frozen { -MILLION } else { gain.max(1 - MILLION) };
-        self.set_clocks(gain, wall_ahead, wall_frozen)
+        self.set_clocks(gain, overlap::strongest_jump(jumps).unwrap_or(0), wall_frozen)
     }
 
     /// Writes new clock settings to the shared page. Keeps the drift accumulated so far, so that the monotonic clock
@@ -218,10 +219,10 @@ impl Machine {
         clock.ahead += (i128::from(now - clock.since) * i128::from(clock.gain) / i128::from(MILLION)) as i64;
         clock.since = now;
         clock.gain = gain;
-        clock.wall_ahead = wall_ahead;
+        let jump = wall_ahead - std::mem::replace(&mut clock.wall_ahead, wall_ahead);
         clock.wall_frozen_at = match wall_frozen {
             true if clock.wall_frozen_at == 0 => wall + clock.ahead + wall_ahead,
-            true => clock.wall_frozen_at,
+            true => clock.wall_frozen_at + jump,
             false => 0,
         };
         let Clock { since, ahead, gain, wall_ahead, wall_frozen_at: wall_frozen } = *clock;

@@ -29,6 +29,14 @@ pub(super) const NO_CLIENTS: &str = "the scenario has no clients";
 
 pub(super) const NO_APPLICATION: &str = "the scenario has no application";
 
+// The defaults of the keys that some runs ignore.
+pub(super) const NET_LATENCY: Spread<Duration> =
+    Spread { min: Duration::from_millis(1), max: Duration::from_millis(5) };
+pub(super) const DISK_SYNC: Spread<Duration> = Spread { min: Duration::from_millis(1), max: Duration::from_millis(3) };
+pub(super) const COMPACT_AFTER: u64 = 4096;
+pub(super) const IN_FLIGHT: u32 = 100;
+pub(super) const PREFETCH: u16 = 50;
+
 const EXAMPLE: &str = "a minimal scenario:\n\
     version = 1\n\
     name = \"first\"\n\
@@ -196,7 +204,7 @@ impl Checker<'_> {
             cluster: Cluster {
                 nodes,
                 spares,
-                compact_after: file.cluster.compact_after.or(4096),
+                compact_after: file.cluster.compact_after.or(COMPACT_AFTER),
                 backlog: file.cluster.backlog.size(self.problems, Some(BACKLOG)).unwrap_or(BACKLOG),
                 memory: self.memory(&file.cluster.memory),
                 consumer_timeout: self.duration(
@@ -234,7 +242,6 @@ impl Checker<'_> {
 
     fn run(&mut self, table: &RunTable, tick: Duration) -> Run {
         let seconds = |count| Spread::exactly(Duration::from_secs(count));
-        let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
         const LONG: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
         let duration = self.duration(&table.duration, seconds(60), LONG);
         let tick =
@@ -251,12 +258,12 @@ impl Checker<'_> {
             tick,
             client: named(&table.client, ClientKind::from_name).unwrap_or(ClientKind::Native),
             net: Net {
-                latency: self.duration_range(&table.net.latency, millis(1, 5), LATENCY),
+                latency: self.duration_range(&table.net.latency, NET_LATENCY, LATENCY),
                 loss: table.net.loss.or(0.0),
                 duplicate: table.net.duplicate.or(0.0),
             },
             disk: DiskSpeed {
-                sync: self.duration_range(&table.disk.sync, millis(1, 3), LATENCY),
+                sync: self.duration_range(&table.disk.sync, DISK_SYNC, LATENCY),
                 sector: self.sector(&table.disk.sector),
                 size: self.disk_size(&table.disk.size),
             },

@@ -31,6 +31,8 @@ pub struct Expect {
     pub fates: ExpectedFates,
     /// The known bugs that give a warning in place of a failure.
     pub accepted: BTreeSet<KnownBug>,
+    /// Whether `accepted` comes from `tolerate-known-bugs`. Only a bug that `accept` names may lose messages.
+    pub only_tolerates: bool,
     /// The minimum number of faults that must have an effect for the run to pass.
     pub effective_faults: u64,
 }

@@ -365,7 +365,8 @@ pub(super) struct PublishersTable {
     pub(super) delay: Field<DurationText>,
     /// Whether messages carry properties and headers, which must arrive as they were sent. Default false.
     pub(super) properties: Field<bool>,
-    /// The message priority. Default 0.
+    /// The message priority. For a quorum queue without `priorities`, Ferret lowers it to at most 4 and says so, unless
+    /// `invariants` names `quorum-priority`. Default 0.
     #[schemars(range(min = 0, max = 255))]
     pub(super) priority: Field<u32>,
     /// Whether the broker returns unroutable messages. Otherwise it confirms and drops them. Default true.
@@ -429,7 +430,8 @@ pub(super) struct ConsumersTable {
     /// The fraction of first deliveries that is nacked with requeue. Default 0.
     #[schemars(range(min = 0, max = 1))]
     pub(super) requeue: Field<f64>,
-    /// The fraction of first deliveries that is rejected without requeue. Default 0.
+    /// The fraction of first deliveries that is rejected without requeue. No delivery gets both, so with `requeue` it
+    /// should add up to at most 1. Default 0.
     #[schemars(range(min = 0, max = 1))]
     pub(super) reject: Field<f64>,
     /// The fraction of poison messages, which consumers requeue until the delivery limit is exceeded. Default 0.
@@ -613,8 +615,12 @@ pub(super) struct ExpectTable {
     /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
     #[schemars(schema_with = "findings::schema")]
     pub(super) findings: BTreeMap<String, At<String>>,
-    /// The known bugs of RabbitMQ that give a warning in place of a failure, such as `ra-637`.
-    pub(super) accept: Vec<At<Name<names::KnownBugName>>>,
+    /// The known bugs of RabbitMQ that give a warning in place of a failure, such as `ra-637`. If such a bug is known
+    /// to lose confirmed messages, its losses pass too.
+    pub(super) accept: Field<Vec<At<Name<names::KnownBugName>>>>,
+    /// Whether every known bug of RabbitMQ gives only a warning, unless it loses a confirmed message. `accept` replaces
+    /// this setting. Default false.
+    pub(super) tolerate_known_bugs: Field<bool>,
     /// The queues in which an application's messages are meant to end without an ack: `{ queued = ["audit"] }`. For
     /// `unroutable` and `returned`, name the exchange. `*` matches any text.
     #[schemars(schema_with = "crate::fates::schema")]

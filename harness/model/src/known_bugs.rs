@@ -10,8 +10,11 @@ pub enum KnownBug {
     ReadAfterSnapshot,
     LostRegistration,
     UnsyncedAck,
+    /// Never recognized, because no run has shown that it is a bug. Released scenarios name it.
     StalledBoot,
     IgnoredSnapshot,
+    ReelectedLeader,
+    UnsentAcks,
 }
 
 struct Descriptor {
@@ -22,7 +25,7 @@ struct Descriptor {
 }
 
 impl KnownBug {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::StaleWrittenIndex,
         Self::TruncationToSnapshot,
         Self::ReadAfterSnapshot,
@@ -30,6 +33,8 @@ impl KnownBug {
         Self::UnsyncedAck,
         Self::StalledBoot,
         Self::IgnoredSnapshot,
+        Self::ReelectedLeader,
+        Self::UnsentAcks,
     ];
 
     fn descriptor(self) -> Descriptor {
@@ -71,6 +76,18 @@ impl KnownBug {
                 link: None,
                 fixed_in: None,
             },
+            Self::ReelectedLeader => Descriptor {
+                name: "rabbitmq-reelected-leader",
+                effect: "a leader that was elected again did not ask a channel for the commands that it had missed",
+                link: None,
+                fixed_in: None,
+            },
+            Self::UnsentAcks => Descriptor {
+                name: "rabbitmq-unsent-acks",
+                effect: "a channel held back all further acks, because 32 of its commands were lost",
+                link: None,
+                fixed_in: Some("4.3.0"),
+            },
             Self::LostRegistration => Descriptor {
                 name: "rabbitmq-17710",
                 effect: "a node lost its replica of a new quorum queue",
@@ -102,6 +119,20 @@ impl KnownBug {
         self.descriptor().fixed_in
     }
 
+    /// Returns whether the bug is known to lose confirmed messages.
+    pub fn loses_messages(self) -> bool {
+        match self {
+            Self::StaleWrittenIndex | Self::LostRegistration => true,
+            Self::TruncationToSnapshot
+            | Self::ReadAfterSnapshot
+            | Self::UnsyncedAck
+            | Self::StalledBoot
+            | Self::IgnoredSnapshot
+            | Self::ReelectedLeader
+            | Self::UnsentAcks => false,
+        }
+    }
+
     /// Attributes a violated or undecided result to this bug, so that it does not fail the run.
     pub fn excuse(self, result: &mut InvariantResult) {
         if !matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided) {
@@ -111,6 +142,6 @@ impl KnownBug {
         result.lost = None;
         result.witness.clear();
         let explanation = result.explanation.get_or_insert_default();
-        explanation.push_str(&format!("; but the accepted bug {} occurred in this run", self.name()));
+        explanation.push_str(&format!("; but that follows from the accepted bug {}", self.name()));
     }
 }

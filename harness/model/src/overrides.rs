@@ -76,6 +76,7 @@ impl Scenario {
         write_accepted(&mut file, bugs);
         self.text = file.to_string();
         self.expect.accepted.clone_from(bugs);
+        self.expect.only_tolerates = false;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Expands `invariants = ["all"]` to the invariants that a scenario exercises.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::QueueRules;
 
@@ -11,8 +11,11 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
     let locks = !scenario.lockers.is_empty();
     let publishes = locks || !scenario.publishers.is_empty();
     let confirms = locks || scenario.publishers.iter().any(|publishers| publishers.confirms);
-    let manual = || scenario.consumers.iter().filter(|consumers| consumers.ack == AckMode::Manual);
-    let requeues = publishes && manual().any(|consumers| consumers.requeue > 0.0);
+    let fed = fed_queues(scenario);
+    let delivers = fed.iter().any(|queue| scenario.keeps_for_a_client(*queue));
+    let manual = || scenario.consumers.iter().filter(|it| it.ack == AckMode::Manual && fed.contains(&it.queue));
+    let is_fifo = |queue: usize| scenario.queues[queue].rules.priorities == 0;
+    let requeues = manual().any(|consumers| consumers.requeue > 0.0 && is_fifo(consumers.queue));
     let consuming_lockers = scenario.lockers.iter().any(|lockers| lockers.take == AcquireMode::Consume);
     let prefetch = consuming_lockers || publishes && manual().any(|consumers| consumers.prefetch > 0);
     // Checking durability needs a restart, which a `may-miss` step does not guarantee. A node that lost synced data is
@@ -28,7 +31,7 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
     // Consider only queues that clients publish to. A dead-letter queue may stay empty.
     let used = scenario.published_to();
     let rules = |holds: &dyn Fn(&QueueRules) -> bool| used.iter().any(|queue| holds(&scenario.queues[*queue].rules));
-    let ordered = |group: &Publishers| group.delay.is_none() && scenario.queues[group.queue].rules.priorities == 0;
+    let in_order = || scenario.publishers.iter().filter(|group| group.delay.is_none() && is_fifo(group.queue));
     let rejects = manual().any(|consumers| {
         let rules = &scenario.queues[consumers.queue].rules;
         // If poison messages are dropped later, only a direct step to another queue can be checked.
@@ -47,12 +50,14 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
             | Invariant::AttemptsBound
             | Invariant::NoAckResurrection
             | Invariant::SingleOwner
-            | Invariant::DeliveryCount => publishes,
+            | Invariant::DeliveryCount => publishes && delivers,
             // Order cannot be checked on a queue that may drop messages without a client observing it.
-            Invariant::QueueLinearizable => publishes && rules(&|rules| !rules.drop_unseen()),
+            Invariant::QueueLinearizable => {
+                locks || in_order().any(|group| !scenario.queues[group.queue].rules.drop_unseen())
+            }
             Invariant::SettleApplied => publishes && manual().next().is_some(),
             // Publish order does not apply to lock queues, which hold one message, or to priority queues.
-            Invariant::PublisherOrder => scenario.publishers.iter().any(ordered),
+            Invariant::PublisherOrder => in_order().any(|group| scenario.delivers_two_in_a_row(group)),
             Invariant::RequeueOrder => requeues,
             Invariant::Prefetch => prefetch,
             Invariant::Lock => locks,
@@ -85,6 +90,56 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
             _ => false,
         })
         .collect()
+}
+
+/// Returns the queues that get messages: from clients, or as dead letters that must occur.
+fn fed_queues(scenario: &Scenario) -> BTreeSet<usize> {
+    let mut fed = scenario.published_to();
+    let mut next: Vec<usize> = fed.iter().copied().collect();
+    while let Some(queue) = next.pop() {
+        let is_rejected = scenario.consumers.iter().any(|it| it.queue == queue && it.reject + it.poison > 0.0);
+        if let Some(target) = scenario.queues[queue].rules.dead_letters
+            && (is_rejected || !scenario.keeps_for_a_client(queue))
+            && fed.insert(target.0 as usize)
+        {
+            next.push(target.0 as usize);
+        }
+    }
+    fed
+}
+
+impl Scenario {
+    /// Returns the number of channels that read from the queue during the load.
+    fn readers_of(&self, queue: usize) -> u32 {
+        let consumers = self.consumers.iter().filter(|group| group.queue == queue || group.also.contains(&queue));
+        let getters = self.getters.iter().filter(|group| group.queue == queue).map(|group| group.count);
+        let lockers = self.lockers.iter().filter(|group| group.queue == queue).map(|group| group.count);
+        consumers.map(|group| group.count * group.channels).chain(getters).chain(lockers).sum()
+    }
+
+    /// Returns whether a client, or the final drain, receives messages of the queue before they all expire.
+    fn keeps_for_a_client(&self, queue: usize) -> bool {
+        let publishers = self.publishers.iter().filter(|group| group.queue == queue);
+        let of_messages = publishers.map(|group| group.expires.unwrap_or(Duration::MAX)).max();
+        let of_queue = self.queues[queue].rules.ttl_ms.map(Duration::from_millis);
+
+        let run = self.run.duration + self.run.liveness + self.run.drain;
+        self.readers_of(queue) > 0 || of_messages.into_iter().chain(of_queue).all(|ttl| ttl > run)
+    }
+
+    /// Returns whether some channel must receive two messages that one of the group's channels has published.
+    fn delivers_two_in_a_row(&self, group: &Publishers) -> bool {
+        let active =
+            group.until.unwrap_or(Duration::MAX).min(self.run.duration).saturating_sub(group.start.unwrap_or_default());
+        let messages = (group.rate * active.as_secs_f64()).min(group.messages.map_or(f64::MAX, |count| count as f64));
+        let readers = self.readers_of(group.queue);
+
+        let keeps_two = readers > 0
+            || self.queues[group.queue].rules.length_max.is_none_or(|limit| limit > 2 * u64::from(group.count));
+        keeps_two
+            && self.keeps_for_a_client(group.queue)
+            && messages / f64::from(group.channels) > f64::from(readers.max(1))
+    }
 }
 
 /// Returns whether any step injects a clock fault. Such faults affect when messages expire.

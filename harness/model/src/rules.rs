@@ -5,7 +5,7 @@ use std::{fmt::Write, ops::Range, time::Duration};
 use ferret_events::QueueRules;
 
 use super::{
-    Scenario, Spread,
+    Scenario,
     check::Checker,
     file::{ConsumersTable, QueueTable},
     values::Field,
@@ -15,11 +15,7 @@ impl Checker<'_> {
     /// Parses a queue's arguments. `dead_letters` is filled in later, once all queues are known.
     pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
         let bounds = Duration::from_millis(10)..=Duration::from_secs(3_600);
-        let ttl = table
-            .ttl
-            .0
-            .is_some()
-            .then(|| self.duration_range(&table.ttl, Spread::exactly(*bounds.start()), bounds).min);
+        let ttl = self.optional_duration(&table.ttl, bounds);
         let bytes_max = table.max_length_bytes.size(self.problems, None);
         if let Field(Some(at)) = &table.overflow
             && table.max_length.0.is_none()

@@ -356,7 +356,9 @@ impl Scenario {
         if !expect.sometimes.is_empty() {
             line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));
         }
-        if !expect.accepted.is_empty() {
+        if expect.only_tolerates {
+            line(out, "tolerate-known-bugs", true.to_string());
+        } else if !expect.accepted.is_empty() {
             let names: Vec<String> = expect.accepted.iter().map(|bug| quoted(bug.name())).collect();
             line(out, "accept", array(names));
         }

@@ -1,19 +1,19 @@
 //! Adds what the nodes have left to the results of a run.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_engine::{Excuse, RawRun, RunOutput};
-use ferret_events::{EventKind, Nanos};
+use ferret_engine::{Excuse, RawRun, queue_id};
+use ferret_events::{
+    EventKind, Nanos,
+    conditions::{BugEffect, Harm},
+};
 use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
 use ferret_rabbitmq::{
     known_bugs,
     log::{Crash, recognized_crashes},
-    ra::{RaftResults, Replicas, SnapshotWait},
+    ra::{Occurrence, Replicas},
 };
-use ferret_record::{InvariantResult, InvariantVerdict, Reason};
+use ferret_record::{InvariantResult, InvariantVerdict};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
 
@@ -23,8 +23,8 @@ pub(super) const LOG_LINES_MAX: usize = 200_000;
 const SHOWN: usize = 2;
 /// A node logs this if it has lost the registration of a replica.
 const NOT_REGISTERED: &str = "name_not_registered";
-/// The built-in clients' queues are declared before the load, and Ra has saved their registrations by this time.
-const REGISTERED_BY: Nanos = Nanos(1_500_000_000);
+/// Ra saves the registration of a new replica within this time.
+const REGISTERED_WITHIN: Nanos = Nanos(1_500_000_000);
 
 /// What the processes of one node have left.
 pub struct NodeLog {
@@ -39,71 +39,68 @@ impl NodeLog {
     }
 }
 
-/// Adds the nodes' logs, and the findings about the crashes and the known bugs in them.
-pub fn add_logs(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, scenario: &Scenario) {
-    raw.found.extend(crash_findings(&logs, raw.load_began, &scenario.expect.accepted));
+/// Adds the nodes' logs, the results for the invariants of Raft, and the findings about crashes and known bugs.
+pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas: &Replicas, scenario: &Scenario) {
+    let accepted = &scenario.expect.accepted;
+    raw.found.extend(crash_findings(&logs, replicas, raw.load_began, accepted));
+
+    // A run with an application tests that application, so a known bug fails it only by losing entries.
+    let tolerated = if scenario.has_processes() { &KnownBug::ALL.into() } else { accepted };
+    let results = replicas.check(&raw.history, raw.load_began, tolerated).results;
+    let destruction = replicas.destruction(&results, raw.load_began);
+    raw.found.extend(results);
+
+    let mut occurrences = replicas.stalls(&raw.history, raw.load_began);
     if !scenario.has_processes() {
-        add_lost_registrations(raw, &logs, scenario);
+        occurrences.extend(lost_replicas(raw, &logs, replicas));
     }
+    let mut named = BTreeSet::new();
+    for occurrence in occurrences.iter().filter(|occurrence| named.insert(occurrence.bug)) {
+        raw.found.push(known_bugs::warning(occurrence.bug, &occurrence.evidence, accepted.contains(&occurrence.bug)));
+    }
+    for occurrence in occurrences.into_iter().chain(destruction).filter(|it| accepted.contains(&it.bug)) {
+        accept(raw, occurrence, scenario);
+    }
+
     raw.log = logs.into_values().flat_map(|log| log.lines).collect();
     raw.log.sort_by_key(|line| line.at);
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
 }
 
-/// Adds the results for the invariants of Raft.
-pub fn add_replicas(raw: &mut RawRun, replicas: &Replicas, scenario: &Scenario) {
-    // A run with an application tests that application, so a known bug fails it only by losing entries.
-    let accepted = &scenario.expect.accepted;
-    let tolerated = if scenario.has_processes() { &KnownBug::ALL.into() } else { accepted };
+/// Records the effect of an occurrence of an accepted bug, for the checkers.
+fn accept(raw: &mut RawRun, occurrence: Occurrence, scenario: &Scenario) {
+    let Occurrence { bug, queue, harm, from, to, .. } = occurrence;
+    let id = raw.history.queues.iter().position(|name| *name == queue).map(queue_id);
 
-    let RaftResults { results, destroyed_by } = replicas.check(&raw.history, raw.load_began, tolerated);
-    raw.found.extend(results);
-    raw.excuses.extend(destroyed_by.filter(|bug| accepted.contains(bug)).map(Excuse::LostData));
-    add_ignored_snapshots(raw, &replicas.snapshot_waits(), scenario);
-}
-
-fn add_ignored_snapshots(raw: &mut RawRun, waits: &[SnapshotWait], scenario: &Scenario) {
-    const BUG: KnownBug = KnownBug::IgnoredSnapshot;
-    let Some(SnapshotWait { node, began, .. }) = waits.first() else { return };
-    let is_accepted = scenario.expect.accepted.contains(&BUG);
-    let evidence = format!("{node} began to wait at {:.3} s", began.since(raw.load_began).seconds());
-    raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
-    raw.excuses.extend(is_accepted.then_some(Excuse::StalledDeliveries(BUG)));
-}
-
-fn add_lost_registrations(raw: &mut RawRun, logs: &BTreeMap<NodeId, NodeLog>, scenario: &Scenario) {
-    const BUG: KnownBug = KnownBug::LostRegistration;
-    for event in raw.history.events.iter().take_while(|event| event.at <= REGISTERED_BY) {
-        if let EventKind::NodeDown { node, .. } = event.kind
-            && logs.get(&node).is_some_and(NodeLog::shows_lost_registration)
-        {
-            let is_accepted = scenario.expect.accepted.contains(&BUG);
-            let evidence = format!("{node} ended at {:.3} s, and then logged `{NOT_REGISTERED}`", event.at.seconds());
-            raw.found.push(known_bugs::warning(BUG, &evidence, is_accepted));
-            raw.excuses.extend(is_accepted.then_some(Excuse::LostData(BUG)));
+    if harm == Harm::LostMessages {
+        let may_lose = bug.loses_messages() && !scenario.expect.only_tolerates;
+        raw.excuses.push(Excuse { bug, queue, from, covers_loss: may_lose && scenario.has_processes() });
+        if !may_lose {
             return;
         }
     }
+    raw.history.conditions.accepted_effects.extend(id.map(|queue| BugEffect { queue, harm, from, to }));
 }
 
-/// Reports a node that has been booting for `lasted` at the end of a run with built-in clients.
-pub fn add_unfinished_boot(output: &mut RunOutput, node: NodeId, lasted: Duration, scenario: &Scenario) {
-    const BUG: KnownBug = KnownBug::StalledBoot;
-    const LOST_PEER: [&str; 2] = ["metadata store: Leader monitor down", "not responding **"];
-    let RunOutput { record, log, machines, .. } = output;
-    let reason = Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() };
-
-    let began = record.virtual_seconds - lasted.as_secs_f64();
-    let name = node.to_string();
-    let mut of_boot = log.iter().filter(|line| line.at.seconds() >= began && machines[line.machine.0 as usize] == name);
-    if of_boot.any(|line| LOST_PEER.iter().any(|sign| line.text.contains(sign))) {
-        let is_accepted = scenario.expect.accepted.contains(&BUG);
-        record.invariants.push(known_bugs::warning(BUG, &record.state(&reason), is_accepted));
-        if is_accepted {
-            return;
+/// Finds the replicas whose node ended before Ra had saved their registration.
+fn lost_replicas(raw: &RawRun, logs: &BTreeMap<NodeId, NodeLog>, replicas: &Replicas) -> Vec<Occurrence> {
+    let mut found = Vec::new();
+    for event in &raw.history.events {
+        let EventKind::NodeDown { node, .. } = event.kind else { continue };
+        if !logs.get(&node).is_some_and(NodeLog::shows_lost_registration) {
+            continue;
         }
+
+        let mut created: Vec<_> =
+            replicas.creations(node).map(|(queue, at)| (queue, at.since(raw.load_began))).collect();
+        if created.is_empty() {
+            // Without a probe, only the declarations before the load are known.
+            created = raw.history.queues.iter().map(|queue| (queue.clone(), Nanos(0))).collect();
+        }
+        let unsaved = created.into_iter().filter(|(_, at)| *at <= event.at && event.at.since(*at) <= REGISTERED_WITHIN);
+        found.extend(unsaved.map(|(queue, _)| Occurrence::of_lost_replica(queue, node, event.at)));
     }
-    record.reasons.push(reason);
+    found
 }
 
 /// Returns a note if a node has forgotten a replica of a quorum queue, which can look like a bug of the application.
@@ -133,10 +130,11 @@ impl NodeCrash {
 /// Returns `broker-crashes`, and a warning for each known bug among the crashes. Accepted bugs count only there.
 fn crash_findings(
     logs: &BTreeMap<NodeId, NodeLog>,
+    replicas: &Replicas,
     zero: Nanos,
     accepted: &BTreeSet<KnownBug>,
 ) -> Vec<InvariantResult> {
-    let mut found = all_crashes(logs, zero);
+    let mut found = all_crashes(logs, replicas, zero);
     let mut results = Vec::new();
     for bug in KnownBug::ALL {
         if let Some(first) = found.iter().find(|it| it.known_bug == Some(bug)) {
@@ -149,13 +147,15 @@ fn crash_findings(
     results
 }
 
-fn all_crashes(logs: &BTreeMap<NodeId, NodeLog>, zero: Nanos) -> Vec<NodeCrash> {
+fn all_crashes(logs: &BTreeMap<NodeId, NodeLog>, replicas: &Replicas, zero: Nanos) -> Vec<NodeCrash> {
     let mut found = Vec::new();
     for (&node, log) in logs {
         let texts: Vec<&str> = log.lines.iter().map(|line| line.text.as_str()).collect();
         let exits = log.exits.iter().map(|exit| (exit.clone(), None));
-        for (crash, known_bug) in recognized_crashes(&texts).into_iter().chain(exits) {
-            found.push(NodeCrash { at: log.lines[crash.line].at.since(zero), node, crash, known_bug });
+        for (crash, similar_bug) in recognized_crashes(&texts).into_iter().chain(exits) {
+            let at = log.lines[crash.line].at;
+            let known_bug = similar_bug.filter(|bug| replicas.leads_to_crash(*bug, node, at));
+            found.push(NodeCrash { at: at.since(zero), node, crash, known_bug });
         }
     }
     found.sort_by_key(|crash| crash.at);
@@ -211,7 +211,54 @@ mod tests {
     }
 
     fn findings(texts: &[&str], accepted: &[KnownBug]) -> Vec<InvariantResult> {
-        crash_findings(&logs(texts, Vec::new()), Nanos(0), &accepted.iter().copied().collect())
+        crash_findings(&logs(texts, Vec::new()), &after_snapshot(), Nanos(0), &accepted.iter().copied().collect())
+    }
+
+    /// Returns the replicas of a node n1 that has just installed a snapshot.
+    fn after_snapshot() -> Replicas {
+        let started = r#"{"started": {"id": "r", "name": "q", "vhost": "/", "queue": "q", "status": {
+            "role": "follower", "term": 1, "last": [0, 0], "synced": [0, 0], "snapshot": [0, 0],
+            "members": {"index": 0, "voters": [1], "learners": []}}}}"#;
+        let mut replicas = Replicas::default();
+        replicas.read(NodeId(1), started.as_bytes(), Nanos(0));
+        replicas.read(NodeId(1), br#"{"step": {"id": "r", "step": {"install": [9, 1]}}}"#, Nanos(0));
+        replicas
+    }
+
+    #[test]
+    fn the_stack_of_a_known_bug_excuses_no_crash_without_its_cause() {
+        let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: badkey in exec_read"];
+        let found = crash_findings(&logs(&crash, Vec::new()), &Replicas::default(), Nanos(0), &KnownBug::ALL.into());
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].verdict, InvariantVerdict::Violated);
+    }
+
+    #[test]
+    fn a_lost_registration_is_the_known_bug_only_just_after_the_declaration() {
+        let count = |ended_ms: u64| {
+            let kind = EventKind::NodeDown { node: NodeId(1), how: ferret_events::NodeDown::PowerLost };
+            let mut raw = RawRun::default();
+            raw.history.events.push(ferret_events::Event { at: Nanos(ended_ms * 1_000_000), kind });
+            lost_replicas(&raw, &logs(&["<0.9.0> name_not_registered"], Vec::new()), &after_snapshot()).len()
+        };
+        assert_eq!(count(900), 1);
+        assert_eq!(count(9_000), 0);
+    }
+
+    #[test]
+    fn only_a_bug_that_the_file_names_may_lose_messages() {
+        let effects = |expect: &str| {
+            let text = format!(
+                "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\nqueues = [{{ name = 'q' }}]\n\
+                 publishers = [{{ name = 'p', queue = 'q', rate = 1 }}]\n[expect]\n{expect}"
+            );
+            let scenario = Scenario::parse("s.toml", &text).expect("the scenario is valid");
+            let mut raw = RawRun { history: ferret_engine::empty_history(&scenario), ..RawRun::default() };
+            accept(&mut raw, Occurrence::of_lost_replica("q".into(), NodeId(1), Nanos(1)), &scenario);
+            raw.history.conditions.accepted_effects.len()
+        };
+        assert_eq!(effects("accept = ['rabbitmq-17710']"), 1);
+        assert_eq!(effects("tolerate-known-bugs = true"), 0);
     }
 
     fn verdict(texts: &[&str]) -> InvariantVerdict {
@@ -230,7 +277,8 @@ mod tests {
     #[test]
     fn an_exit_of_the_vm_is_a_crash() {
         let exit = Crash { line: 0, initial_call: "beam.smp".to_owned(), reason: "signal: 11".to_owned() };
-        let found = crash_findings(&logs(&["<0.9.0> started"], vec![exit]), Nanos(0), &BTreeSet::new());
+        let found =
+            crash_findings(&logs(&["<0.9.0> started"], vec![exit]), &Replicas::default(), Nanos(0), &BTreeSet::new());
         assert_eq!(found[0].verdict, InvariantVerdict::Violated);
     }
 

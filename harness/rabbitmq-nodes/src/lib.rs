@@ -29,7 +29,7 @@ pub use self::{
     boot::BOOT_SEED,
     cluster::{Cluster, Remains},
     error::Error,
-    findings::{NodeLog, add_logs, add_replicas, add_unfinished_boot, forgotten_replica_note},
+    findings::{NodeLog, add_findings, forgotten_replica_note},
     installation::{Installation, InstallationError},
     plant::{PlantError, plant},
 };

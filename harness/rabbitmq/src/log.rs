@@ -49,7 +49,7 @@ pub fn crashes(texts: &[&str]) -> Vec<Crash> {
     recognized_crashes(texts).into_iter().map(|(crash, _)| crash).collect()
 }
 
-/// Finds the crash reports, each with the known bug that its stack shows.
+/// Finds the crash reports, each with the known bug that has such a stack. Another bug can have it too.
 #[doc(hidden)]
 pub fn recognized_crashes(texts: &[&str]) -> Vec<(Crash, Option<KnownBug>)> {
     let crash_at = |line: usize| {

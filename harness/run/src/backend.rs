@@ -174,13 +174,13 @@ impl<'a> SimBackend<'a> {
         let world = World::new(world_config(&scenario, seeds.start, options), Rc::new(sink));
         let trace = {
             let world = world.clone();
-            let disturbances = disturbances.clone();
-            move |event: &Event| {
-                disturbances.borrow_mut().track(event.at, &event.kind);
-                world.trace(None, event.at.0, stable_hash(&event.kind));
-            }
+            move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))
         };
         let recorder = Rc::new(Recorder::start(history, world.clock(), trace));
+        recorder.watch({
+            let disturbances = disturbances.clone();
+            move |event| disturbances.borrow_mut().track(event.at, &event.kind)
+        });
         *recorder_cell.borrow_mut() = Some(recorder.clone());
         world.set_sabotage(scenario.sabotage);
         world.set_chaos(scenario.run.chaos);

@@ -1,18 +1,10 @@
 //! Creates the machines other than broker nodes: the scenario's clients and the operator.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    time::Duration,
-};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use ferret_check::Invariant;
 use ferret_engine::{SETUP_CLIENT, millis, queue_id};
 use ferret_events::{ClientId, ClusterView};
-use ferret_model::{
-    AckMode, Action, ClientKind, ConsumerBehavior, MachineFault, Placement, Queue, QueueKind, Request, Scenario, Target,
-};
+use ferret_model::{AckMode, Action, ClientKind, MachineFault, Placement, Queue, QueueKind, Request, Scenario};
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
     ClientConfig, WorkloadState,
@@ -27,19 +19,18 @@ use ferret_workload::{
     publisher_faults::PublisherFaults,
     subscriber::{self, SubscriberPlan},
 };
-use warren_platform::{NodeId, Platform};
+use warren_platform::Platform;
 
 use super::{
     addresses::cluster_address,
     client_host::ClientHost,
+    placement::{Placer, members},
     topology::{changes, exchange_id, exchange_setup, headers, initial_topology},
 };
 use crate::faults::{Operator, PublisherControls};
 
 /// The prefetch of the final drain. It is large so that queues empty quickly.
 const DRAIN_PREFETCH: u16 = 500;
-/// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
-const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The outcome of a `basic.get` is recorded as unknown after this time without a reply.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -177,7 +168,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             kind: self.scenario.run.client,
             relies: false,
             until: None,
-            choose: self.node_selector(placement, member),
+            choose: self.placer().selector(placement, member),
         }
     }
 
@@ -218,7 +209,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                     messages: group.messages,
                     body: group.body,
                     properties: group.properties,
-                    priority: published_priority(scenario, group.priority),
+                    priority: scenario.published_priority(group),
                     channels: group.channels,
                     in_flight: if group.transactions { 1 } else { group.in_flight as usize },
                     retry: group.retry,
@@ -232,8 +223,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                         group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
                     plan.route_via_bcc(!has_bindings);
                 }
-                let machine =
-                    self.add(&group.name, move |platform, workload| publisher::run(platform, plan.clone(), workload));
+                let machine = self.add(&group.name, group.node, move |platform, workload| {
+                    publisher::run(platform, plan.clone(), workload)
+                });
                 controls.insert(machine, conduct);
             }
         }
@@ -251,16 +243,14 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 role.until = group.until;
                 role.setup.confirms = group.habits.forward.is_some();
                 role.setup.transactions = group.habits.transactions;
-                let needs_native_client =
-                    group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty();
-                if needs_native_client {
+                if group.needs_native_client() {
                     role.kind = ClientKind::Native;
                 }
                 let forward = group.habits.forward.map(|to| (queue_id(to), Route::to(&scenario.queues[to].name)));
                 let plan = ConsumerPlan {
                     role,
                     habits: group.habits,
-                    vanish_until: (scenario.run.duration + scenario.run.liveness).saturating_sub(DEAD_CLIENT_TIMEOUT),
+                    vanish_until: Duration::MAX,
                     channels: group.channels,
                     also: group.also.iter().map(|&of| (queue_id(of), scenario.queues[of].name.clone())).collect(),
                     forward,
@@ -272,7 +262,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                     reject: group.reject,
                     poison: group.poison,
                 };
-                self.add(&group.name, move |platform, workload| {
+                self.add(&group.name, group.node, move |platform, workload| {
                     let machine = platform.clone();
                     consumer::run(platform, plan.clone(), workload, move || V::unplug(&machine))
                 });
@@ -294,7 +284,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                     interval: interval(group.rate),
                     timeout: GET_TIMEOUT,
                 };
-                self.add(&group.name, move |platform, workload| getter::run(platform, plan.clone(), workload));
+                self.add(&group.name, group.node, move |platform, workload| {
+                    getter::run(platform, plan.clone(), workload)
+                });
             }
         }
     }
@@ -310,7 +302,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                     retry: group.retry,
                     timeout: GET_TIMEOUT,
                 };
-                self.add(&group.name, move |platform, workload| lock::run(platform, plan.clone(), workload));
+                self.add(&group.name, group.node, move |platform, workload| {
+                    lock::run(platform, plan.clone(), workload)
+                });
             }
         }
     }
@@ -330,7 +324,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                     interval: interval(group.rate),
                     number_last: Rc::default(),
                 };
-                self.add(&group.name, move |platform, workload| subscriber::run(platform, plan.clone(), workload));
+                self.add(&group.name, group.node, move |platform, workload| {
+                    subscriber::run(platform, plan.clone(), workload)
+                });
             }
         }
     }
@@ -340,7 +336,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
         let scenario = self.scenario;
         for queue in scenario.locks() {
             let role = self.role(queue, Placement::Spread, 0, true, 0);
-            self.add("seeder", move |platform, workload| lock::seed(platform, role.clone(), workload));
+            self.add("seeder", Placement::Spread, move |platform, workload| {
+                lock::seed(platform, role.clone(), workload)
+            });
         }
     }
 
@@ -358,7 +356,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             limit: scenario.run.drain,
             twice: scenario.queues.iter().any(|queue| queue.rules.dead_letters.is_some()),
         };
-        self.add("drain", move |platform, workload| drain::run(platform, plan.clone(), workload));
+        self.add("drain", Placement::Spread, move |platform, workload| drain::run(platform, plan.clone(), workload));
     }
 
     /// Adds the admin clients, which change queues and bindings, and the setup client, which declares them at the
@@ -390,52 +388,49 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 // Other queues lose their bindings with the exchange.
                 let only = (!group.requests.contains(&Request::DeleteExchange)).then_some(group.queue);
                 plan.last = initial_topology(&scenario, only);
-                self.add(&group.name, move |platform, workload| admin::run(platform, plan.clone(), workload));
+                self.add(&group.name, group.node, move |platform, workload| {
+                    admin::run(platform, plan.clone(), workload)
+                });
             }
         }
         let mut plan = plan(self, 0, Placement::Spread, 0);
         plan.last = initial_topology(&scenario, None);
-        self.add(SETUP_CLIENT, move |platform, workload| admin::prepare(platform, plan.clone(), workload));
+        self.add(SETUP_CLIENT, Placement::Spread, move |platform, workload| {
+            admin::prepare(platform, plan.clone(), workload)
+        });
     }
 
-    fn node_selector(&self, placement: Placement, member: u32) -> Rc<dyn Fn(usize) -> (NodeId, String)> {
-        let scenario = self.scenario.clone();
-        let view = self.view.clone();
+    fn placer(&self) -> Placer {
         let addresses = self.host.client_addresses(self.client_next);
-        Rc::new(move |hop| {
-            let nodes = members(&view, &scenario);
-            let leader = |queue: usize| view.borrow().leader(&scenario.queues[queue].name);
-            let spread = nodes[(member as usize + hop) % nodes.len()];
-            let node = match placement {
-                Placement::At(Target::Node(node)) => node,
-                Placement::At(Target::Leader(queue)) => leader(queue).unwrap_or(spread),
-                Placement::At(Target::Followers(queue) | Target::OneFollower(queue)) => {
-                    let leader = leader(queue);
-                    let followers: Vec<NodeId> = nodes.iter().copied().filter(|node| Some(*node) != leader).collect();
-                    followers.get((member as usize + hop) % followers.len().max(1)).copied().unwrap_or(spread)
-                }
-                Placement::At(Target::OneLearner(queue)) => {
-                    let members = view.borrow().members(&scenario.queues[queue].name);
-                    let learners = members.map(|[_, learners]| learners).unwrap_or_default();
-                    learners.get((member as usize + hop) % learners.len().max(1)).copied().unwrap_or(spread)
-                }
-                Placement::Spread | Placement::At(Target::Majority | Target::Minority | Target::All | Target::Any) => {
-                    spread
-                }
-            };
-            (node, addresses(node))
-        })
+        Placer { scenario: Rc::clone(self.scenario), view: Rc::clone(self.view), addresses }
     }
 
-    fn add<F>(&mut self, group: &str, run_client: impl Fn(V::Platform, Rc<WorkloadState>) -> F + 'static) -> MachineId
+    fn add<F>(
+        &mut self,
+        group: &str,
+        placement: Placement,
+        run_client: impl Fn(V::Platform, Rc<WorkloadState>) -> F + 'static,
+    ) -> MachineId
     where
         F: Future<Output = ()> + 'static,
     {
         let workload = self.workload.clone();
         let name = workload.recorder.read(|history| history.clients[self.client_next as usize].clone());
+        let target = Placer::queue_of(placement).map(|queue| {
+            let setup = self.role(queue, Placement::Spread, 0, false, 0).setup;
+            Rc::new((self.placer(), queue, setup))
+        });
         self.client_next += 1;
+
         let boot = move |platform: V::Platform| {
-            Box::pin(run_client(platform, workload.clone())) as ferret_sim::LocalBoxFuture<'static, ()>
+            let client = run_client(platform.clone(), workload.clone());
+            let target = target.clone();
+            Box::pin(async move {
+                if let Some((placer, queue, setup)) = target.as_deref() {
+                    placer.await_queue(&platform, *queue, setup).await;
+                }
+                client.await;
+            }) as ferret_sim::LocalBoxFuture<'static, ()>
         };
         let machine = self.host.add(&name, boot);
         self.machines.entry(group.to_owned()).or_default().push(machine);
@@ -443,26 +438,6 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
     }
 }
 
-/// Returns the cluster's current members, or the initial nodes if the membership is not known yet.
-fn members(view: &Rc<RefCell<ClusterView>>, scenario: &Scenario) -> Vec<NodeId> {
-    view.borrow().cluster().unwrap_or_else(|| scenario.cluster.node_ids().collect())
-}
-
 fn interval(rate: f64) -> Duration {
     Duration::from_secs_f64(1.0 / rate)
-}
-
-/// A quorum queue without `priorities` lets messages with a priority above 4 overtake others, which exempts it from
-/// the FIFO checks. If the scenario has such a queue, its priorities are mapped to 0 to 4 in the same order, unless it
-/// names `quorum-priority`. `all` does not include that invariant.
-fn published_priority(scenario: &Scenario, priority: u8) -> u8 {
-    const NORMAL_MAX: u8 = 4;
-    let expect = &scenario.expect;
-    let tests_levels = expect.invariants.union(&expect.violated).any(|it| *it == Invariant::QuorumPriority);
-    let has_levels = |queue: &Queue| queue.kind == QueueKind::Quorum && queue.rules.priorities == 0;
-    if tests_levels || !scenario.queues.iter().any(has_levels) {
-        return priority;
-    }
-    let higher: BTreeSet<u8> = scenario.publishers.iter().map(|it| it.priority).filter(|it| *it > priority).collect();
-    priority.min(NORMAL_MAX.saturating_sub(higher.len() as u8))
 }

@@ -132,12 +132,17 @@ fn paging_divisor(scenario: &Scenario) -> u64 {
     }
 }
 
-fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
-    let Cluster { compact_after, backlog, memory, consumer_timeout, .. } = scenario.cluster;
-    let disk_min = match scenario.run.disk.size {
+/// Returns the free disk space below which a node blocks its publishers.
+pub(crate) fn disk_free_limit(scenario: &Scenario) -> u64 {
+    match scenario.run.disk.size {
         DISK_UNLIMITED => 0,
         size => size / 4,
-    };
+    }
+}
+
+fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
+    let Cluster { compact_after, backlog, memory, consumer_timeout, .. } = scenario.cluster;
+    let disk_min = disk_free_limit(scenario);
     // A node still writes after it has blocked its publishers, so scale those writes with the disk. The ratios match
     // the defaults: 256 MiB of free space, 16 MiB segments, and an 8 MiB backlog for a queue.
     let (segment_bytes, backlog) = match disk_min {

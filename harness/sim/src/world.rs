@@ -483,6 +483,12 @@ impl World {
         self.machine(machine).change_clock(3, by, |clock, now| clock.jump_wall(now, by_nanos));
     }
 
+    /// Returns a machine's monotonic time in nanoseconds, without counting as a reading of its process.
+    #[doc(hidden)]
+    pub fn monotonic_time(&self, machine: MachineId) -> u64 {
+        self.machine(machine).clock.monotonic(self.now().0)
+    }
+
     /// Resets a machine's wall clock to true time.
     pub fn set_wall_clock_right(&self, machine: MachineId) {
         self.machine(machine).change_clock(4, 0, Clock::reset_wall);

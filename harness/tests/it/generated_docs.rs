@@ -9,7 +9,7 @@ use ferret_engine::Support;
 use ferret_model::{
     Scenario, SwarmKind, TRIGGER_EVENTS,
     application::{LinkFault, ProcessFault},
-    faults::{Capability, Fault, GROUPS},
+    faults::{Capability, Fault, GROUPS, Overlap},
 };
 use serde_json::Value;
 
@@ -41,8 +41,16 @@ the queue has no leader then, the step waits up to 10 s. In `add-member`, `spare
 
 ### Steps without effect
 
-A step that has no effect, or whose trigger never fires, fails the run with exit code 104. `may-miss = true` allows this
-for one step. `effective-faults` under `[expect]` sets a minimum over all steps. A run without any messages also fails.
+A step that has no effect, or whose trigger never fires, fails the run with exit code 104. An effect is something that
+the cluster can detect, such as a dropped packet, a clock error of at least 1 ms, or free disk space near its limit.
+
+A step of several parts fails the run in the same way if it does not finish: a `rolling-restart` that does not reach all
+of its nodes, or a step with `every` that does not reach its `count`. `may-miss = true` allows both for one step.
+`effective-faults` under `[expect]` sets a minimum over all steps. A run without any messages also fails.
+
+The end of the load ends every fault. A step that it cuts short gives the warning `step-cut-short`, and `ferret check`
+warns of it if the file shows that. The report lists when each step began and ended on each target, with the strength
+and the effect there. A live run lists these for nodes, without the strength.
 
 ## Backends
 
@@ -152,6 +160,25 @@ fn assert_current(file: &str, title: &str, body: &str) {
     assert!(fs::read_to_string(&path).is_ok_and(|found| found == page), "{file} is out of date: run `{UPDATE}`");
 }
 
+const OVERLAP_INTRO: &str = "
+## Overlapping faults
+
+A fault never weakens or shortens another. Faults of different kinds apply together, and those of one kind combine:
+
+| two steps on one target | faults |
+|---|---|
+";
+
+const OVERLAP_NOTES: &str = "
+- A node stays down until the last step that holds it ends, even if it was down when that step began. A node that
+  starts during a `pause` is paused at once. The same holds for the processes of an application.
+- Two shares of 50% combine to 75%.
+- The strongest is the lowest bandwidth, the shortest interval, the largest jump, or the rate that differs from 1 by the
+  largest factor. A `clock-freeze` is stronger than any drift.
+- A stalled disk operation can fail only after the stall.
+- A step that changes nothing, because a stronger one covers all of it, has no effect.
+";
+
 fn faults_page() -> String {
     let head = |title: &str, columns: &str| {
         let names = backends(true, false).map(|(name, _)| name).join(" | ");
@@ -168,6 +195,14 @@ fn faults_page() -> String {
             }
         }
     }
+    page += OVERLAP_INTRO;
+    for overlap in
+        [Overlap::Holds, Overlap::Adds, Overlap::Chances, Overlap::Strongest, Overlap::Independent, Overlap::Ends]
+    {
+        let faults = GROUPS.iter().flat_map(|(_, faults)| *faults).filter(|fault| fault.overlap == overlap);
+        page += &format!("| {} | {} |\n", overlap.text(), code_list(faults.map(|fault| fault.key)));
+    }
+    page += OVERLAP_NOTES;
     page += &head("Triggers", "trigger | the step begins");
     let schedules = [
         ("at = \"5s\"", "at a time since the start of the load"),

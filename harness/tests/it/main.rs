@@ -1,6 +1,8 @@
 //! Ferret's integration tests, built as one binary.
 
+mod across;
 mod aimed_power_loss;
+mod as_written;
 mod availability;
 mod banned_words;
 mod chaos;

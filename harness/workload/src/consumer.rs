@@ -47,8 +47,7 @@ pub struct ConsumerPlan {
     /// The fraction of messages that are poison: every consumer requeues them on every delivery.
     pub poison: f64,
     pub habits: ConsumerBehavior,
-    /// The latest time, from the start of the load, at which the consumer may disconnect silently. The broker needs
-    /// time to detect this and requeue the messages before the run is checked.
+    /// The latest time, from the start of the load, at which the consumer may disconnect silently.
     pub vanish_until: Duration,
     /// The number of channels on the connection. Each has a consumer.
     pub channels: u32,
@@ -270,7 +269,10 @@ impl<P: Platform> Consumer<P> {
         let ConsumerPlan { requeue, reject, poison, .. } = *self.plan;
         let poison = message.is_some_and(|message| is_poison(message, poison));
         let requeues = !incoming.redelivered && self.rng.random_bool(requeue);
-        let refused = reject > 0.0 && !incoming.redelivered && self.rng.random_bool(reject);
+
+        // Both shares are of all first deliveries, so this chance applies to those that are not requeued.
+        let refused =
+            reject > 0.0 && !incoming.redelivered && self.rng.random_bool((reject / (1.0 - requeue)).min(1.0));
         let settle = if poison {
             Settle::Reject { requeue: true }
         } else if requeues {
@@ -282,10 +284,14 @@ impl<P: Platform> Consumer<P> {
         } else {
             Settle::Ack { multiple: false }
         };
+        self.settle_after_work(incoming.tag, settle, now);
+    }
+
+    fn settle_after_work(&mut self, tag: u64, settle: Settle, now: Duration) {
         let after = self.plan.work.draw(&mut self.rng);
         let before = self.work.back().filter(|_| !self.plan.habits.any_order);
         let until = before.map_or(now + after, |(last, ..)| (now + after).max(*last));
-        self.work.insert(self.work.partition_point(|(other, ..)| *other <= until), (until, incoming.tag, settle));
+        self.work.insert(self.work.partition_point(|(other, ..)| *other <= until), (until, tag, settle));
     }
 
     fn send_due_settles(&mut self, link: &mut Link, now: Duration) {
@@ -359,7 +365,11 @@ impl<P: Platform> Consumer<P> {
             PublishOutcome::Confirmed => Settle::Ack { multiple: false },
             _ => Settle::Nack { requeue: true, multiple: false },
         };
-        self.settle(link, delivery, settle);
+        if self.plan.work.max.is_zero() {
+            self.settle(link, delivery, settle);
+        } else {
+            self.settle_after_work(delivery, settle, self.platform.now());
+        }
     }
 
     /// Cancels the subscription when a cancel is due, or resubscribes once the delay after a cancel has passed.

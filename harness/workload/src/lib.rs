@@ -89,7 +89,8 @@ pub struct ClientConfig {
     /// When the client stops, measured from the start of the load. With `None`, it stops in the usual phase for its
     /// client type.
     pub until: Option<Duration>,
-    /// Returns the node and address for the given connection attempt (0, 1, 2, …).
+    /// Returns the node and address for the given connection attempt (0, 1, 2, …). The address is empty while the
+    /// client's target does not exist.
     pub choose: Rc<dyn Fn(usize) -> (NodeId, String)>,
 }
 
@@ -108,6 +109,10 @@ impl ClientConfig {
                 continue;
             }
             let (node, address) = (self.choose)(*attempt);
+            if address.is_empty() {
+                platform.sleep(PHASE_POLL).await;
+                continue;
+            }
             *attempt += 1;
             match self.open(platform, workload, &address).await {
                 Ok(link) => return Some((link, workload.recorder.channel_opened(self.client, node), node)),

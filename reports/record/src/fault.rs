@@ -16,6 +16,14 @@ pub struct FaultRecord {
     pub description: String,
     pub began_ns: Option<u64>,
     pub ended_ns: Option<u64>,
+    /// How long the step was to last, if it has `for`.
+    pub planned_ns: Option<u64>,
+    /// Whether the end of the load ended the step before that time had passed.
+    pub is_cut_short: bool,
+    /// For a step of several parts that did not finish: the parts that are missing, such as "n3 was not restarted".
+    pub unfinished: Option<String>,
+    /// The period and effect on each node, link, client or process.
+    pub targets: Vec<FaultTarget>,
     /// The affected nodes.
     pub nodes: Vec<String>,
     /// The affected processes of the application.
@@ -35,6 +43,22 @@ impl FaultRecord {
     pub fn written_at(&self) -> Option<u32> {
         (self.line > 0).then_some(self.line)
     }
+}
+
+/// The period and effect of one step on one of its targets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FaultTarget {
+    /// A node, a client, a process, or one direction of a link, such as `n1→n2`.
+    pub name: String,
+    pub began_ns: u64,
+    pub ended_ns: Option<u64>,
+    /// How much of that period the fault was active. It is less if the fault pauses, as `flap` does.
+    pub active_ns: u64,
+    /// The successive strengths, combined with other steps on the target. Empty if the backend does not know them.
+    pub strengths: Vec<String>,
+    /// The effect on this target. `None` if it is known only for the whole step.
+    pub effect: Option<String>,
 }
 
 /// The unsynced writes of an application that a power loss has undone.

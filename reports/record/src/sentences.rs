@@ -91,6 +91,7 @@ impl RunRecord {
             Reason::NothingToCheck { invariant } => format!("{invariant} had nothing to check"),
             Reason::NotViolated { invariant } => format!("{invariant} should have been violated, and was not"),
             Reason::NoEffect { fault } => self.faults.get(*fault).map(missed_step).unwrap_or_default(),
+            Reason::Unfinished { fault } => self.faults.get(*fault).map(unfinished_step).unwrap_or_default(),
             Reason::TooFewEffects { required } => {
                 let effective = self.faults.iter().filter(|fault| fault.bit).count();
                 let all = self.faults.len();
@@ -139,9 +140,12 @@ impl RunRecord {
 }
 
 fn missed_step(fault: &FaultRecord) -> String {
-    let FaultRecord { step, kind, effect, .. } = fault;
-    let place = fault.written_at().map(|line| format!(", line {line}")).unwrap_or_default();
-    format!("step {step} ({kind}{place}) had no effect: {effect}")
+    format!("{} had no effect: {}", fault.label(), fault.effect)
+}
+
+fn unfinished_step(fault: &FaultRecord) -> String {
+    let missing = fault.unfinished.as_deref().unwrap_or_default();
+    format!("{} did not finish: {missing}. Raise `duration`, or allow this with `may-miss = true`", fault.label())
 }
 
 impl InvariantResult {
@@ -209,6 +213,12 @@ impl InvariantResult {
 }
 
 impl FaultRecord {
+    /// Names the step, such as "step 2 (kill, line 14)".
+    pub fn label(&self) -> String {
+        let place = self.written_at().map(|line| format!(", line {line}")).unwrap_or_default();
+        format!("step {} ({}{place})", self.step, self.kind)
+    }
+
     /// Returns "dropped 1,204 packets", or "nothing: the node was not running".
     pub fn effect_text(&self) -> String {
         let has_missed = !self.bit && self.began_ns.is_some() && !self.effect.is_empty();

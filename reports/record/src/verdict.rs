@@ -33,6 +33,10 @@ pub enum Reason {
     NoEffect {
         fault: usize,
     },
+    /// A step of several parts did not finish. `fault` is an index into the run's faults.
+    Unfinished {
+        fault: usize,
+    },
     TooFewEffects {
         required: u64,
     },
@@ -87,6 +91,7 @@ impl Reason {
             Self::NothingToCheck { .. }
             | Self::NotViolated { .. }
             | Self::NoEffect { .. }
+            | Self::Unfinished { .. }
             | Self::TooFewEffects { .. }
             | Self::NothingPublished
             | Self::NeverHappened { .. }

@@ -289,6 +289,7 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
             "to": fault.ended_ns,
             "nodes": fault.nodes,
             "bit": fault.bit,
+            "early": fault.is_cut_short || fault.unfinished.is_some(),
         })).collect::<Vec<_>>(),
         // Like a live run, a run on RabbitMQ has no events from inside the nodes.
         "live": run.broker_label().is_some(),

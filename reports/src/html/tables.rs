@@ -1,6 +1,6 @@
 //! The tables of a run: faults, chaos points, latency, messages, thresholds, `sometimes` conditions and the scenario.
 
-use ferret_record::{FaultRecord, RunRecord};
+use ferret_record::{FaultRecord, FaultTarget, RunRecord};
 use maud::{Markup, html};
 
 use super::{column, fault_id, icon, number_column, prose::prose};
@@ -18,7 +18,9 @@ pub(super) fn faults(run: &RunRecord, number: usize) -> Markup {
         return html! { section { h3 { "No faults were scripted" } } };
     }
     let effective = run.faults.iter().filter(|fault| fault.bit).count();
+    let shortened = run.faults.iter().filter(|fault| fault.is_cut_short || fault.unfinished.is_some()).count();
     let title = match run.faults.len() {
+        all if all == effective && shortened > 0 => format!("{shortened} of {} ended early", plural(all, "fault")),
         1 if effective == 1 => "The fault took effect".to_owned(),
         all if all == effective => format!("All {all} faults took effect"),
         all => format!("{} of {} had no effect", all - effective, plural(all, "fault")),
@@ -36,8 +38,32 @@ pub(super) fn faults(run: &RunRecord, number: usize) -> Markup {
     }
 }
 
+/// Lists what happened to each target, if that says more than the fault's row.
+fn targets(fault: &FaultRecord) -> Markup {
+    let is_measured = |target: &FaultTarget| !target.strengths.is_empty() || Some(target.began_ns) != fault.began_ns;
+    if !fault.targets.iter().any(is_measured) {
+        return html! {};
+    }
+    html! {
+        details.targets {
+            summary { (plural(fault.targets.len(), "target")) }
+            ul { @for target in &fault.targets {
+                li {
+                    b { (target.name) } " from " (instant_short(target.began_ns))
+                    " to " (target.ended_ns.map_or("the end".to_owned(), instant_short))
+                    @if !target.strengths.is_empty() { ": " (target.strengths.join(", then ")) }
+                    @if let Some(effect) = &target.effect { "; " (effect) }
+                }
+            } }
+        }
+    }
+}
+
 fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
     let (tone, word) = match (fault.bit, fault.may_miss) {
+        (true, false) if fault.unfinished.is_some() => ("bad", "did not finish"),
+        (true, true) if fault.unfinished.is_some() => ("void", "unfinished, may miss"),
+        (true, _) if fault.is_cut_short => ("void", "cut short"),
         (true, _) => ("good", "had effect"),
         (false, true) => ("void", "none, may miss"),
         (false, false) => ("bad", "no effect"),
@@ -54,7 +80,7 @@ fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
             td.what { b { (fault.kind) } " " (prose(description)) }
             td.r { (at(fault.began_ns, "never")) }
             td.r { (at(fault.ended_ns, if fault.began_ns.is_some() { "end" } else { "" })) }
-            td.what { (prose(&fault.effect_text())) }
+            td.what { (prose(&fault.effect_text())) (targets(fault)) }
             (status_cell(tone, word))
             td {
                 @if let Some(line) = fault.written_at() { a href={ "#" (line_id(number, line)) } { "line " (line) } }

@@ -180,7 +180,13 @@ impl HostNames {
         let mut table = self.table.borrow().clone();
         for DnsFault { processes, names, .. } in self.faults.borrow().values() {
             for process in processes {
-                table.overrides.entry(process.clone()).or_default().extend(names.clone());
+                let overrides = table.overrides.entry(process.clone()).or_default();
+                for (name, addresses) in names {
+                    // A name without addresses fails to resolve. A later `change-dns` must not end that failure.
+                    if overrides.get(name).is_none_or(|earlier| !earlier.is_empty()) {
+                        overrides.insert(name.clone(), addresses.clone());
+                    }
+                }
             }
         }
         resolver.set(&table);

@@ -194,7 +194,13 @@ impl Instance {
         match spawn(host, launch) {
             Ok(child) => {
                 child.join_links();
+                if self.disk_stalls > 0 {
+                    child.set_disk_stalled(true);
+                }
                 self.owner.child.replace(Some(child));
+                if self.paused > 0 {
+                    self.owner.signal(Signal::Pause);
+                }
                 self.lives.push(ProcessLife { from_ns: launcher.recorder.now(), to_ns: None, end: None });
                 self.state = State::Running;
                 self.progress_at_start = self.owner.progress.get();

@@ -213,8 +213,11 @@ impl ProcessFaults {
                 Restart => !instance.is_alive() && instance.state != State::Waiting,
                 _ => true,
             };
+            // The step also holds a process that is down already and would start during it.
+            let holds =
+                lasts && matches!(kind, Kill | PowerLoss | Stop | Pause) && matches!(instance.state, State::Due(_));
             match kind {
-                _ if !is_affected => continue,
+                _ if !is_affected && !holds => continue,
                 Kill | PowerLoss | Stop => instance.held_down += 1,
                 Pause => instance.paused += 1,
                 Restart => {
@@ -223,7 +226,7 @@ impl ProcessFaults {
                 }
                 _ => {}
             }
-            if matches!(kind, Kill | PowerLoss) {
+            if is_affected && matches!(kind, Kill | PowerLoss) {
                 self.links.note_kill(&instance.owner);
             }
             targets.push(Rc::clone(&instance.owner));

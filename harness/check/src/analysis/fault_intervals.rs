@@ -2,7 +2,7 @@
 //! intervals to the broker.
 //!
 //! A fault affects the nodes and clients that it targets ([`EventKind::FaultHits`]) from its start to its end. A node
-//! also counts as affected while it is down, for any reason.
+//! also counts as affected while it is down, for any reason. A harmless fault has no victims.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl FaultIntervals {
         let mut faults: BTreeMap<u32, (u64, Vec<Victim>)> = BTreeMap::new();
         let mut down: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut all: Vec<(u64, u64)> = Vec::new();
-        for event in &history.events {
+        for event in history.events.iter().filter(|event| !history.conditions.is_of_harmless_fault(&event.kind)) {
             let now = event.at.0;
             match event.kind {
                 EventKind::FaultBegan { fault } => drop(faults.insert(fault, (now, Vec::new()))),

@@ -186,6 +186,7 @@ pub struct Ledger<'h> {
     pub(crate) subscriptions: Vec<Subscription>,
     /// All `basic.get` requests, in the order in which they were sent.
     pub gets: Vec<Get>,
+    /// The faults that can explain a failure. Harmless ones are left out.
     pub faults: Vec<FaultWindow>,
     pub crashes: Vec<Crash>,
     pub(crate) healed: Option<Position>,
@@ -222,8 +223,6 @@ pub struct Ledger<'h> {
     fault_intervals: OnceCell<FaultIntervals>,
     declined: OnceCell<BTreeMap<usize, Decliner>>,
     pub(crate) topology: Topology,
-    /// Queues that were sent messages with a per-message TTL or a delay.
-    pub(crate) timed_queues: BTreeSet<QueueId>,
 }
 
 impl<'h> Ledger<'h> {
@@ -259,7 +258,6 @@ impl<'h> Ledger<'h> {
             fault_intervals: OnceCell::new(),
             declined: OnceCell::new(),
             topology: Topology::new(history),
-            timed_queues: BTreeSet::new(),
         };
         // Index publishes first, to distinguish a message that was never published from one delivered before its
         // publish.
@@ -314,9 +312,6 @@ impl<'h> Ledger<'h> {
             Attempt { exchange, mandatory, single_target, ttl, delay, ..attempt }
         };
         self.attempts.extend(queues.iter().copied().map(copy));
-        if ttl.is_some() || delay.is_some() {
-            self.timed_queues.extend(&queues);
-        }
         for queue in queue_rules::dead_letter_targets(self.history, &queues) {
             if !queues.contains(&queue) {
                 self.attempts.push(Attempt { via_dead_letter: true, ..copy(queue) });
@@ -404,6 +399,7 @@ impl<'h> Ledger<'h> {
                     self.index_receipt(at, *channel, *queue, *delivery, sent, pass);
                 }
             }
+            _ if self.history.conditions.is_of_harmless_fault(kind) => {}
             &EventKind::FaultBegan { fault } => {
                 pass.faults.insert(fault, self.faults.len());
                 self.faults.push(FaultWindow { fault, began: at, ended: None, victims: Vec::new() });
@@ -557,6 +553,12 @@ impl<'h> Ledger<'h> {
             EventKind::Observed { node, observation } => Some((at, *node, observation)),
             _ => None,
         })
+    }
+
+    /// Returns all events with their positions, except those of harmless faults.
+    pub(crate) fn events_without_harmless_faults(&self) -> impl Iterator<Item = (Position, &'h Event)> {
+        let History { events, conditions, .. } = self.history;
+        events.iter().enumerate().filter(|(_, event)| !conditions.is_of_harmless_fault(&event.kind))
     }
 
     /// Returns the client, fault and run events with their positions, skipping broker-internal observations.

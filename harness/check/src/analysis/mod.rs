@@ -1,8 +1,9 @@
 //! Code shared by all checkers: indexes over the history, and the formatting of verdicts.
 
+pub(crate) mod absence;
+mod accepted_bugs;
 pub(crate) mod applied_log;
 pub(crate) mod declined;
-mod drop_bounds;
 pub(crate) mod fault_intervals;
 pub mod ledger;
 mod memo;

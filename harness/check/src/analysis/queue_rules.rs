@@ -54,18 +54,6 @@ pub fn describe_drop_reason(reason: Reason) -> &'static str {
     }
 }
 
-/// Where on its dead-letter route a message may be dropped without being delivered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DropSite {
-    /// The message cannot be dropped, so a client must receive it.
-    Nowhere,
-    /// The original queue may drop the message.
-    SourceQueue,
-    /// The message may be dropped after dead-lettering: by a later queue, by a purge or delete of that queue, or in a
-    /// dead-letter cycle.
-    Downstream,
-}
-
 impl Ledger<'_> {
     pub(crate) fn rules(&self, queue: QueueId) -> &QueueRules {
         rules(self.history, queue)
@@ -81,49 +69,6 @@ impl Ledger<'_> {
     pub(crate) fn queue_of_group(&self, group: GroupId) -> Option<QueueId> {
         let name = self.groups.get(&group)?;
         self.history.queues.iter().position(|queue| queue == name).map(|queue| QueueId(queue as u32))
-    }
-
-    /// Returns where an undelivered message of `queue` may have been dropped.
-    ///
-    /// `expires` means that the message has a per-message TTL. `forwarded` means that it arrives as a dead letter or
-    /// from a delayed exchange, so no nack reveals that a full queue has dead-lettered it.
-    pub(crate) fn drop_site(&self, queue: QueueId, expires: bool, forwarded: bool) -> DropSite {
-        let forwards = |at: QueueId| {
-            let rules = self.rules(at);
-            (forwarded || at != queue) && rules.forwards_refused && rules.letter_queues().next().is_some()
-        };
-        let mut seen = vec![queue];
-        let mut last = queue;
-        let may_drop = |at: QueueId, visited: usize| {
-            let expires_in_source = expires && at == queue && visited == 1;
-            self.rules(at).drop_unseen() || forwards(at) || expires_in_source
-        };
-        while may_drop(last, seen.len()) {
-            match self.rules(last).dead_letters {
-                None if !self.rules(last).letters_also.is_empty() => return DropSite::Downstream,
-                None if last == queue => return DropSite::SourceQueue,
-                None => return DropSite::Downstream,
-                Some(to) if seen.contains(&to) || self.topology.first_removal(to).is_some() => {
-                    return DropSite::Downstream;
-                }
-                Some(to) => {
-                    seen.push(to);
-                    last = to;
-                }
-            }
-        }
-        DropSite::Nowhere
-    }
-
-    /// Returns whether the queue may reorder messages, or remove them without a client's request.
-    pub(crate) fn may_reorder_or_drop(&self, queue: QueueId) -> bool {
-        let rules = self.rules(queue);
-        let is_dead_letter_target = self.history.rules.iter().any(|other| other.letter_queues().any(|to| to == queue));
-        rules.drop_unseen()
-            || self.is_ordered_by_priority(queue)
-            || rules.delivery_limit.is_some()
-            || is_dead_letter_target
-            || self.timed_queues.contains(&queue)
     }
 
     /// Returns the ids of all messages that clients received, keyed by group and message number.

@@ -15,9 +15,6 @@
 //!   sent, up to the first delete of that incarnation of the queue. A delete with `if-empty` removes no messages. A
 //!   delete with `if-unused` removes none if a consumer was attached from its request to its reply.
 //!
-//! A queue's log shows how many messages purges and deletes removed. If more are missing, some were lost, although it
-//! is unknown which.
-//!
 //! If the history has no topology changes, every queue always exists, because each client declares the queues that it
 //! uses.
 
@@ -29,13 +26,10 @@ use std::{
 use ferret_events::{
     Change, ChangeOutcome, ClientId, CloseReason, EventKind, ExchangeId, History, Publishing, QueueId,
 };
-use warren_platform::{Observation, Reason};
+use warren_platform::Observation;
 
 use crate::analysis::{
-    drop_bounds::possible_drop_site,
     ledger::{Attempt, Ledger, Position},
-    queue_rules::DropSite,
-    verdict::Witness,
     windows::{Requests, Window, enclosing_start, is_within, windows},
 };
 
@@ -48,9 +42,6 @@ pub(crate) struct ChangeRequest {
     pub(crate) answered: Position,
     pub(crate) outcome: ChangeOutcome,
 }
-
-/// Maximum number of events in a witness for missing messages.
-const WITNESS_EVENTS_MAX: usize = 20;
 
 /// A purge or delete that may have removed messages from a queue.
 struct Removal {
@@ -286,37 +277,6 @@ impl Topology {
     }
 }
 
-/// The possible explanation for a confirmed message that was never delivered from its queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MissingCause {
-    /// No topology change or queue limit explains the missing message.
-    Unexplained,
-    /// The message may have been unroutable, or dropped after dead-lettering.
-    Dropped,
-    /// The message may have been purged, deleted with its queue, or dropped by a TTL or length limit.
-    Removed,
-}
-
-/// Classifies a message that was confirmed at `confirmed` but never delivered from its queue.
-pub(crate) fn missing_cause(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> MissingCause {
-    if !definitely_enqueued(ledger, attempt, confirmed) {
-        return MissingCause::Dropped;
-    }
-    match possible_drop_site(ledger, attempt) {
-        DropSite::Nowhere => {}
-
-        DropSite::SourceQueue => return MissingCause::Removed,
-        DropSite::Downstream => return MissingCause::Dropped,
-    }
-    let topology = &ledger.topology;
-    let taken = topology.removal_index(ledger, attempt.queue).is_some_and(|index| {
-        let end = topology.queue_deleted_by(attempt, confirmed);
-        let after = index.0.partition_point(|(answered, _)| *answered <= attempt.published);
-        index.0.get(after).is_some_and(|(_, sent)| *sent < end)
-    });
-    if taken { MissingCause::Removed } else { MissingCause::Unexplained }
-}
-
 /// Returns whether the message, confirmed at `confirmed`, was definitely enqueued.
 pub(crate) fn definitely_enqueued(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> bool {
     let would_be_returned = attempt.mandatory && attempt.single_target && attempt.delay.is_none();
@@ -326,71 +286,13 @@ pub(crate) fn definitely_enqueued(ledger: &Ledger<'_>, attempt: &Attempt, confir
     ledger.topology.has_route(attempt, attempt.published, confirmed)
 }
 
-/// Returns how many messages purges and deletes removed from a queue, or `None` if its logs are incomplete.
-///
-/// Counts the messages settled without an assignment, and the messages left in each deleted incarnation of the queue.
-fn removed_count(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
-    let name = ledger.queue(queue);
-    let mut incarnations =
-        ledger.applied_log().queues.iter().filter(|(group, _)| ledger.group(**group) == name).peekable();
-    incarnations.peek()?;
-    let mut taken = 0;
-    while let Some((group, log)) = incarnations.next() {
-        if !log.from_start || log.incomplete.is_some() {
-            return None;
-        }
-        let mut assigned = BTreeSet::new();
-        let mut settled = 0;
-        let mut last = 0;
-        for effect in &log.effects {
-            match *effect.observation {
-                Observation::Enqueued { last: number, .. } => last = number,
-                Observation::Assigned { message, .. } => drop(assigned.insert(message)),
-                Observation::Requeued { message, .. }
-                | Observation::GivenUp { message, reason: Reason::DeliveryLimit, .. } => {
-                    assigned.remove(&message);
-                }
-                Observation::Settled { message, .. } => {
-                    settled += 1;
-                    taken += u64::from(!assigned.remove(&message));
-                }
-                _ => {}
-            }
-        }
-        if incarnations.peek().is_some() || ledger.is_deleted(*group) {
-            taken += ledger.history.forgotten.count_retained(*group, 0, last).saturating_sub(settled);
-        }
-    }
-    Some(taken)
-}
-
-/// Returns a witness if a queue has more messages in `undelivered` than its purges and deletes removed. `undelivered`
-/// lists the missing messages that have no other explanation.
-pub(crate) fn find_excess_missing(ledger: &Ledger<'_>, undelivered: &[&Attempt]) -> Option<Witness> {
-    let mut queues: BTreeMap<QueueId, Vec<&Attempt>> = BTreeMap::new();
-    undelivered.iter().for_each(|attempt| queues.entry(attempt.queue).or_default().push(attempt));
-    queues.into_iter().find_map(|(queue, undelivered)| {
-        let taken = removed_count(ledger, queue).filter(|taken| *taken < undelivered.len() as u64)?;
-        let first = undelivered[0];
-        let explanation = format!(
-            "{} confirmed messages of {} were never delivered (the first is {}), but purges and deletes removed \
-             only {taken}",
-            undelivered.len(),
-            ledger.queue(queue),
-            ledger.message(first.id)
-        );
-        let events = undelivered.iter().flat_map(|attempt| [Some(attempt.published), attempt.confirmed()]).flatten();
-        Some(Witness::new(explanation, events.take(WITNESS_EVENTS_MAX).collect()))
-    })
-}
-
 impl Topology {
     /// Returns the position by which the queue incarnation that held the message was definitely deleted, or
     /// [`Position::MAX`]. Later requests cannot have removed the message.
     ///
     /// This is the reply to the first delete ordered after the message: either the message was confirmed before the
     /// delete was sent, or the queue was not redeclared in time to receive it.
-    fn queue_deleted_by(&self, attempt: &Attempt, confirmed: Position) -> Position {
+    pub(crate) fn queue_deleted_by(&self, attempt: &Attempt, confirmed: Position) -> Position {
         let Some(removals) = self.removals.get(&attempt.queue) else { return Position::MAX };
         let ends = removals.all.iter().filter(|removal| removal.is_delete && removal.answered != Position::MAX);
         let after = |removal: &&Removal| {
@@ -414,9 +316,19 @@ impl Topology {
         Some((request, [request.sent, end]))
     }
 
-    fn removal_index(&self, ledger: &Ledger<'_>, queue: QueueId) -> Option<&RemovalIndex> {
-        let removals = self.removals.get(&queue)?;
-        Some(removals.removal_index.get_or_init(|| RemovalIndex::of(ledger, queue, &removals.all)))
+    /// Returns whether a purge or delete may have removed messages from the queue between `from` and `to`.
+    pub(crate) fn may_remove_between(&self, ledger: &Ledger<'_>, queue: QueueId, from: Position, to: Position) -> bool {
+        let Some(removals) = self.removals.get(&queue) else { return false };
+        let index = removals.removal_index.get_or_init(|| RemovalIndex::of(ledger, queue, &removals.all));
+        let after = index.0.partition_point(|(answered, _)| *answered <= from);
+        index.0.get(after).is_some_and(|(_, sent)| *sent < to)
+    }
+
+    /// Returns the position by which every purge of the queue had taken effect. After a delete, the queue or its
+    /// bindings may be missing at any later time, so the result is then [`Position::MAX`].
+    pub(crate) fn last_removal(&self, queue: QueueId) -> Option<Position> {
+        let removals = self.removals.get(&queue)?.all.iter();
+        removals.map(|removal| if removal.is_delete { Position::MAX } else { removal.answered }).max()
     }
 }
 

@@ -17,10 +17,7 @@ const TTL_TOLERANCE_NS: u64 = 1_000_000_000;
 
 /// Checks that no message is dispatched after its TTL, which a requeue does not restart.
 pub(crate) fn check_expiry(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
-    if ledger.history.skewed_clocks {
-        return Tally::NOTHING_CHECKED;
-    }
-
+    let tolerance = TTL_TOLERANCE_NS.saturating_add(ledger.clock_error_ns());
     let mut checked = 0;
     for seen in evidence.direct(ledger) {
         let Some((ttl, confirmed)) = ttl_ns(ledger, seen.attempt).zip(seen.attempt.confirmed()) else { continue };
@@ -37,7 +34,7 @@ pub(crate) fn check_expiry(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
             }
         }
 
-        if ledger.span(confirmed, dispatched_after).length() > ttl.saturating_add(TTL_TOLERANCE_NS) {
+        if ledger.span(confirmed, dispatched_after).length() > ttl.saturating_add(tolerance) {
             let explanation = format!(
                 "{}; it was confirmed at {} with a TTL of {}, and cannot have left the queue before {}",
                 seen.describe(ledger),
@@ -136,7 +133,7 @@ pub(crate) fn check_nacks(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
         let span = ledger.span(attempt.published, nacked).widened(LATENCY_MAX_NS, 0);
         if !evidence.disturbances.is_calm(span)
             || span.from < ledger.history.forgotten.until.0
-            || ledger.topology.first_removal(attempt.queue).is_some()
+            || ledger.topology.first_removal(attempt.queue).is_some_and(|removal| removal < nacked)
             || super::overtaking::may_skip_entries(ledger, evidence, span)
         {
             continue;

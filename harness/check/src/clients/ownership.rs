@@ -89,7 +89,7 @@ fn is_settled_for_good(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>)
     let sent = ledger.time(seen.hold.settled().unwrap_or(seen.receipt.received)).0;
     let applied = disturbances.applied_by(sent);
 
-    let has_lasted = applied <= disturbances.open_until(ledger, channel) && !disturbances.publishes(channel);
+    let has_lasted = applied <= disturbances.open_until(ledger, channel) && !disturbances.may_hold_settles(channel);
     let is_flushed = ledger.promises(seen.receipt.queue).settles_in_order
         && disturbances.ended_cleanly(channel)
         && disturbances.is_calm(Span { from: sent, to: applied })

@@ -57,10 +57,14 @@ pub(crate) fn check_waiting_messages(ledger: &Ledger<'_>, evidence: &Evidence, b
             continue;
         }
 
+        let since = ledger.deliveries_held_until(queue, wait.span);
+        if since >= wait.span.to {
+            continue;
+        }
         let overdue = if wait.may_be_with_ghost || ledger.rules(queue).single_active {
-            evidence.disturbances.deadline_without_ghosts(queue, wait.span.from, patience)
+            evidence.disturbances.deadline_without_ghosts(queue, since, patience)
         } else {
-            evidence.disturbances.deadline(wait.span.from, patience)
+            evidence.disturbances.deadline(since, patience)
         };
         let Some(demand) = demands[..demands.partition_point(|demand| demand.due < wait.span.to)].last() else {
             continue;
@@ -89,7 +93,7 @@ fn wait_before<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence, delivery: See
         !ledger.promises(delivery.receipt.queue).is_replicated && evidence.disturbances.has_node_fault(span);
     // If an older delivery arrived late, its client was not the last holder.
     let may_be_stale = evidence.previous(ledger, before).is_some_and(|it| it.released(ledger) > Some(since));
-    if may_be_recovered || may_be_stale || evidence.disturbances.publishes(channel) {
+    if may_be_recovered || may_be_stale || evidence.disturbances.may_hold_settles(channel) {
         return None;
     }
 
@@ -105,7 +109,7 @@ fn unmet_demands(ledger: &Ledger<'_>, evidence: &Evidence, patience: u64) -> BTr
 
     for (consumer, credit) in evidence.consumers.iter().zip(&evidence.credit) {
         let channel = consumer.channel;
-        if disturbances.publishes(channel) {
+        if disturbances.may_hold_settles(channel) {
             continue;
         }
         for span in credit.idle.iter().chain(&credit.spare) {

@@ -27,13 +27,14 @@ pub(crate) fn check_fair_turns(ledger: &Ledger<'_>, evidence: &Evidence, bound: 
 
         for idle in &credit.idle {
             let until = idle.to.min(disturbances.served_until(ledger, consumer.channel));
-            if disturbances.deadline(idle.from, bound.max(PATIENCE_MIN_NS)) >= until {
+            let since = ledger.deliveries_held_until(consumer.queue, *idle);
+            if disturbances.deadline(since, bound.max(PATIENCE_MIN_NS)) >= until {
                 continue;
             }
             checked += 1;
 
             let recovery = (bound / 2).max(PATIENCE_MIN_NS);
-            let from = disturbances.applied_by(idle.from).min(disturbances.deadline(idle.from, recovery));
+            let from = disturbances.applied_by(since).min(disturbances.deadline(since, recovery));
             let mut turns: BTreeMap<usize, Vec<Position>> = BTreeMap::new();
             for turn in turns_of_others(ledger, evidence, consumer, Span { from, to: until }) {
                 let around = turn.span.widened(recovery, LATENCY_MAX_NS);
@@ -79,7 +80,7 @@ pub(crate) fn check_consumer_priorities(ledger: &Ledger<'_>, evidence: &Evidence
 fn takes_turns(ledger: &Ledger<'_>, evidence: &Evidence, consumer: &Consumer) -> bool {
     !ledger.rules(consumer.queue).single_active
         && !consumer.shares_prefetch
-        && !evidence.disturbances.publishes(consumer.channel)
+        && !evidence.disturbances.may_hold_settles(consumer.channel)
 }
 
 /// A delivery to a consumer.

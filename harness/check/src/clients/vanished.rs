@@ -142,7 +142,7 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
         if may_refuse && !has_retried(ledger, from, copy.queue) {
             return Onward::MayBeRefused;
         }
-        if evidence.may_be_emptied(copy.queue) {
+        if evidence.may_be_emptied(copy) {
             break;
         }
 
@@ -187,7 +187,7 @@ fn last_delivery_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Position> {
 fn last_deliveries<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence) -> impl Iterator<Item = Seen<'a>> {
     ledger.attempts.iter().filter_map(|attempt| {
         let mut deliveries = evidence.deliveries_of(ledger, attempt);
-        if deliveries.any(|seen| seen.hold.is_acked()) || evidence.may_be_emptied(attempt.queue) {
+        if deliveries.any(|seen| seen.hold.is_acked()) || evidence.may_be_emptied(attempt) {
             return None;
         }
 

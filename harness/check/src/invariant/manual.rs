@@ -61,7 +61,29 @@ vacuous.
 - `replica-agreement` compares states of up to 2,000 messages. It is vacuous on 3.13, where the state of a correct
   replica depends on its snapshots.
 
+## Missing messages
+
+A confirmed message that no client has received is lost, unless the clients' events explain its absence. The rules are
+the same on every broker, and they apply to each dead-letter queue on the message's way.
+
+| explanation | evidence |
+|---|---|
+| It expired. | It can have been ready when it reached its TTL. Clock faults add the time by which they moved the clocks. |
+| It met a length limit. | Enough other messages can have been in the queue during its stay. |
+| It met a delivery limit. | Its consumers can have lost that many deliveries, for example with their connections. |
+| It was purged or deleted. | The request overlaps its stay in the queue. |
+
+A stay ends at the latest when the queue is found empty, or delivers a later message of the same priority.
+
+In a simulation of Warren, the queue's log must also have a removal for each such message. The log never excuses one.
+Without a log, a loss within these bounds is not detected. If only several lost deliveries of one message can explain
+its absence, the result is *undecided*. A `dead-letters` queue makes every drop visible.
+
 ## Excuses
+
+A harmless fault excuses nothing. That is a simulated fault without effect, or one of these, if no other of its kind is
+active when it begins: `duplicate`, a `latency`, `reorder`, `disk-slow` or `clock-jump` of up to 10 ms, a `loss` of up
+to 0.1%, and a `clock-drift` of up to 1%.
 
 No broker can recover from [some losses of fsynced data](output.md#not-recoverable).
 Where this excuses a later violation, the verdict is *not recoverable* and the run passes. A violation that was visible

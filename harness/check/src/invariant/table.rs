@@ -64,9 +64,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "confirmed messages were lost",
         impact_of_one: Some("1 confirmed message was lost"),
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
-            its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. On RabbitMQ, a TTL \
-            or limit excuses it only if the run can have reached it while the message was in that queue. The same \
-            applies to each dead-letter queue on its way. A loss within these bounds is not detected there.",
+            its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. Each message needs \
+            [its own evidence](#missing-messages).",
         from_outside: FromOutside::Yes,
         ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },
@@ -292,7 +291,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             history.rules.iter().any(|rules| rules.ttl_ms.is_some())
                 || history.publishing.iter().any(|options| options.ttl_ms.is_some())
         })),
-        excuses: "Delivery up to 1 s late, expiry up to 5 s late, periods with faults, and runs with clock faults.",
+        excuses: "Delivery up to 1 s late, expiry up to 5 s late, periods with faults, and the error of clock faults.",
         from_outside: FromOutside::Partly("except for a late expiry without a delivery"),
         client_checks: &[limits::check_expiry],
         ..Descriptor::new(Invariant::Ttl, |ledger, _| queues::expiry::ttl(ledger))
@@ -305,7 +304,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         applies: Some(("a publisher sets a delay", |history| {
             history.publishing.iter().any(|options| options.delay_ms.is_some())
         })),
-        excuses: "Runs with clock faults.",
+        excuses: "The error of clock faults.",
         from_outside: FromOutside::Partly("but scenarios with a delayed exchange are skipped"),
         ..Descriptor::new(Invariant::Delay, |ledger, _| queues::expiry::delay(ledger))
     },

@@ -44,7 +44,7 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let mut checker = ElectionChecker { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
     let mut groups: BTreeMap<GroupId, Group> = BTreeMap::new();
     let mut checked = 0;
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.events_without_harmless_faults() {
         let changes = match &event.kind {
             EventKind::Observed { observation: Observation::Whole { .. }, .. } => true,
             EventKind::Observed { .. } => false,

@@ -79,7 +79,11 @@ impl RecoveryChecker<'_, '_> {
         let ledger = self.ledger;
         let blocked = blocked_intervals(ledger);
         for attempt in &ledger.attempts {
-            let mut deadline = self.deadline.max(ledger.time(attempt.published).0.saturating_add(self.timeout));
+            let since = ledger.time(attempt.published).0.max(ledger.publish_held_until(attempt));
+            if since > self.end {
+                continue;
+            }
+            let mut deadline = self.deadline.max(since.saturating_add(self.timeout));
             if attempt.outcome.is_some_and(|(_, at)| ledger.time(at).0 > deadline) {
                 // The broker does not read a blocked connection, so the blocked part of the bound is granted again.
                 let start = deadline - self.timeout;

@@ -32,7 +32,7 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> Tally {
     let (mut down, mut slow): (BTreeSet<NodeId>, BTreeSet<NodeId>) = Default::default();
     let mut checked = 0;
     let mut before = 0;
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.events_without_harmless_faults() {
         let passed = event.at.0.saturating_sub(before);
         before = event.at.0;
         for (node, stopping) in &mut stopping {

@@ -88,7 +88,7 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let mut connected: BTreeMap<ChannelId, NodeId> = BTreeMap::new();
     // The earliest time at which any queue can exceed the bound.
     let mut next_check = 0;
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.events_without_harmless_faults() {
         // Check before applying the event, so that an event that ends a stall cannot hide a missed deadline.
         if event.at.0 > next_check {
             let waiting = queues.values().filter_map(|queue| queue.waiting).min();

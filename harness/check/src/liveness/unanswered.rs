@@ -24,7 +24,8 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
         attempt.outcome.map(|(_, at)| at).or(closed).map_or(ledger.end(), |at| ledger.time(at)).0
     };
     let is_late = |attempt: &&Attempt| {
-        let mut due = ledger.fault_intervals().deadline(ledger.time(attempt.published).0, bound);
+        let since = ledger.time(attempt.published).0.max(ledger.publish_held_until(attempt));
+        let mut due = ledger.fault_intervals().deadline(since, bound);
         for &(from, to) in blocked.get(&attempt.channel).into_iter().flatten() {
             if from <= due {
                 due = due.max(ledger.fault_intervals().deadline(to, bound));

@@ -24,7 +24,7 @@ pub(super) fn check_removals(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let mut checker =
         RemovalChecker { ledger, bound, health: Health::default(), removed: BTreeSet::new(), groups: BTreeMap::new() };
     let events = &ledger.history.events;
-    let violation = events.iter().enumerate().find_map(|(at, event)| {
+    let violation = ledger.events_without_harmless_faults().find_map(|(at, event)| {
         // Check before applying the event, so that an event that ends the wait cannot hide a missed deadline.
         let affected = checker.affected_groups(&event.kind, at + 1 == events.len());
         let overdue = affected.iter().find_map(|group| checker.find_overdue(*group, at));

@@ -5,8 +5,7 @@
 //! messages are not violations:
 //! - messages that may have been sent to a no-ack consumer, because the broker removes them on sending;
 //! - one message for each no-ack `basic.get` that got no reply;
-//! - messages that may have been unroutable, purged, or deleted with their queue (see `topology`);
-//! - messages that a TTL or a limit may have removed (see `drop_bounds`);
+//! - messages that were unroutable, purged, deleted with their queue, or dropped by a TTL or limit (see `absence`);
 //! - messages that are still in a delayed exchange (see [`super::delayed`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +15,10 @@ use warren_platform::{NodeId, Observation};
 
 use crate::{
     analysis::{
+        absence::Absence,
         ledger::{Attempt, Get, Ledger, Position},
         queue_rules::dead_letter_targets,
         subjects::Subject,
-        topology::{MissingCause, find_excess_missing, missing_cause},
         verdict::{Judgement, Witness, describe_exit},
     },
     queues::{
@@ -30,53 +29,45 @@ use crate::{
 
 pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
-    let mut dropped = 0;
-    let mut taken = Vec::new();
-    let (mut missing, mut delayed): (Vec<&Attempt>, Vec<&Attempt>) = Default::default();
-    for attempt in &ledger.attempts {
-        let Some(confirmed) = attempt.confirmed() else { continue };
+    let mut unroutable = 0;
+    let mut removed = 0;
+    let mut of_accepted_bugs = 0;
+    let mut missing = Vec::new();
+    let mut delayed = Vec::new();
+    let mut uncertain = Vec::new();
+    for attempt in ledger.attempts.iter().filter(|attempt| attempt.confirmed().is_some()) {
         checked += 1;
-        if ledger.receipts_of(attempt).any(|receipt| receipt.queue == attempt.queue)
-            || ledger.received_as_dead_letter(attempt)
-        {
-            continue;
-        }
-        match missing_cause(ledger, attempt, confirmed) {
-            MissingCause::Unexplained if attempt.delay.is_some() => delayed.push(attempt),
-            MissingCause::Unexplained => missing.push(attempt),
-            MissingCause::Dropped => dropped += 1,
-            MissingCause::Removed => taken.push(attempt),
+        match ledger.absence(attempt) {
+            None => {}
+            Some(Absence::Unexplained) if attempt.delay.is_some() => delayed.push(attempt),
+            Some(Absence::Unexplained) => missing.push(attempt),
+            Some(Absence::Unroutable) => unroutable += 1,
+            Some(Absence::Removed) => removed += 1,
+            Some(Absence::OfAcceptedBug) => of_accepted_bugs += 1,
+            Some(Absence::Uncertain) => uncertain.push(attempt),
         }
     }
+
     // If more delayed messages are missing than the exchanges still hold, some were lost, although it is unknown which.
     let pending = pending_delayed_count(ledger);
     let pending_count = pending.unwrap_or(0) as usize;
     // A delayed exchange stores a message once, regardless of the number of target queues.
-    let mut waiting: BTreeSet<_> = delayed.iter().map(|attempt| attempt.id).collect();
+    let waiting: BTreeSet<_> = delayed.iter().map(|attempt| attempt.id).collect();
     if waiting.len() > pending_count {
         missing.append(&mut delayed);
     }
-    // A delayed message that may have been purged or deleted could also still be in the exchange.
-    taken.retain(|attempt| {
-        if attempt.delay.is_some() && waiting.len() < pending_count {
-            waiting.insert(attempt.id);
+
+    if missing.is_empty() && uncertain.is_empty() {
+        if of_accepted_bugs > 0 {
+            let reason = format!("a bug that the scenario accepts has lost {of_accepted_bugs} confirmed messages");
+            return Judgement::not_recoverable(checked, reason);
         }
-        !waiting.contains(&attempt.id)
-    });
-    if missing.is_empty() {
-        let can_prove_loss = ledger.unrecoverable_loss().is_none() && conclusive_drain(ledger).is_ok();
-        if can_prove_loss
-            && let Some(witness) = find_excess_missing(ledger, &taken)
-            && !taken.iter().any(|attempt| may_be_settled_unseen(ledger, attempt))
-        {
-            return Judgement::violated(checked, witness);
-        }
+
         let mut remarks = Vec::new();
-        if dropped + taken.len() > 0 {
-            let taken = taken.len();
-            let removed = if ledger.applied_log().queues.is_empty() { "may have been" } else { "were" };
+        if unroutable + removed > 0 {
+            let were = if ledger.has_logs() { "were" } else { "may have been" };
             remarks.push(format!(
-                "{dropped} had no target queue, {taken} {removed} purged, deleted, expired or dropped by a limit: \
+                "{unroutable} had no target queue, {removed} {were} purged, deleted, expired or dropped by a limit: \
                  allowed"
             ));
         }
@@ -88,7 +79,8 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         }
         return Judgement::holds_with(checked, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }
-    let count = missing.len();
+
+    let count = missing.len() + uncertain.len();
     if let Some(loss) = ledger.unrecoverable_loss() {
         let reason = format!("{count} confirmed messages were not seen; {}", loss.reason);
         return Judgement::not_recoverable(checked, reason);
@@ -101,9 +93,13 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     };
     let may_wait = |attempt: &Attempt| attempt.delay.is_some() && pending.is_none();
     let is_undecided = |attempt: &&Attempt| may_be_acked_unseen(ledger, attempt) || may_wait(attempt);
+    let unexplained = missing.len();
     let (open, rest): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_undecided);
     if let Some(lost) = find_unexplained_by_gets(ledger, &rest) {
-        return Judgement::violated(checked, build_witness(ledger, lost, &drained)).cases(count);
+        return Judgement::violated(checked, build_witness(ledger, lost, &drained)).cases(unexplained);
+    }
+    if let Some(first) = uncertain.first() {
+        return Judgement::undecided(checked, describe_uncertain(ledger, first, uncertain.len()));
     }
     if open.is_empty() {
         let remark = format!("{count} were in `basic.get` replies that never arrived: allowed without acks");
@@ -118,6 +114,16 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         if open.iter().any(|attempt| may_wait(attempt)) { ", or may still be delayed by clock skew" } else { "" }
     );
     Judgement::undecided(checked, reason)
+}
+
+fn describe_uncertain(ledger: &Ledger<'_>, first: &Attempt, count: usize) -> String {
+    format!(
+        "{count} confirmed message{} not seen (the first is {}). The TTL or limit of {} explains that only if the \
+         queue sent deliveries that never arrived. With `dead-letters` on the queue, every drop is visible",
+        if count == 1 { " was" } else { "s were" },
+        ledger.message(first.id),
+        ledger.queue(first.queue)
+    )
 }
 
 /// Returns a missing message that unanswered no-ack gets cannot account for. Each such get may have removed one
@@ -160,11 +166,8 @@ pub(crate) fn conclusive_drain(ledger: &Ledger<'_>) -> Result<DrainProof, Inconc
 /// have been removed legitimately.
 pub fn absence_is_explained<'l>(ledger: &'l Ledger<'_>) -> impl Fn(&Attempt) -> bool + 'l {
     let all = ledger.unrecoverable_loss().is_some() || conclusive_drain(ledger).is_err();
-    let explained = |attempt: &Attempt| {
-        attempt
-            .confirmed()
-            .is_some_and(|confirmed| missing_cause(ledger, attempt, confirmed) != MissingCause::Unexplained)
-    };
+    let explained =
+        |attempt: &Attempt| attempt.confirmed().is_some() && ledger.absence(attempt) != Some(Absence::Unexplained);
     let delayed = pending_delayed_count(ledger) != Some(0);
     move |attempt| {
         all || explained(attempt) || may_be_settled_unseen(ledger, attempt) || delayed && attempt.delay.is_some()
@@ -184,10 +187,8 @@ fn open_after_publish(ledger: &Ledger<'_>, channel: ChannelId, attempt: &Attempt
 
 /// Returns the message's queue, and the queues to which it may have been dead-lettered without a delivery.
 fn possible_queues(ledger: &Ledger<'_>, attempt: &Attempt) -> Vec<QueueId> {
-    let rules = ledger.rules(attempt.queue);
-    let moves_on = rules.drop_unseen() || attempt.ttl.is_some() || attempt.delay.is_some() && rules.forwards_refused;
     let mut queues = vec![attempt.queue];
-    if moves_on {
+    if ledger.evidence().may_drop(ledger, attempt) {
         queues.extend(dead_letter_targets(ledger.history, &[attempt.queue]));
     }
     queues

@@ -137,7 +137,7 @@ fn find_return_despite_route(ledger: &Ledger<'_>) -> Option<Witness> {
     }
     // Stop at the first event that may destroy a queue: a loss of fsynced data or, on an external broker, any fault or
     // node exit.
-    let end = ledger.history.events.iter().position(|event| match event.kind {
+    let end = ledger.events_without_harmless_faults().find(|(_, event)| match event.kind {
         EventKind::SyncedDataLost { .. } => true,
         EventKind::FaultBegan { .. } | EventKind::NodeDown { .. } => ledger.groups.is_empty(),
         _ => false,
@@ -145,7 +145,7 @@ fn find_return_despite_route(ledger: &Ledger<'_>) -> Option<Witness> {
     ledger.attempts.iter().filter(|attempt| !attempt.via_dead_letter).find_map(|attempt| {
         let Some((PublishOutcome::Returned, at)) = attempt.outcome else { return None };
         // RabbitMQ's delayed exchange sends `basic.return` for messages that it delays.
-        let must_route = attempt.delay.is_none() && end.is_none_or(|end| at < end);
+        let must_route = attempt.delay.is_none() && end.is_none_or(|(end, _)| at < end);
         (must_route && ledger.topology.has_route(attempt, attempt.published, at)).then(|| Witness::new(format!(
                 "{} was returned as unroutable at {}, although its route to {} was declared and had not been removed",
                 ledger.message(attempt.id),

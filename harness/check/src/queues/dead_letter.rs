@@ -18,13 +18,16 @@ use warren_platform::{GroupId, Observation, Reason};
 
 use crate::{
     analysis::{
-        ledger::{Ledger, Position, Receipt},
-        queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
+        ledger::{Attempt, Ledger, Position, Receipt},
+        queue_rules::{dead_letter_targets, describe_drop_reason},
         subjects::Subject,
         unreceived::Unreceived,
         verdict::{Judgement, Tally, Witness},
     },
-    clients::{self, dead_letters, vanished},
+    clients::{
+        self, dead_letters,
+        vanished::{self, Onward},
+    },
     queues::confirmed_loss::conclusive_drain,
 };
 
@@ -89,7 +92,8 @@ fn check_logs_and_routes(ledger: &Ledger<'_>) -> Judgement {
         let Some(targets) = targets.get(&letter.group).or(cycle.map(|cycle| &cycle.queues)) else { continue };
         // If a full target rejects a dead letter, the message stays in the source queue. It may remain there past the
         // drain or be deleted with that queue.
-        if letter.forwarded.is_none_or(|forwarded| forwarded > last_round) && ledger.rules(targets[0]).refuses {
+        let may_refuse = ledger.rules(targets[0]).refuses && ledger.evidence().may_be_full(ledger, targets[0]);
+        if letter.forwarded.is_none_or(|forwarded| forwarded > last_round) && may_refuse {
             continue;
         }
         // A delete waits only a limited time for pending dead letters, so a fault during that time may lose them.
@@ -156,16 +160,19 @@ fn excuse_removed(
     missing: &mut Vec<(&DeadLetter, MessageId, QueueId)>,
     numbered: &BTreeMap<(GroupId, u64), MessageId>,
 ) -> u64 {
-    let mut removing: BTreeSet<QueueId> = missing.iter().map(|(.., to)| *to).collect();
-    removing.retain(|to| !must_deliver(ledger, *to));
-    if removing.is_empty() {
+    if missing.is_empty() {
         return 0;
     }
+    let is_owed = |letter: &DeadLetter, message| {
+        let source = ledger.queue_of_group(letter.group).and_then(|queue| ledger.copy_in(message, queue));
+        source.is_some_and(|source| must_arrive(ledger, source))
+    };
+
     let mut unreceived = Unreceived::of(ledger, numbered);
     let before = missing.len();
     missing.sort_by_key(|(letter, ..)| letter.forwarded);
-    missing.retain(|&(letter, _, to)| match (letter.forwarded, &mut unreceived) {
-        _ if !removing.contains(&to) => true,
+    missing.retain(|&(letter, message, to)| match (letter.forwarded, &mut unreceived) {
+        _ if is_owed(letter, message) => true,
         (Some(forwarded), Some(unreceived)) => {
             must_enqueue(ledger, letter, to, forwarded) && !unreceived.take(to, letter.at, forwarded)
         }
@@ -184,27 +191,25 @@ fn must_enqueue(ledger: &Ledger<'_>, letter: &DeadLetter, to: QueueId, forwarded
         ledger.rules_of(letter.group).letter_exchange.is_none() && ledger.topology.has_queue(to, letter.at, forwarded)
     };
     let has_route = was_never_removed || is_routed_by_name();
-    has_route && !ledger.rules(to).forwards_refused && !ledger.is_deleted(letter.group)
+    let may_refuse = ledger.rules(to).forwards_refused && ledger.evidence().may_be_full(ledger, to);
+    has_route && !may_refuse && !ledger.is_deleted(letter.group)
 }
 
 /// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue
 /// itself if the nack had another cause.
 fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> Tally {
-    let forwards = |queue: &QueueId| {
-        let rules = ledger.rules(*queue);
-        rules.forwards_refused
-            && rules.dead_letters.is_some_and(|to| must_deliver(ledger, to))
-            && !may_be_emptied(ledger, *queue)
-    };
-    let queues: BTreeSet<QueueId> = (0..).map(QueueId).take(ledger.history.rules.len()).filter(forwards).collect();
     let Some(last_round) = ledger.drain_round.filter(|_| conclusive_drain(ledger).is_ok()) else {
         return Tally::NOTHING_CHECKED;
     };
     let mut checked = 0;
-    for attempt in
-        ledger.attempts.iter().filter(|it| queues.contains(&it.queue) && it.single_target && !it.via_dead_letter)
-    {
+    for attempt in ledger.attempts.iter().filter(|it| it.single_target && !it.via_dead_letter) {
         let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { continue };
+        if !ledger.rules(attempt.queue).forwards_refused
+            || ledger.evidence().may_be_emptied(attempt)
+            || !must_arrive(ledger, attempt)
+        {
+            continue;
+        }
         checked += 1;
         let was_never_received = attempt.receipts.is_empty() && !ledger.received_as_dead_letter(attempt);
         if was_never_received && nacked < last_round {
@@ -313,7 +318,7 @@ fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
     let mut last = from;
     loop {
         let rules = ledger.rules(last);
-        let drops = rules.length_max.is_some() || rules.bytes_max.is_some();
+        let drops = ledger.evidence().may_be_full(ledger, last);
         let is_cycle = queues.iter().rev().skip(1).any(|queue| *queue == last);
         let is_unpredictable = drops || !rules.letters_also.is_empty() || is_cycle || may_be_emptied(ledger, last);
         if is_unpredictable {
@@ -321,10 +326,10 @@ fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
         }
         if last != from {
             // A delivery limit can dead-letter the message for a reason that ends the cycle, so skip such queues.
-            let ttl = rules.ttl_ms.filter(|_| rules.delivery_limit.is_none())?;
+            let ttl = rules.ttl_ms.filter(|_| !ledger.may_remove_any(last, Reason::DeliveryLimit))?;
             duration_max_ns =
                 duration_max_ns.saturating_add(ttl.saturating_mul(1_000_000)).saturating_add(FORWARD_MAX_NS);
-        } else if rules.ttl_ms.is_some() {
+        } else if ledger.may_remove_any(last, Reason::Expired) {
             return None;
         }
         last = rules.dead_letters?;
@@ -335,11 +340,12 @@ fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
     }
 }
 
-/// Returns whether every dead letter that reaches the queue must eventually be delivered to a client.
-fn must_deliver(ledger: &Ledger<'_>, queue: QueueId) -> bool {
-    ledger.drop_site(queue, false, true) == DropSite::Nowhere
-        && !dead_letter_targets(ledger.history, &[queue]).contains(&queue)
-        && !may_be_emptied(ledger, queue)
+/// Returns whether the message, once its queue has dead-lettered it, must be delivered to a client.
+fn must_arrive(ledger: &Ledger<'_>, source: &Attempt) -> bool {
+    match vanished::onward(ledger, &ledger.evidence(), source) {
+        Onward::Owed { .. } => true,
+        Onward::AtMostOnce(_) | Onward::MayBeRefused | Onward::MayEnd => false,
+    }
 }
 
 /// Returns whether the queue may have been purged, deleted, or consumed in no-ack mode.

@@ -14,20 +14,30 @@ const DELAY_QUEUE_PREFIX: &str = "amq.delayed.";
 
 /// Returns how many messages may still be waiting in delayed exchanges, according to the queue logs.
 ///
-/// Returns 0 if no clock was skewed and no queue can have rejected a delayed message. Otherwise returns `None` if there
-/// are no logs, as with an external broker.
+/// Returns 0 if no clock was wrong by enough to postpone a message past the drain, and no full queue can have rejected
+/// one. Otherwise returns `None` if there are no logs, as with an external broker.
 pub(crate) fn pending_delayed_count(ledger: &Ledger<'_>) -> Option<u64> {
-    let may_be_refused = |attempt: &Attempt| {
+    let events = &ledger.history.events;
+    let drained = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
+    let last_round_ns = ledger.drain_round.map_or(0, |at| ledger.time(at).0);
+
+    let may_wait = |attempt: &Attempt| {
+        let Some(delay_ms) = attempt.delay else { return false };
         let rules = ledger.rules(attempt.queue);
-        attempt.delay.is_some() && rules.refuses && !rules.forwards_refused
+        if rules.refuses && !rules.forwards_refused && ledger.evidence().may_be_full(ledger, attempt.queue) {
+            return true;
+        }
+
+        let stored = ledger.time(attempt.confirmed().unwrap_or(attempt.published)).0;
+        let due = stored.saturating_add(delay_ms.saturating_mul(1_000_000));
+        ledger.clock_error_ns() > 0 && due.saturating_add(ledger.clock_error_ns()) >= last_round_ns
     };
-    if !ledger.history.skewed_clocks && !ledger.attempts.iter().any(may_be_refused) {
+    if !ledger.attempts.iter().any(may_wait) {
         return Some(0);
     }
-    let queues = &ledger.applied_log().queues;
-    let events = &ledger.history.events;
+
     // Messages forwarded after the drain count as pending, because no client can receive them.
-    let drained = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
+    let queues = &ledger.applied_log().queues;
     let drained = drained.unwrap_or(events.len());
     let pending =
         queues.iter().filter(|(group, _)| ledger.group(**group).starts_with(DELAY_QUEUE_PREFIX)).map(|(_, log)| {

@@ -2,11 +2,12 @@
 //! message is not delivered early.
 //!
 //! The time of a queue operation is the time at which the leader appends it, regardless of commit latency. The log does
-//! not record the leader's clock, so the check has a tolerance of one second. It skips periods with faults, and runs
-//! with clock skew.
+//! not record the leader's clock, so the check has a tolerance of one second. The error of clock faults is added to
+//! that. It skips periods with faults.
 
 use std::collections::BTreeMap;
 
+use ferret_events::QueueId;
 use warren_platform::{GroupId, LogIndex, Observation, Reason, Term};
 
 use crate::analysis::{
@@ -28,16 +29,20 @@ const TOLERANCE_NS: u64 = 1_000_000_000;
 const EXPIRY_DELAY_MAX_NS: u64 = 5_000_000_000;
 
 pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
-    let mut checked = 0;
-    if ledger.history.skewed_clocks {
-        return Judgement::holds(checked);
-    }
     // A per-message TTL can be shorter than the queue's TTL.
-    let shortest = ledger.history.publishing.iter().filter_map(|options| options.ttl_ms).min();
+    let mut shortest: BTreeMap<QueueId, u64> = BTreeMap::new();
+    for attempt in &ledger.attempts {
+        if let Some(ttl) = attempt.ttl {
+            let least = shortest.entry(attempt.queue).or_insert(ttl);
+            *least = ttl.min(*least);
+        }
+    }
+
+    let mut checked = 0;
     for (&group, log) in &ledger.applied_log().queues {
-        let queue_ttl = ledger.rules_of(group).ttl_ms;
-        let known = ledger.groups.get(&group).is_some_and(|name| ledger.history.queues.contains(name));
-        let Some(least) = queue_ttl.into_iter().chain(shortest).min().filter(|_| known) else { continue };
+        let Some(queue) = ledger.queue_of_group(group) else { continue };
+        let queue_ttl = ledger.rules(queue).ttl_ms;
+        let Some(least) = queue_ttl.into_iter().chain(shortest.get(&queue).copied()).min() else { continue };
         let ttls = TtlRange { min: least.saturating_mul(MS), max: queue_ttl.map(|ttl| ttl.saturating_mul(MS)) };
         if let Some(witness) = replay(ledger, group, log, ttls, &mut checked) {
             return Judgement::violated(checked, witness);
@@ -62,7 +67,7 @@ fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u
     let now = ledger.time(receipt.received).0;
     let ends = ledger.time(confirmed).0.saturating_add(ttl.saturating_mul(MS));
     *checked += 1;
-    if now <= ends.saturating_add(TOLERANCE_NS)
+    if now <= ends.saturating_add(TOLERANCE_NS).saturating_add(ledger.clock_error_ns())
         || ledger.fault_intervals().any_fault(ends.saturating_sub(TOLERANCE_NS), now)
     {
         return None;
@@ -80,14 +85,12 @@ fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u
 
 pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
-    if ledger.history.skewed_clocks {
-        return Judgement::holds(checked);
-    }
     for receipt in ledger.receipts.iter().filter(|receipt| receipt.delayed) {
         let Some(attempt) = receipt.attempt.map(|index| &ledger.attempts[index as usize]) else { continue };
         let delay = attempt.delay.unwrap_or(0).saturating_mul(MS);
         checked += 1;
-        if ledger.time(receipt.received).0 < ledger.time(attempt.published).0.saturating_add(delay) {
+        let waited = ledger.span(attempt.published, receipt.received).length();
+        if waited.saturating_add(ledger.clock_error_ns()) < delay {
             let explanation = format!(
                 "{} was published at {} with a delay of {}, but {} received it at {}",
                 ledger.message(attempt.id),
@@ -114,6 +117,8 @@ fn replay(
     let mut enqueued_at: BTreeMap<u64, Position> = BTreeMap::new();
     let mut requeued_at: BTreeMap<u64, u64> = BTreeMap::new();
     let mut last = 0;
+    let clock_error = ledger.clock_error_ns();
+    let tolerance = TOLERANCE_NS.saturating_add(clock_error);
     // In a priority queue, a message may expire late because it waits behind a newer message of higher priority.
     let in_order = !ledger.has_priorities(group);
     // The effects of each log entry end with `Applied`.
@@ -151,11 +156,11 @@ fn replay(
                 |from: u64, to: u64| !ledger.fault_intervals().any_fault(from.saturating_sub(TOLERANCE_NS), to);
             let expired_late = ttls.max.filter(|_| in_order).is_some_and(|ttl| {
                 let due = began.saturating_add(ttl).max(requeued_at.get(&message).copied().unwrap_or(0));
-                now > ledger.fault_intervals().deadline(due, EXPIRY_DELAY_MAX_NS)
+                now > ledger.fault_intervals().deadline(due.saturating_add(clock_error), EXPIRY_DELAY_MAX_NS)
             });
             let wrong = match expired {
-                true => expired_late || now.saturating_add(TOLERANCE_NS) < ends && fault_free(began, began),
-                false => now > ends.saturating_add(TOLERANCE_NS) && fault_free(ends, now),
+                true => expired_late || now.saturating_add(tolerance) < ends && fault_free(began, began),
+                false => now > ends.saturating_add(tolerance) && fault_free(ends, now),
             };
             if wrong {
                 let action = match (expired, expired_late) {

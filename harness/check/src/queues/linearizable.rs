@@ -12,6 +12,8 @@
 //! - A `basic.get` answered with `get-empty` is an empty removal. A message counts as present only from the end of its
 //!   publish to the start of its first removal, because another consumer may hold it after a requeue.
 
+use std::cell::OnceCell;
+
 use ferret_events::QueueId;
 
 use crate::{
@@ -30,12 +32,12 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
     // Skip delayed messages, because the time at which they are enqueued is unknown.
     let attempts = ledger.attempts.iter().filter(|attempt| attempt.delay.is_none());
     for attempt in attempts.filter(|attempt| is_fifo(attempt.queue)) {
-        partition(ledger, &mut partitions, attempt.queue).attempts.push(attempt);
+        partition(&mut partitions, attempt.queue).attempts.push(attempt);
     }
     for get in ledger.gets.iter().filter(|get| is_fifo(get.queue)) {
         if let Some((replied, true)) = get.reply {
             let interval = Interval { start: get.sent as u64, end: replied as u64, operation: Operation::Empty };
-            partition(ledger, &mut partitions, get.queue).intervals.push(interval);
+            partition(&mut partitions, get.queue).intervals.push(interval);
         }
     }
     let mut checked = 0;
@@ -53,9 +55,8 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
 
 struct Partition<'l> {
     queue: QueueId,
-    /// The position from which messages may have left the queue without a client receiving them. `None` if that is
-    /// impossible.
-    unobserved_removals_from: Option<Position>,
+    /// The result of [`unobserved_removals_from`], which is needed only if a message was never received.
+    unobserved_removals_from: OnceCell<Option<Position>>,
     attempts: Vec<&'l Attempt>,
     intervals: Vec<Interval>,
 }
@@ -63,7 +64,7 @@ struct Partition<'l> {
 /// Returns the position from which messages may have left `queue` without a client receiving them, or `None` if that is
 /// impossible.
 pub fn unobserved_removals_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<Position> {
-    if ledger.rules(queue).drop_unseen() {
+    if ledger.may_drop_any(queue) {
         return Some(0);
     }
     let subscribed = ledger.subscriptions.iter().find(|s| s.queue == queue).map(|s| s.at);
@@ -71,16 +72,11 @@ pub fn unobserved_removals_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<P
     subscribed.into_iter().chain(unanswered).chain(ledger.topology.first_removal(queue)).min()
 }
 
-fn partition<'a, 'l>(
-    ledger: &Ledger<'_>,
-    partitions: &'a mut Vec<Partition<'l>>,
-    queue: QueueId,
-) -> &'a mut Partition<'l> {
+fn partition<'a, 'l>(partitions: &'a mut Vec<Partition<'l>>, queue: QueueId) -> &'a mut Partition<'l> {
     let index = partitions.iter().position(|partition| partition.queue == queue).unwrap_or_else(|| {
-        let blind_from = unobserved_removals_from(ledger, queue);
         partitions.push(Partition {
             queue,
-            unobserved_removals_from: blind_from,
+            unobserved_removals_from: OnceCell::new(),
             attempts: Vec::new(),
             intervals: Vec::new(),
         });
@@ -100,12 +96,6 @@ impl Partition<'_> {
         if first.is_none() && !definitely_enqueued(ledger, attempt, proven) {
             return;
         }
-        // Skip an undelivered message with a TTL. It may have expired immediately, or may still be waiting behind other
-        // messages.
-        let may_have_expired = first.is_none() && attempt.ttl.is_some();
-        if may_have_expired && self.unobserved_removals_from.is_none() {
-            return;
-        }
         let published = attempt.published;
         self.push(published, proven, Operation::Add(value));
         match first {
@@ -116,7 +106,8 @@ impl Partition<'_> {
                 self.push(from.min(first.received), first.received, Operation::Remove(value));
             }
             None => {
-                if let Some(unobserved_from) = attempt.ttl.map(|_| published).or(self.unobserved_removals_from) {
+                let from = self.unobserved_removals_from.get_or_init(|| unobserved_removals_from(ledger, self.queue));
+                if let Some(unobserved_from) = *from {
                     self.push(published.max(unobserved_from), Position::MAX, Operation::Remove(value));
                 }
             }

@@ -122,7 +122,7 @@ fn may_be_taken_back(ledger: &Ledger<'_>, index: usize, now: Position) -> bool {
     let Some(seen) = evidence.seen(ledger, index) else { return false };
     let may_have_returned = seen.attempt.receipts.len() > 1
         || evidence.may_drop(ledger, seen.attempt)
-        || evidence.may_be_emptied(queue)
+        || evidence.may_be_emptied(seen.attempt)
         || !ledger.promises(queue).is_replicated
         || conclusive_drain(ledger).is_err();
     may_have_returned && evidence.disturbances.may_disconnect(ledger, channel, queue, ledger.span(received, now))

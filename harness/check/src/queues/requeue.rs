@@ -188,7 +188,7 @@ fn check_sole_consumers(ledger: &Ledger<'_>) -> Tally {
             }
             EventKind::Settle { channel, tag, settle } => {
                 for consumer in consumers.values_mut().flatten().filter(|consumer| consumer.channel == channel) {
-                    consumer.settle(tag, settle, at);
+                    consumer.settle(ledger, tag, settle, at);
                 }
             }
             EventKind::ChannelLost { channel, .. } => {
@@ -214,7 +214,7 @@ fn sole_consumer<'t>(
     channel: ChannelId,
     queue: QueueId,
 ) -> Option<&'t mut SoleConsumer> {
-    if ledger.may_reorder_or_drop(queue) {
+    if ledger.is_ordered_by_priority(queue) || ledger.memoize(queues_with_forwards).contains(&queue) {
         return None;
     }
     let slot = consumers.entry(queue).or_insert_with(|| {
@@ -228,12 +228,17 @@ fn sole_consumer<'t>(
     slot.as_mut()
 }
 
+/// Returns the queues that delivered a dead letter or a delayed message. Those can be enqueued more than once.
+fn queues_with_forwards(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
+    ledger.receipts.iter().filter(|receipt| !receipt.is_direct()).map(|receipt| receipt.queue).collect()
+}
+
 impl SoleConsumer {
-    fn settle(&mut self, tag: u64, settle: Settle, at: Position) {
+    fn settle(&mut self, ledger: &Ledger<'_>, tag: u64, settle: Settle, at: Position) {
         let requeued = matches!(settle, Settle::Reject { requeue: true } | Settle::Nack { requeue: true, .. });
         for attempt in take_settled(&mut self.held, tag, settle) {
             self.holding.remove(&attempt);
-            if requeued {
+            if requeued && !ledger.evidence().may_drop(ledger, &ledger.attempts[attempt as usize]) {
                 self.requeue_count += 1;
                 self.waiting.insert(attempt, (at, self.requeue_count));
             }

@@ -191,9 +191,12 @@ impl QueueTracker<'_, '_> {
         let State { ready, leaving, blocked, waits_since, ref in_flight, .. } = self.state;
         let since = self.ledger.time(waits_since).0;
         let now = self.ledger.time(at).0;
+        let deadline = self.ledger.fault_intervals().deadline(since, timeout);
         let problem = match (ready, leaving, in_flight.last()) {
-            _ if now <= self.ledger.fault_intervals().deadline(since, timeout) => return Ok(()),
-            (_, Some(_), _) if self.kind.expires() && self.ledger.history.skewed_clocks => return Ok(()),
+            _ if now <= deadline => return Ok(()),
+            (_, Some(_), _) if self.kind.expires() && now <= deadline.saturating_add(self.ledger.clock_error_ns()) => {
+                return Ok(());
+            }
             (_, Some(_), _) if self.kind == Kind::Transient => {
                 "was to be deleted and still had its consumer".to_owned()
             }
@@ -207,7 +210,7 @@ impl QueueTracker<'_, '_> {
 
     fn may_have_expired(&self, used: Position, at: Position) -> bool {
         let unused = self.ledger.time(at).0 - self.ledger.time(used).0;
-        self.kind.expires() && (self.ledger.history.skewed_clocks || unused >= nanos(EXPIRES))
+        self.kind.expires() && unused.saturating_add(self.ledger.clock_error_ns()) >= nanos(EXPIRES)
     }
 
     /// Returns whether no fault can have affected the queue up to `at`.

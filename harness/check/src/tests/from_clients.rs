@@ -2,7 +2,7 @@
 
 use ferret_events::{
     QueueRules,
-    conditions::{Broker, Priorities, QueueTraits, Reach},
+    conditions::{Broker, BugEffect, ClockFault, Harm, Priorities, QueueTraits, Reach},
 };
 use warren_platform::Reason;
 
@@ -351,4 +351,67 @@ fn a_delivery_with_a_count_needs_the_flag() {
     };
     counted(false).rejected(NoFreshDuplicate, "a delivery count of 1, but not flagged");
     counted(true).accepted(NoFreshDuplicate);
+}
+
+#[test]
+fn a_limit_that_the_run_cannot_reach_excuses_no_loss() {
+    let lost = |rules| rabbitmq_with(rules).put(m(1)).put(m(2)).put(m(3)).finished();
+    let ttl = |seconds: u64| QueueRules { ttl_ms: Some(seconds * 1000), ..QueueRules::default() };
+    let length = |messages| QueueRules { length_max: Some(messages), ..QueueRules::default() };
+
+    lost(ttl(10)).accepted(NoConfirmedLoss);
+    lost(ttl(3600)).rejected(NoConfirmedLoss, "pub-1");
+    lost(length(3)).rejected(NoConfirmedLoss, "pub-1");
+    lost(limit(20)).rejected(NoConfirmedLoss, "pub-1");
+}
+
+#[test]
+fn a_clock_fault_excuses_an_expiry_only_by_its_own_size() {
+    let lost = |jump_seconds: u64| {
+        let mut story = rabbitmq_with(QueueRules { ttl_ms: Some(3_600_000), ..QueueRules::default() });
+        story.history.skewed_clocks = true;
+        story.history.conditions.clock_faults =
+            Some([(0, ClockFault::Jump { nanos: jump_seconds * 1_000_000_000 })].into());
+        story.put(m(1)).fault_of_n2(Reach::Targets).finished()
+    };
+    lost(4000).accepted(NoConfirmedLoss);
+    lost(60).rejected(NoConfirmedLoss, "pub-1");
+}
+
+#[test]
+fn a_loss_that_only_many_unseen_deliveries_explain_is_undecided() {
+    let lost = |deliveries: u32| {
+        let mut story = rabbitmq_with(limit(1)).put(m(1));
+        for number in 0..deliveries {
+            let channel = ChannelId(20 + number);
+            story = story.opened(2, channel, N1).subscribe(channel, 1).lost(channel);
+        }
+        story.finished()
+    };
+    lost(1).rejected(NoConfirmedLoss, "pub-1");
+    lost(2).has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
+}
+
+#[test]
+fn a_harmless_fault_excuses_no_moved_message() {
+    let moves = |reach| {
+        let story = rabbitmq().holding_one().fault_of_n2(reach);
+        story.subscribe(CON_2, 1).redeliver_with_count(CON_2, m(1), 1).finished()
+    };
+    moves(Reach::Links).accepted(SingleOwner);
+    moves(Reach::Harmless).rejected(SingleOwner, "had not settled it");
+}
+
+#[test]
+fn an_accepted_bug_excuses_only_the_messages_of_its_queue_and_period() {
+    let lost = |queue, to_seconds: u64| {
+        let mut story = rabbitmq().put(m(1)).wait(10).put(m(2)).finished();
+        let effect =
+            BugEffect { queue, harm: Harm::LostMessages, from: Nanos(0), to: Nanos(to_seconds * 1_000_000_000) };
+        story.history.conditions.accepted_effects.push(effect);
+        story
+    };
+    lost(ORDERS, 20).has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+    lost(ORDERS, 5).rejected(NoConfirmedLoss, "pub-1");
+    lost(OTHER, 20).rejected(NoConfirmedLoss, "pub-1");
 }

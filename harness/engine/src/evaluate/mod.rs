@@ -3,14 +3,19 @@
 pub(crate) mod findings;
 mod panic;
 pub(crate) mod record;
+mod settings;
+mod shortened;
 mod unchecked;
 pub(crate) mod verdict;
 
 use std::mem;
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_events::{conditions::Conditions, simulation::SimError};
-use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
+use ferret_events::{
+    conditions::{Conditions, Reach},
+    simulation::SimError,
+};
+use ferret_model::{Action, KnownBug, MachineFault, Scenario, Setting, Step, findings::BROKER_CRASHES};
 use ferret_record::{
     InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, Reason, RunRecord, Severity, Standstill, violated,
 };
@@ -74,9 +79,11 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) ->
 
     let mut evaluator = Evaluator { scenario, has_application, raw, record: blank_record(scenario, seed, options) };
     evaluator.record_measurements(&mut metrics);
+    evaluator.mark_faults_without_effect();
     let found = evaluator.take_found();
     let found_summary = FoundSummary::of(&found);
     evaluator.check_invariants(found, &mut metrics.discards);
+    evaluator.check_faithfulness(&metrics);
     let internal_error = evaluator.record_broker_panic();
     evaluator.check_metrics(&metrics);
     evaluator.record.reasons = evaluator.reasons(&found_summary, internal_error);
@@ -128,6 +135,25 @@ impl Evaluator<'_> {
         let has_samples = !raw.from_outside || !raw.history.samples.disks.is_empty();
         record.growth = (has_samples && !raw.has_supervised_nodes).then(|| mem::take(&mut metrics.growth));
         record.timeline = mem::take(&mut metrics.timeline);
+        shortened::mark(&mut record.faults, record.timeline.load_stopped_ns, self.scenario);
+    }
+
+    /// Keeps a simulated fault that had no effect from excusing anything. A live run cannot count every effect.
+    fn mark_faults_without_effect(&mut self) {
+        if self.has_application || self.raw.from_outside && !self.raw.has_supervised_nodes {
+            return;
+        }
+
+        // An operator's request can disturb a queue although it fails.
+        let is_request = |step: &Step| {
+            matches!(step.action, Action::Operate { .. } | Action::Trouble { trouble: MachineFault::Drain, .. })
+        };
+        for (fault, record) in (0..).zip(&self.record.faults).filter(|(_, record)| !record.bit) {
+            let step = self.scenario.steps.iter().find(|step| step.number == record.step);
+            if record.began_ns.is_some() && step.is_some_and(|step| !is_request(step)) {
+                self.raw.history.conditions.reach.insert(fault, Reach::Harmless);
+            }
+        }
     }
 
     /// Returns the results that need more than the history: those of the caller, and that of the `drain` faults.
@@ -185,6 +211,21 @@ impl Evaluator<'_> {
             unchecked::note_limits(&mut results);
         }
         self.record.invariants = results;
+    }
+
+    /// Adds a warning for each way in which the run differs from its scenario.
+    fn check_faithfulness(&mut self, metrics: &RunMetrics) {
+        let Self { scenario, raw, record, .. } = self;
+        let is_live = raw.from_outside && !raw.has_supervised_nodes;
+        let is_complete = !raw.stopped && raw.failure.is_none();
+
+        record.invariants.extend(shortened::warning(&record.faults));
+        if !self.has_application {
+            record
+                .invariants
+                .extend(settings::changed(scenario, if is_live { Setting::Live } else { Setting::Simulation }));
+            record.invariants.extend(settings::unused_habits(scenario, &metrics.habits).filter(|_| is_complete));
+        }
     }
 
     /// Adds a violation if a broker panicked. Returns any other failure of the simulation.

@@ -31,6 +31,11 @@ pub(super) fn shortcomings(expect: &Expect, record: &RunRecord) -> Vec<Reason> {
 
     let missed = record.faults.iter().enumerate().filter(|(_, fault)| !fault.bit && !fault.may_miss);
     reasons.extend(missed.map(|(fault, _)| Reason::NoEffect { fault }));
+    for (index, fault) in record.faults.iter().enumerate() {
+        if fault.bit && fault.unfinished.is_some() && !fault.may_miss {
+            reasons.push(Reason::Unfinished { fault: index });
+        }
+    }
     let effective = record.faults.iter().filter(|fault| fault.bit).count();
     if (effective as u64) < expect.effective_faults {
         reasons.push(Reason::TooFewEffects { required: expect.effective_faults });

@@ -3,6 +3,7 @@
 mod availability;
 mod discards;
 mod growth;
+mod habits;
 mod latency;
 mod sometimes;
 mod timeline;
@@ -13,10 +14,13 @@ use ferret_events::{Event, EventKind, History, MessageId, Nanos, Overview, Publi
 use ferret_model::Sometimes;
 use ferret_record::{Growth, Latency, LeaderSpan, MessageCounts, Outcome, Timeline};
 
-pub(super) use self::discards::{Cause, Discards};
 use self::{
     availability::AvailabilityMeter, discards::DiscardCounter, growth::Depths, latency::Latencies,
     sometimes::SometimesCounter, timeline::TimelineBuilder,
+};
+pub(super) use self::{
+    discards::{Cause, Discards},
+    habits::{Habit, Habits},
 };
 use crate::ClientRole;
 
@@ -33,6 +37,7 @@ pub struct RunMetrics {
     pub(super) unwatched: Option<String>,
     pub overview: Overview,
     pub(super) discards: Discards,
+    pub(super) habits: Habits,
 }
 
 impl RunMetrics {
@@ -75,6 +80,7 @@ pub struct Meter {
     sometimes: SometimesCounter,
     lanes: TimelineBuilder,
     discards: DiscardCounter,
+    habits: Habits,
 }
 
 impl Meter {
@@ -93,6 +99,7 @@ impl Meter {
             sometimes: SometimesCounter::default(),
             lanes: TimelineBuilder::new(history, roles, bucket_ns),
             discards: DiscardCounter::new(history),
+            habits: Habits::default(),
         }
     }
 
@@ -102,6 +109,7 @@ impl Meter {
         self.availability.observe(event);
         self.sometimes.observe(&event.kind, self.draining);
         self.lanes.observe(event);
+        self.habits.observe(&event.kind);
         self.discards.observe(&event.kind, self.draining);
         match event.kind {
             EventKind::Publish { message, queue, .. } => {
@@ -146,6 +154,7 @@ impl Meter {
         let throughput_min = self.availability.throughput_min();
         let service = self.availability.finish(self.now, &history.queues, &mut latency);
         RunMetrics {
+            habits: self.habits,
             messages: self.counts,
             latency,
             growth,

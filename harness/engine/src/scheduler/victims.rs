@@ -3,10 +3,13 @@
 //! The set errs on the large side: a partition affects every node that it names, and a ring affects all nodes. Admin
 //! actions other than removing a member affect no node, because a correct cluster keeps serving during them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use ferret_events::{ClientId, History, Victim, conditions::Reach};
-use ferret_model::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
+use ferret_events::{
+    ClientId, History, Victim,
+    conditions::{ClockFault, Reach},
+};
+use ferret_model::{Action, AdminAction, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use crate::targets::target_nodes;
@@ -23,6 +26,40 @@ pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &H
             BTreeSet::new()
         }
         action => target_nodes(action).into_iter().map(Victim::Node).collect(),
+    }
+}
+
+/// Returns whether `action` is within the range of an ordinary network, disk or clock. A correct broker then keeps all
+/// of its guarantees.
+pub(super) fn is_mild(action: &Action<ResolvedTargets>) -> bool {
+    const DELAY_MAX: Duration = Duration::from_millis(10);
+    const LOSS_MAX: f64 = 0.001;
+    const DRIFT_PPM_MAX: u32 = 10_000;
+
+    match action {
+        Action::Weather { weather, .. } => match weather {
+            LinkFault::Latency(delay) | LinkFault::Reorder { delay, .. } => delay.max <= DELAY_MAX,
+            LinkFault::Loss(share) => *share <= LOSS_MAX,
+            LinkFault::Duplicate(_) => true,
+            LinkFault::Bandwidth { .. } => false,
+        },
+        Action::DiskSlow { sync, .. } => sync.max <= DELAY_MAX,
+        Action::Trouble { trouble: MachineFault::ClockDrift { gain }, .. } => gain.unsigned_abs() <= DRIFT_PPM_MAX,
+        Action::Trouble { trouble: MachineFault::ClockJump { by_nanos }, .. } => {
+            Duration::from_nanos(by_nanos.unsigned_abs()) <= DELAY_MAX
+        }
+        _ => false,
+    }
+}
+
+/// Returns how far `action` moves clocks, if it does.
+pub(super) fn clock_fault(action: &Action<ResolvedTargets>) -> Option<ClockFault> {
+    let Action::Trouble { trouble, .. } = action else { return None };
+    match trouble {
+        MachineFault::ClockJump { by_nanos } => Some(ClockFault::Jump { nanos: by_nanos.unsigned_abs() }),
+        MachineFault::ClockDrift { gain } => Some(ClockFault::Drift { parts_per_million: gain.unsigned_abs().into() }),
+        MachineFault::ClockFreeze { .. } => Some(ClockFault::Drift { parts_per_million: 1_000_000 }),
+        _ => None,
     }
 }
 

@@ -86,10 +86,8 @@ impl<'a> Excuses<'a> {
     pub fn discards(&self, missing: &Missing, rules: &QueueRules) -> Vec<(Time, Discard)> {
         let last_seen = missing.last_seen();
         let ttl = rules.ttl.into_iter().chain(missing.expiration).min();
-        let expiry = ttl.map(|ttl| {
-            missing.entered.earliest
-                + if self.evidence.disturbances.skews_clocks { 0 } else { ttl.saturating_sub(CLOCK_TOLERANCE) }
-        });
+        let tolerance = CLOCK_TOLERANCE.saturating_add(self.evidence.disturbances.clock_error);
+        let expiry = ttl.map(|ttl| missing.entered.earliest + ttl.saturating_sub(tolerance));
         let unseen = |since| self.absence.unseen_deliveries(missing.queue, since);
         let attempts = missing.deliveries + unseen(last_seen).saturating_sub(unseen(missing.gone));
         let exhausted = rules.delivery_limit.is_some_and(|limit| attempts > limit).then_some(last_seen);

@@ -20,6 +20,9 @@ impl FaultInjector {
         }
         let started = cluster.start_node(node)?;
         if started {
+            if self.paused.contains_key(&node) && cluster.pause(node, true)? {
+                self.credit_holders(None, &FaultOp::Resume(node), &format!("paused the process of {node}"));
+            }
             self.failed_boots.remove(&node);
             let recorder = Rc::clone(&self.recorder);
             cluster.watch_boot(node, move || recorder.record(EventKind::NodeUp { node }));
@@ -66,6 +69,7 @@ impl FaultInjector {
                     *at <= now && self.stopping.get(node).is_some_and(|until| now < *until)
                 }
                 (Some(_), Some(node)) => {
+                    self.scheduler.set_not_restarted(active.fault, &active.nodes_to_restart());
                     active.due.clear();
                     if !active.effects.is_empty() {
                         active.effects.push(format!("restarted no more nodes, because {node} did not come back"));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Checker, NO_CLIENTS};
+use super::{Checker, IN_FLIGHT, NO_CLIENTS, PREFETCH};
 use crate::{
     AckMode, Consumers, Exchange, Getters, Publishers, Spread,
     file::{ConsumersTable, File, GettersTable, PublishersTable},
@@ -38,7 +38,7 @@ impl Checker<'_> {
             rate: self.rate(&table.rate),
             messages: table.messages.0.as_ref().map(|at| at.value),
             body: self.body(table),
-            in_flight: table.in_flight.or(100),
+            in_flight: table.in_flight.or(IN_FLIGHT),
             retry: table.retry.or(true),
             start: self.load_offset(&table.start),
             ramp: self.load_offset(&table.ramp),
@@ -73,7 +73,7 @@ impl Checker<'_> {
             queue,
             declare: table.declare.or(true),
             ack,
-            prefetch: u16::try_from(table.prefetch.or(50)).unwrap_or(u16::MAX),
+            prefetch: u16::try_from(table.prefetch.or(PREFETCH.into())).unwrap_or(u16::MAX),
             work: self.duration_range(&table.work, Spread::exactly(Duration::ZERO), longest),
             requeue,
             reject: table.reject.or(0.0),

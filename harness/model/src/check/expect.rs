@@ -6,7 +6,7 @@ use ferret_check::{Invariant, LivenessCheck};
 
 use super::Checker;
 use crate::{
-    Expect, Metric, Scenario, Sometimes, StandstillLimit, Threshold,
+    Expect, KnownBug, Metric, Scenario, Sometimes, StandstillLimit, Threshold,
     expect::invariant_of,
     fates::ExpectedFates,
     file::ExpectTable,
@@ -35,6 +35,13 @@ impl Checker<'_> {
             }
         }
         let severity = |(name, at): (&String, &At<String>)| Some((name.clone(), Severity::from_name(&at.value)?));
+        let only_tolerates = table.accept.value().is_none() && table.tolerate_known_bugs.or(false);
+        let accepted = if only_tolerates {
+            KnownBug::ALL.into()
+        } else {
+            let names = table.accept.value().into_iter().flatten();
+            names.filter_map(|name| KnownBug::from_name(&name.value.text)).collect()
+        };
         let mut expect = Expect {
             invariants,
             named,
@@ -45,7 +52,8 @@ impl Checker<'_> {
             standstill: None,
             severities: table.findings.iter().filter_map(severity).collect(),
             fates: fates(table),
-            accepted: table.accept.iter().filter_map(|name| crate::KnownBug::from_name(&name.value.text)).collect(),
+            accepted,
+            only_tolerates,
             effective_faults: table.effective_faults.or(0),
         };
         for (name, limit) in &table.thresholds {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Capability, DEFAULTS, Fault, format::format_duration};
+use super::{Capability, DEFAULTS, Fault, Overlap, format::format_duration};
 use crate::{
     Action, ChannelEnd, ClientFault, ClientKind,
     steps::StepChecker,
@@ -23,6 +23,7 @@ pub(crate) const SLOW_CONSUMER: Fault = Fault {
     )],
     needs: Some(Capability::BuiltinClients),
     hit_label: ("delayed", "poll"),
+    overlap: Overlap::Adds,
     no_effect: "no task had to wait",
     parse: |checker, step| {
         let table = step.slow_consumer.value()?;
@@ -60,6 +61,7 @@ pub(crate) const CLIENT_CRASH: Fault = Fault {
     notes: "Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("crashed", "client"),
+    overlap: Overlap::Holds,
     no_effect: "no such client was running",
     parse: |checker, step| {
         let At { value: table, span } = step.client_crash.0.as_ref()?;
@@ -135,6 +137,7 @@ pub(crate) const CHANNEL_CLOSE: Fault = Fault {
     notes: "Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("ended", "channel"),
+    overlap: Overlap::Strongest,
     no_effect: "the fault closed no channel",
     parse: |checker, step| {
         let At { value: table, span } = step.channel_close.0.as_ref()?;
@@ -190,6 +193,7 @@ pub(crate) const IGNORE_FLOW: Fault = Fault {
             `connection.blocked`. Requires `client = \"native\"` under `[run]`, which is the default.",
     needs: Some(Capability::BuiltinClients),
     hit_label: ("forced", "message"),
+    overlap: Overlap::Holds,
     no_effect: "no client of the group was under backpressure",
     parse: |checker, step| {
         let At { value: table, span } = step.ignore_flow.0.as_ref()?;

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Capability, DEFAULTS, Fault, FaultOption,
+    Capability, DEFAULTS, Fault, FaultOption, Overlap,
     format::{format_duration, percent},
 };
 use crate::{
@@ -25,6 +25,7 @@ pub(crate) const CLOCK_JUMP: Fault = Fault {
     )],
     needs: Some(Capability::WallClock),
     hit_label: ("skewed", "clock reading"),
+    overlap: Overlap::Strongest,
     no_effect: "the wall clock was not read during the fault",
     parse: |checker, step| {
         let At { value: table, span } = step.clock_jump.0.as_ref()?;
@@ -72,6 +73,7 @@ pub(crate) const CLOCK_DRIFT: Fault = Fault {
     )],
     needs: Some(Capability::Machine),
     hit_label: ("skewed", "clock reading"),
+    overlap: Overlap::Strongest,
     no_effect: "the clock was not read during the fault",
     parse: |checker, step| {
         let table = step.clock_drift.value()?;
@@ -120,6 +122,7 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
         needs: Capability::WallClock,
     }),
     hit_label: ("skewed", "clock reading"),
+    overlap: Overlap::Holds,
     no_effect: "the clock was not read during the fault",
     parse: |checker, step| {
         let table = step.clock_freeze.value()?;

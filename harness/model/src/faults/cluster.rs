@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use warren_platform::NodeId;
 
-use super::{Capability, DEFAULTS, Fault, write_node};
+use super::{Capability, DEFAULTS, Fault, Overlap, write_node};
 use crate::{
     Action, AdminAction, MachineFault, Target,
     steps::StepChecker,
@@ -24,6 +24,7 @@ pub(crate) const DRAIN: Fault = Fault {
     notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service.",
     needs: Some(Capability::Maintenance),
     hit_label: ("drained", "node"),
+    overlap: Overlap::Holds,
     no_effect: "the step was too short, the node was down, or no other node was in service",
     parse: |checker, step| checker.machine_fault(&step.drain.value()?.node, Some(MachineFault::Drain)),
     write: write_node,
@@ -189,6 +190,7 @@ pub(crate) const HEAL: Fault = Fault {
     notes: "Ferret also heals all faults at the end of the load.",
     needs: None,
     accepts_for: false,
+    overlap: Overlap::Ends,
     no_effect: "no fault was active and no node was down",
     parse: |_, _| Some(Action::Heal),
     write: |_, _| quoted("all"),

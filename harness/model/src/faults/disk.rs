@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Capability, DEFAULTS, Fault, FaultOption,
+    Capability, DEFAULTS, Fault, FaultOption, Overlap,
     format::{format_range, plural},
     write_node,
 };
@@ -26,6 +26,7 @@ pub(crate) const DISK_SLOW: Fault = Fault {
     notes: "In the simulation, a total delay below 1 ms does not count as an effect.",
     needs: Some(Capability::Machine),
     hit_label: ("slowed", "sync"),
+    overlap: Overlap::Adds,
     no_effect: "no fsync was delayed",
     parse: |checker, step| {
         let table = step.disk_slow.value()?;
@@ -61,6 +62,7 @@ pub(crate) const DISK_STALL: Fault = Fault {
     notes: "The operations continue when the step ends.",
     needs: Some(Capability::Machine),
     hit_label: ("held", "disk operation"),
+    overlap: Overlap::Holds,
     no_effect: "no disk operation ran during the fault",
     parse: |checker, step| {
         let table = step.disk_stall.value()?;
@@ -109,6 +111,7 @@ pub(crate) const DISK_ERROR: Fault = Fault {
     }),
     may_stop_node: true,
     hit_label: ("failed", "disk operation"),
+    overlap: Overlap::Holds,
     no_effect: "no matching disk operation ran during the fault",
     parse: |checker, step| {
         let table = step.disk_error.value()?;
@@ -160,6 +163,7 @@ pub(crate) const DISK_FILL: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("affected", "disk operation"),
+    overlap: Overlap::Adds,
     no_effect: "the node did not read its free space or run out of it",
     parse: |checker, step| {
         let At { value: table, span } = step.disk_fill.0.as_ref()?;
@@ -239,6 +243,7 @@ pub(crate) const MISDIRECT: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("misdirected", "sector"),
+    overlap: Overlap::Strongest,
     no_effect: "no fsync during the fault could be misdirected",
     parse: |checker, step| {
         let table = step.misdirect.value()?;
@@ -316,6 +321,7 @@ pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
     notes: "Each cut comes within three fsyncs of the change, and lasts 100 ms. One node is down at a time.",
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
+    overlap: Overlap::Holds,
     no_effect: "too few files changed; raise the load or `for`",
     parse: |checker, step| {
         checker.machine_fault(&step.aimed_power_loss.value()?.node, Some(MachineFault::AimedPowerLoss))
@@ -356,6 +362,7 @@ pub(crate) const RESTORE: Fault = Fault {
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("restored", "file"),
+    overlap: Overlap::Holds,
     no_effect: "this node has no earlier `back-up`",
     parse: |checker, step| checker.machine_fault(&step.restore.value()?.node, Some(MachineFault::Restore)),
     write: write_node,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Capability, DEFAULTS, Fault, format::percent};
+use super::{Capability, DEFAULTS, Fault, Overlap, format::percent};
 use crate::{
     Action,
     values::{Field, OneOrMany},
@@ -20,6 +20,7 @@ pub(crate) const FRAME_LOSS: Fault = Fault {
             heartbeats and the operations of transient queues. Handshakes and client connections are not affected.",
     needs: Some(Capability::Frames),
     hit_label: ("dropped", "frame"),
+    overlap: Overlap::Chances,
     no_effect: "no frame was affected",
     parse: |checker, step| {
         let table = step.frame_loss.value()?;

@@ -19,6 +19,7 @@ pub(crate) mod disk;
 mod format;
 pub(crate) mod frames;
 pub(crate) mod network;
+pub mod overlap;
 pub(crate) mod process;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use std::time::Duration;
 pub use capability::Capability;
 pub(crate) use format::TomlTargets;
 pub use format::{ResolvedTargets, format_duration, format_nodes};
+pub use overlap::Overlap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use warren_platform::NodeId;
@@ -55,6 +57,7 @@ pub struct Fault {
     pub(crate) may_stop_node: bool,
     /// The verb and noun for the fault's own effect counter, such as "delayed" and "packet".
     pub hit_label: (&'static str, &'static str),
+    pub overlap: Overlap,
     /// The text to report if the fault had no effect.
     pub no_effect: &'static str,
     /// Validates the fault's table, and reports its problems to the checker.
@@ -89,6 +92,7 @@ pub(crate) const DEFAULTS: Fault = Fault {
     option: None,
     accepts_for: true,
     may_stop_node: false,
+    overlap: Overlap::Independent,
     hit_label: ("did", "thing"),
     // Every descriptor sets the remaining fields.
     key: "",

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Capability, DEFAULTS, Fault, FaultOption,
+    Capability, DEFAULTS, Fault, FaultOption, Overlap,
     format::{TomlTargets, format_duration, format_nodes, format_range, percent},
     frames::FRAME_LOSS,
     write_node,
@@ -40,6 +40,7 @@ pub(crate) const PARTITION: Fault = Fault {
     ],
     notes: "In a live run, Ferret's proxy holds the data back. Connections stay open until one side closes them.",
     needs: Some(Capability::PeerLinks),
+    overlap: Overlap::Holds,
     no_effect: "no packet was sent on the affected links",
     parse: |checker, step| checker.partition(step.partition.0.as_ref()?).map(Action::Partition),
     write: |action, _| {
@@ -96,6 +97,7 @@ pub(crate) const ONE_WAY: Fault = Fault {
     )],
     notes: "In a live run, Ferret's proxy holds the data back. Connections stay open until one side closes them.",
     needs: Some(Capability::PeerLinks),
+    overlap: Overlap::Holds,
     no_effect: "no packet was sent on the affected links",
     parse: |checker, step| checker.one_way(step.one_way.0.as_ref()?),
     write: |action, _| {
@@ -130,6 +132,7 @@ pub(crate) const FLAP: Fault = Fault {
     )],
     notes: "In a live run, each half of the period lasts at least 10 ms.",
     needs: Some(Capability::PeerLinks),
+    overlap: Overlap::Holds,
     no_effect: "no packet was sent on the affected links",
     parse: |checker, step| {
         let table = step.flap.value()?;
@@ -165,6 +168,7 @@ pub(crate) const BLACK_HOLE: Fault = Fault {
     )],
     notes: "On an existing cluster, only the traffic of clients is affected.",
     needs: None,
+    overlap: Overlap::Holds,
     no_effect: "no packet was sent on the affected links",
     parse: |checker, step| Some(Action::BlackHole { node: checker.targets(&step.black_hole.value()?.node)? }),
     write: write_node,
@@ -184,6 +188,7 @@ pub(crate) const LATENCY: Fault = Fault {
     notes: "In a live run, Ferret's proxy delays the data and keeps its order.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("delayed", "packet"),
+    overlap: Overlap::Adds,
     no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.latency.value()?;
@@ -221,6 +226,7 @@ pub(crate) const LOSS: Fault = Fault {
             by 200 ms, as a TCP retransmission does.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("lost", "packet"),
+    overlap: Overlap::Chances,
     no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.loss.value()?;
@@ -257,6 +263,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
     notes: "The duplicates are in addition to `duplicate` under `[run.net]`.",
     needs: Some(Capability::Packets),
     hit_label: ("duplicated", "packet"),
+    overlap: Overlap::Chances,
     no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.duplicate.value()?;
@@ -281,6 +288,7 @@ pub(crate) const REORDER: Fault = Fault {
     )],
     needs: Some(Capability::Packets),
     hit_label: ("held back", "packet"),
+    overlap: Overlap::Chances,
     no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.reorder.value()?;
@@ -320,6 +328,7 @@ pub(crate) const BANDWIDTH: Fault = Fault {
     notes: "A live run ignores `queue`: the sender gets TCP backpressure, and no data is dropped.",
     needs: Some(Capability::PeerLinks),
     hit_label: ("throttled", "packet"),
+    overlap: Overlap::Strongest,
     no_effect: "no packet was affected",
     parse: |checker, step| {
         let table = step.bandwidth.value()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Capability, DEFAULTS, Fault, FaultOption, format::format_duration, write_node};
+use super::{Capability, DEFAULTS, Fault, FaultOption, Overlap, format::format_duration, write_node};
 use crate::{
     Action, MachineFault,
     values::{DurationText, Field, Name, OneOrMany, names},
@@ -23,6 +23,7 @@ pub(crate) const KILL: Fault = Fault {
     notes: "The node is started again when the step ends. A live run sends SIGKILL.",
     needs: Some(Capability::Kill),
     may_stop_node: true,
+    overlap: Overlap::Holds,
     no_effect: "the node was not running",
     parse: |checker, step| Some(Action::Kill { node: checker.targets(&step.kill.value()?.node)? }),
     write: write_node,
@@ -44,6 +45,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
             writes](power-loss.md#live-nodes).",
     needs: Some(Capability::Machine),
     may_stop_node: true,
+    overlap: Overlap::Holds,
     no_effect: "the node was not running",
     parse: |checker, step| Some(Action::PowerLoss { node: checker.targets(&step.power_loss.value()?.node)? }),
     write: write_node,
@@ -65,6 +67,7 @@ pub(crate) const WIPE: Fault = Fault {
             data, so `invariants = [\"all\"]` does not require `durability`.",
     needs: Some(Capability::Wipe),
     may_stop_node: true,
+    overlap: Overlap::Holds,
     no_effect: "the node was not running",
     parse: |checker, step| Some(Action::Wipe { node: checker.targets(&step.wipe.value()?.node)? }),
     write: write_node,
@@ -81,6 +84,7 @@ pub(crate) const RESTART: Fault = Fault {
     notes: "An earlier step must be able to take a node down.",
     needs: Some(Capability::Kill),
     accepts_for: false,
+    overlap: Overlap::Ends,
     no_effect: "the node was already running",
     parse: |checker, step| Some(Action::Restart { node: checker.targets(&step.restart.value()?.node)? }),
     write: write_node,
@@ -107,6 +111,7 @@ pub(crate) const ROLLING_RESTART: Fault = Fault {
         needs: Capability::GracefulStop,
     }),
     accepts_for: false,
+    overlap: Overlap::Holds,
     no_effect: "no node was restarted",
     parse: |checker, step| {
         let table = step.rolling_restart.value()?;
@@ -149,6 +154,7 @@ pub(crate) const PAUSE: Fault = Fault {
     )],
     notes: "A live run sends SIGSTOP and SIGCONT.",
     needs: Some(Capability::Pause),
+    overlap: Overlap::Holds,
     no_effect: "no task was runnable during the fault",
     parse: |checker, step| Some(Action::Pause { node: checker.targets(&step.pause.value()?.node)? }),
     write: write_node,
@@ -168,6 +174,7 @@ pub(crate) const SLOW_CPU: Fault = Fault {
     notes: "A live run delays each wake-up of the process by `poll`.",
     needs: Some(Capability::Machine),
     hit_label: ("delayed", "poll"),
+    overlap: Overlap::Adds,
     no_effect: "no task had to wait",
     parse: |checker, step| {
         let table = step.slow_cpu.value()?;

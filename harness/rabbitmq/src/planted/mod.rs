@@ -42,4 +42,5 @@ pub const PATCHES: &[Patch] = patches! {
     "dlx-reject-settles": "a dead letter that its target refuses counts as delivered",
     "two-active-after-heal": "an earlier single active consumer resumes beside its successor",
     "replica-diverges": "one replica applies a requeue as an ack",
+    "ack-on-receipt": "a follower acknowledges new entries before its fsync",
 };

@@ -6,18 +6,21 @@ use ferret_check::{
     Invariant,
     internal::{check_acknowledgements, check_replicas},
 };
-use ferret_events::{Event, EventKind, History, Nanos};
+use ferret_events::{Event, EventKind, History, Nanos, conditions::Harm};
 use ferret_model::KnownBug;
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict, MessageReference};
 use warren_platform::Observation;
 
-use super::{COMPARED_MESSAGES_MAX, Replicas, Visibility, replica::UNKNOWN_STATE};
+use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, Visibility, known_acks::FalseCommit, replica::UNKNOWN_STATE};
 use crate::known_bugs::{name_in, warning};
+
+/// The report of a commit and the confirm that follows from it arrive within this time of each other.
+const CONFIRM_SKEW_MAX: Nanos = Nanos(500_000_000);
 
 pub struct RaftResults {
     /// One result for each invariant of Raft, and a warning for an accepted bug.
     pub results: Vec<InvariantResult>,
-    /// An accepted bug that has destroyed committed entries. Any other invariant can fail after that.
+    /// An accepted bug that has destroyed committed entries. [`Replicas::destruction`] has the details.
     pub destroyed_by: Option<KnownBug>,
 }
 
@@ -37,25 +40,77 @@ impl Replicas {
         let mut results =
             check_replicas(&self.merged_with(history, zero, |position, _| !known.contains_key(&position)));
         self.note_uncompared_states(result_of(&mut results, Invariant::ReplicaAgreement));
+        self.recheck_quorum(history, zero, accepted, result_of(&mut results, Invariant::Quorum));
 
-        // The violations that count are added last, so that an accepted bug cannot excuse them.
-        let mut bugs: Vec<KnownBug> = known.values().copied().collect::<BTreeSet<_>>().into_iter().collect();
-        bugs.sort_by_key(|bug| !accepted.contains(bug));
-
-        let mut checked = RaftResults { results, destroyed_by: None };
-        for bug in bugs {
+        let destroyed_by = self.destruction(&results, zero).map(|it| it.bug).filter(|bug| accepted.contains(bug));
+        let mut checked = RaftResults { results, destroyed_by };
+        for bug in known.values().copied().collect::<BTreeSet<_>>() {
             let is_kept = |position, observation: &Observation| {
                 known.get(&position) == Some(&bug) || !matches!(observation, Observation::AppendAcknowledged { .. })
             };
             let Some(violation) = check_acknowledgements(&self.merged_with(history, zero, is_kept)) else { continue };
-            let is_decisive = self.known_acks.decisive.contains(&bug);
             if accepted.contains(&bug) {
-                checked.add_accepted(bug, violation, is_decisive);
+                checked.add_accepted(bug, violation);
             } else {
+                let is_decisive = self.known_acks.false_commits.iter().any(|commit| commit.bug == bug);
                 checked.add_violation(bug, violation, is_decisive);
             }
         }
         checked
+    }
+
+    /// Returns the known bug that has destroyed a committed entry. The entry that `results` report as lost must be one
+    /// that had its majority only through that bug.
+    pub fn destruction(&self, results: &[InvariantResult], zero: Nanos) -> Option<Occurrence> {
+        let lost = results.iter().find(|result| {
+            result.name == Invariant::CommittedStays.name() && result.verdict == InvariantVerdict::Violated
+        })?;
+        let is_lost = |commit: &&FalseCommit| {
+            lost.finding.subjects.references.iter().any(|reference| {
+                matches!(*reference, MessageReference::Entry { group, index, .. }
+                    if (group, index) == (commit.group.0, commit.index.0))
+            })
+        };
+
+        let commits = &self.known_acks.false_commits;
+        let first = commits.iter().filter(is_lost).min_by_key(|commit| !commit.bug.loses_messages())?;
+        let last = commits.iter().rfind(|commit| (commit.group, commit.term) == (first.group, first.term))?;
+        let queue = self.queue_of(first.group);
+        let from = first.at.since(zero);
+        Some(Occurrence {
+            bug: first.bug,
+            evidence: format!(
+                "{queue} committed entry {} without a majority at {:.3} s",
+                first.index.0,
+                from.seconds()
+            ),
+            queue,
+            harm: Harm::LostMessages,
+            from: from.since(CONFIRM_SKEW_MAX),
+            to: Nanos(last.at.since(zero).0 + CONFIRM_SKEW_MAX.0),
+        })
+    }
+
+    /// Checks `quorum` again, without the commits that had their majority only through an accepted bug.
+    fn recheck_quorum(
+        &self,
+        history: &History,
+        zero: Nanos,
+        accepted: &BTreeSet<KnownBug>,
+        quorum: &mut InvariantResult,
+    ) {
+        let of_accepted = self.known_acks.false_commits.iter().filter(|commit| accepted.contains(&commit.bug));
+        let entries: BTreeSet<_> = of_accepted.map(|commit| (commit.group, commit.index)).collect();
+        if entries.is_empty() || quorum.verdict != InvariantVerdict::Violated {
+            return;
+        }
+
+        let is_kept = |position, observation: &Observation| match *observation {
+            Observation::Committed { group, index, .. } => !entries.contains(&(group, index)),
+            _ => !self.known_acks.by_position.contains_key(&position),
+        };
+        let mut results = check_replicas(&self.merged_with(history, zero, is_kept));
+        *quorum = result_of(&mut results, Invariant::Quorum).clone();
     }
 
     fn why_unobserved(&self) -> Option<String> {
@@ -107,10 +162,9 @@ impl Replicas {
     }
 }
 
-/// `is_decisive` says whether a commit had its majority only through the bug.
 impl RaftResults {
+    /// `is_decisive` says whether a commit had its majority only through the bug.
     fn add_violation(&mut self, bug: KnownBug, violation: InvariantResult, is_decisive: bool) {
-        self.destroyed_by = None;
         let quorum = result_of(&mut self.results, Invariant::Quorum);
         if quorum.verdict != InvariantVerdict::Violated {
             *quorum = violation;
@@ -122,16 +176,8 @@ impl RaftResults {
         }
     }
 
-    fn add_accepted(&mut self, bug: KnownBug, violation: InvariantResult, is_decisive: bool) {
-        let committed_stays = result_of(&mut self.results, Invariant::CommittedStays);
-        if is_decisive && committed_stays.verdict == InvariantVerdict::Violated {
-            self.destroyed_by = Some(bug);
-        }
-
+    fn add_accepted(&mut self, bug: KnownBug, violation: InvariantResult) {
         let quorum = result_of(&mut self.results, Invariant::Quorum);
-        if is_decisive {
-            bug.excuse(quorum);
-        }
         quorum.explanation.get_or_insert(format!("except for the accepted bug {}", bug.name()));
 
         let warning = warning(bug, &violation.explanation.unwrap_or_default(), true);

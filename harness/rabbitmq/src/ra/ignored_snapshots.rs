@@ -24,7 +24,7 @@ pub(super) struct IgnoredSnapshots {
     /// The index of each leader's snapshot.
     compacted: BTreeMap<GroupId, LogIndex>,
     waiting: BTreeMap<(NodeId, GroupId), SnapshotWait>,
-    ended: Vec<SnapshotWait>,
+    ended: Vec<(GroupId, SnapshotWait)>,
 }
 
 impl IgnoredSnapshots {
@@ -38,19 +38,24 @@ impl IgnoredSnapshots {
         let is_within_tail = |index: &LogIndex| replica.applied < *index && *index <= status.last.index;
         if status.role != Role::AwaitCondition {
             let wait = self.waiting.remove(&(node, group));
-            self.ended.extend(wait.map(|wait| SnapshotWait { ended: Some(now), ..wait }));
+            self.ended.extend(wait.map(|wait| (group, SnapshotWait { ended: Some(now), ..wait })));
         } else if self.compacted.get(&group).is_some_and(is_within_tail) {
             self.waiting.entry((node, group)).or_insert(SnapshotWait { node, began: now, ended: None });
         }
+    }
+
+    /// Returns the waits that lasted longer than a transfer of the snapshot could.
+    pub fn long_waits(&self) -> impl Iterator<Item = (GroupId, SnapshotWait)> {
+        const LONG: Nanos = Nanos(10_000_000_000);
+        let waiting = self.waiting.iter().map(|((_, group), wait)| (*group, *wait));
+        let all = self.ended.iter().copied().chain(waiting);
+        all.filter(|(_, wait)| wait.ended.is_none_or(|ended| ended.since(wait.began) > LONG))
     }
 }
 
 impl Replicas {
     /// Returns the waits that lasted longer than a transfer of the snapshot could.
     pub fn snapshot_waits(&self) -> Vec<SnapshotWait> {
-        const LONG: Nanos = Nanos(10_000_000_000);
-        let IgnoredSnapshots { waiting, ended, .. } = &self.ignored_snapshots;
-        let is_long = |wait: &SnapshotWait| wait.ended.is_none_or(|ended| ended.since(wait.began) > LONG);
-        ended.iter().chain(waiting.values()).copied().filter(is_long).collect()
+        self.ignored_snapshots.long_waits().map(|(_, wait)| wait).collect()
     }
 }

@@ -7,6 +7,8 @@
 mod check;
 mod ignored_snapshots;
 mod known_acks;
+mod lost_commands;
+mod occurrences;
 mod replica;
 mod report;
 mod situations;
@@ -16,14 +18,16 @@ mod tests;
 use std::collections::BTreeMap;
 
 use ferret_events::{Event, EventKind, Nanos};
+use ferret_model::KnownBug;
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
-pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait};
+pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait, occurrences::Occurrence};
 use self::{
     ignored_snapshots::IgnoredSnapshots,
     known_acks::KnownAcks,
+    lost_commands::LostCommands,
     replica::{Replica, TimedObservation},
-    report::{Report, Started, Step},
+    report::{Report, Started, Status, Step},
 };
 
 /// The source of the Erlang module `ferret_probe`.
@@ -70,14 +74,29 @@ pub struct Replicas {
     group_by_id: BTreeMap<String, GroupId>,
     /// The latest group of each virtual host and queue.
     group_by_queue: BTreeMap<(String, String), GroupId>,
+    /// The latest group of each name by which channels address a queue.
+    group_by_name: BTreeMap<String, GroupId>,
+    queues: BTreeMap<GroupId, String>,
+    /// When each replica was first started.
+    created: BTreeMap<(NodeId, GroupId), Nanos>,
     /// Only the events of each replica are in the order of their times.
     events: Vec<Event>,
     /// Each replica's last vote for another node.
     votes: BTreeMap<(NodeId, GroupId), (Term, NodeId)>,
     known_acks: KnownAcks,
     ignored_snapshots: IgnoredSnapshots,
+    lost_commands: LostCommands,
+    crash_conditions: Vec<CrashCondition>,
+    last_report: Nanos,
     /// The first report that was not understood. The observations are incomplete after it.
     error: Option<ProbeError>,
+}
+
+/// A moment at which a replica of `node` did what makes a known bug crash a process.
+struct CrashCondition {
+    bug: KnownBug,
+    node: NodeId,
+    at: Nanos,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +114,7 @@ impl Replicas {
 
     /// Reads one line from the probe of `node`.
     pub fn read(&mut self, node: NodeId, line: &[u8], now: Nanos) {
+        self.last_report = now;
         match serde_json::from_slice(line) {
             Ok(Report::Declared { replicas }) => {
                 let group = self.new_group();
@@ -102,6 +122,12 @@ impl Replicas {
             }
             Ok(Report::Started(started)) => self.start(node, started, now),
             Ok(Report::Step { id, step }) => self.step(node, id, step, now),
+            Ok(Report::Holding { channel, name }) => {
+                if let Some(group) = self.group_by_name.get(&name) {
+                    self.lost_commands.hold(node, channel, *group, now);
+                }
+            }
+            Ok(Report::Released { channel }) => self.lost_commands.release(node, channel, now),
             Ok(Report::Failed { function }) => _ = self.error.get_or_insert(ProbeError::UnknownCall { node, function }),
             Err(error) => _ = self.error.get_or_insert(ProbeError::InvalidReport { node, error }),
         }
@@ -110,23 +136,34 @@ impl Replicas {
     /// Ends the replicas of a node whose VM has ended.
     pub fn end_node(&mut self, node: NodeId) {
         let ended: Vec<_> = self.running.extract_if(.., |(of, _), _| *of == node).collect();
+        self.lost_commands.end_node(node, self.last_report);
         for (_, replica) in ended {
             self.record(node, replica.end());
         }
     }
 
-    fn start(&mut self, node: NodeId, Started { id, vhost, queue, status, state }: Started, now: Nanos) {
+    fn start(&mut self, node: NodeId, started: Started, now: Nanos) {
+        let Started { id, name, vhost, queue, status, state } = started;
+
         // A replica that no declaration has named was added to its queue later.
-        let name = (vhost, queue.clone());
-        let known = self.group_by_id.get(&id).or(self.group_by_queue.get(&name)).copied();
+        let key = (vhost, queue.clone());
+        let known = self.group_by_id.get(&id).or(self.group_by_queue.get(&key)).copied();
         let group = known.unwrap_or_else(|| self.new_group());
         self.group_by_id.insert(id.clone(), group);
-        let latest = self.group_by_queue.entry(name).or_insert(group);
+        let latest = self.group_by_queue.entry(key).or_insert(group);
         *latest = group.max(*latest);
+        self.group_by_name.insert(name, *latest);
+        self.queues.insert(group, queue.clone());
+        self.created.entry((node, group)).or_insert(now);
 
         let replica = Replica::new(node, group, status, state, now);
         let recovery = replica.recovery(queue, self.votes.get(&(node, group)).copied());
         if let Some(crashed) = self.running.insert((node, id), replica) {
+            let Status { snapshot, last, .. } = crashed.status;
+            if crashed.applied == snapshot.index && snapshot.index < last.index && snapshot.index.0 > 0 {
+                // The only entries that it could truncate were all those after its snapshot.
+                self.crash_conditions.push(CrashCondition { bug: KnownBug::TruncationToSnapshot, node, at: now });
+            }
             self.record(node, crashed.end());
         }
         self.record(node, recovery);
@@ -134,7 +171,12 @@ impl Replicas {
 
     fn step(&mut self, node: NodeId, id: String, step: Step, now: Nanos) {
         let Some(replica) = self.running.get_mut(&(node, id)) else { return };
-        self.known_acks.observe(replica, &step, self.events.len());
+        self.known_acks.observe(replica, &step, self.events.len(), now);
+        self.lost_commands.observe(replica, &step, now);
+        if let Step::Install(_) = step {
+            // The replica then repeats the deliveries of the snapshot, whose messages it may not have.
+            self.crash_conditions.push(CrashCondition { bug: KnownBug::ReadAfterSnapshot, node, at: now });
+        }
         let observations = replica.step(step, now);
         self.ignored_snapshots.observe(replica, now);
         self.record(node, observations);

@@ -24,8 +24,17 @@ patterns(MessagesMax) ->
     Acknowledgement = {cast, '_', {'_', {append_entries_reply, '$1', true, '_', '$2', '$3'}}},
     IsShortQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}, {'=<', {element, 4, '$1'}, MessagesMax + 1}],
     IsQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}],
+    Request = {append_entries_rpc, '_', '_', '_', '$1', '_', '$2'},
+    %% The state of a channel's client has the queue's leader and the flag `slow` at these positions.
+    HoldsBack = [{['_', '_', '$1'], [{'=:=', {element, 7, '$1'}, true}], [{message, {element, 3, '$1'}}]}],
+    SendsAgain = [{['$1'], [{'=:=', {element, 7, '$1'}, false}], [{message, none}]}],
     [{{ra, start_cluster, 3}, [{['_', '$1', '_'], [], [{message, '$1'}]}]},
      {{ra_server, recover, 1}, [{['$1'], [], [{message, '$1'}]}]},
+     {{ra_server, handle_follower, 2}, [{[Request, '_'], [], [{message, {'+', '$1', {length, '$2'}}}]}]},
+     {{rabbit_fifo_client, settle, 3}, HoldsBack},
+     {{rabbit_fifo_client, return, 3}, HoldsBack},
+     {{rabbit_fifo_client, discard, 3}, HoldsBack},
+     {{rabbit_fifo_client, cancel_timer, 1}, SendsAgain},
      {{ra_log, append, 2}, [{['$1', '_'], [], [{message, ['$1']}]}]},
      {{ra_log, write, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
      {{ra_server, apply_with, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
@@ -50,6 +59,8 @@ serve(Socket, Unsent, Replicas) ->
                     _:_ -> {[#{failed => #{function => Function}}], Replicas}
                 end,
             serve(Socket, lists:reverse(Lines, Unsent), NewReplicas);
+        {'DOWN', _, process, Channel, _} ->
+            serve(Socket, release(Channel) ++ Unsent, Replicas);
         _ ->
             serve(Socket, Unsent, Replicas)
     after Timeout ->
@@ -64,12 +75,17 @@ handle(Pid, {call, recover}, Server, Replicas) ->
         {machine, rabbit_fifo, #{queue_resource := {resource, VirtualHost, queue, Queue}}} ->
             Id = ra_server:uid(Server),
             Fields = [maps:get(Key, Server) || Key <- [current_term, voted_for, log, cluster, cluster_index_term]],
-            Started = #{id => Id, vhost => VirtualHost, queue => Queue, status => status([recover | Fields]),
-                        state => queue_state(maps:get(machine_state, Server))},
+            {Name, _} = ra_server:id(Server),
+            Started = #{id => Id, name => Name, vhost => VirtualHost, queue => Queue,
+                        status => status([recover | Fields]), state => queue_state(maps:get(machine_state, Server))},
             {[#{started => Started}], Replicas#{Pid => {Id, none}}};
         _ ->
             {[], Replicas}
     end;
+handle(Channel, {call, cancel_timer}, _, Replicas) ->
+    {release(Channel), Replicas};
+handle(Channel, {call, Function}, Leader, Replicas) when Function =:= settle; Function =:= return; Function =:= discard ->
+    {hold(Channel, Leader), Replicas};
 handle(Pid, _, _, Replicas) when not is_map_key(Pid, Replicas) ->
     {[], Replicas};
 handle(Pid, {call, handle_effects}, Fields, Replicas) ->
@@ -78,9 +94,39 @@ handle(Pid, {call, handle_effects}, Fields, Replicas) ->
         {_, Status} -> {[], Replicas};
         {Id, _} -> {[step(Id, #{status => Status})], Replicas#{Pid := {Id, Status}}}
     end;
+%% The last index of the leader's request is kept until the follower has written or answered it.
+handle(Pid, {call, handle_follower}, Last, Replicas) ->
+    put({request, Pid}, Last),
+    {[], Replicas};
+handle(Pid, {call, handle_effect}, [Term, Index, EntryTerm], Replicas) ->
+    {Id, _} = maps:get(Pid, Replicas),
+    Answered = case erase({request, Pid}) of undefined -> null; Last -> Last end,
+    Acknowledgement = #{term => Term, entry => position({Index, EntryTerm}), answers_repeated => Answered},
+    {[step(Id, #{acknowledge => Acknowledgement})], Replicas#{Pid := {Id, none}}};
 handle(Pid, Event, Value, Replicas) ->
     {Id, _} = maps:get(Pid, Replicas),
+    Event =:= {call, write} andalso erase({request, Pid}),
     {[step(Id, Step) || Step <- steps(Event, Value)], Replicas#{Pid := {Id, none}}}.
+
+hold(Channel, {Name, _}) ->
+    case get({holding, Channel}) of
+        undefined ->
+            put({holding, Channel}, monitor(process, Channel)),
+            [#{holding => #{channel => hash(Channel), name => Name}}];
+        _ ->
+            []
+    end;
+hold(_, undefined) ->
+    [].
+
+release(Channel) ->
+    case erase({holding, Channel}) of
+        undefined ->
+            [];
+        Monitor ->
+            demonitor(Monitor, [flush]),
+            [#{released => #{channel => hash(Channel)}}]
+    end.
 
 step(Id, Step) ->
     #{step => #{id => Id, step => Step}}.
@@ -90,19 +136,24 @@ steps({call, Function}, Entries) when Function =:= append; Function =:= write ->
 %% Ra derives this command from an entry that it is already applying.
 steps({call, apply_with}, {_, _, {'$usr', _, {machine_version, _, _}, none}}) ->
     [];
-steps({call, apply_with}, Entry) ->
-    [#{apply => entry(Entry)}];
+steps({call, apply_with}, {_, Term, Command} = Entry) ->
+    [#{apply => entry(Entry)} | [#{register => Client#{term => Term}} || Client <- registered_by(Command)]];
 steps({return_from, apply}, Result) ->
     [#{state => queue_state(element(1, Result))}];
 steps({call, apply}, too_long) ->
     [#{state => null}];
 steps({return_from, recover_snapshot}, {#{index := Index, term := Term}, State}) ->
     [#{install => [Index, Term]}, #{state => queue_state(State)}];
-steps({call, handle_effect}, [Term, Index, EntryTerm]) ->
-    [#{acknowledge => #{term => Term, entry => position({Index, EntryTerm})}}];
 steps({call, handle_effect}, [Term]) ->
     [#{vote => Term}];
 steps(_, _) ->
+    [].
+
+registered_by({'$usr', _, {register_enqueuer, Channel}, _}) ->
+    [#{node => node_number({Channel, node(Channel)}), role => publisher}];
+registered_by({'$usr', _, {checkout, {_, Channel}, Mode, _}, _}) when is_pid(Channel), is_tuple(Mode) ->
+    [#{node => node_number({Channel, node(Channel)}), role => consumer}];
+registered_by(_) ->
     [].
 
 entry({Index, Term, Command}) ->

@@ -116,7 +116,8 @@ impl Replica {
                     self.status.vote.map(|candidate| Observation::VoteGranted { group, term, candidate }),
                 );
             }
-            Step::Acknowledge { term, entry } => {
+            Step::Register { .. } => {}
+            Step::Acknowledge { term, entry, .. } => {
                 return timed(now, [Observation::AppendAcknowledged { group, term, index: entry.index }]);
             }
         }

@@ -15,6 +15,15 @@ pub(super) enum Report {
         id: String,
         step: Step,
     },
+    /// A channel has so many unanswered commands that it holds back a settle for the queue with this name.
+    Holding {
+        channel: u64,
+        name: String,
+    },
+    /// The channel sends its settles again, or has ended.
+    Released {
+        channel: u64,
+    },
     /// The probe did not understand the arguments of this function of Ra.
     Failed {
         function: String,
@@ -26,6 +35,8 @@ pub(super) enum Report {
 pub(super) struct Started {
     /// Ra's name for the replica's files. It stays the same in a restart.
     pub id: String,
+    /// The name by which channels address the replica. All replicas of a queue have the same.
+    pub name: String,
     pub vhost: String,
     pub queue: String,
     pub status: Status,
@@ -50,7 +61,22 @@ pub(super) enum Step {
     Acknowledge {
         term: Term,
         entry: Position,
+        /// If it answers a request without writing anything: the last index of that request.
+        answers_repeated: Option<LogIndex>,
     },
+    /// The entry of the last `Apply`, which is of `term`, makes a channel of `node` known to the queue.
+    Register {
+        term: Term,
+        node: NodeId,
+        role: ChannelRole,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ChannelRole {
+    Publisher,
+    Consumer,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -1,6 +1,8 @@
 //! Each test sends the reports of a queue with three replicas, and checks the run.
 
-use ferret_events::History;
+use ferret_events::{
+    ChannelId, ClientId, Connection, Event, EventKind, History, MessageId, PublishOutcome, QueueId, conditions::Harm,
+};
 use ferret_model::{KnownBug, chain::ReplicaState};
 use ferret_record::InvariantVerdict;
 use serde_json::{Value, json};
@@ -80,7 +82,8 @@ impl Queue {
     fn restart(&mut self, node: u64, changes: &Value) {
         let status = self.changed_status(node, changes);
         let id = format!("r{node}");
-        self.send(node, &json!({ "started": { "id": id, "vhost": "/", "queue": "q", "status": status } }));
+        let started = json!({ "id": id, "name": "%2F_q", "vhost": "/", "queue": "q", "status": status });
+        self.send(node, &json!({ "started": started }));
     }
 
     fn elect(&mut self, node: u64, term: u64) {
@@ -116,6 +119,24 @@ impl Queue {
         self.step(node, &json!({ "acknowledge": { "term": term, "entry": entry } }));
     }
 
+    /// Acknowledges `entry` in answer to a request that ended at the index `repeated`, and had no new entry.
+    fn acknowledge_repeated(&mut self, node: u64, entry: [u64; 2], repeated: u64) {
+        let term = self.statuses[&node]["term"].clone();
+        self.step(node, &json!({ "acknowledge": { "term": term, "entry": entry, "answers_repeated": repeated } }));
+    }
+
+    /// Returns the bug that destroyed a committed entry, if there is one.
+    fn destroyed_by(&self) -> Option<KnownBug> {
+        self.replicas.destruction(&self.check(&KnownBug::ALL).results, Nanos(0)).map(|occurrence| occurrence.bug)
+    }
+
+    /// Returns the stalls of a run with these events, whose times are in seconds.
+    fn stalls(&self, events: Vec<(u64, EventKind)>) -> Vec<(KnownBug, Harm)> {
+        let events = events.into_iter().map(|(seconds, kind)| Event { at: Nanos(seconds * SECOND), kind }).collect();
+        let stalls = self.replicas.stalls(&History { events, ..History::default() }, Nanos(0));
+        stalls.into_iter().map(|occurrence| (occurrence.bug, occurrence.harm)).collect()
+    }
+
     fn check(&self, accepted: &[KnownBug]) -> RaftResults {
         let history = History { nodes: [1, 2, 3].map(NodeId).into(), ..History::default() };
         self.replicas.check(&history, Nanos(0), &accepted.iter().copied().collect())
@@ -129,6 +150,7 @@ impl Queue {
 }
 
 const NOTHING: [&str; 0] = [];
+const SECOND: u64 = 1_000_000_000;
 
 #[test]
 fn an_append_counts_for_a_commit_although_its_status_is_reported_later() {
@@ -223,15 +245,82 @@ fn an_accepted_bug_does_not_hide_another_false_acknowledgement() {
 }
 
 #[test]
-fn an_accepted_bug_excuses_a_run_only_after_it_has_lost_a_committed_entry() {
+fn a_lost_entry_belongs_to_a_bug_only_if_its_commit_depended_on_that_bug() {
     let mut queue = Queue::with_overwritten_tail();
     queue.acknowledge(1, [9, 1]);
     (2..=3).for_each(|index| queue.apply(2, [index, 2], 7));
-    assert_eq!(queue.check(&KnownBug::ALL).destroyed_by, None);
+    assert_eq!(queue.destroyed_by(), None);
 
     queue.elect(1, 3);
-    assert_eq!(queue.check(&KnownBug::ALL).destroyed_by, Some(KnownBug::StaleWrittenIndex));
-    assert_eq!(queue.check(&[]).destroyed_by, None);
+    assert_eq!(queue.destroyed_by(), Some(KnownBug::StaleWrittenIndex));
+
+    // The same false acknowledgement, but n3 has the entries too. Their loss is another bug.
+    let mut twin = Queue::with_overwritten_tail();
+    twin.acknowledge(1, [9, 1]);
+    twin.append_and_sync(3, 2..=3, 2);
+    twin.acknowledge(3, [3, 2]);
+    (2..=3).for_each(|index| twin.apply(2, [index, 2], 7));
+    twin.elect(1, 3);
+    assert!(twin.reported(&KnownBug::ALL).contains(&"committed-stays".to_owned()));
+    assert_eq!(twin.destroyed_by(), None);
+}
+
+#[test]
+fn an_unsynced_acknowledgement_is_the_known_bug_only_in_answer_to_repeated_entries() {
+    let reported = |acknowledge: fn(&mut Queue)| {
+        let mut queue = Queue::new();
+        (1..=2).for_each(|node| queue.append(node, 2..=5, 1));
+        acknowledge(&mut queue);
+        queue.reported(&KnownBug::ALL)
+    };
+    assert_eq!(reported(|queue| queue.acknowledge_repeated(2, [3, 1], 3)), ["ra-unsynced-ack"]);
+    assert_eq!(reported(|queue| queue.acknowledge(2, [3, 1])), ["quorum"]);
+    assert_eq!(reported(|queue| queue.acknowledge_repeated(2, [4, 1], 3)), ["quorum"]);
+}
+
+#[test]
+fn an_unanswered_publish_is_the_known_bug_only_if_the_same_leader_learns_of_its_channel_late() {
+    let message = MessageId { publisher: ClientId(0), sequence: 1, attempt: 1 };
+    let stalls = |next_leader: u64, registered_in: u64, confirmed_at: u64| {
+        let mut queue = Queue::new();
+        queue.now = Nanos(2 * SECOND);
+        queue.set(1, &json!({ "role": "follower" }));
+        queue.elect(next_leader, 2);
+        queue.step(next_leader, &json!({ "register": { "term": registered_in, "node": 3, "role": "publisher" } }));
+
+        let channel = ChannelId(0);
+        queue.stalls(vec![
+            (
+                0,
+                EventKind::ChannelOpened { client: ClientId(0), channel, node: NodeId(3), connection: Connection::New },
+            ),
+            (1, EventKind::Publish { message, queue: QueueId(0), channel }),
+            (confirmed_at, EventKind::PublishOutcome { message, outcome: PublishOutcome::Confirmed }),
+        ])
+    };
+    assert_eq!(stalls(1, 1, 60), [(KnownBug::ReelectedLeader, Harm::HeldPublishes(NodeId(3)))]);
+    assert_eq!(stalls(2, 1, 60), [], "a channel resends to another leader");
+    assert_eq!(stalls(1, 2, 60), [], "the channel is new");
+    assert_eq!(stalls(1, 1, 3), [], "nothing was lost");
+}
+
+#[test]
+fn held_acks_are_the_known_bug_only_if_they_begin_with_a_fault_and_outlast_it() {
+    let stalls = |has_fault: bool, released_at: u64| {
+        let mut queue = Queue::new();
+        queue.now = Nanos(2 * SECOND);
+        queue.send(3, &json!({ "holding": { "channel": 7, "name": "%2F_q" } }));
+        queue.now = Nanos(released_at * SECOND);
+        queue.send(3, &json!({ "released": { "channel": 7 } }));
+
+        let mut events = vec![(1, EventKind::FaultBegan { fault: 0 }), (9, EventKind::FaultEnded { fault: 0 })];
+        events.retain(|_| has_fault);
+        events.push((60, EventKind::Ended));
+        queue.stalls(events)
+    };
+    assert_eq!(stalls(true, 50), [(KnownBug::UnsentAcks, Harm::HeldSettles(NodeId(3)))]);
+    assert_eq!(stalls(true, 10), []);
+    assert_eq!(stalls(false, 50), []);
 }
 
 #[test]

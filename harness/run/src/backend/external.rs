@@ -43,7 +43,9 @@ impl SimBackend<'_> {
             let lacks_majority = backend.exited_nodes().count() * 2 >= backend.nodes.len();
             backend.nemesis.booting().next().is_none() || lacks_majority
         };
-        self.wait(stop, BOOT_TIMEOUT, Faults::Off, is_over).await
+        // A node that has lost a peer waits for up to 300 s on purpose. If it then gives up, it boots once more.
+        const PEER_TIMEOUT: Duration = Duration::from_secs(300);
+        self.wait(stop, PEER_TIMEOUT + BOOT_TIMEOUT, Faults::Off, is_over).await
     }
 
     pub(super) async fn wait_for_external_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {

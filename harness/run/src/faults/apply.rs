@@ -8,8 +8,8 @@ use ferret_sim::MachineId;
 use warren_platform::NodeId;
 
 use super::{
-    impairments::{FaultResource, Impairment, LinkProperty},
     nemesis::Nemesis,
+    resources::{DiskProperty, FaultResource, Impairment, LinkProperty},
     targets,
 };
 
@@ -42,11 +42,13 @@ impl Nemesis {
             Action::Kill { node } => self.take_down(fault, &node.nodes, NodeDown::Killed),
             Action::PowerLoss { node } => self.take_down(fault, &node.nodes, NodeDown::PowerLost),
             Action::DiskStall { node, what: StallScope::Sync } => {
-                self.impair_disks(fault, node, &Impairment::StallSync)
+                self.impair_disks(fault, node, DiskProperty::Progress, &Impairment::StallSync)
             }
-            Action::DiskStall { node, what: StallScope::All } => self.impair_disks(fault, node, &Impairment::StallAll),
+            Action::DiskStall { node, what: StallScope::All } => {
+                self.impair_disks(fault, node, DiskProperty::Progress, &Impairment::StallAll)
+            }
             Action::DiskSlow { node, sync } => {
-                self.impair_disks(fault, node, &Impairment::SlowSync(sync.min..sync.max))
+                self.impair_disks(fault, node, DiskProperty::SyncTime, &Impairment::SlowSync(sync.min..sync.max))
             }
             Action::Reset(reset) => {
                 self.reset(fault, reset);
@@ -121,8 +123,14 @@ impl Nemesis {
         resources
     }
 
-    fn impair_disks(&mut self, fault: u32, named: &ResolvedTargets, impairment: &Impairment) -> Vec<FaultResource> {
-        let disks = named.nodes.iter().map(|node| FaultResource::Disk(self.nodes[node])).collect();
+    fn impair_disks(
+        &mut self,
+        fault: u32,
+        named: &ResolvedTargets,
+        property: DiskProperty,
+        impairment: &Impairment,
+    ) -> Vec<FaultResource> {
+        let disks = named.nodes.iter().map(|node| FaultResource::Disk(self.nodes[node], property)).collect();
         self.impair(fault, disks, impairment)
     }
 
@@ -155,7 +163,7 @@ impl Nemesis {
 
     /// Kills or powers off `nodes`, and returns the nodes that this fault now keeps down.
     ///
-    /// A node that the call did not affect is not returned: the fault that took it down restarts it.
+    /// A node that is down already is held too, so it starts only after the last of its faults.
     pub(super) fn take_down(&mut self, fault: u32, nodes: &[NodeId], how: NodeDown) -> Vec<FaultResource> {
         let mut resources = Vec::new();
         for node in nodes {
@@ -170,21 +178,26 @@ impl Nemesis {
             let has_lost_power = after.power_losses > before.power_losses;
             let external = self.external.as_ref().filter(|_| has_lost_power);
             let lost_outside = external.map_or(0, |external| external.broker.lose_power(*node));
-            let effect = self.impairments.effect(fault);
-            effect.processes_ended += u64::from(was_running);
-            effect.bytes_lost += after.bytes_lost - before.bytes_lost + lost_outside;
             if !was_running {
-                effect.notes.push(format!("{node} was down already"));
+                self.impairments.effect(fault).notes.push(format!("{node} was down already"));
             }
             // A machine whose process is already dead can still lose power, which drops its page cache.
             if was_running || has_lost_power {
                 self.record_down(*node, how);
-                self.impairments.add(fault, FaultResource::Node(*node), Impairment::Down);
-                resources.push(FaultResource::Node(*node));
             }
             if was_running {
                 self.view.borrow_mut().node_down(*node);
-                self.release_all(FaultResource::Process(*node, machine));
+                self.end_shutdown(*node);
+            }
+
+            let resource = FaultResource::Node(*node);
+            self.impairments.count(fault, resource, |effect| {
+                effect.processes_ended += u64::from(was_running);
+                effect.bytes_lost += after.bytes_lost - before.bytes_lost + lost_outside;
+            });
+            if was_running || !self.absent.contains(node) {
+                self.impairments.add(fault, resource, Impairment::Down);
+                resources.push(resource);
             }
         }
         resources
@@ -215,16 +228,21 @@ impl Nemesis {
         resources
     }
 
-    /// Kills the running processes of a client group. Clients that are already down are skipped, so this fault does not
-    /// restart them.
+    /// Kills the running processes of a client group. It also holds those that another fault keeps down, but not those
+    /// that have finished.
     fn crash_clients(&mut self, fault: u32, client: &str) -> Vec<FaultResource> {
-        let group = self.clients.get(client).cloned().unwrap_or_default();
-        let running: Vec<MachineId> = group.into_iter().filter(|machine| self.world.is_running(*machine)).collect();
-        for machine in &running {
-            self.world.kill(*machine);
+        let mut resources = Vec::new();
+        for machine in self.clients.get(client).cloned().unwrap_or_default() {
+            let resource = FaultResource::Client(machine);
+            if self.world.is_running(machine) {
+                self.world.kill(machine);
+                self.impairments.count(fault, resource, |effect| effect.hits += 1);
+            } else if self.impairments.current(resource).is_none() {
+                continue;
+            }
+            resources.push(resource);
         }
-        self.impairments.effect(fault).hits += running.len() as u64;
-        self.impair(fault, running.into_iter().map(FaultResource::Client).collect(), &Impairment::Down)
+        self.impair(fault, resources, &Impairment::Down)
     }
 
     fn apply_node_fault(&mut self, fault: u32, nodes: &[NodeId], trouble: &MachineFault) -> Vec<FaultResource> {
@@ -264,13 +282,13 @@ impl Nemesis {
             .collect()
     }
 
+    /// Pauses `nodes`. A node that starts during the fault is paused at once.
     fn pause(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<FaultResource> {
         let mut processes = Vec::new();
         for node in nodes {
             let machine = self.nodes[node];
-            if self.world.is_running(machine) {
-                processes.push(FaultResource::Process(*node, machine));
-            } else {
+            processes.push(FaultResource::Process(*node, machine));
+            if !self.world.is_running(machine) {
                 self.impairments.effect(fault).notes.push(format!("{node} was down"));
             }
         }

@@ -3,7 +3,7 @@
 use ferret_events::{EventKind, NodeDown};
 use warren_platform::{NodeId, Observation};
 
-use super::{impairments::FaultResource, nemesis::Nemesis};
+use super::{nemesis::Nemesis, resources::FaultResource};
 
 impl Nemesis {
     pub(super) fn flip_bits(&mut self, fault: u32, nodes: &[NodeId], bits: u64) -> Vec<FaultResource> {

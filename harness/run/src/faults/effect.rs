@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use ferret_model::faults::format_duration;
 use ferret_record::grouped;
 
-/// The minimum total fsync delay that counts as an effect. Timers have a resolution of one millisecond.
-const SYNC_DELAY_MIN: Duration = Duration::from_millis(1);
+/// The minimum total delay or clock error that counts as an effect. Timers have a resolution of one millisecond.
+const NOTICEABLE: Duration = Duration::from_millis(1);
 
 /// The effect of one fault so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,11 +20,15 @@ pub struct Effect {
     /// The total delay added to the slowed fsyncs.
     pub slowed_for: Duration,
     pub polls_held: u64,
+    /// The longest time for which a process stayed down because of this fault.
+    pub kept_down: Duration,
     pub faults_ended: u64,
     pub nodes_started: u64,
     pub disks_wiped: u64,
     /// A counter whose meaning depends on the fault kind. `hit_label` has the verb and noun that describe it.
     pub hits: u64,
+    /// The total delay or clock error behind `hits`, for the kinds of faults that have one.
+    pub hit_time: Option<Duration>,
     pub hit_label: (&'static str, &'static str),
     /// The fault kind's text for a lack of effect.
     pub no_effect: &'static str,
@@ -32,10 +37,19 @@ pub struct Effect {
 }
 
 impl Effect {
+    pub fn add_timed_hits(&mut self, hits: u64, time: Duration) {
+        self.hits += hits;
+        *self.hit_time.get_or_insert_default() += time;
+    }
+
+    fn noticeable_hits(&self) -> u64 {
+        if self.hit_time.is_some_and(|time| time < NOTICEABLE) { 0 } else { self.hits }
+    }
+
     /// Returns whether the fault had a measurable effect.
     ///
-    /// A power loss is effective if it kills a process. If no process was running, it is effective only if unsynced
-    /// bytes were lost.
+    /// A power loss is effective if it kills a process. If no process was running, it must lose unsynced bytes or keep
+    /// the node down for longer.
     pub fn is_effective(&self) -> bool {
         let Self {
             packets_dropped,
@@ -49,12 +63,15 @@ impl Effect {
             faults_ended,
             nodes_started,
             disks_wiped,
-            hits: felt,
+            kept_down,
+            hits: _,
+            hit_time: _,
             hit_label: _,
             no_effect: _,
             notes: _,
         } = self;
-        *slowed_for >= SYNC_DELAY_MIN
+        *slowed_for >= NOTICEABLE
+            || *kept_down >= NOTICEABLE
             || [
                 packets_dropped,
                 processes_ended,
@@ -65,7 +82,7 @@ impl Effect {
                 faults_ended,
                 nodes_started,
                 disks_wiped,
-                felt,
+                &self.noticeable_hits(),
             ]
             .into_iter()
             .any(|count| *count > 0)
@@ -84,12 +101,19 @@ impl Effect {
         part("lost", self.bytes_lost, "unsynced byte", "s");
         part("reset", self.streams_reset, "connection", "s");
         part("held", self.operations_held, "disk operation", "s");
-        part("slowed", if self.slowed_for >= SYNC_DELAY_MIN { self.syncs_slowed } else { 0 }, "sync", "s");
+        part("slowed", if self.slowed_for >= NOTICEABLE { self.syncs_slowed } else { 0 }, "sync", "s");
         part("held", self.polls_held, "poll", "s");
         part("ended", self.faults_ended, "fault", "s");
         part("started", self.nodes_started, "node", "s");
         part("wiped", self.disks_wiped, "disk", "s");
-        part(self.hit_label.0, self.hits, self.hit_label.1, "s");
+        part(self.hit_label.0, self.noticeable_hits(), self.hit_label.1, "s");
+        if self.kept_down >= NOTICEABLE && self.processes_ended + self.hits == 0 {
+            parts.push(format!("delayed a start by {}", format_duration(self.kept_down)));
+        }
+        if parts.is_empty() && self.hits > 0 {
+            return "it changed the time by less than 1ms".to_owned();
+        }
+
         let done = parts.join(", ");
         match (done.is_empty(), self.notes.is_empty()) {
             (true, true) => fallback.to_owned(),

@@ -46,13 +46,21 @@ pub(crate) struct ExternalNodes {
     booting: BTreeMap<NodeId, Nanos>,
     /// The nodes whose last process exited before it accepted clients.
     failed: BTreeSet<NodeId>,
+    /// The booting nodes whose boot has overlapped a fault.
+    disturbed: BTreeSet<NodeId>,
     /// For how long rolling restarts have waited for nodes to stop and to boot.
     rolling_delay: Duration,
 }
 
 impl ExternalNodes {
     pub(super) fn new(broker: Rc<dyn ExternalBroker>) -> Self {
-        Self { broker, booting: BTreeMap::new(), failed: BTreeSet::new(), rolling_delay: Duration::ZERO }
+        Self {
+            broker,
+            booting: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            disturbed: BTreeSet::new(),
+            rolling_delay: Duration::ZERO,
+        }
     }
 }
 
@@ -79,6 +87,7 @@ impl Nemesis {
         match &mut self.external {
             Some(external) => {
                 external.failed.remove(&node);
+                external.disturbed.remove(&node);
                 external.booting.insert(node, self.world.now());
             }
             None => self.recorder.record(EventKind::NodeUp { node }),
@@ -91,6 +100,22 @@ impl Nemesis {
         if !was_booting || how == NodeDown::PowerLost {
             self.recorder.record(EventKind::NodeDown { node, how });
         }
+    }
+
+    /// Records that a fault is active while the booting nodes boot.
+    pub(super) fn note_disturbed_boots(&mut self) {
+        if let Some(ExternalNodes { booting, disturbed, .. }) = &mut self.external {
+            disturbed.extend(booting.keys());
+        }
+    }
+
+    /// Restarts a node whose boot has failed after the faults that overlapped it ended. Returns whether it did.
+    ///
+    /// A boot may time out if it loses a peer, and a service manager then repeats it. The next boot must succeed.
+    pub(super) fn retry_boot(&mut self, node: NodeId) -> bool {
+        let was_disturbed =
+            self.external.as_ref().is_some_and(|it| it.booting.contains_key(&node) && it.disturbed.contains(&node));
+        was_disturbed && self.active.is_empty() && self.start(node)
     }
 
     /// Ends the boot of a node whose process has exited by itself, if it was booting.
@@ -117,7 +142,7 @@ impl Nemesis {
         let stuck = self.booting().find(|(_, lasted)| *lasted > BOOT_TIMEOUT).map(|(node, _)| node);
         let Some(external) = &self.external else { return false };
         if let Some(node) = stuck.or(external.failed.first().copied()) {
-            remaining.clear();
+            self.scheduler.set_not_restarted(fault, &remaining.drain(..).collect::<Vec<_>>());
             let note = format!("restarted no more nodes, because {node} did not come back");
             self.impairments.effect(fault).notes.push(note);
             return false;

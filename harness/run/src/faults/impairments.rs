@@ -1,194 +1,69 @@
-//! Overlapping faults on one resource: which fault applies, and which is credited with the effect.
+//! Overlapping faults on one resource: what applies, and which faults are credited with the effect.
 //!
 //! Several faults may impair the same link, disk, process or node. The resource recovers only when the last fault
-//! releases it. Until then, the impairment with the highest priority applies, and the earliest wins a tie. Only its
-//! fault is credited, so a fault that is masked for its whole duration has no effect.
+//! releases it. Until then, their impairments add up if they can, and all of the faults are credited. Otherwise the
+//! strongest applies, and the earliest wins a tie. Only its fault is credited, so a fault that changes nothing for its
+//! whole duration has no effect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    ops::Range,
-    rc::Rc,
     time::Duration,
 };
 
 use ferret_events::Nanos;
-use ferret_model::{ChannelEnd, DiskError, LinkFault, MachineFault};
-use ferret_sim::{Bandwidth, ClockRate, DiskFault, MachineId, Reorder, World};
-use ferret_workload::publisher_faults::PublisherFaults;
-use warren_platform::NodeId;
+use ferret_model::faults::overlap;
+use ferret_record::FaultTarget;
+use ferret_sim::{ClockRate, MachineId, World};
 
-use super::effect::Effect;
+use super::{
+    actuator::{Actuator, Counters, PublisherControls},
+    effect::Effect,
+    resources::{FaultResource, Impairment},
+};
 
-/// A part of the simulated world that a fault can impair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FaultResource {
-    /// One direction of the link between two machines.
-    Link {
-        from: MachineId,
-        to: MachineId,
-    },
-    Disk(MachineId),
-    /// The running process of a node.
-    Process(NodeId, MachineId),
-    /// A node that a fault keeps down.
-    Node(NodeId),
-    /// One property, such as latency or loss, of one direction of a link.
-    LinkQuality {
-        from: MachineId,
-        to: MachineId,
-        property: LinkProperty,
-    },
-    /// A client process that a fault keeps down.
-    Client(MachineId),
-    Processor(MachineId),
-    /// The placement of a disk's writes, which a fault can misdirect.
-    WritePlacement(MachineId),
-    DiskSpace(MachineId),
-    /// The rate of a machine's monotonic clock and wall clock.
-    Clock(MachineId),
-    WallClock(MachineId),
-    /// A publisher's channel, which a fault can close repeatedly.
-    Channel(MachineId),
-    /// A publisher's response to backpressure.
-    Flow(MachineId),
-}
-
-/// The handles through which faults control publishers, by machine.
-pub type PublisherControls = BTreeMap<MachineId, Rc<PublisherFaults>>;
-
-/// A property of a link that a fault can degrade.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LinkProperty {
-    Latency,
-    Loss,
-    Duplicate,
-    Reorder,
-    Bandwidth,
-    FrameLoss,
-}
-
-impl LinkProperty {
-    pub fn of(link_impairment: &LinkFault) -> Self {
-        match link_impairment {
-            LinkFault::Latency(_) => Self::Latency,
-            LinkFault::Loss(_) => Self::Loss,
-            LinkFault::Duplicate(_) => Self::Duplicate,
-            LinkFault::Reorder { .. } => Self::Reorder,
-            LinkFault::Bandwidth { .. } => Self::Bandwidth,
-        }
-    }
-}
-
-/// The change that a fault makes to a resource.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Impairment {
-    Cut,
-    /// Delays each fsync by a random duration from this range.
-    SlowSync(Range<Duration>),
-    StallSync,
-    StallAll,
-    Pause,
-    Down,
-    LinkQuality(LinkFault),
-    FrameLoss(f64),
-    SlowCpu(Duration),
-    DiskError(DiskError),
-    Misdirect(u64),
-    Fill(u64),
-    Rate(ClockRate),
-    WallJump(i64),
-    WallFreeze,
-    CloseChannels(ChannelEnd, Duration),
-    IgnoreFlow,
-}
-
-type MachineResource = fn(MachineId) -> FaultResource;
-
-impl Impairment {
-    /// Returns the resource that `fault` impairs while it lasts, and how. Returns `None` if it impairs none.
-    pub fn of(fault: &MachineFault) -> Option<(MachineResource, Self)> {
-        use MachineFault::{AimedPowerLoss, BackUp, BitRot, Drain, LoseFile, Restore};
-        Some(match fault {
-            MachineFault::SlowCpu { poll } => (FaultResource::Processor, Self::SlowCpu(*poll)),
-            MachineFault::DiskError(error) => (FaultResource::Disk, Self::DiskError(*error)),
-            MachineFault::DiskFill { bytes } => (FaultResource::DiskSpace, Self::Fill(*bytes)),
-            MachineFault::Misdirect { writes } => (FaultResource::WritePlacement, Self::Misdirect(*writes)),
-            MachineFault::ClockJump { by_nanos } => (FaultResource::WallClock, Self::WallJump(*by_nanos)),
-            MachineFault::ClockDrift { gain } => (FaultResource::Clock, Self::Rate(ClockRate::Drift(*gain))),
-            MachineFault::ClockFreeze { wall_only: true } => (FaultResource::WallClock, Self::WallFreeze),
-            MachineFault::ClockFreeze { wall_only: false } => (FaultResource::Clock, Self::Rate(ClockRate::Frozen)),
-            BitRot { .. } | LoseFile { .. } | BackUp | Restore | AimedPowerLoss | Drain => return None,
-        })
-    }
-
-    fn priority(&self) -> u8 {
-        match self {
-            Self::StallAll => 2,
-            Self::StallSync => 1,
-            // A failing disk operation returns its error before it can stall.
-            Self::DiskError(_) => 3,
-            _ => 0,
-        }
-    }
-}
+/// A target's record lists at most this many strengths.
+const STRENGTHS_MAX: usize = 8;
 
 /// The current impairments of all resources, and the accumulated effect of each fault.
 pub struct Impairments {
-    world: World,
-    pub(super) controls: PublisherControls,
-    by_resource: BTreeMap<FaultResource, Vec<ImpairmentEntry>>,
+    actuator: Actuator,
+    nodes: BTreeSet<MachineId>,
+    by_resource: BTreeMap<FaultResource, Vec<Entry>>,
     effects: Vec<Effect>,
-    /// Faults that another fault masked on some resource for their whole duration.
-    masked: BTreeSet<u32>,
+    /// What each fault has done to each of its targets, by name.
+    targets: BTreeMap<(u32, String), TargetLog>,
 }
 
-struct ImpairmentEntry {
+struct Entry {
     fault: u32,
-    grip: Impairment,
+    impairment: Impairment,
     added_at: Nanos,
-    /// When this impairment first applied. `None` if it has always been masked.
-    first_applied_at: Option<Nanos>,
-    /// When this impairment most recently began to apply.
-    last_applied_at: Nanos,
-    /// The resource's counters when this impairment began to apply or was last credited.
-    baseline: Option<Counters>,
-    /// The number of stalled disk operations taken over from the previous impairment. They are credited to this fault
-    /// once time has advanced.
+    /// Whether it is part of what applies to the resource.
+    applies: bool,
+    /// When it was last credited, and the resource's counters at that time.
+    credited_at: Nanos,
+    baseline: Counters,
+    /// The stalled disk operations that it has taken over from another fault. They count once time has advanced.
     inherited: u64,
 }
 
-impl ImpairmentEntry {
-    /// Returns whether this impairment, which ends at `now`, was masked for its whole duration.
-    ///
-    /// First applying at `now` counts as masked, because two faults that end together are released one after the other.
-    fn was_masked(&self, now: Nanos) -> bool {
-        self.first_applied_at.is_none_or(|first| self.added_at < first && first == now)
-    }
-}
-
-/// A snapshot of the simulation's counters for one resource. Counters that do not apply to the resource are 0.
-#[derive(Clone, Copy, Default)]
-struct Counters {
-    packets_dropped: u64,
-    operations_held: u64,
-    operations_held_now: u64,
-    syncs_held_now: u64,
-    syncs_slowed: u64,
-    slowed_for: Duration,
-    polls_held: u64,
-    /// The effect count of a resource that has only one counter.
-    hits: u64,
-    syncs_failed: u64,
-    reads_failed: u64,
-    writes_failed: u64,
+#[derive(Default)]
+struct TargetLog {
+    record: FaultTarget,
+    effect: Effect,
+    has_applied: bool,
+    was_masked: bool,
 }
 
 impl Impairments {
-    /// Creates an empty table with one effect record for each of `faults` faults.
-    pub fn new(world: World, controls: PublisherControls, faults: usize) -> Self {
-        let effects = vec![Effect::default(); faults];
-        Self { world, controls, by_resource: BTreeMap::new(), effects, masked: BTreeSet::new() }
+    pub fn new(world: World, nodes: BTreeSet<MachineId>, controls: PublisherControls) -> Self {
+        let actuator = Actuator::new(world, controls);
+        Self { actuator, nodes, by_resource: BTreeMap::new(), effects: Vec::new(), targets: BTreeMap::new() }
+    }
+
+    pub fn add_controls(&mut self, controls: PublisherControls) {
+        self.actuator.controls.extend(controls);
     }
 
     pub fn effect(&mut self, fault: u32) -> &mut Effect {
@@ -197,304 +72,208 @@ impl Impairments {
         &mut self.effects[fault as usize]
     }
 
+    /// Adds to the effect of a fault, and to its effect on the target that `resource` belongs to.
+    pub fn count(&mut self, fault: u32, resource: FaultResource, count: impl Fn(&mut Effect)) {
+        count(self.effect(fault));
+        count(&mut self.log(fault, resource).effect);
+    }
+
     /// Adds `impairment` to `resource` on behalf of `fault`.
     pub fn add(&mut self, fault: u32, resource: FaultResource, impairment: Impairment) {
         self.credit(resource);
-        let entries = self.by_resource.entry(resource).or_default();
-        let before = highest_priority(entries).map(|position| entries[position].fault);
-        let now = self.world.now();
-        entries.push(ImpairmentEntry {
-            fault,
-            grip: impairment,
-            added_at: now,
-            first_applied_at: None,
-            last_applied_at: now,
-            baseline: None,
-            inherited: 0,
-        });
-        self.apply_highest_priority(resource, before, Counters::default());
+        let now = self.actuator.world.now();
+        let baseline = self.actuator.counters(resource);
+        let entry =
+            Entry { fault, impairment, added_at: now, applies: false, credited_at: now, baseline, inherited: 0 };
+        self.by_resource.entry(resource).or_default().push(entry);
+        self.log(fault, resource);
+        self.apply(resource, Counters::default());
     }
 
     /// Removes the impairment that `fault` has on `resource`. Returns true if the resource has no impairments left.
     pub fn release(&mut self, fault: u32, resource: FaultResource) -> bool {
         self.credit(resource);
         let Some(entries) = self.by_resource.get_mut(&resource) else { return true };
-        let before = highest_priority(entries).map(|position| entries[position].fault);
-        if let Some(position) = entries.iter().position(|entry| entry.fault == fault)
-            && entries.remove(position).was_masked(self.world.now())
-        {
-            self.masked.insert(fault);
+        let Some(position) = entries.iter().position(|entry| entry.fault == fault) else { return false };
+        let released = entries.remove(position);
+
+        // The links between a node and all clients are one target, and are released together.
+        let now = self.actuator.world.now();
+        let record = &mut self.log(fault, resource).record;
+        if record.ended_ns.replace(now.0) != Some(now.0) {
+            record.active_ns += now.since(released.added_at).0;
         }
+
         // If the released impairment was stalling disk operations, the next impairment inherits them.
-        let inherited = if before == Some(fault) { self.counters(resource) } else { Counters::default() };
-        self.apply_highest_priority(resource, before, inherited);
+        let inherited = if released.applies { self.actuator.counters(resource) } else { Counters::default() };
+        self.apply(resource, inherited);
         !self.by_resource.contains_key(&resource)
     }
 
-    /// Returns whether another fault masked `fault` on some resource for its whole duration.
+    /// Returns whether another fault masked `fault` on some target for its whole duration.
     pub fn was_masked(&self, fault: u32) -> bool {
-        self.masked.contains(&fault)
+        self.logs_of(fault).any(|log| log.was_masked && !log.has_applied)
     }
 
-    /// Adds the change in the resource's counters since the last call to the effect of the fault that currently
-    /// applies.
+    /// Returns what `fault` has done to each of its targets so far.
+    pub fn targets(&self, fault: u32) -> Vec<FaultTarget> {
+        let Some(Effect { hit_label, .. }) = self.effects.get(fault as usize) else { return Vec::new() };
+        let target = |log: &TargetLog| {
+            let fallback = if log.was_masked && !log.has_applied { "another step masked it" } else { "no effect" };
+            let effect = Effect { hit_label: *hit_label, ..log.effect.clone() }.describe(fallback);
+            FaultTarget { effect: Some(effect), ..log.record.clone() }
+        };
+        self.logs_of(fault).map(target).collect()
+    }
+
+    /// Adds the change in the resource's counters since the last call to the effects of the faults that apply.
     pub fn credit(&mut self, resource: FaultResource) {
-        let now = self.counters(resource);
-        let Some(entries) = self.by_resource.get_mut(&resource) else { return };
-        let Some(entry) = highest_priority(entries).map(|position| &mut entries[position]) else { return };
-        let Some(before) = entry.baseline.replace(now) else { return };
-        let effect = &mut self.effects[entry.fault as usize];
-        if entry.last_applied_at < self.world.now() {
-            effect.operations_held += mem::take(&mut entry.inherited);
-        }
-        match entry.grip {
-            Impairment::Cut => effect.packets_dropped += now.packets_dropped - before.packets_dropped,
-            Impairment::StallSync | Impairment::StallAll => {
-                effect.operations_held += now.operations_held - before.operations_held
+        let Some(applied) = self.actuator.applied(resource).cloned() else { return };
+        let Some(mut entries) = self.by_resource.remove(&resource) else { return };
+        let now = self.actuator.world.now();
+        let counters = self.actuator.counters(resource);
+        let chance = applied.chance().map(|chance| overlap::either(chance, self.actuator.baseline_chance(resource)));
+
+        for entry in &mut entries {
+            let before = mem::replace(&mut entry.baseline, counters);
+            let lasted = Duration::from_nanos(now.since(mem::replace(&mut entry.credited_at, now)).0);
+            let mut hits = counters.hits - before.hits;
+            if let Impairment::Misdirect(remaining) = &mut entry.impairment {
+                *remaining = remaining.saturating_sub(hits);
             }
-            Impairment::SlowSync(_) => {
-                effect.syncs_slowed += now.syncs_slowed - before.syncs_slowed;
-                effect.slowed_for += now.slowed_for - before.slowed_for;
+
+            if !lasted.is_zero() {
+                self.log(entry.fault, resource).note(&applied, entry.applies);
+                hits += mem::take(&mut entry.inherited);
             }
-            Impairment::Pause => effect.polls_held += now.polls_held - before.polls_held,
-            Impairment::Down => {}
-            Impairment::DiskError(DiskError::Sync) => effect.hits += now.syncs_failed - before.syncs_failed,
-            Impairment::DiskError(DiskError::Read) => effect.hits += now.reads_failed - before.reads_failed,
-            Impairment::DiskError(DiskError::NoSpace) => effect.hits += now.writes_failed - before.writes_failed,
-            Impairment::LinkQuality(_)
-            | Impairment::FrameLoss(_)
-            | Impairment::SlowCpu(_)
-            | Impairment::Misdirect(_)
-            | Impairment::Fill(_)
-            | Impairment::Rate(_)
-            | Impairment::WallJump(_)
-            | Impairment::WallFreeze
-            | Impairment::CloseChannels(..)
-            | Impairment::IgnoreFlow => effect.hits += now.hits - before.hits,
+
+            // Other causes drop packets on the link too. A fault must account for at least one.
+            let own_share = entry.impairment.chance().zip(chance).map_or(1.0, |(own, all)| own / all);
+            if entry.applies && (hits == 0 || hits as f64 * own_share >= 0.5) {
+                let delay = counters.delay.saturating_sub(before.delay);
+                self.count(entry.fault, resource, |effect| add_to(effect, &entry.impairment, hits, delay, lasted));
+            }
         }
+        self.by_resource.insert(resource, entries);
     }
 
     /// Returns the impairment that currently applies to `resource`.
     pub fn current(&self, resource: FaultResource) -> Option<&Impairment> {
-        let entries = self.by_resource.get(&resource)?;
-        highest_priority(entries).map(|position| &entries[position].grip)
+        self.actuator.applied(resource)
     }
 
     /// Returns all faults that impair `resource`, including masked faults.
     pub fn faults_on(&self, resource: FaultResource) -> Vec<u32> {
-        self.by_resource
-            .get(&resource)
-            .map(|entries| entries.iter().map(|entry| entry.fault).collect())
-            .unwrap_or_default()
+        self.by_resource.get(&resource).into_iter().flatten().map(|entry| entry.fault).collect()
     }
 
-    /// Applies the highest-priority impairment of `resource`, or restores the resource if there is none. `before` is
-    /// the fault that applied until now.
-    fn apply_highest_priority(&mut self, resource: FaultResource, before: Option<u32>, inherited: Counters) {
-        let now = self.counters(resource);
-        let Some(entries) = self.by_resource.get_mut(&resource) else { return };
-        let Some(position) = highest_priority(entries) else {
+    /// Applies the combination of the resource's impairments, or restores the resource if it has none.
+    fn apply(&mut self, resource: FaultResource, inherited: Counters) {
+        let entries = self.by_resource.get_mut(&resource).expect("an entry was just added or removed");
+        let Some((first, others)) = entries.split_first() else {
             self.by_resource.remove(&resource);
-            self.restore(resource);
+            self.actuator.set(resource, None);
             return;
         };
-        let entry = &mut entries[position];
-        entry.first_applied_at.get_or_insert(self.world.now());
-        entry.baseline = Some(now);
-        if before != Some(entry.fault) {
-            entry.last_applied_at = self.world.now();
-            entry.inherited = match entry.grip {
-                Impairment::StallSync => inherited.syncs_held_now,
-                Impairment::StallAll => inherited.operations_held_now,
-                _ => 0,
-            };
-            let impairment = entry.grip.clone();
-            self.apply(resource, &impairment, before.is_none());
+
+        let mut combined = first.impairment.clone();
+        let mut strongest = Some(0);
+        for (position, Entry { impairment, .. }) in (1..).zip(others) {
+            if let Some(sum) = combined.plus(impairment) {
+                combined = sum;
+                strongest = None;
+            } else if impairment.is_stronger_than(&combined) {
+                combined = impairment.clone();
+                strongest = Some(position);
+            }
         }
+
+        for (position, entry) in entries.iter_mut().enumerate() {
+            let applied_before = mem::replace(&mut entry.applies, strongest.is_none_or(|only| only == position));
+            if entry.applies && !applied_before {
+                entry.inherited = match entry.impairment {
+                    Impairment::StallSync => inherited.syncs_held_now,
+                    Impairment::StallAll => inherited.operations_held_now,
+                    _ => 0,
+                };
+            }
+        }
+        self.actuator.set(resource, Some(combined));
     }
 
-    fn apply(&self, resource: FaultResource, impairment: &Impairment, first: bool) {
-        let world = &self.world;
+    fn log(&mut self, fault: u32, resource: FaultResource) -> &mut TargetLog {
+        let name = self.target_name(resource);
+        let began_ns = self.actuator.world.now().0;
+        self.targets.entry((fault, name)).or_insert_with_key(|(_, name)| TargetLog {
+            record: FaultTarget { name: name.clone(), began_ns, ..FaultTarget::default() },
+            ..TargetLog::default()
+        })
+    }
+
+    fn logs_of(&self, fault: u32) -> impl Iterator<Item = &TargetLog> {
+        self.targets.range((fault, String::new())..(fault + 1, String::new())).map(|(_, log)| log)
+    }
+
+    fn target_name(&self, resource: FaultResource) -> String {
+        let world = &self.actuator.world;
+        let end = |machine| if self.nodes.contains(&machine) { world.name(machine) } else { "clients".to_owned() };
         match resource {
-            // Cutting a link drops the packets in flight, so only the first fault cuts it.
-            FaultResource::Link { from, to } if first => world.cut(from, to),
-            FaultResource::Disk(machine) => set_disk(
-                world,
-                machine,
-                match impairment {
-                    Impairment::SlowSync(extra) => DiskFault::Slow(extra.clone()),
-                    Impairment::StallSync => DiskFault::StallSync,
-                    Impairment::StallAll => DiskFault::StallAll,
-                    Impairment::DiskError(DiskError::Sync) => DiskFault::FailSync,
-                    Impairment::DiskError(DiskError::Read) => DiskFault::ReadError,
-                    Impairment::DiskError(DiskError::NoSpace) => DiskFault::NoSpace,
-                    _ => DiskFault::None,
-                },
-            ),
-            FaultResource::Process(_, machine) => world.pause(machine),
-            FaultResource::Link { .. } | FaultResource::Node(_) | FaultResource::Client(_) => {}
-            FaultResource::LinkQuality { .. }
-            | FaultResource::Processor(_)
-            | FaultResource::WritePlacement(_)
-            | FaultResource::DiskSpace(_)
-            | FaultResource::Clock(_)
-            | FaultResource::WallClock(_)
-            | FaultResource::Channel(_)
-            | FaultResource::Flow(_) => {
-                // Undo the previous impairment first, so that the two do not add up.
-                self.restore(resource);
-                self.apply_setting(resource, impairment);
+            FaultResource::Link { from, to } | FaultResource::LinkQuality { from, to, .. } => {
+                format!("{}→{}", end(from), end(to))
             }
-        }
-    }
-
-    fn apply_setting(&self, resource: FaultResource, impairment: &Impairment) {
-        let world = &self.world;
-        let defaults = self.world.config();
-        let combine = |one: f64, other: f64| 1.0 - (1.0 - one) * (1.0 - other);
-        match (resource, impairment) {
-            (FaultResource::LinkQuality { from, to, .. }, Impairment::LinkQuality(link_impairment)) => {
-                match link_impairment {
-                    LinkFault::Latency(extra) => world.set_extra_latency(from, to, extra.min..extra.max),
-                    LinkFault::Loss(share) => world.set_loss(from, to, combine(defaults.loss, *share)),
-                    LinkFault::Duplicate(share) => world.set_duplicate(from, to, combine(defaults.duplicate, *share)),
-                    LinkFault::Reorder { share, delay } => {
-                        world.set_reorder(from, to, Some(Reorder { share: *share, delay: delay.min..delay.max }));
-                    }
-                    LinkFault::Bandwidth { bytes_per_second, queue_bytes } => {
-                        let bytes_per_second = *bytes_per_second;
-                        let queue_bytes = *queue_bytes;
-                        world.set_bandwidth(from, to, Some(Bandwidth { bytes_per_second, queue_bytes }));
-                    }
-                }
-            }
-            (FaultResource::LinkQuality { from, to, .. }, Impairment::FrameLoss(share)) => {
-                world.set_frame_loss(from, to, *share);
-            }
-            (FaultResource::Processor(machine), Impairment::SlowCpu(poll)) => world.set_poll_cost(machine, *poll),
-            (FaultResource::WritePlacement(machine), Impairment::Misdirect(count)) => {
-                world.disk(machine).set_misdirections(*count)
-            }
-            (FaultResource::DiskSpace(machine), Impairment::Fill(bytes)) => world.disk(machine).set_filled(*bytes),
-            (FaultResource::Clock(machine), Impairment::Rate(rate)) => world.set_clock_rate(machine, *rate),
-            (FaultResource::WallClock(machine), Impairment::WallJump(by)) => world.jump_wall_clock(machine, *by),
-            (FaultResource::WallClock(machine), Impairment::WallFreeze) => world.freeze_wall_clock(machine, true),
-            (FaultResource::Channel(machine), Impairment::CloseChannels(how, every)) => {
-                self.controls[&machine].end_channels(Some((*how, *every)));
-            }
-            (FaultResource::Flow(machine), Impairment::IgnoreFlow) => self.controls[&machine].ignore_flow(true),
-            _ => unreachable!("{impairment:?} does not apply to {resource:?}"),
-        }
-    }
-
-    fn restore(&self, resource: FaultResource) {
-        let defaults = self.world.config();
-        match resource {
-            FaultResource::Link { from, to } => self.world.uncut(from, to),
-            FaultResource::Disk(machine) => set_disk(&self.world, machine, DiskFault::None),
-            FaultResource::Process(_, machine) => self.world.resume(machine),
-            // The nemesis restarts the node and records the event.
-            FaultResource::Node(_) => {}
-            FaultResource::LinkQuality { from, to, property } => match property {
-                LinkProperty::Latency => self.world.set_extra_latency(from, to, Duration::ZERO..Duration::ZERO),
-                LinkProperty::Loss => self.world.set_loss(from, to, defaults.loss),
-                LinkProperty::Duplicate => self.world.set_duplicate(from, to, defaults.duplicate),
-                LinkProperty::Reorder => self.world.set_reorder(from, to, None),
-                LinkProperty::Bandwidth => self.world.set_bandwidth(from, to, None),
-                LinkProperty::FrameLoss => self.world.set_frame_loss(from, to, 0.0),
-            },
-            FaultResource::Client(machine) => self.world.start(machine),
-            FaultResource::Processor(machine) => self.world.set_poll_cost(machine, Duration::ZERO),
-            FaultResource::WritePlacement(machine) => self.world.disk(machine).set_misdirections(0),
-            FaultResource::DiskSpace(machine) => self.world.disk(machine).set_filled(0),
-            FaultResource::Clock(machine) => self.world.set_clock_rate(machine, ClockRate::Drift(0)),
-            FaultResource::WallClock(machine) => {
-                self.world.freeze_wall_clock(machine, false);
-                self.world.set_wall_clock_right(machine);
-            }
-            FaultResource::Channel(machine) => self.controls[&machine].end_channels(None),
-            FaultResource::Flow(machine) => self.controls[&machine].ignore_flow(false),
-        }
-    }
-
-    fn counters(&self, resource: FaultResource) -> Counters {
-        match resource {
-            FaultResource::Link { from, to } => {
-                Counters { packets_dropped: self.world.packets_dropped(from, to), ..Counters::default() }
-            }
-            FaultResource::Disk(machine) => {
-                let disk = self.world.disk(machine).counters();
-                Counters {
-                    operations_held: disk.operations_held,
-                    operations_held_now: disk.operations_held_now,
-                    syncs_held_now: disk.syncs_held_now,
-                    syncs_slowed: disk.syncs_slowed,
-                    slowed_for: disk.slowed_for,
-                    syncs_failed: disk.syncs_failed,
-                    reads_failed: disk.reads_failed,
-                    writes_failed: disk.writes_failed,
-                    ..Counters::default()
-                }
-            }
-            FaultResource::Process(_, machine) => {
-                Counters { polls_held: self.world.machine_counters(machine).polls_held, ..Counters::default() }
-            }
-            FaultResource::Node(_) | FaultResource::Client(_) => Counters::default(),
-            FaultResource::LinkQuality { .. }
-            | FaultResource::Processor(_)
-            | FaultResource::WritePlacement(_)
-            | FaultResource::DiskSpace(_)
-            | FaultResource::Clock(_)
-            | FaultResource::WallClock(_)
-            | FaultResource::Channel(_)
-            | FaultResource::Flow(_) => Counters { hits: self.hits(resource), ..Counters::default() },
+            FaultResource::Node(node) => node.to_string(),
+            FaultResource::Disk(machine, _)
+            | FaultResource::Process(_, machine)
+            | FaultResource::Client(machine)
+            | FaultResource::Processor(machine)
+            | FaultResource::WritePlacement(machine)
+            | FaultResource::DiskSpace(machine)
+            | FaultResource::Clock(machine)
+            | FaultResource::WallOffset(machine)
+            | FaultResource::WallProgress(machine)
+            | FaultResource::Channel(machine)
+            | FaultResource::Flow(machine) => world.name(machine),
         }
     }
 }
 
-impl Impairments {
-    /// Returns the effect count of a resource that has only one counter, or 0 for other resources.
-    fn hits(&self, resource: FaultResource) -> u64 {
-        match resource {
-            FaultResource::LinkQuality { from, to, property } => {
-                let link = self.world.link(from, to);
-                match property {
-                    LinkProperty::Latency => link.delayed,
-                    LinkProperty::Loss => link.lost,
-                    LinkProperty::Duplicate => link.duplicated,
-                    LinkProperty::Reorder => link.held_back,
-                    LinkProperty::Bandwidth => link.queued + link.overflowed,
-                    LinkProperty::FrameLoss => self.world.frames_dropped(from, to),
-                }
-            }
-            FaultResource::Processor(machine) => self.world.machine_counters(machine).processor.polls_delayed,
-            FaultResource::WritePlacement(machine) => self.world.disk(machine).counters().sectors_misdirected,
-            FaultResource::DiskSpace(machine) => self.world.disk(machine).fill_hits(),
-            FaultResource::Clock(machine) => {
-                let clock = self.world.machine_counters(machine).clock;
-                clock.monotonic_skewed + clock.timers_skewed
-            }
-            FaultResource::WallClock(machine) => self.world.machine_counters(machine).clock.wall_skewed,
-            FaultResource::Channel(machine) => self.controls[&machine].channels_ended(),
-            FaultResource::Flow(machine) => self.controls[&machine].forced(),
-            FaultResource::Link { .. }
-            | FaultResource::Disk(_)
-            | FaultResource::Process(..)
-            | FaultResource::Node(_)
-            | FaultResource::Client(_) => 0,
+impl TargetLog {
+    /// Records that `applied` has been in effect for some time, with or without this fault's part.
+    fn note(&mut self, applied: &Impairment, has_part: bool) {
+        self.has_applied |= has_part;
+        self.was_masked |= !has_part;
+
+        let strength = applied.describe();
+        let strengths = &mut self.record.strengths;
+        if strengths.last() != Some(&strength) && strengths.len() < STRENGTHS_MAX {
+            strengths.push(strength);
         }
     }
 }
 
-fn set_disk(world: &World, machine: MachineId, fault: DiskFault) {
-    let disk = world.disk(machine);
-    if disk.fault() != fault {
-        disk.set_fault(fault);
+/// Adds the `hits` of an impairment that has `lasted` this long. `delay` is the total delay that the hits got.
+fn add_to(effect: &mut Effect, impairment: &Impairment, hits: u64, delay: Duration, lasted: Duration) {
+    match *impairment {
+        Impairment::Cut => effect.packets_dropped += hits,
+        Impairment::StallSync | Impairment::StallAll => effect.operations_held += hits,
+        Impairment::SlowSync(_) => {
+            effect.syncs_slowed += hits;
+            effect.slowed_for += delay;
+        }
+        Impairment::Pause => effect.polls_held += hits,
+        Impairment::Down => effect.kept_down = effect.kept_down.max(lasted),
+        Impairment::SlowCpu(_) => effect.add_timed_hits(hits, delay),
+        Impairment::Rate(ClockRate::Drift(gain)) => {
+            effect.add_timed_hits(hits, lasted.mul_f64(f64::from(gain.unsigned_abs()) / 1e6));
+        }
+        Impairment::Rate(ClockRate::Frozen) | Impairment::WallFreeze => effect.add_timed_hits(hits, lasted),
+        Impairment::WallJump(by) => effect.add_timed_hits(hits, Duration::from_nanos(by.unsigned_abs())),
+        Impairment::DiskError(_)
+        | Impairment::LinkQuality(_)
+        | Impairment::FrameLoss(_)
+        | Impairment::Misdirect(_)
+        | Impairment::Fill(_)
+        | Impairment::CloseChannels(..)
+        | Impairment::IgnoreFlow => effect.hits += hits,
     }
-}
-
-/// Returns the index of the impairment with the highest priority. The earliest wins a tie.
-fn highest_priority(entries: &[ImpairmentEntry]) -> Option<usize> {
-    let priority = entries.iter().map(|entry| entry.grip.priority()).max()?;
-    entries.iter().position(|entry| entry.grip.priority() == priority)
 }

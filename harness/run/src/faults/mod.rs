@@ -4,6 +4,7 @@
 //! it when the step ends. Effects are measured with the simulation's counters. A fault that changed no counter, such as
 //! a partition that dropped no packet, is reported as having no effect.
 
+mod actuator;
 mod aimed_power_loss;
 mod apply;
 mod catalogue;
@@ -15,11 +16,12 @@ mod maintenance;
 mod nemesis;
 mod operator;
 mod recurring;
+mod resources;
 mod slowed;
 
+pub use actuator::PublisherControls;
 pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
 pub use ferret_events::ClusterView;
-pub use impairments::PublisherControls;
 pub(crate) use nemesis::Machines;
 pub use nemesis::Nemesis;
 pub use operator::Operator;

@@ -16,11 +16,13 @@ use warren_platform::NodeId;
 
 use super::{
     ClusterView,
+    actuator::PublisherControls,
     effect::Effect,
     external::{ExternalBroker, ExternalNodes},
-    impairments::{FaultResource, Impairment, Impairments, PublisherControls},
+    impairments::Impairments,
     operator::Operator,
     recurring::Recurring,
+    resources::{FaultResource, Impairment},
 };
 
 const STILL_ACTIVE_NOTE: &str = "still active when the run ended";
@@ -94,7 +96,14 @@ impl Nemesis {
         broker: Option<Rc<dyn ExternalBroker>>,
     ) -> Self {
         let Machines { world, nodes, clients, controls, operator } = machines;
-        let impairments = Impairments::new(world.clone(), controls, drawn.len());
+        let impairments = Impairments::new(world.clone(), nodes.values().copied().collect(), controls);
+
+        // A node also counts its unwritten messages as used space, so it can react somewhat above its limit.
+        let limit = crate::nodes::disk_free_limit(&scenario);
+        for machine in nodes.values() {
+            world.disk(*machine).set_plenty(limit + limit / 4);
+        }
+
         let leaders = if broker.is_some() { Leaders::Polled } else { Leaders::Observed };
         let scheduler = Scheduler::for_steps(scenario.clone(), recorder.clone(), view.clone(), leaders, drawn);
         let absent = scenario.cluster.spare_ids().collect();
@@ -122,7 +131,7 @@ impl Nemesis {
 
     pub(crate) fn add_clients(&mut self, clients: BTreeMap<String, Vec<MachineId>>, controls: PublisherControls) {
         self.clients.extend(clients);
-        self.impairments.controls.extend(controls);
+        self.impairments.add_controls(controls);
     }
 
     /// Starts the timeline. Step times are relative to this call.
@@ -146,6 +155,7 @@ impl Nemesis {
         }
         if !self.active.is_empty() {
             self.record_misdirected_writes();
+            self.note_disturbed_boots();
         }
         let now = self.world.now();
         while let Some(position) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
@@ -213,25 +223,39 @@ impl Nemesis {
         if stopped_by.is_none() && self.exited_for_lost_file(node) {
             self.recorder.record(EventKind::SyncedDataLost { node });
         }
+        if how == NodeDown::Exited && self.retry_boot(node) {
+            return;
+        }
         if how == NodeDown::Exited {
             self.fail_boot(node);
         }
         self.record_down(node, how);
         self.view.borrow_mut().node_down(node);
-        self.release_all(FaultResource::Process(node, self.nodes[&node]));
         let Some(fault) = stopped_by else { return };
-        self.impairments.effect(fault).processes_ended += 1;
-        match self.active.iter().position(|active| active.fault == fault) {
-            Some(position) => {
-                self.impairments.add(fault, FaultResource::Node(node), Impairment::Down);
-                self.active[position].resources.push(FaultResource::Node(node));
-            }
-            // The fault ended before the node finished shutting down, so restart the node now.
-            None => {
+
+        self.impairments.count(fault, FaultResource::Node(node), |effect| effect.processes_ended += 1);
+        if !self.hold_down(fault, node) {
+            // The fault ended before the node finished shutting down.
+            if self.impairments.current(FaultResource::Node(node)).is_none() {
                 self.start(node);
-                self.record_effect(fault);
             }
+            self.record_effect(fault);
         }
+    }
+
+    /// If `node` was shutting down when it was killed, lets the fault that asked for that keep it down.
+    pub(super) fn end_shutdown(&mut self, node: NodeId) {
+        if let Some(fault) = self.stopping.remove(&node) {
+            self.hold_down(fault, node);
+        }
+    }
+
+    /// Keeps `node` down on behalf of `fault`. Returns false if that fault has ended.
+    fn hold_down(&mut self, fault: u32, node: NodeId) -> bool {
+        let Some(active) = self.active.iter_mut().find(|active| active.fault == fault) else { return false };
+        active.resources.push(FaultResource::Node(node));
+        self.impairments.add(fault, FaultResource::Node(node), Impairment::Down);
+        true
     }
 
     /// Returns the record of every step. Steps that never started are reported as having no effect.
@@ -260,6 +284,7 @@ impl Nemesis {
 
     fn inject(&mut self, BegunStep { fault, action, ends, notes, .. }: BegunStep) {
         self.acted = true;
+        self.note_disturbed_boots();
         self.widen_victims(fault);
         self.impairments.effect(fault).notes.extend(notes);
         self.impairments.effect(fault).hit_label = action.descriptor().hit_label;
@@ -282,6 +307,9 @@ impl Nemesis {
             return false;
         }
         self.world.start(machine);
+        if self.impairments.current(FaultResource::Process(node, machine)).is_some() {
+            self.world.pause(machine);
+        }
         self.record_start(node);
         true
     }
@@ -307,7 +335,10 @@ impl Nemesis {
 
     fn end(&mut self, position: usize) {
         self.acted = true;
-        let ActiveFault { fault, resources, .. } = self.active.remove(position);
+        let ActiveFault { fault, resources, recurring, .. } = self.active.remove(position);
+        if let Some(recurring) = recurring {
+            self.scheduler.set_not_restarted(fault, &recurring.nodes_to_restart());
+        }
         self.release_resources(fault, resources);
         self.scheduler.end_step(fault);
         self.record_effect(fault);
@@ -329,5 +360,6 @@ impl Nemesis {
         let description =
             effect.describe(if masked { "another fault masked it for its whole duration" } else { effect.no_effect });
         self.scheduler.set_effect(fault, effect.is_effective(), description);
+        self.scheduler.set_targets(fault, self.impairments.targets(fault));
     }
 }

@@ -10,8 +10,8 @@ use warren_platform::NodeId;
 use super::{
     Nemesis,
     aimed_power_loss::{DOWN_TIME, FileWatch},
-    impairments::{FaultResource, Impairment},
     maintenance::{self, Demand},
+    resources::{FaultResource, Impairment},
 };
 
 /// A node that has not exited this long after a shutdown request is killed, as under systemd.
@@ -58,6 +58,14 @@ enum RecurringAction {
 impl Recurring {
     fn is_rolling(&self) -> bool {
         matches!(self.kind, RecurringAction::Rolling { .. })
+    }
+
+    /// Returns the nodes that a rolling restart has not reached yet.
+    pub(super) fn nodes_to_restart(&self) -> Vec<NodeId> {
+        match &self.kind {
+            RecurringAction::Rolling { remaining, .. } => remaining.iter().copied().collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Returns the target node and action of the pending admin request, if any.
@@ -167,7 +175,9 @@ impl Nemesis {
                     let wait = if after_boots.is_some() { self.scenario.run.tick } else { *pause };
                     (Vec::new(), (!remaining.is_empty()).then_some(wait))
                 }
-                RecurringAction::Rolling { remaining, stop: true, stopping, .. } if !remaining.is_empty() => {
+                RecurringAction::Rolling { remaining, stop: true, stopping, .. }
+                    if remaining.front().is_some_and(|node| self.world.is_running(self.nodes[node])) =>
+                {
                     *stopping = remaining.pop_front().map(|node| (node, self.request_stop(fault, node)));
                     (Vec::new(), Some(self.scenario.run.tick))
                 }

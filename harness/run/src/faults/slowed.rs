@@ -7,7 +7,8 @@ use warren_platform::NodeId;
 
 use super::{
     Nemesis,
-    impairments::{FaultResource, Impairment, Impairments},
+    impairments::Impairments,
+    resources::{FaultResource, Impairment},
 };
 
 /// The largest clock slowdown, in parts per million, at which a node does not count as slowed. Such a node still meets

@@ -87,11 +87,18 @@ impl SimDiskControl {
 
     /// Replaces the active fault. Operations blocked by the previous fault resume.
     pub fn set_fault(&self, fault: DiskFault) {
-        self.0.set_fault(fault);
+        self.0.set_faults(vec![fault]);
     }
 
+    /// Like [`Self::set_fault`], with faults that apply together. An operation waits for a stall before it can fail.
+    #[doc(hidden)]
+    pub fn set_faults(&self, faults: Vec<DiskFault>) {
+        self.0.set_faults(faults);
+    }
+
+    /// Returns the first of the active faults.
     pub fn fault(&self) -> DiskFault {
-        self.0.fault.borrow().clone()
+        self.0.faults.borrow().first().cloned().unwrap_or_default()
     }
 
     pub fn counters(&self) -> DiskCounters {

@@ -89,7 +89,7 @@ pub(super) struct DiskState {
     inodes: Cell<u64>,
     /// See [`SimDiskControl::file_changes`].
     file_changes: Cell<u64>,
-    fault: RefCell<DiskFault>,
+    faults: RefCell<Vec<DiskFault>>,
     waiting: RefCell<Vec<Waker>>,
     counters: Cell<DiskCounters>,
     policy: Cell<PowerLoss>,
@@ -139,7 +139,7 @@ impl DiskState {
             name_changes_synced: Cell::new(0),
             inodes: Cell::new(0),
             file_changes: Cell::new(0),
-            fault: RefCell::default(),
+            faults: RefCell::default(),
             waiting: RefCell::default(),
             counters: Cell::default(),
             policy: Cell::default(),
@@ -157,8 +157,12 @@ impl DiskState {
         self.world.trace(Some(self.machine), kind, a, b);
     }
 
-    fn set_fault(&self, fault: DiskFault) {
-        *self.fault.borrow_mut() = fault;
+    fn has_fault(&self, fault: &DiskFault) -> bool {
+        self.faults.borrow().contains(fault)
+    }
+
+    fn set_faults(&self, faults: Vec<DiskFault>) {
+        *self.faults.borrow_mut() = faults;
         let waiting = self.waiting.take();
         for waker in waiting {
             waker.wake();
@@ -170,11 +174,7 @@ impl DiskState {
     }
 
     fn is_stalled(&self, operation: Operation) -> bool {
-        match *self.fault.borrow() {
-            DiskFault::StallAll => true,
-            DiskFault::StallSync => operation == Operation::Sync,
-            _ => false,
-        }
+        self.has_fault(&DiskFault::StallAll) || operation == Operation::Sync && self.has_fault(&DiskFault::StallSync)
     }
 
     /// Waits while the disk is stalled, then returns an error if the active fault makes `operation` fail.
@@ -197,13 +197,12 @@ impl DiskState {
             })
             .await;
         }
-        let fault = self.fault.borrow();
-        match (operation, &*fault) {
-            (Operation::Read, DiskFault::ReadError) => {
+        match operation {
+            Operation::Read if self.has_fault(&DiskFault::ReadError) => {
                 self.count(|counters| counters.reads_failed += 1);
                 Err(io::Error::from_raw_os_error(libc::EIO))
             }
-            (Operation::Write | Operation::Name, DiskFault::NoSpace) => {
+            Operation::Write | Operation::Name if self.has_fault(&DiskFault::NoSpace) => {
                 self.count(|counters| counters.writes_failed += 1);
                 Err(io::Error::from_raw_os_error(libc::ENOSPC))
             }
@@ -215,7 +214,8 @@ impl DiskState {
     async fn sync_latency(&self) -> io::Result<()> {
         self.apply_fault(Operation::Sync).await?;
         let mut latency = self.rng.borrow_mut().duration(&self.sync);
-        if let DiskFault::Slow(extra) = &*self.fault.borrow() {
+        for fault in self.faults.borrow().iter() {
+            let DiskFault::Slow(extra) = fault else { continue };
             let extra = self.rng.borrow_mut().duration(extra);
             latency += extra;
             self.count(|counters| {
@@ -229,7 +229,7 @@ impl DiskState {
         // The disk may have stalled during the sleep. The fsync cannot complete until the stall ends.
         self.apply_fault(Operation::Sync).await?;
         self.count(|counters| counters.syncs += 1);
-        if *self.fault.borrow() == DiskFault::FailSync {
+        if self.has_fault(&DiskFault::FailSync) {
             self.count(|counters| counters.syncs_failed += 1);
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }

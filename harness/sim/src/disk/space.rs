@@ -9,12 +9,14 @@ pub(super) struct Space {
     size: u64,
     /// The bytes that another process occupies.
     filled: Cell<u64>,
+    /// A reading of at least this much free space changes nothing for the process.
+    plenty: Cell<u64>,
     fill_hits: Cell<u64>,
 }
 
 impl Space {
     pub(super) fn new(size: u64) -> Self {
-        Self { size, filled: Cell::new(0), fill_hits: Cell::new(0) }
+        Self { size, filled: Cell::new(0), plenty: Cell::new(u64::MAX), fill_hits: Cell::new(0) }
     }
 
     fn usable_bytes(&self) -> u64 {
@@ -31,6 +33,12 @@ impl SimDiskControl {
     /// disk is not affected.
     pub fn set_filled(&self, bytes: u64) {
         self.0.space.filled.set(bytes);
+    }
+
+    /// Excludes the readings of at least `bytes` free bytes from [`Self::fill_hits`].
+    #[doc(hidden)]
+    pub fn set_plenty(&self, bytes: u64) {
+        self.0.space.plenty.set(bytes);
     }
 
     /// Returns the number of free-space readings and refused writes while another process occupied space.
@@ -59,9 +67,14 @@ impl DiskState {
 
     /// Returns the free space in bytes, or `None` if the disk is unlimited.
     pub(super) fn free_bytes(&self) -> Option<u64> {
-        (self.space.size != u64::MAX).then(|| {
+        if self.space.size == u64::MAX {
+            return None;
+        }
+
+        let free = self.space.usable_bytes().saturating_sub(self.stored_bytes());
+        if free < self.space.plenty.get() {
             self.space.count_fill_hit();
-            self.space.usable_bytes().saturating_sub(self.stored_bytes())
-        })
+        }
+        Some(free)
     }
 }

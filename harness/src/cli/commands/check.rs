@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use ferret_app::internal::program_problems;
 use ferret_bridge::internal::{SupportError, left_out};
-use ferret_model::{Scenario, findings::Severity};
+use ferret_model::{Scenario, Setting, findings::Severity};
 use ferret_search::gate;
 use ferret_search::internal::ParsedPolicy;
 use ferret_text::visible;
@@ -41,8 +41,8 @@ Examples:
 
 Each error is shown with its line and how to fix it, up to 20 per file.
 Settings that can lose messages, such as classic queues and automatic acks, get a warning.
-So does a missing program or RabbitMQ, but a policy's [[live]] and [[explore]] entries must be
-able to run here.
+So do steps that the load is too short for, and keys that a run changes or ignores. So does a
+missing program or RabbitMQ, but a policy's [[live]] and [[explore]] entries must be able to run here.
 Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
 100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
@@ -103,6 +103,12 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
         // The scenario may be meant for another machine, so it is still valid.
         for why in obstacles(scenario, args, simulate) {
             writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
+        }
+        let differences =
+            [scenario.steps_past_the_load(), scenario.habits_past_the_load(), scenario.deviations(Setting::Simulation)];
+        for difference in differences.concat() {
+            let line = visible::escape_line(&difference);
+            writeln!(streams.out, "{}", wrapped("    warning: ", &line, streams.out_style.width))?;
         }
         write!(streams.out, "{risks}")?;
         for entry in left_out(scenario) {

@@ -38,6 +38,20 @@ fn a_rolling_restart_without_a_pause_reaches_every_node_and_takes_one_at_a_time(
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_live_node_stays_paused_until_the_last_pause_ends() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let steps = r#"timeline.steps = [
+        { at = "100ms", pause = { node = "n1" }, for = "500ms" },
+        { at = "300ms", pause = { node = "n1" }, for = "1500ms" },
+    ]"#;
+    exits_with(&mut live(folder.path(), &(SHORT.replace("\"1s\"", "\"2s\"") + steps), &[]), exit::PASS);
+
+    // A busy machine can only lengthen the pause.
+    assert!(record(folder.path()).latency.unavailable_max_ns > 1_200_000_000);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn outcomes_are_still_recorded_after_the_publish_timeout() {
     let folder = tempfile::tempdir().expect("a folder");
     let scenario = SHORT.replace("\"1s\"", "\"2s\", publish-timeout = \"200ms\"").replace("20 }", "20, channels = 2 }")

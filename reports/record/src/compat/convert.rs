@@ -4,7 +4,7 @@ use super::{
     FaultRecord, InvariantResult, RunRecord, is_reason, parse_passage,
     sentences::{liveness_check, split_first_case},
 };
-use crate::{self as model, Finding, LostWrites, Reason, Remedy, Severity, Source, Verdict, sentences::NO_EFFECT};
+use crate::{self as model, Finding, Reason, Remedy, Severity, Source, Verdict, sentences::NO_EFFECT};
 
 impl From<model::RunRecord> for RunRecord {
     fn from(record: model::RunRecord) -> Self {
@@ -183,8 +183,6 @@ impl From<FaultRecord> for model::FaultRecord {
     fn from(fault: FaultRecord) -> Self {
         Self {
             effect: fault.effect.strip_prefix(NO_EFFECT).unwrap_or(&fault.effect).to_owned(),
-            processes: Vec::new(),
-            lost_writes: LostWrites::default(),
             step: fault.step,
             line: fault.line,
             kind: fault.kind,
@@ -194,6 +192,7 @@ impl From<FaultRecord> for model::FaultRecord {
             nodes: fault.nodes,
             bit: fault.bit,
             may_miss: fault.may_miss,
+            ..Self::default()
         }
     }
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Finding, LostWrites, Reason, RunRecord, Verdict};
+use crate::{FaultTarget, Finding, LostWrites, Reason, RunRecord, Verdict};
 
 /// The result of running one scenario with one seed.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -39,6 +39,17 @@ struct FaultDetails {
     processes: Vec<String>,
     #[serde(default, skip_serializing_if = "LostWrites::is_empty")]
     lost_writes: LostWrites,
+    /// How long the step was to last, if it has `for`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    planned_ns: Option<u64>,
+    /// Whether the end of the load ended the step before that time had passed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    cut_short: bool,
+    /// For a step of several parts that did not finish: the parts that are missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unfinished: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    targets: Vec<FaultTarget>,
 }
 
 impl From<RunRecord> for StoredRecord {
@@ -55,8 +66,14 @@ impl From<RunRecord> for StoredRecord {
             }
         }
 
-        let faults = record.faults.iter();
-        let faults = faults.map(|it| FaultDetails { processes: it.processes.clone(), lost_writes: it.lost_writes });
+        let faults = record.faults.iter().map(|fault| FaultDetails {
+            processes: fault.processes.clone(),
+            lost_writes: fault.lost_writes,
+            planned_ns: fault.planned_ns,
+            cut_short: fault.is_cut_short,
+            unfinished: fault.unfinished.clone(),
+            targets: fault.targets.clone(),
+        });
         let details = Details { reasons: record.reasons.clone(), findings, faults: faults.collect() };
         Self { released: record.into(), details: Some(details) }
     }
@@ -85,6 +102,10 @@ impl From<StoredRecord> for RunRecord {
         for (fault, details) in record.faults.iter_mut().zip(details.faults) {
             fault.processes = details.processes;
             fault.lost_writes = details.lost_writes;
+            fault.planned_ns = details.planned_ns;
+            fault.is_cut_short = details.cut_short;
+            fault.unfinished = details.unfinished;
+            fault.targets = details.targets;
         }
         record
     }

@@ -16,7 +16,7 @@ function faultLane(run, open) {
     return faults.flatMap((fault) => {
       const clip = plot.clip(fault.from / 1e6, (fault.to ?? run.end) / 1e6, 2);
       if (!clip) return [];
-      const label = `${fault.kind}${fault.bit ? "" : " (no effect)"}`;
+      const label = `${fault.kind}${!fault.bit ? " (no effect)" : fault.early ? " (ended early)" : ""}`;
       const wide = textWidth(label, FONT_BOLD) + 26;
       let x = Math.max(plot.left, Math.min(clip[0], plot.right - wide));
       let row = ends.findIndex((end) => end <= x);

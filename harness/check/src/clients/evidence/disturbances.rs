@@ -24,11 +24,13 @@ pub(crate) struct Disturbances {
     disconnects: BTreeMap<NodeId, Spans>,
     /// For each queue, one period for each chance to dispatch a message that never arrives and returns.
     unseen: BTreeMap<QueueId, Spans>,
+    /// The same periods, each with the number of deliveries that the reader can have missed in it.
+    unseen_credit: BTreeMap<QueueId, Vec<(Span, u64)>>,
     /// For each queue, the periods in which it may still serve a client that has gone without a close.
     ghosts: BTreeMap<QueueId, Spans>,
     ends: BTreeMap<ChannelId, ChannelEnd>,
-    /// Backpressure can keep the broker from reading the settles of these channels.
-    publishing: BTreeSet<ChannelId>,
+    /// The broker may not apply the settles of these channels, because of backpressure or an accepted bug.
+    holding_settles: BTreeSet<ChannelId>,
 }
 
 #[derive(Clone, Copy)]
@@ -48,7 +50,8 @@ struct ChannelEnd {
 impl Disturbances {
     pub(super) fn new(ledger: &Ledger<'_>, consumption: &Consumption) -> Self {
         let mut disturbances = Self::of_faults(ledger);
-        disturbances.publishing = ledger.attempts.iter().map(|attempt| attempt.channel).collect();
+        let publishing = ledger.attempts.iter().map(|attempt| attempt.channel);
+        disturbances.holding_settles = publishing.chain(ledger.channels_with_held_settles()).collect();
         disturbances.add_channel_ends(ledger, consumption);
         disturbances.add_unseen_deliveries(ledger, consumption);
         disturbances
@@ -116,13 +119,20 @@ impl Disturbances {
         self.ends.get(&channel).is_some_and(|end| end.is_clean)
     }
 
-    pub(crate) fn publishes(&self, channel: ChannelId) -> bool {
-        self.publishing.contains(&channel)
+    pub(crate) fn may_hold_settles(&self, channel: ChannelId) -> bool {
+        self.holding_settles.contains(&channel)
     }
 
     /// Returns how often one message can have returned to the queue in `span`, from a delivery that never arrived.
     pub(crate) fn unseen_returns(&self, queue: QueueId, span: Span) -> u64 {
         self.unseen.get(&queue).map_or(0, |spans| spans.count_overlapping(span))
+    }
+
+    /// Returns how many deliveries of the queue can have failed to arrive in `span`.
+    pub(crate) fn lost_deliveries_max(&self, queue: QueueId, span: Span) -> u64 {
+        let chances = self.unseen_credit.get(&queue).into_iter().flatten();
+        let overlapping = chances.filter(|(period, _)| period.from <= span.to && span.from <= period.to);
+        overlapping.fold(0, |sum, (_, credit)| sum.saturating_add(*credit))
     }
 
     /// Like [`Self::deadline`], but also waits until the queue has noticed every client that is gone.
@@ -227,7 +237,7 @@ impl Disturbances {
     }
 
     fn add_unseen_deliveries(&mut self, ledger: &Ledger<'_>, consumption: &Consumption) {
-        let mut unseen: BTreeMap<QueueId, Vec<Span>> = BTreeMap::new();
+        let mut unseen: BTreeMap<QueueId, Vec<(Span, u64)>> = BTreeMap::new();
         let mut ghosts: BTreeMap<QueueId, Vec<Span>> = BTreeMap::new();
 
         // The drain subscribes again while a message is missing. A message that reached one subscription too late would
@@ -240,7 +250,7 @@ impl Disturbances {
                 continue;
             }
 
-            let spans = unseen.entry(consumer.queue).or_default();
+            let mut spans = Vec::new();
             let mut life = open_ended(ledger, consumer.subscribed, consumer.ended);
             if consumer.is_cancelled {
                 spans.push(Span { from: life.to, to: self.applied_by(life.to) });
@@ -254,13 +264,15 @@ impl Disturbances {
             let disconnects =
                 if is_replicated { self.disconnects_of(ledger, consumer.channel) } else { Some(&self.node_faults) };
             spans.extend(disconnects.into_iter().flat_map(|disconnects| disconnects.within(life)));
+            let credit = consumer.prefetch as u64;
+            unseen.entry(consumer.queue).or_default().extend(spans.into_iter().map(|span| (span, credit)));
         }
         for (queue, span) in idle_drains {
-            unseen.entry(queue).or_default().push(span);
+            unseen.entry(queue).or_default().push((span, u64::MAX));
         }
         for get in ledger.gets.iter().filter(|get| get.reply.is_none()) {
             let span = Span { from: ledger.time(get.sent).0, to: self.released_by(get.channel) };
-            unseen.entry(get.queue).or_default().push(span);
+            unseen.entry(get.queue).or_default().push((span, 1));
         }
 
         let subscribed = consumption.consumers.iter().map(|consumer| (consumer.channel, consumer.queue));
@@ -272,7 +284,9 @@ impl Disturbances {
             ghosts.entry(queue).or_default().push(Span { from, to: ledger.time(lost).0 + AFTERMATH_NS });
         }
 
-        self.unseen = indexed(unseen);
+        let periods = unseen.iter().map(|(queue, chances)| (*queue, chances.iter().map(|(span, _)| *span).collect()));
+        self.unseen = indexed(periods.collect());
+        self.unseen_credit = unseen;
         self.ghosts = indexed(ghosts);
     }
 }

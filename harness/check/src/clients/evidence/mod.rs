@@ -19,7 +19,7 @@ use self::{consumers::Consumption, disturbances::Disturbances, removals::QueueUs
 pub(crate) use self::{
     consumers::{Consumer, Hold},
     credit::Credit,
-    removals::{exceeds_limit, ttl_ns},
+    removals::{DropPremise, exceeds_limit, ttl_ns},
     spans::Span,
 };
 use crate::analysis::ledger::{Attempt, Ledger, Position, Receipt};
@@ -57,6 +57,10 @@ impl Ledger<'_> {
         self.memoize(Evidence::new)
     }
 
+    pub(crate) fn clock_error_ns(&self) -> u64 {
+        *self.memoize(|ledger| ledger.history.clock_error_ns())
+    }
+
     /// Returns whether the history has the broker's internal events.
     pub(crate) fn has_logs(&self) -> bool {
         !self.groups.is_empty()
@@ -79,6 +83,7 @@ impl Evidence {
 
         let mut evidence = Self { holds, consumers, credit, disturbances, declining, usage: BTreeMap::new() };
         evidence.usage = removals::usage_by_queue(ledger, &evidence);
+        removals::add_stays(ledger, &mut evidence);
         evidence
     }
 

@@ -1,0 +1,137 @@
+//! Tests that a run follows its scenario, or says where it does not.
+
+use ferret_engine::RunOutput;
+use ferret_events::{CloseReason, EventKind};
+use ferret_reports::Verdict;
+
+use super::fixture::{SECOND, TestScenario, assert_passed, down_intervals, parse, run};
+
+const CLIENTS: &str = "publishers = [{ name = 'pub', queue = 'q', rate = 20 }]\n\
+                       consumers = [{ name = 'con', queue = 'q' }]";
+
+/// Runs three nodes for 4 s, with these keys.
+fn run_with(keys: &str) -> RunOutput {
+    run(&parse(&format!("version = 1\nname = 'written'\ncluster.nodes = 3\nrun.duration = '4s'\n{keys}")), 1)
+}
+
+fn warning<'a>(output: &'a RunOutput, name: &str) -> Option<&'a str> {
+    output.record.invariants.iter().find(|result| result.name == name)?.explanation.as_deref()
+}
+
+#[test]
+fn a_planted_loss_is_found_beside_a_limit_that_the_run_cannot_reach() {
+    for limit in ["ttl = '1h'", "max-length = 100000", "delivery-limit = 20"] {
+        let output = run_with(&format!(
+            "sabotage = 'redeclare-purges'\nqueues = [{{ name = 'q', {limit} }}]\n\
+             publishers = [{{ name = 'pub', queue = 'q', rate = 30 }}]\n\
+             consumers = [{{ name = 'con', queue = 'q', work = '100ms', prefetch = 2, leave-every = '2s' }}]"
+        ));
+        assert!(output.record.violated().any(|result| result.name == "no-confirmed-loss"), "{limit}");
+    }
+}
+
+#[test]
+fn a_node_stays_down_until_the_last_step_that_holds_it_ends() {
+    let steps = "{ at = '1s', kill = { node = 'n2' }, for = '1s' }, \
+                 { at = '1500ms', power-loss = { node = 'n2' }, for = '2s' }";
+    let output = TestScenario::with_steps(steps).run();
+    assert_passed(&output);
+
+    let [(from, to, _)] = down_intervals(&output, "n2")[..] else { panic!("n2 is down once") };
+    assert_eq!((from, to), (SECOND, 7 * SECOND / 2));
+}
+
+#[test]
+fn the_record_has_the_strengths_that_applied_to_each_target() {
+    let steps = "{ at = '1s', disk-slow = { node = 'all', sync = '50ms' }, for = '2s' }, \
+                 { at = '500ms', disk-slow = { node = 'n2', sync = '5ms' }, for = '1s' }";
+    let output = TestScenario::with_steps(steps).run();
+
+    let strong = output.record.faults.iter().find(|fault| fault.step == 1).unwrap();
+    let [n1, n2, _] = &strong.targets[..] else { panic!("{:?}", strong.targets) };
+    assert_eq!(n1.strengths, ["fsyncs take 50ms longer"]);
+    assert_eq!(n2.strengths, ["fsyncs take 55ms longer", "fsyncs take 50ms longer"]);
+    assert_eq!((n2.began_ns, n2.ended_ns, n2.active_ns), (SECOND, Some(3 * SECOND), 2 * SECOND));
+}
+
+#[test]
+fn a_step_of_several_parts_must_finish_unless_it_may_miss() {
+    let verdict = |steps| TestScenario::with_steps(steps).run().record.verdict();
+    assert_eq!(verdict("{ at = '1s', rolling-restart = { node = 'all', down = '1s' } }"), Verdict::Vacuous);
+    assert_eq!(
+        verdict("{ at = '1s', rolling-restart = { node = 'all', down = '1s' }, may-miss = true }"),
+        Verdict::Pass
+    );
+    assert_eq!(
+        verdict("{ at = '1s', rolling-restart = { node = 'all', down = '0.4s', pause = '0.5s' } }"),
+        Verdict::Pass
+    );
+}
+
+#[test]
+fn a_step_that_the_load_cuts_short_says_so() {
+    let cut = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '5s' }");
+    assert_eq!(cut.scenario().steps_past_the_load().len(), 1);
+    let output = cut.run();
+    assert!(output.record.faults[0].is_cut_short && warning(&output, "step-cut-short").is_some());
+
+    let whole = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '1s' }");
+    assert_eq!(whole.scenario().steps_past_the_load(), [""; 0]);
+    assert_eq!(warning(&whole.run(), "step-cut-short"), None);
+}
+
+#[test]
+fn a_fill_has_an_effect_only_near_the_limit_of_free_space() {
+    let has_effect = |size: &str| {
+        let step = format!("{{ at = '1s', disk-fill = {{ node = 'n2', size = '{size}' }}, for = '1s' }}");
+        let keys =
+            format!("run.disk.size = '64MiB'\nqueues = [{{ name = 'q' }}]\n{CLIENTS}\ntimeline.steps = [{step}]");
+        run_with(&keys).record.faults[0].bit
+    };
+    assert!(!has_effect("1KiB"));
+    assert!(has_effect("52MiB"));
+}
+
+#[test]
+fn a_consumer_vanishes_until_the_end_of_the_load() {
+    let output = run_with(&format!(
+        "queues = [{{ name = 'q' }}]\n{}",
+        CLIENTS.replace("'con',", "'con', leave = 'vanish', leave-every = '3s',")
+    ));
+    assert_passed(&output);
+
+    let vanished = CloseReason::Unplugged.to_string();
+    let mut kinds = output.history.events.iter().map(|event| &event.kind);
+    assert!(kinds.any(|kind| matches!(kind, EventKind::ChannelLost { reason, .. } if *reason == vanished)));
+}
+
+#[test]
+fn a_habit_that_never_occurs_is_named() {
+    let cancelling = |every: &str| {
+        let clients = CLIENTS.replace("'con',", &format!("'con', cancel-every = '{every}',"));
+        run_with(&format!("queues = [{{ name = 'q' }}]\n{clients}"))
+    };
+    assert!(warning(&cancelling("60s"), "habit-unused").is_some_and(|text| text.contains("`cancel-every`")));
+    assert_eq!(warning(&cancelling("1s"), "habit-unused"), None);
+}
+
+#[test]
+fn a_lowered_priority_is_named_and_checked_as_it_was_sent() {
+    let output = run_with(
+        "queues = [{ name = 'q' }]\n\
+         publishers = [{ name = 'a', queue = 'q', rate = 5, priority = 5 }, \
+                       { name = 'b', queue = 'q', rate = 5, priority = 6 }]\n\
+         consumers = [{ name = 'con', queue = 'q', prefetch = 1, work = '200ms' }]",
+    );
+    assert_passed(&output);
+    assert!(warning(&output, "setting-changed").is_some_and(|text| text.contains("priority 4 in place of 6")));
+}
+
+#[test]
+fn a_lone_priority_queue_and_a_delay_queue_pass() {
+    assert_passed(&run_with(&format!("queues = [{{ name = 'q', type = 'classic', priorities = 5 }}]\n{CLIENTS}")));
+    assert_passed(&run_with(
+        "queues = [{ name = 'q', ttl = '1s', dead-letters = 'due' }, { name = 'due' }]\n\
+         publishers = [{ name = 'pub', queue = 'q', rate = 20 }]\nconsumers = [{ name = 'con', queue = 'due' }]",
+    ));
+}
