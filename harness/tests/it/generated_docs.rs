@@ -175,7 +175,7 @@ const OVERLAP_NOTES: &str = "
 - Two shares of 50% combine to 75%.
 - The strongest is the lowest bandwidth, the shortest interval, the largest jump, or the rate that differs from 1 by the
   largest factor. A `clock-freeze` is stronger than any drift.
-- A stalled disk operation can fail only after the stall.
+- A stalled disk operation can fail only after the stall. An `aimed-power-loss` needs a node that changes its files.
 - A step that changes nothing, because a stronger one covers all of it, has no effect.
 ";
 

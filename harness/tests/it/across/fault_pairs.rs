@@ -203,6 +203,11 @@ fn shortfalls(alone: &FaultRecord, together: &FaultRecord, adds_up: bool) -> Vec
         problems.push(format!("it lasts from {:?} to {:?}", together.began_ns, together.ended_ns));
     }
 
+    // This fault waits for a file operation, which a stopped node does not make. The record must then say so.
+    if together.kind == "aimed-power-loss" && !together.bit {
+        return problems;
+    }
+
     for expected in &alone.targets {
         let Some(target) = together.targets.iter().find(|target| target.name == expected.name) else {
             problems.push(format!("it misses {}", expected.name));
