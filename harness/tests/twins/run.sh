@@ -30,5 +30,5 @@ failed=0
 is_not_excused ra-558 crash.toml || failed=1
 is_not_excused rabbitmq-12635 crash.toml || failed=1
 is_not_excused rabbitmq-17710 restart.toml || failed=1
-is_not_excused ra-ignored-snapshot catch-up.toml || failed=1
+is_not_excused ra-ignored-snapshot wait.toml || failed=1
 exit $failed

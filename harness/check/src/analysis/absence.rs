@@ -15,9 +15,12 @@ use super::{
     topology::definitely_enqueued,
     unreceived::Unreceived,
 };
-use crate::clients::{
-    evidence::{DropPremise, Evidence, Span},
-    vanished::{Onward, may_expire_or_overflow, onward},
+use crate::{
+    clients::{
+        evidence::{DropPremise, Evidence, Span},
+        vanished::{Onward, may_expire_or_overflow, onward},
+    },
+    queues::confirmed_loss::may_be_acked_unseen,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +99,11 @@ fn removal_premise(
     let end = left.min(ledger.topology.queue_deleted_by(attempt, confirmed));
     if ledger.topology.may_remove_between(ledger, attempt.queue, attempt.published, end) {
         return Some(DropPremise::Nothing);
+    }
+
+    // Without a log, nothing shows whether a consumer without acks has taken the dead letter. That is undecided.
+    if may_be_dead_letter && !ledger.has_logs() && may_be_acked_unseen(ledger, attempt) {
+        return None;
     }
 
     let premise = premise?;

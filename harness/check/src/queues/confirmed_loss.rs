@@ -201,7 +201,7 @@ fn unanswered_gets<'l>(ledger: &'l Ledger<'_>, attempt: &'l Attempt) -> impl Ite
     ledger.gets.iter().filter(unanswered).filter(|get| open_after_publish(ledger, get.channel, attempt))
 }
 
-fn may_be_acked_unseen(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
+pub(crate) fn may_be_acked_unseen(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
     let queues = possible_queues(ledger, attempt);
     let consumes = |queue, channel| queues.contains(&queue) && open_after_publish(ledger, channel, attempt);
     ledger.subscriptions.iter().any(|s| s.no_ack && consumes(s.queue, s.channel))

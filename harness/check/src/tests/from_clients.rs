@@ -325,7 +325,7 @@ fn a_refused_dead_letter_is_owed_once_rabbitmq_has_had_time_to_send_it_again() {
 }
 
 #[test]
-fn subscriptions_that_received_nothing_excuse_a_loss_only_below_a_low_limit() {
+fn subscriptions_that_received_nothing_leave_a_loss_undecided_only_below_a_low_limit() {
     let missing = |deliveries, reason: &str| {
         let mut story = rabbitmq_with(limit(deliveries)).put(m(1));
         for channel in (20..50).map(ChannelId) {
@@ -337,7 +337,7 @@ fn subscriptions_that_received_nothing_excuse_a_loss_only_below_a_low_limit() {
         }
         story.finished()
     };
-    missing(3, "connection reset").accepted(NoConfirmedLoss);
+    missing(3, "connection reset").has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
     missing(20, "connection reset").rejected(NoConfirmedLoss, "never seen again");
     missing(3, &ferret_events::CloseReason::FoundEmpty.to_string()).rejected(NoConfirmedLoss, "never seen again");
 }
@@ -376,20 +376,6 @@ fn a_clock_fault_excuses_an_expiry_only_by_its_own_size() {
     };
     lost(4000).accepted(NoConfirmedLoss);
     lost(60).rejected(NoConfirmedLoss, "pub-1");
-}
-
-#[test]
-fn a_loss_that_only_many_unseen_deliveries_explain_is_undecided() {
-    let lost = |deliveries: u32| {
-        let mut story = rabbitmq_with(limit(1)).put(m(1));
-        for number in 0..deliveries {
-            let channel = ChannelId(20 + number);
-            story = story.opened(2, channel, N1).subscribe(channel, 1).lost(channel);
-        }
-        story.finished()
-    };
-    lost(1).rejected(NoConfirmedLoss, "pub-1");
-    lost(2).has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
 }
 
 #[test]

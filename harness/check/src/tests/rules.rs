@@ -42,6 +42,11 @@ impl Story {
         got.event(EventKind::CameDead { channel, from: ORDERS, reason, count: 1 })
     }
 
+    /// Records that n1 enqueues and confirms pub-1/1.
+    fn put_with_log(self) -> Self {
+        self.observe(N1, opened()).publish(m(1)).observe(N1, enqueued(1)).confirm(m(1))
+    }
+
     fn last_round(self) -> Self {
         self.event(EventKind::DrainBegan)
     }
@@ -169,11 +174,17 @@ fn a_confirmed_message_may_end_as_a_dead_letter_or_expire_but_not_vanish() {
     // Without a dead-letter queue, the log must record the expiry.
     let expires = QueueRules { ttl_ms: Some(10), ..QueueRules::default() };
     let history = |facts: &[Observation]| {
-        let story = with_rules(expires.clone(), story()).observe(N1, opened()).put(m(1)).wait(1);
-        apply_entries(story, N1, &[&[enqueued(1)], facts]).last_round().drained()
+        let story = with_rules(expires.clone(), story()).put_with_log().wait(1);
+        apply_entries(story, N1, &[&[], facts]).last_round().drained()
     };
     history(&[given_up(1, Reason::Expired), settled(1)]).accepted(NoConfirmedLoss);
-    history(&[]).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    history(&[]).rejected(NoConfirmedLoss, "never seen again");
+
+    // The log does not excuse an expiry that comes too early.
+    let hour = QueueRules { ttl_ms: Some(3_600_000), ..QueueRules::default() };
+    let early = with_rules(hour, story()).put_with_log().wait(1);
+    let early = apply_entries(early, N1, &[&[], &[given_up(1, Reason::Expired), settled(1)]]);
+    early.last_round().drained().rejected(NoConfirmedLoss, "never seen again");
 }
 
 #[test]
@@ -203,12 +214,13 @@ fn without_logs_a_length_limit_excuses_a_loss_only_if_the_messages_exceed_it() {
 fn without_logs_a_delivery_limit_excuses_a_loss_only_after_enough_lost_consumers() {
     let limited = |limit| with_rules(QueueRules { delivery_limit: Some(limit), ..QueueRules::default() }, story());
     let lost_twice = |limit| limited(limit).put(m(1)).subscribe(CON, 1).lost(CON).subscribe(CON_2, 1).lost(CON_2);
-    lost_twice(2).drained().accepted(NoConfirmedLoss);
-    lost_twice(3).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    lost_twice(3).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
-    let fault_during = limited(2).put(m(1)).subscribe(CON, 1).begin_fault(&[]).end_fault().lost(CON);
-    fault_during.drained().accepted(NoConfirmedLoss);
-    let fault_before = limited(2).put(m(1)).begin_fault(&[]).end_fault().subscribe(CON, 1).lost(CON);
+    lost_twice(0).drained().accepted(NoConfirmedLoss);
+    lost_twice(1).drained().has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
+    lost_twice(2).drained().rejected(NoConfirmedLoss, "pub-1/1");
+    lost_twice(2).wait(20).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
+    let fault_during = limited(1).put(m(1)).subscribe(CON, 1).begin_fault(&[]).end_fault().lost(CON);
+    fault_during.drained().has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
+    let fault_before = limited(1).put(m(1)).begin_fault(&[]).end_fault().wait(20).subscribe(CON, 1).lost(CON);
     fault_before.drained().rejected(NoConfirmedLoss, "pub-1/1");
     limited(0).put(m(1)).begin_fault(&[]).end_fault().drained().rejected(NoConfirmedLoss, "pub-1/1");
 }
@@ -228,13 +240,13 @@ fn the_limit_of_a_dead_letter_queue_does_not_excuse_a_message_that_cannot_have_r
 fn a_message_may_reach_its_delivery_limit_unobserved() {
     let once = QueueRules { delivery_limit: Some(0), ..QueueRules::default() };
     let history = |fact: Observation| {
-        let story = with_rules(once.clone(), story()).observe(N1, opened()).put(m(1)).wait(1);
-        let story = apply_entries(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)], &[fact, settled(1)]]);
+        let story = with_rules(once.clone(), story()).put_with_log().subscribe(CON, 1).lost(CON).wait(1);
+        let story = apply_entries(story, N1, &[&[assigned(1, 7, Some(1), 0)], &[fact, settled(1)]]);
         story.last_round().drained()
     };
     history(given_up(1, Reason::DeliveryLimit)).accepted(NoConfirmedLoss);
     // Without a delivery-limit observation, the missing message counts as lost.
-    history(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    history(detached(7, 1)).rejected(NoConfirmedLoss, "never seen again");
 }
 
 #[test]
@@ -396,7 +408,7 @@ fn only_clock_skew_or_a_full_queue_excuses_an_overdue_delayed_message() {
         kept.into_iter().fold(story, |story, fact| story.observe(N1, fact)).wait(9).drained()
     };
     with_lossy_target(true).accepted(NoConfirmedLoss);
-    with_lossy_target(false).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    with_lossy_target(false).rejected(NoConfirmedLoss, "never seen again");
     // An external broker provides no observations, so the verdict is undecided.
     let mut external = with_publishing(how.clone(), story()).put(m(1)).drained();
     external.history.skewed_clocks = true;

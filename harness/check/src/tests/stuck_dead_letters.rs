@@ -39,5 +39,7 @@ fn dead_letters_may_wait_during_a_fault_or_for_a_full_queue() {
         0
     ));
     let full = QueueRules { refuses: true, length_max: Some(1), ..QueueRules::default() };
-    assert!(!is_reported(full, |story| story.wait(6), 0));
+    let fill = |story: Story| story.publish_to(OTHER, m(8)).confirm(m(8)).publish_to(OTHER, m(9)).confirm(m(9));
+    assert!(!is_reported(full.clone(), |story| fill(story).wait(6), 0));
+    assert!(is_reported(QueueRules { length_max: Some(1000), ..full }, |story| fill(story).wait(6), 0));
 }
