@@ -231,6 +231,10 @@ impl Scheduler {
         record.description = description;
         record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
+        if let Action::RollingRestart { node, down, pause, .. } = &action {
+            let turns = node.nodes.len() as u32;
+            record.planned_ns = Some(nanos((*down + *pause).saturating_mul(turns).saturating_sub(*pause)));
+        }
         self.recorder.update_conditions(|conditions| self.describe_to_checkers(fault, &action, conditions));
 
         self.recorder.record(EventKind::FaultBegan { fault });

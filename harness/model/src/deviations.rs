@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::{
-    AckMode, Action, BACKLOG, ClientKind, ConsumerBehavior, Consumers, DISK_UNLIMITED, DisconnectMode, Placement,
-    Publishers, SECTOR, Scenario, Step, Target,
+    AckMode, Action, Admins, BACKLOG, ClientKind, ConsumerBehavior, Consumers, DISK_UNLIMITED, DisconnectMode,
+    Placement, Publishers, SECTOR, Scenario, Step, Target,
     check::{COMPACT_AFTER, DISK_SYNC, IN_FLIGHT, NET_LATENCY, PREFETCH},
     faults::format_duration,
 };
@@ -36,6 +36,7 @@ impl Scenario {
         for group in &self.consumers {
             self.check_consumers(group, setting, &mut found);
         }
+        found.extend(self.admins.iter().filter_map(|group| self.unsent_requests(group)));
         found.extend(self.placements().filter_map(|(name, placement)| self.changed_placement(name, placement)));
         found
     }
@@ -80,8 +81,9 @@ impl Scenario {
             let turns = self.fewest_nodes(node).saturating_sub(1);
             let last_turn = last_begins.saturating_add((*down + *pause).saturating_mul(turns));
             let needed = format_duration(last_turn + *down);
-            return (last_turn >= duration)
-                .then(|| format!("{label} needs a `duration` of {needed}, or the run is vacuous"));
+            let otherwise = if last_turn >= duration { "the run is vacuous" } else { "it is cut short" };
+            return (last_turn + *down > duration || last_turn >= duration)
+                .then(|| format!("{label} needs a `duration` of {needed}, or {otherwise}"));
         }
 
         let lasts = step.lasts?.min;
@@ -145,6 +147,17 @@ impl Scenario {
             ));
         }
 
+        let highest = self.queues[group.queue].rules.priorities;
+        if !group.properties && highest > 0 && published > highest {
+            let queue = &self.queues[group.queue].name;
+            found.push(format!("`{queue}` treats the priority {published} of `{name}` as {highest}, its highest"));
+        }
+
+        let ends = group.until.unwrap_or(Duration::MAX).min(self.run.duration);
+        if group.ramp.is_some_and(|ramp| ramp > ends.saturating_sub(group.start.unwrap_or_default())) {
+            found.push(format!("`{name}` never reaches its `rate`, because it stops before the end of its `ramp`"));
+        }
+
         if group.in_flight != IN_FLIGHT && group.in_flight != 1 && group.transactions {
             found.push(format!("`{name}` ignores `in-flight`, because it commits one message at a time"));
         }
@@ -185,6 +198,13 @@ impl Scenario {
         if self.run.client != ClientKind::Native && group.needs_native_client() {
             found.push(self.needs_native_client(name));
         }
+    }
+
+    fn unsent_requests(&self, group: &Admins) -> Option<String> {
+        let active = group.until.unwrap_or(Duration::MAX).min(self.run.duration);
+        let sent_max = (active.as_secs_f64() * group.rate) as usize + 1;
+        let requests = group.requests.len();
+        (sent_max < requests).then(|| format!("`{}` sends at most {sent_max} of its {requests} `requests`", group.name))
     }
 
     fn needs_native_client(&self, group: &str) -> String {

@@ -31,6 +31,19 @@ fn a_planted_loss_is_found_beside_a_limit_that_the_run_cannot_reach() {
 }
 
 #[test]
+fn a_clock_jump_and_a_getter_without_acks_do_not_excuse_a_planted_loss() {
+    let output = run_with(&format!(
+        "sabotage = 'redeclare-purges'\nqueues = [{{ name = 'q', ttl = '1min' }}]\n{CLIENTS}
+         getters = [{{ name = 'get', queue = 'q', ack = 'auto', rate = 1 }}]
+         timeline.steps = [
+             {{ at = '500ms', clock-jump = {{ node = 'n2', back = '5min' }}, for = '500ms' }},
+             {{ at = '1s', client-crash = {{ client = 'con' }}, for = '2s' }},
+         ]"
+    ));
+    assert!(output.record.violated().any(|result| result.name == "no-confirmed-loss"));
+}
+
+#[test]
 fn a_node_stays_down_until_the_last_step_that_holds_it_ends() {
     let steps = "{ at = '1s', kill = { node = 'n2' }, for = '1s' }, \
                  { at = '1500ms', power-loss = { node = 'n2' }, for = '2s' }";
@@ -74,6 +87,11 @@ fn a_step_that_the_load_cuts_short_says_so() {
     assert_eq!(cut.scenario().steps_past_the_load().len(), 1);
     let output = cut.run();
     assert!(output.record.faults[0].is_cut_short && warning(&output, "step-cut-short").is_some());
+
+    let rolling =
+        TestScenario::with_steps("{ at = '1s', rolling-restart = { node = ['n1', 'n2'], pause = '1500ms' } }");
+    assert_eq!(rolling.scenario().steps_past_the_load().len(), 1);
+    assert!(warning(&rolling.run(), "step-cut-short").is_some());
 
     let whole = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '1s' }");
     assert_eq!(whole.scenario().steps_past_the_load(), [""; 0]);
@@ -125,6 +143,25 @@ fn a_lowered_priority_is_named_and_checked_as_it_was_sent() {
     );
     assert_passed(&output);
     assert!(warning(&output, "setting-changed").is_some_and(|text| text.contains("priority 4 in place of 6")));
+}
+
+#[test]
+fn a_key_that_the_load_or_the_queue_limits_is_named() {
+    let deviations = |keys: &str| {
+        let text = format!(
+            "version = 1\nname = 'a'\ncluster.nodes = 3\nrun.duration = '4s'
+             queues = [{{ name = 'q', priorities = 3 }}]\n{keys}"
+        );
+        parse(&text).deviations(ferret_model::Setting::Simulation).len()
+    };
+    let publisher = |keys: &str| deviations(&format!("publishers = [{{ name = 'p', queue = 'q', rate = 5, {keys} }}]"));
+    assert_eq!(["ramp = '4s'", "ramp = '5s'", "priority = 3", "priority = 4"].map(publisher), [0, 1, 0, 1]);
+
+    let admin = |rate: f64| {
+        let requests = "requests = ['declare', 'purge']";
+        deviations(&format!("admins = [{{ name = 'a', queue = 'q', rate = {rate}, {requests} }}]\n{CLIENTS}"))
+    };
+    assert_eq!([1.0, 0.1].map(admin), [0, 1]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub struct FaultRecord {
     pub description: String,
     pub began_ns: Option<u64>,
     pub ended_ns: Option<u64>,
-    /// How long the step was to last, if it has `for`.
+    /// How long the step was to last, if it has `for` or is a rolling restart.
     pub planned_ns: Option<u64>,
     /// Whether the end of the load ended the step before that time had passed.
     pub is_cut_short: bool,

@@ -145,7 +145,7 @@ fn missed_step(fault: &FaultRecord) -> String {
 
 fn unfinished_step(fault: &FaultRecord) -> String {
     let missing = fault.unfinished.as_deref().unwrap_or_default();
-    format!("{} did not finish: {missing}. Raise `duration`, or allow this with `may-miss = true`", fault.label())
+    format!("{} did not finish: {missing}. Give it more time, or allow this with `may-miss = true`", fault.label())
 }
 
 impl InvariantResult {

@@ -53,7 +53,7 @@ impl Unreceived {
 
             let is_removed = |number: u64| match reports.settled.get(&number) {
                 _ if reports.given_up.contains(&number) => true,
-                Some(_) if read_without_acks.contains(&queue) => true,
+                Some(_) if read_without_acks.contains(&queue) && reports.assigned.contains(&number) => true,
                 Some(&at) => ledger.topology.may_remove_between(ledger, queue, at, at),
                 None => is_deleted,
             };
@@ -85,6 +85,7 @@ impl Unreceived {
 struct Reports {
     /// The highest number so far, at each position where it rose.
     enqueued: Vec<(u64, Position)>,
+    assigned: BTreeSet<u64>,
     given_up: BTreeSet<u64>,
     settled: BTreeMap<u64, Position>,
 }
@@ -95,6 +96,9 @@ impl Reports {
         for (at, _, observation) in ledger.observations() {
             match *observation {
                 Observation::Enqueued { group, last } => groups.entry(group).or_default().reach(last, at),
+                Observation::Assigned { group, message, .. } => {
+                    groups.entry(group).or_default().assigned.insert(message);
+                }
                 Observation::GivenUp { group, message, .. } => {
                     let reports = groups.entry(group).or_default();
                     // Pruning may have removed the report of its enqueue.

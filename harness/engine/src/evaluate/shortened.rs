@@ -33,15 +33,15 @@ pub(super) fn warning(faults: &[FaultRecord]) -> Option<InvariantResult> {
         others => format!("the end of the load cut {} steps short", others + 1),
     };
     let explanation = format!(
-        "{} was cut short, {}. Raise `duration`, or shorten `for`",
+        "{} was cut short, {}. Raise `duration`, or shorten the step",
         first.label(),
         describe_length(first, lasted)
     );
-    Some(InvariantResult::warning("step-cut-short", "each step lasts as long as its `for`", lost, explanation))
+    Some(InvariantResult::warning("step-cut-short", "each step lasts as long as the scenario says", lost, explanation))
 }
 
 fn lasted_if_cut_short(fault: &FaultRecord, load_ended_ns: u64, tick: Duration) -> Option<u64> {
-    let planned = fault.planned_ns?;
+    let planned = fault.planned_ns.filter(|_| fault.unfinished.is_none())?;
     let ended = fault.ended_ns?;
     let lasted = ended.saturating_sub(fault.began_ns?);
 

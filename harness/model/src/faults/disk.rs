@@ -159,7 +159,7 @@ pub(crate) const DISK_FILL: Fault = Fault {
     )],
     notes: "Requires `size` under `[run.disk]`; the example suits 64MiB. A node raises its disk alarm and blocks \
             publishers while less than a quarter of its disk is free. With no space left, writes that grow a \
-            file fail with `ENOSPC`. Overlapping steps on one node do not add up: the earliest applies.",
+            file fail with `ENOSPC`.",
     needs: Some(Capability::DiskLayout),
     may_stop_node: true,
     hit_label: ("affected", "disk operation"),

@@ -39,7 +39,7 @@ struct FaultDetails {
     processes: Vec<String>,
     #[serde(default, skip_serializing_if = "LostWrites::is_empty")]
     lost_writes: LostWrites,
-    /// How long the step was to last, if it has `for`.
+    /// How long the step was to last, if it has `for` or is a rolling restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     planned_ns: Option<u64>,
     /// Whether the end of the load ended the step before that time had passed.
