@@ -218,8 +218,10 @@ fn a_node_that_stops_only_after_the_heal_counts_for_the_fault_that_asked_it_to()
         r#"{ at = "3998ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms", how = "stop" } }"#;
     let output = TestScenario::with_steps(step).run();
     assert!(matches!(down_intervals(&output, "n1")[..], [(from, _, "stopped")] if from > 4 * SECOND));
-    assert_effect(&output, "stop and start n1, n2, n3 (all nodes) one by one, each down for 300ms", "ended 1 process");
-    assert_passed(&output);
+    let fault = &output.record.faults[0];
+    assert!(fault.bit && fault.effect.contains("ended 1 process"), "{fault:?}");
+    assert_eq!(fault.unfinished.as_deref(), Some("n2, n3 were not restarted"));
+    assert_eq!(output.record.verdict(), ferret_reports::Verdict::Vacuous);
 }
 
 #[test]

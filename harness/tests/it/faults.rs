@@ -293,7 +293,7 @@ fn a_disk_stays_stalled_when_another_fault_on_it_ends() {
     .run();
     let [first, slow, second] = &output.record.faults[..] else { panic!("three steps") };
     assert_effect(first, "held ");
-    assert_eq!((slow.bit, slow.effect.as_str()), (false, "another fault masked it for its whole duration"));
+    assert_eq!((slow.bit, slow.effect.as_str()), (false, "no fsync was delayed"));
     assert_effect(second, "held ");
     assert_eq!(confirms(&output, "pub", began(first) + SECOND / 50, ended(second)), 0);
 }

@@ -306,7 +306,8 @@ fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
     let starts = fs::read_to_string(folder.path().join("starts")).expect("it was started");
     assert_eq!(starts.lines().count(), 3, "{starts}");
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
-    assert_eq!(record.matches("killed the process of").count(), 3, "{record}");
+    let record: RunRecord = serde_json::from_str(&record).expect("a record");
+    assert_eq!(record.faults[0].effect.matches("killed the process of").count(), 3, "{:?}", record.faults);
 }
 
 #[test]
