@@ -135,7 +135,7 @@ fn a_repeated_step_leaves_one_record_for_each_time() {
     assert_eq!(down_intervals(&output, "n2").len(), 3);
     assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     // A single repetition without effect fails the run.
-    let step = r#"{ at = "500ms", every = "200ms", count = 2, kill = { node = "n2" }, for = "1s" }"#;
+    let step = r#"{ at = "500ms", every = "200ms", count = 2, kill = { node = "n2" } }"#;
     let output = TestScenario::with_steps(step).run();
     assert_eq!(output.record.verdict(), Verdict::Vacuous, "{:?}", output.record.faults);
 }
