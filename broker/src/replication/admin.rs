@@ -238,10 +238,17 @@ impl Group {
             .is_some_and(|reported_at| platform.now().saturating_sub(*reported_at) <= SILENCE_MAX)
     }
 
-    /// Checks that a majority of the voters other than `node` is reachable.
+    /// Returns whether the voter can catch up from the leader's log. The transfer of a snapshot can take long.
+    fn follows_log(&self, voter: NodeId) -> bool {
+        let raft = &self.node.raft;
+        raft.prs().get(voter.0).is_some_and(|progress| progress.matched + 1 >= raft.raft_log.first_index())
+    }
+
+    /// Checks that a majority of the voters other than `node` is reachable, and needs no snapshot.
     fn check_majority_without(&self, node: NodeId, is_reachable: impl Fn(NodeId) -> bool) -> Result<(), Refusal> {
         let left: Vec<NodeId> = self.members().voters.iter().copied().filter(|voter| *voter != node).collect();
-        let is_available = |voter: &&NodeId| voter.0 == self.node.raft.id || is_reachable(**voter);
+        let is_available =
+            |voter: &&NodeId| voter.0 == self.node.raft.id || is_reachable(**voter) && self.follows_log(**voter);
         let enough = left.iter().filter(is_available).count() * 2 > left.len();
         if enough { Ok(()) } else { Err(Refusal::NoMajorityWithout(node)) }
     }
