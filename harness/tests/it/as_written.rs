@@ -1,7 +1,7 @@
 //! Tests that a run follows its scenario, or says where it does not.
 
 use ferret_engine::RunOutput;
-use ferret_events::{CloseReason, EventKind};
+use ferret_events::{CloseReason, EventKind, conditions::Reach};
 use ferret_reports::Verdict;
 
 use super::fixture::{SECOND, TestScenario, assert_passed, down_intervals, parse, run};
@@ -41,6 +41,17 @@ fn a_clock_jump_and_a_getter_without_acks_do_not_excuse_a_planted_loss() {
          ]"
     ));
     assert!(output.record.violated().any(|result| result.name == "no-confirmed-loss"));
+}
+
+#[test]
+fn a_fault_without_effect_is_harmless_unless_it_can_take_effect_later() {
+    let is_harmless = |step| {
+        let output = TestScenario::with_steps(step).run();
+        assert!(!output.record.faults[0].bit, "{step}");
+        output.history.conditions.reach[&0] == Reach::Harmless
+    };
+    assert!(is_harmless("{ at = '1s', ignore-flow = { client = 'pub' }, for = '1ms' }"));
+    assert!(!is_harmless("{ at = '1s', channel-close = { client = 'pub', every = '2s', how = 'half' }, for = '1ms' }"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ferret_events::{
     conditions::{Conditions, Reach},
     simulation::SimError,
 };
-use ferret_model::{Action, KnownBug, MachineFault, Scenario, Setting, Step, findings::BROKER_CRASHES};
+use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::BROKER_CRASHES};
 use ferret_record::{
     InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, Reason, RunRecord, Severity, Standstill, violated,
 };
@@ -144,9 +144,14 @@ impl Evaluator<'_> {
             return;
         }
 
-        // An operator's request can disturb a queue although it fails.
+        // A request to the cluster, or to a client to close its channel, can take effect after its step has ended.
         let is_request = |step: &Step| {
-            matches!(step.action, Action::Operate { .. } | Action::Trouble { trouble: MachineFault::Drain, .. })
+            matches!(
+                step.action,
+                Action::Operate { .. }
+                    | Action::Trouble { trouble: MachineFault::Drain, .. }
+                    | Action::Client { trouble: ClientFault::ChannelClose { .. }, .. }
+            )
         };
         for (fault, record) in (0..).zip(&self.record.faults).filter(|(_, record)| !record.bit) {
             let step = self.scenario.steps.iter().find(|step| step.number == record.step);
