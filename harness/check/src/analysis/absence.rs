@@ -4,7 +4,7 @@
 //! stay in the queue, or it can have reached a TTL or limit. [`Evidence`] gives those bounds for every broker.
 //!
 //! A broker's log never excuses a message, but it can refute an excuse. If the history has logs, each excused message
-//! also needs a removal of its own there.
+//! must also match one removal in its queue's log.
 
 use std::collections::BTreeMap;
 

@@ -228,7 +228,7 @@ fn sole_consumer<'t>(
     slot.as_mut()
 }
 
-/// Returns the queues that delivered a dead letter or a delayed message. Those can be enqueued more than once.
+/// Returns the queues that delivered a dead letter or a delayed message. Such a message can be enqueued twice.
 fn queues_with_forwards(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
     ledger.receipts.iter().filter(|receipt| !receipt.is_direct()).map(|receipt| receipt.queue).collect()
 }

@@ -9,7 +9,7 @@ use warren_platform::{GroupId, NodeId};
 use super::{Replicas, lost_commands::Stall};
 
 /// Without a fault, a correct queue answers a command within this time.
-const PATIENCE: Nanos = Nanos(5_000_000_000);
+const ANSWER_TIMEOUT: Nanos = Nanos(5_000_000_000);
 /// A crash that belongs to a step of a replica is logged within this time of it.
 const CRASH_DELAY_MAX: Nanos = Nanos(5_000_000_000);
 /// A follower ends its wait after 30 s, and then installs the snapshot. A longer wait is another bug.
@@ -118,12 +118,12 @@ fn follows_fault(occurrence: &Occurrence, history: &History) -> bool {
     })
 }
 
-/// Returns whether the occurrence lasts for [`PATIENCE`] in which no fault is active.
+/// Returns whether the occurrence lasts for [`ANSWER_TIMEOUT`] in which no fault is active.
 fn outlasts_faults(occurrence: &Occurrence, history: &History) -> bool {
     let mut active = BTreeSet::new();
     let mut calm_since = occurrence.from;
     for event in history.events.iter().filter(|event| !history.conditions.is_of_harmless_fault(&event.kind)) {
-        if active.is_empty() && event.at.min(occurrence.to).since(calm_since) > PATIENCE {
+        if active.is_empty() && event.at.min(occurrence.to).since(calm_since) > ANSWER_TIMEOUT {
             return true;
         }
         match event.kind {
@@ -155,9 +155,9 @@ fn has_settled(history: &History, node: NodeId, from: Nanos, to: Nanos) -> bool 
     !settling.is_empty()
 }
 
-/// Returns whether a publish through `node` was pending at the election, and still [`PATIENCE`] later.
+/// Returns whether a publish through `node` was pending at the election, and still [`ANSWER_TIMEOUT`] later.
 fn has_unanswered_publish(occurrence: &Occurrence, node: NodeId, history: &History) -> bool {
-    let overdue = Nanos(occurrence.from.0 + PATIENCE.0);
+    let overdue = Nanos(occurrence.from.0 + ANSWER_TIMEOUT.0);
     let mut channels = BTreeSet::new();
     let mut pending = BTreeSet::new();
     for event in history.events.iter().take_while(|event| event.at <= overdue) {

@@ -254,7 +254,7 @@ fn a_lost_entry_belongs_to_a_bug_only_if_its_commit_depended_on_that_bug() {
     queue.elect(1, 3);
     assert_eq!(queue.destroyed_by(), Some(KnownBug::StaleWrittenIndex));
 
-    // The same false acknowledgement, but n3 has the entries too. Their loss is another bug.
+    // Here n3 has the entries too, so the false acknowledgement does not explain their loss.
     let mut twin = Queue::with_overwritten_tail();
     twin.acknowledge(1, [9, 1]);
     twin.append_and_sync(3, 2..=3, 2);

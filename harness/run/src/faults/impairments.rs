@@ -31,7 +31,7 @@ pub struct Impairments {
     nodes: BTreeSet<MachineId>,
     by_resource: BTreeMap<FaultResource, Vec<Entry>>,
     effects: Vec<Effect>,
-    /// What each fault has done to each of its targets, by name.
+    /// The log of each fault's effects, by the name of the target.
     targets: BTreeMap<(u32, String), TargetLog>,
 }
 

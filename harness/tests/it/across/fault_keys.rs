@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use super::{all_faults, assert_no_problems, keys::scenario, keys_of, select};
 use crate::fixture::run;
 
-/// What the examples of the faults assume. The small log gives `aimed-power-loss` files to aim at.
+/// The cluster that the examples of the faults assume. Frequent compaction triggers `aimed-power-loss`.
 const CLUSTER: &str = "
     run = { duration = '9s', disk = { size = '64MiB' } }
     cluster = { nodes = 4, spares = 2, compact-after = 64 }

@@ -48,7 +48,7 @@ pub struct Case {
 enum Expected {
     /// The measure is in this range with the value, and outside it without.
     Measured(Measure, RangeInclusive<u64>),
-    /// Clients cannot tell the difference, but the trace differs.
+    /// No measure shows the change, but the trace differs.
     OtherTrace,
     /// The manual says that Warren does not use the key.
     SameTrace,

@@ -26,7 +26,7 @@ const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 /// The reasons for which a queue removes a message without a client's request.
 const DROP_REASONS: [Reason; 3] = [Reason::Expired, Reason::Length, Reason::DeliveryLimit];
 
-/// What must have happened, unseen by the clients, for a TTL or limit to drop a message that was never received.
+/// The lost deliveries that a TTL or limit needs in order to drop a message that no client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DropPremise {
     /// The message can have waited in the queue until the rule applied.
