@@ -109,16 +109,23 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<Passage> {
         0 => "none with an unknown outcome".to_owned(),
         n => format!("{} with an unknown outcome", count(n)),
     };
+    let deliveries = match messages.delivered {
+        1 => "was 1 delivery".to_owned(),
+        n => format!("were {} deliveries", count(n)),
+    };
+    let repeated = match messages.redelivered {
+        0 => String::new(),
+        n => format!(" ({} redelivered)", count(n)),
+    };
     let checked = match run.verdict() {
         Verdict::Pass => ", and every required check had data to check",
         _ => "",
     };
     vec![
         format!(
-            "{} of {} publishes were confirmed, {unknown}; {} messages were delivered{checked}.",
+            "{} of {} publishes were confirmed, {unknown}; there {deliveries}{repeated}{checked}.",
             count(messages.confirmed),
             count(messages.published),
-            count(messages.delivered)
         )
         .into(),
     ]

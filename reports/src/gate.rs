@@ -31,14 +31,16 @@ pub struct GateRecord {
 impl GateRecord {
     /// Returns the changes that are unlikely to be chance. Any code change moves the metrics of single seeds.
     ///
-    /// If the comparison with the baseline did not pass, suspected regressions are included.
+    /// The largest change is always included. So are suspected regressions, if the comparison did not pass.
     pub fn significant_moves(&self) -> Vec<MetricMove> {
         const SURE_PERCENT_MIN: f64 = 99.9;
         let undecided = self.checks.iter().any(|it| it.name == "baseline" && it.verdict != Verdict::Pass);
-        let is_shown = |it: &&MetricMove| {
-            it.regression || it.sure_percent >= SURE_PERCENT_MIN || (undecided && it.worst_seed.is_some())
+        let largest = self.moves.iter().position(|it| it.worst_seed.is_some()).unwrap_or(0);
+        let is_shown = |(index, it): &(usize, &MetricMove)| {
+            let is_sure = it.regression || it.sure_percent >= SURE_PERCENT_MIN;
+            *index == largest || is_sure || (undecided && it.worst_seed.is_some())
         };
-        self.moves.iter().filter(is_shown).cloned().collect()
+        self.moves.iter().enumerate().filter(is_shown).map(|(_, it)| it.clone()).collect()
     }
 }
 
@@ -70,7 +72,7 @@ pub struct MetricMove {
     /// The baseline's mean over its seeds, in nanoseconds or messages.
     pub was: f64,
     pub now: f64,
-    /// `was`, formatted with its unit.
+    /// `was`, formatted with its unit. For a change in a part of the seeds, the texts also describe the worst seeds.
     pub was_text: String,
     pub now_text: String,
     /// The change as a percentage of `was`; `None` if `was` is 0.

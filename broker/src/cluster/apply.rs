@@ -154,7 +154,7 @@ impl<P: Platform> Inner<P> {
             return self.close_transient(group, lost);
         }
         if let Some(queue) = self.queues.borrow_mut().remove(&group) {
-            self.resources.update_memory(queue.state.bytes_in_memory(), 0);
+            self.update_memory(queue.state.bytes_in_memory(), 0);
         }
         self.leaders.borrow_mut().remove(&group);
         self.channels.borrow_mut().on_queue_removed(group, false);
@@ -189,7 +189,7 @@ impl<P: Platform> Inner<P> {
                     let [bytes_max, page] = if early { [0, 1] } else { usual };
                     state.page_out_last(bytes_max, page, &mut |contents, index| pages.put(contents, index));
                 }
-                if self.resources.update_memory(bytes, state.bytes_in_memory()) {
+                if self.update_memory(bytes, state.bytes_in_memory()) {
                     self.applied.notify_waiters();
                 }
                 (before, effects, state.number_last(), !had_ended && ended(state))
@@ -236,7 +236,7 @@ impl<P: Platform> Inner<P> {
             }
             effects.retain(|effect| delivery_key(effect).is_none_or(|delivery| !known.contains(&delivery)));
             let revoked = revoked_channels(self.session, &queue.state, &state, &missed);
-            self.resources.update_memory(queue.state.bytes_in_memory(), state.bytes_in_memory());
+            self.update_memory(queue.state.bytes_in_memory(), state.bytes_in_memory());
             queue.state.replace(state);
             planted!(
                 self.platform,

@@ -50,7 +50,7 @@ impl<P: Platform> Inner<P> {
         };
         let before = queue.state.bytes_in_memory();
         queue.state.page_out(threshold, &mut |contents, index| pages.put(contents, index));
-        if self.resources.update_memory(before, queue.state.bytes_in_memory()) {
+        if self.update_memory(before, queue.state.bytes_in_memory()) {
             self.applied.notify_waiters();
         }
     }

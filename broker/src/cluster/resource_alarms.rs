@@ -104,12 +104,6 @@ impl Default for Resources {
 }
 
 impl Resources {
-    /// Records that a queue's memory use changed from `before` to `after` bytes. Returns whether it decreased.
-    pub(super) fn update_memory(&self, before: u64, after: u64) -> bool {
-        self.messages.set(self.messages.get() + after - before);
-        after < before
-    }
-
     /// Counts new log bytes, and triggers a disk check once enough have accumulated.
     pub(super) fn count_log_bytes(&self, bytes: usize) {
         self.bytes_since_check.set(self.bytes_since_check.get() + bytes as u64);
@@ -144,6 +138,13 @@ pub(crate) enum ResourceAlarm {
 impl<P: Platform> Inner<P> {
     pub(super) fn memory_bytes(&self) -> u64 {
         self.resources.messages.get() + self.pages.get().map_or(0, Pages::unwritten_bytes)
+    }
+
+    /// Records that a queue's memory use changed from `before` to `after` bytes. Returns whether it decreased.
+    pub(super) fn update_memory(&self, before: u64, after: u64) -> bool {
+        self.resources.messages.set(self.resources.messages.get() + after - before);
+        self.platform.holds(self.memory_bytes());
+        after < before
     }
 
     /// If memory is short, requests snapshots of the largest queues, which pages out their messages. Called on every

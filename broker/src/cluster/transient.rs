@@ -231,7 +231,7 @@ impl<P: Platform> Inner<P> {
             let bug = EnabledBug::in_queues(&self.platform);
             let effects = state.apply_at(now, bug, Command { session, first, operations: vec![operation] });
             traffic.count(state.number_last() - before, &effects);
-            if self.resources.update_memory(bytes, state.bytes_in_memory()) {
+            if self.update_memory(bytes, state.bytes_in_memory()) {
                 self.applied.notify_waiters();
             }
             if state.has_dead_letters() {
@@ -337,7 +337,7 @@ impl<P: Platform> Inner<P> {
         if queue.state.has_dead_letters() {
             self.apply_to_deleted(group, queue, Operation::Purge { channel: 0 });
         } else {
-            self.resources.update_memory(queue.state.bytes_in_memory(), 0);
+            self.update_memory(queue.state.bytes_in_memory(), 0);
         }
         name
     }
@@ -351,7 +351,7 @@ impl<P: Platform> Inner<P> {
         let bug = EnabledBug::in_queues(&self.platform);
         queue.state.apply_at(None, bug, Command { session, first, operations: vec![operation] });
         let kept = Some(queue).filter(|queue| queue.state.has_dead_letters());
-        self.resources.update_memory(before, kept.as_ref().map_or(0, |queue| queue.state.bytes_in_memory()));
+        self.update_memory(before, kept.as_ref().map_or(0, |queue| queue.state.bytes_in_memory()));
         self.transient.borrow_mut().deleted.extend(kept.map(|queue| (group, queue)));
         self.applied.notify_waiters();
         first

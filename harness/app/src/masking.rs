@@ -25,6 +25,7 @@ pub fn mask_results(secrets: &Secrets, judged: &mut Judged) {
     mask_fields(&secrets, &mut record.timeline);
     mask_fields(&secrets, &mut record.latency);
     mask_fields(&secrets, &mut record.growth);
+    mask_fields(&secrets, &mut record.figures);
     mask_history(&secrets, &mut judged.output.history);
     mask_observations(&secrets, &mut judged.observations);
 }

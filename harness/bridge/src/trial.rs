@@ -102,7 +102,7 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
         Ok(judged)
     };
     simulate().unwrap_or_else(|error| {
-        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        let clients = Clients::Application { standstills: Vec::new(), stalls: Vec::new() };
         let output = evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
         judged.output.record.scenario.text = mask_scenario(&scenario.text, &scenario.application);

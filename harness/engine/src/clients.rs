@@ -13,6 +13,19 @@ pub const DRAIN_LIMIT_FACTOR_MAX: u32 = 2;
 const TIME_PER_QUEUE_AND_NODE: Duration = Duration::from_secs(5);
 const ROUND_MIN: Duration = Duration::from_secs(30);
 
+/// After a delay, a publisher catches up on at most this much of its schedule in one burst.
+pub const CATCH_UP_MAX: Duration = Duration::from_millis(100);
+/// How long a client waits before it connects to the next node.
+pub const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+
+/// Returns the time between two publishes. During the `ramp`, it is up to ten times the full rate's `interval`.
+pub fn ramped_interval(interval: Duration, ramp: Option<Duration>, since_start: Duration) -> Duration {
+    match ramp {
+        Some(ramp) if since_start < ramp => interval.div_f64((since_start.as_secs_f64() / ramp.as_secs_f64()).max(0.1)),
+        _ => interval,
+    }
+}
+
 /// The current phase of the run, which determines the clients' behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {

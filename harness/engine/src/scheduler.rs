@@ -235,7 +235,10 @@ impl Scheduler {
             let turns = node.nodes.len() as u32;
             record.planned_ns = Some(nanos((*down + *pause).saturating_mul(turns).saturating_sub(*pause)));
         }
-        self.recorder.update_conditions(|conditions| self.describe_to_checkers(fault, &action, conditions));
+        self.recorder.update_conditions(|conditions| {
+            self.describe_to_checkers(fault, &action, conditions);
+            conditions.impacts.insert(fault, victims::impact(&action, &roster.members));
+        });
 
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.read(|history| victims(&action, &roster.members, history)) {

@@ -1,7 +1,7 @@
 //! What the checkers must know to judge a run from its clients' events: the broker, the kinds of its queues, the
 //! priorities of messages, and how far each fault can reach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_platform::NodeId;
@@ -18,6 +18,9 @@ pub struct Conditions {
     pub priorities: Vec<Priorities>,
     /// The reach of each fault that has begun. A fault without an entry has [`Reach::Links`].
     pub reach: BTreeMap<u32, Reach>,
+    /// What each fault that has begun takes out of service. A fault without an entry has [`Impact::Degrades`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub impacts: BTreeMap<u32, Impact>,
     /// For each operator's step on a single queue: the name of that queue, by fault number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub operated_queues: BTreeMap<u32, String>,
@@ -100,6 +103,19 @@ pub enum Reach {
     Targets,
     /// Those on any node, because both ends of a broken link consider the other end lost.
     Links,
+}
+
+/// What a fault takes out of service while it lasts. Metrics use it to find the cause of an outage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Impact {
+    /// Nothing. The fault is as mild as an ordinary network, disk or clock.
+    None,
+    /// It delays or disturbs nodes or clients, but they can still work.
+    Degrades,
+    /// These nodes cannot serve a queue. The set is empty if the nodes vary, as in a rolling restart.
+    StopsNodes(BTreeSet<NodeId>),
+    /// The clients that it hits do not run.
+    StopsClients,
 }
 
 impl Conditions {

@@ -6,7 +6,7 @@
 //! This crate is internal to Ferret, and any release may change it. `ferret-history` is the stable interface. Append a
 //! new kind of event at the end of [`EventKind`], because the trace hash includes the position of each variant.
 
-mod clocks;
+pub mod clocks;
 mod close_reason;
 mod cluster_view;
 #[doc(hidden)]

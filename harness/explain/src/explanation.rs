@@ -249,6 +249,7 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle, knows_entries: 
         };
         sentences.push(format!("{what}{through} at {}{outcome}", at(attempt.at)));
     }
+    sentences.extend(narrator.describe_first_entry(life));
     if let Some(entry) = life.carrier.entry() {
         let caveat = if entry.guessed { ", as far as the order of events shows" } else { "" };
         let number = life.number.map(|number| format!(" as message {number}")).unwrap_or_default();

@@ -8,6 +8,7 @@ mod cause;
 mod compat;
 mod excerpt;
 mod explanation;
+mod first_entry;
 mod formats;
 pub mod life;
 mod narrator;

@@ -26,6 +26,8 @@ pub struct Replica {
     pub fates: Vec<(Nanos, String)>,
     /// The `fates` that show the node without the entry.
     pub(crate) absences: Vec<(Nanos, String)>,
+    /// The first of the `fates` that removed the entry from the node.
+    pub(crate) removal: Option<(Nanos, String)>,
     /// Whether the node's snapshot includes the entry.
     covered: bool,
     /// Whether the entry is gone from the node's log. If so, later fsyncs, acknowledgements and applies at its index
@@ -62,7 +64,11 @@ impl Narrator<'_> {
                         continue;
                     }
                     let Some(replica) = replicas.get_mut(node) else { continue };
+                    let had_entry = replica.has_entry();
                     replica.observe(at, &mut slot, observation);
+                    if had_entry && !replica.has_entry() && replica.removal.is_none() {
+                        replica.removal = replica.fates.last().cloned();
+                    }
                     // The leader that created the entry is the first node to append it.
                     if replica.appended == Some(at) {
                         leader.get_or_insert(*node);
@@ -103,6 +109,7 @@ impl Replica {
             applied: None,
             fates: Vec::new(),
             absences: Vec::new(),
+            removal: None,
             covered: false,
             lost: false,
         }

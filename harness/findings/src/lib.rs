@@ -122,7 +122,8 @@ pub struct Findings {
     pub results: Vec<InvariantResult>,
     /// Facts that pass, and that can still show a mistake.
     pub notes: Vec<String>,
-    pub longest_stall: Option<Unserved>,
+    /// The stalls of clients, and the periods in which publishers could not connect.
+    pub unserved: Vec<Unserved>,
 }
 
 pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
@@ -139,9 +140,8 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     results.push(throughput::check(ledger.evidence, ending.at));
     results.push(stalls::check(ledger.evidence, &stalls));
     results.push(tags::check(ledger.evidence.recording));
-    let stalled = stalls.first().map(|stall| Unserved { queue: stall.queue, length: stall.length });
-    let longest_stall = stalled.into_iter().chain(lockouts::longest(ledger)).max_by_key(|unserved| unserved.length);
-    Findings { results, notes: verdicts.notes(), longest_stall }
+    let unserved = stalls.iter().map(stalls::Stall::unserved).chain(lockouts::find(ledger)).collect();
+    Findings { results, notes: verdicts.notes(), unserved }
 }
 
 /// A result that holds, or is vacuous if nothing was checked.

@@ -9,18 +9,21 @@ use ferret_ledger::{
     Ledger,
     recording::{Connection, FailedDial, NEVER, Process, Time},
 };
+use ferret_record::Service;
 
 /// A period in which a queue served none of the clients that waited for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unserved {
     pub queue: QueueId,
+    pub service: Service,
+    pub from: Time,
     pub length: Time,
 }
 
-pub fn longest(ledger: &Ledger<'_>) -> Option<Unserved> {
+pub fn find(ledger: &Ledger<'_>) -> Vec<Unserved> {
     let recording = ledger.evidence.recording;
     if recording.failed_dials.is_empty() {
-        return None;
+        return Vec::new();
     }
     let mut confirms: BTreeMap<QueueId, Vec<Time>> = BTreeMap::new();
     let mut publishers: BTreeMap<&Option<Process>, BTreeMap<Time, QueueId>> = BTreeMap::new();
@@ -44,11 +47,12 @@ pub fn longest(ledger: &Ledger<'_>) -> Option<Unserved> {
             let attempts = &dials[first..dials.partition_point(|dial| dial.began < to)];
             let latest = publishes.range(..from).next_back().or(publishes.first_key_value());
             if let (Some(waited), Some((_, &queue))) = (waiting_period(attempts, to), latest) {
-                found.push(Unserved { queue, length: longest_gap(waited, &confirms[&queue]) });
+                let Period { from, to } = longest_gap(waited, &confirms[&queue]);
+                found.push(Unserved { queue, service: Service::Confirms, from, length: to.saturating_sub(from) });
             }
         }
     }
-    found.into_iter().max_by_key(|unserved| unserved.length)
+    found
 }
 
 struct Period {
@@ -79,8 +83,9 @@ fn waiting_period(attempts: &[&FailedDial], connected: Time) -> Option<Period> {
 }
 
 /// Returns the longest part of the period without a confirm.
-fn longest_gap(Period { from, to }: Period, confirms: &[Time]) -> Time {
+fn longest_gap(Period { from, to }: Period, confirms: &[Time]) -> Period {
     let within = confirms[confirms.partition_point(|at| *at <= from)..].iter().copied().take_while(|at| *at < to);
     let times: Vec<Time> = [from].into_iter().chain(within).chain([to]).collect();
-    times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max().unwrap_or(0)
+    let gaps = times.windows(2).map(|pair| Period { from: pair[0], to: pair[1] });
+    gaps.max_by_key(|gap| gap.to.saturating_sub(gap.from)).unwrap_or(Period { from, to })
 }

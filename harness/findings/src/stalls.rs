@@ -11,9 +11,9 @@ use ferret_ledger::{
     intervals::{Outage, TRANSIT_TIME_MAX},
     recording::{Consumer, EndCause, ExitCause, NEVER, Process, SECOND, Time},
 };
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{InvariantResult, Remedy, Service};
 
-use super::{Case, counted, duration, holds, violated_by};
+use super::{Case, Unserved, counted, duration, holds, violated_by};
 
 /// A shorter pause can be an election, or a client's backoff.
 const STALL_MIN: Time = 10 * SECOND;
@@ -28,6 +28,13 @@ pub struct Stall {
     from: Time,
     channel: ChannelId,
     kind: Kind,
+}
+
+impl Stall {
+    pub fn unserved(&self) -> Unserved {
+        let service = if matches!(self.kind, Kind::Publisher(_)) { Service::Confirms } else { Service::Deliveries };
+        Unserved { queue: self.queue, service, from: self.from, length: self.length }
+    }
 }
 
 #[derive(Clone, Copy)]

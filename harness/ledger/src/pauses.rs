@@ -22,6 +22,9 @@ const REPORTED_MAX: usize = 20;
 /// The prefix of server-named queues. Such a queue has a different name on each connection.
 const SERVER_NAMED_PREFIX: &str = "amq.";
 
+/// A client that closes its channel after waiting this long for a confirm has given up on it.
+const GIVE_UP_MIN_NS: u64 = 500_000_000;
+
 /// The work of a connection: the queues that it consumes from, and `None` if it publishes.
 type Work<'a> = BTreeSet<Option<&'a str>>;
 
@@ -30,6 +33,7 @@ struct ConnectionSpan<'a> {
     /// The connection's name without its `#N` suffix.
     name: &'a str,
     opened: Nanos,
+    /// When the connection was lost, or the client gave up on it.
     lost: Option<Nanos>,
     work: Work<'a>,
 }
@@ -79,6 +83,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     }
     let spans = connection_spans(state, seen(), &of_channel);
     let first = first_connections(&spans);
+    let last: BTreeMap<usize, usize> = first.iter().copied().zip(0..).collect();
     let mut by_client: BTreeMap<usize, ClientProgress> = BTreeMap::new();
     let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
     for (at, seen) in seen() {
@@ -114,6 +119,11 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
                 if is_connection_lost(state, *channel) && !spans[*client].work.is_empty() {
                     let lost = state.connections[*client].abandoned.map_or(*at, Nanos);
                     progress.paused_since = Some(progress.paused_since.map_or(lost, |since| since.min(lost)));
+                } else if spans[*client].lost.is_some() {
+                    // The client has given up on a confirm. Its pause goes on if it tries again on a new connection.
+                    if last[&first[*client]] == *client {
+                        progress.end_pause(*at, Some(*client));
+                    }
                 } else if progress.unconfirmed == 0 {
                     // The client has no pending work. A pause that began on an earlier connection still counts.
                     progress.paused_since.take_if(|since| *since >= spans[*client].opened);
@@ -163,9 +173,19 @@ fn connection_spans<'a>(
         let name = &*state.queue(*queue).name;
         if name.starts_with(SERVER_NAMED_PREFIX) { SERVER_NAMED_PREFIX } else { name }
     };
+    // The connection and the time of each publish.
+    let mut awaited: BTreeMap<usize, (usize, u64)> = BTreeMap::new();
     for (at, seen) in seen {
         match seen {
-            Seen::Published { client, .. } => drop(spans[client.0 as usize].work.insert(None)),
+            Seen::Published { index, client, .. } => {
+                spans[client.0 as usize].work.insert(None);
+                awaited.insert(*index, (client.0 as usize, at.0));
+            }
+            Seen::Outcome { index, outcome: PublishOutcome::Unknown } => {
+                if let Some((client, _)) = awaited.get(index).filter(|(_, sent)| at.0 >= sent + GIVE_UP_MIN_NS) {
+                    spans[*client].lost.get_or_insert(*at);
+                }
+            }
             Seen::Event(EventKind::ChannelOpened { client, .. }) => {
                 let opened = &mut spans[client.0 as usize].opened;
                 *opened = if *opened == Nanos::default() { *at } else { *opened };

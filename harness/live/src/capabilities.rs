@@ -2,7 +2,7 @@
 
 use ferret_engine::Support;
 use ferret_model::{
-    ClientKind, Metric, Scenario, Step, Threshold,
+    ClientKind, Scenario, Step, Threshold,
     faults::Capability::{
         BuiltinClients, FileData, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles,
         WallClock, Wipe,
@@ -63,7 +63,7 @@ pub fn supported_scenario(scenario: &Scenario, broker: &Broker, has_app: bool) -
     let mut scenario = scenario.clone();
     let skipped: Vec<u32> = unsupported_steps(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
     scenario.steps.retain(|step| !skipped.contains(&step.number));
-    scenario.expect.thresholds.retain(|threshold| !needs_node_metrics(threshold));
+    scenario.expect.thresholds.retain(|threshold| !threshold.metric.needs_node_state());
     let had_swarm = scenario.swarm.take().is_some();
     scenario.run.client = ClientKind::Native;
     if matches!(broker, Broker::Existing(..)) {
@@ -96,11 +96,7 @@ pub fn explain_unsupported(step: &Step, broker: &Broker, has_app: bool) -> Optio
 
 /// Returns the thresholds that a live run cannot check, because they need the nodes' internal metrics.
 pub fn unsupported_thresholds(scenario: &Scenario) -> impl Iterator<Item = &Threshold> {
-    scenario.expect.thresholds.iter().filter(|threshold| needs_node_metrics(threshold))
-}
-
-pub(super) fn needs_node_metrics(threshold: &Threshold) -> bool {
-    matches!(threshold.metric, Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax)
+    scenario.expect.thresholds.iter().filter(|threshold| threshold.metric.needs_node_state())
 }
 
 /// Describes an unsupported step for a message to the user.

@@ -18,7 +18,6 @@ use super::{
     BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, DISK_MIN, DISK_UNLIMITED, DefinitionsSource, DiskSpeed, Exchange,
     Expect, Net, Publishers, Queue, QueueKind, Repro, Run, SECTOR, SPARES_MAX, Scenario, Seeds, Spread,
     file::{File, QueueTable, ReproTable, RunTable},
-    findings::STANDSTILL_MAX,
     schema, shape,
     steps::StepChecker,
     target::TargetScope,
@@ -108,14 +107,15 @@ impl Scenario {
         let Some(file) = shape::read::<File>("scenario", EXAMPLE, SCHEMA.as_value(), text, &mut problems) else {
             return Err(problems.into_sorted());
         };
-        let standstill = file.expect.thresholds.get(STANDSTILL_MAX).map(|at| at.span.clone());
+        let limits = file.expect.thresholds.iter();
+        let limits: Vec<_> =
+            limits.filter_map(|(name, at)| Some((crate::Metric::from_name(name)?, at.span.clone()))).collect();
         let needs_clients = clients != Clients::External;
         let scenario = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
-        let has_only_builtin_clients = clients == Clients::OfFileOnly && !scenario.has_processes();
-        if let Some(span) = standstill.filter(|_| has_only_builtin_clients && problems.is_empty()) {
-            let message = format!("`{STANDSTILL_MAX}` is measured only for an application");
-            let help = "use `unavailable.max`, or run `ferret live SCENARIO -- COMMAND`".to_owned();
-            problems.add(&span, message, "this run has built-in clients", Some(help));
+        if problems.is_empty() {
+            for (metric, span) in limits {
+                expect::check_measurable(metric, &span, clients, &scenario, &mut problems);
+            }
         }
         if problems.is_empty() { Ok(scenario) } else { Err(problems.into_sorted()) }
     }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::{
     AckMode, Action, Admins, BACKLOG, ClientKind, ConsumerBehavior, Consumers, DISK_UNLIMITED, DisconnectMode,
-    Placement, Publishers, SECTOR, Scenario, Step, Target,
+    Placement, Publishers, SECTOR, Scenario, Step, Target, Threshold,
     check::{COMPACT_AFTER, DISK_SYNC, IN_FLIGHT, NET_LATENCY, PREFETCH},
     faults::format_duration,
+    findings::{LIMIT_REVERSED, Severity},
 };
 
 /// Where a scenario runs.
@@ -60,6 +61,14 @@ impl Scenario {
             }
         }
         found
+    }
+
+    /// Returns a sentence for each threshold that points the wrong way, unless the scenario turns that finding off.
+    pub fn reversed_limits(&self) -> Vec<String> {
+        if self.expect.severities.get(LIMIT_REVERSED) == Some(&Severity::Off) {
+            return Vec::new();
+        }
+        self.expect.thresholds.iter().filter_map(Threshold::reversal).collect()
     }
 
     fn overrun(&self, step: &Step) -> Option<String> {

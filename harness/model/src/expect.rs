@@ -1,13 +1,10 @@
-//! The pass criteria of a scenario: invariants, coverage conditions and thresholds.
+//! The pass criteria of a scenario: invariants and coverage conditions. Thresholds are in `metric.rs`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::{Invariant, LivenessCheck};
 
-use crate::{KnownBug, fates::ExpectedFates, findings::Severity};
+use crate::{KnownBug, Threshold, fates::ExpectedFates, findings::Severity};
 
 /// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,8 +21,6 @@ pub struct Expect {
     /// Coverage conditions: events that must each occur in at least one seed.
     pub sometimes: BTreeSet<Sometimes>,
     pub thresholds: Vec<Threshold>,
-    /// The threshold [`crate::findings::STANDSTILL_MAX`].
-    pub standstill: Option<StandstillLimit>,
     /// The severities that the file sets, by the name of the finding.
     pub severities: BTreeMap<String, Severity>,
     pub fates: ExpectedFates,
@@ -98,138 +93,6 @@ impl Sometimes {
 
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
-    }
-}
-
-/// A limit on a metric that is measured over the whole run.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Threshold {
-    pub metric: Metric,
-    pub comparison: Comparison,
-    pub limit: Limit,
-    /// The limit as written in the scenario, such as `< 400ms`.
-    pub text: String,
-}
-
-/// A limit on the longest standstill of an application's client.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StandstillLimit {
-    pub comparison: Comparison,
-    pub limit: Limit,
-    /// The limit as written in the scenario, such as `< 5s`.
-    pub text: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Metric {
-    /// The latency from a publish to its confirm.
-    Confirm(Quantile),
-    /// The latency from a publish to its first delivery.
-    EndToEnd(Quantile),
-    /// The longest time without any confirm while publishes were outstanding.
-    UnavailableMax,
-    /// The longest time from the end of a fault to the next confirm.
-    RecoveryMax,
-    /// Confirms per second in the slowest whole second of the load.
-    ThroughputMin,
-    /// The peak disk usage of any node, including log and snapshots.
-    DiskMax,
-    /// The peak number of message bytes in the memory of any node.
-    MemoryMax,
-    /// The peak number of messages in any queue, including unacked deliveries.
-    QueueDepthMax,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Quantile {
-    P50,
-    P90,
-    P99,
-    Max,
-}
-
-impl Metric {
-    pub const ALL: [Self; 14] = [
-        Self::Confirm(Quantile::P50),
-        Self::Confirm(Quantile::P90),
-        Self::Confirm(Quantile::P99),
-        Self::Confirm(Quantile::Max),
-        Self::EndToEnd(Quantile::P50),
-        Self::EndToEnd(Quantile::P90),
-        Self::EndToEnd(Quantile::P99),
-        Self::EndToEnd(Quantile::Max),
-        Self::UnavailableMax,
-        Self::RecoveryMax,
-        Self::ThroughputMin,
-        Self::DiskMax,
-        Self::MemoryMax,
-        Self::QueueDepthMax,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Confirm(Quantile::P50) => "confirm.p50",
-            Self::Confirm(Quantile::P90) => "confirm.p90",
-            Self::Confirm(Quantile::P99) => "confirm.p99",
-            Self::Confirm(Quantile::Max) => "confirm.max",
-            Self::EndToEnd(Quantile::P50) => "end-to-end.p50",
-            Self::EndToEnd(Quantile::P90) => "end-to-end.p90",
-            Self::EndToEnd(Quantile::P99) => "end-to-end.p99",
-            Self::EndToEnd(Quantile::Max) => "end-to-end.max",
-            Self::UnavailableMax => "unavailable.max",
-            Self::RecoveryMax => "recovery.max",
-            Self::ThroughputMin => "throughput.min",
-            Self::DiskMax => "disk.max",
-            Self::MemoryMax => "memory.max",
-            Self::QueueDepthMax => "queue-depth.max",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|metric| metric.name() == name)
-    }
-
-    /// Returns an example limit for this metric, in scenario syntax.
-    pub fn example(self) -> &'static str {
-        match self {
-            Self::ThroughputMin => "> 100",
-            Self::DiskMax | Self::MemoryMax => "< 64MiB",
-            Self::QueueDepthMax => "< 5000 messages",
-            _ => "< 400ms",
-        }
-    }
-}
-
-/// The operator that compares a measured value with its limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Comparison {
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Limit {
-    /// The limit for metrics that are durations.
-    Time(Duration),
-    /// For [`Metric::ThroughputMin`].
-    PerSecond(f64),
-    /// For [`Metric::DiskMax`] and [`Metric::MemoryMax`].
-    Bytes(u64),
-    /// For [`Metric::QueueDepthMax`].
-    Messages(u64),
-}
-
-impl Comparison {
-    /// Returns whether `measured` satisfies `limit`. Both must have the same unit.
-    pub fn holds<T: PartialOrd>(self, measured: T, limit: T) -> bool {
-        match self {
-            Self::Less => measured < limit,
-            Self::LessOrEqual => measured <= limit,
-            Self::Greater => measured > limit,
-            Self::GreaterOrEqual => measured >= limit,
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
         hosts::HostsTable,
         tables::{ApplicationTable, CheckTable, ProcessTable, load::LoadTable, services::ServiceTable},
     },
-    findings::{self, STANDSTILL_MAX},
+    findings,
     step_table::StepTable,
     subscribers::SubscribersTable,
     values::{At, DurationRangeText, DurationText, Field, Name, SizeRangeText, SizeText, TargetText, names},
@@ -634,8 +634,7 @@ fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {
     let limit = |metric: Metric| {
         (metric.name().to_owned(), serde_json::json!({ "type": "string", "examples": [metric.example()] }))
     };
-    let mut properties: serde_json::Map<String, serde_json::Value> = Metric::ALL.into_iter().map(limit).collect();
-    properties.insert(STANDSTILL_MAX.to_owned(), serde_json::json!({ "type": "string", "examples": ["< 5s"] }));
+    let properties: serde_json::Map<String, serde_json::Value> = Metric::ALL.into_iter().map(limit).collect();
     json_schema!({
         "type": "object",
         "description": "Limits by metric, such as `\"confirm.p99\" = \"< 400ms\"`.",

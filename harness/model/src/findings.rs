@@ -3,25 +3,23 @@
 pub use ferret_record::Severity;
 use schemars::{Schema, SchemaGenerator, json_schema};
 
-use super::Metric;
-
 pub const ACKS: &str = "app-acks";
-/// An Erlang process of a RabbitMQ node crashed. It is the only finding that is not about the clients.
+/// An Erlang process of a RabbitMQ node crashed.
 pub const BROKER_CRASHES: &str = "broker-crashes";
 pub const DEPRECATED: &str = "app-deprecated";
 pub const DIFFERENCES: &str = "app-differences";
 pub const DROPS: &str = "app-drops";
 pub const DURABILITY: &str = "app-durability";
 pub const EFFECTS: &str = "app-effects";
+/// A threshold accepts bad values and rejects good ones.
+pub const LIMIT_REVERSED: &str = "limit-reversed";
 pub const POISON: &str = "app-poison";
 
 /// The threshold on the longest standstill of an application's client.
 pub const STANDSTILL_MAX: &str = "standstill.max";
-/// A metric whose limits are written like those of [`STANDSTILL_MAX`].
-pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 28] = [
+const FINDINGS: [(&str, Severity); 29] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
@@ -50,6 +48,7 @@ const FINDINGS: [(&str, Severity); 28] = [
     ("app-unacked", Severity::Fail),
     ("app-unconsumed", Severity::Fail),
     (BROKER_CRASHES, Severity::Warn),
+    (LIMIT_REVERSED, Severity::Warn),
 ];
 
 /// The default for an application. `None` if `name` is not a finding.
@@ -111,7 +110,7 @@ mod tests {
             ("findings = { app-poisen = 'warn' }", "`app-poison`"),
             ("findings = { app-poison = 'wran' }", "`warn`"),
             ("findings = { no-confirmed-loss = 'warn' }", ""),
-            ("thresholds = { 'standstill.max' = '5s' }", "< 400ms"),
+            ("thresholds = { 'standstill.max' = '5s' }", "< 5s"),
             ("thresholds = { 'standstill.max' = '< 5s' }", "unavailable.max"),
         ] {
             let problems = Scenario::parse_for_builtin_clients("s", &text(expect)).unwrap_err();
@@ -122,7 +121,7 @@ mod tests {
     #[test]
     fn the_standstill_limit_survives_rewriting() {
         let scenario = Scenario::parse("s", &text("thresholds = { 'standstill.max' = '< 5s' }")).unwrap();
-        assert_eq!(Scenario::parse("s", &scenario.to_toml()).unwrap().expect.standstill.unwrap().text, "< 5s");
+        assert_eq!(Scenario::parse("s", &scenario.to_toml()).unwrap().expect.thresholds[0].text, "< 5s");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use ferret_text::internal::toml_writer::{array, inline, string};
 
 use super::{
     AckMode, AcquireMode, BACKLOG, Binding, BindingPath, CONSUMER_TIMEOUT, ClientKind, DISK_UNLIMITED, ExchangeKind,
-    Placement, Publishers, QueueKind, SECTOR, Scenario, Spread, findings::STANDSTILL_MAX, repro::TEXT_HASH,
+    Placement, Publishers, QueueKind, SECTOR, Scenario, Spread, repro::TEXT_HASH,
 };
 
 impl Scenario {
@@ -366,7 +366,6 @@ impl Scenario {
             line(out, "effective-faults", expect.effective_faults);
         }
         let limits = expect.thresholds.iter().map(|one| (one.metric.name(), one.text.clone()));
-        let limits = limits.chain(expect.standstill.as_ref().map(|limit| (STANDSTILL_MAX, limit.text.clone())));
         let limits: Vec<String> = limits.map(|(name, text)| format!("{} = {}", quoted(name), quoted(&text))).collect();
         let findings = expect.severities.iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
         for (key, entries) in [("thresholds", limits), ("findings", findings), ("fates", expect.fates.entries())] {

@@ -324,7 +324,7 @@ impl<'a> SimBackend<'a> {
 
     /// Ends the run, and returns its results. Their times count from the start of the load.
     #[doc(hidden)]
-    pub fn into_raw_run(self) -> RawRun {
+    pub fn into_raw_run(mut self) -> RawRun {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let is_external = !self.sees_replicas();
@@ -333,6 +333,7 @@ impl<'a> SimBackend<'a> {
         if !is_external {
             history.stored_at_end = self.sampler.stored(&self.world);
         }
+        self.sampler.sample_rest(&self.world);
         history.samples = self.sampler.finish();
         let zero = self.workload_state.load_began.get().unwrap_or_default();
         history.rebase_time(zero);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferret_check::{CheckConfig, internal::IncrementalChecker};
-use ferret_engine::{Meter, RunMetrics, client_roles};
+use ferret_engine::{Demand, Meter, RunMetrics, client_roles};
 use ferret_events::{History, Nanos, Spool, nanos, spool::SpoolWriter};
 use ferret_model::Scenario;
 
@@ -67,7 +67,7 @@ impl EventSink {
         let planned = Nanos(nanos(scenario.run.duration.saturating_add(scenario.run.liveness)));
         let mut sink = Self {
             checker: IncrementalChecker::new(first.without_events(), config, first.events.len()),
-            meter: Meter::new(&first, &client_roles(scenario), planned),
+            meter: Meter::new(&first, &client_roles(scenario), Demand::of_builtin_clients(scenario), planned),
             spool: spool.map(SpoolWriter::new),
         };
         for batch in [first].into_iter().chain(batches) {
@@ -91,7 +91,7 @@ impl EventSink {
     fn record(&mut self, batch: &History) {
         self.checker.history().faults.clone_from(&batch.faults);
         self.checker.history().conditions.clone_from(&batch.conditions);
-        batch.events.iter().for_each(|event| self.meter.observe(event));
+        self.meter.observe(batch);
         self.spool.iter_mut().for_each(|spool| spool.append(&batch.events));
     }
 }

@@ -61,6 +61,11 @@ impl Sampler {
         }
     }
 
+    /// Samples the last, incomplete interval, which can hold a peak.
+    pub fn sample_rest(&mut self, world: &World) {
+        self.sample_if_due(world, Nanos(self.due));
+    }
+
     /// Takes a sample if one is due.
     pub fn sample_if_due(&mut self, world: &World, now: Nanos) {
         if now.0 < self.due {
@@ -79,8 +84,8 @@ impl Sampler {
                 held: disk.operations_held_now,
                 slowed: disk.syncs_slowed - before.syncs_slowed,
                 failed: disk.syncs_failed - before.syncs_failed,
-                stored: world.disk(self.nodes[node]).stored_bytes(),
-                memory: world.held_bytes(self.nodes[node]),
+                stored: world.disk(self.nodes[node]).take_stored_peak(),
+                memory: world.take_held_peak(self.nodes[node]),
             };
             *before = disk;
             let (stored, memory) = self.before[node];

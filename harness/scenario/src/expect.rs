@@ -33,6 +33,14 @@ impl Expect {
             parsed.violated_liveness.clear();
         }
         let Self { invariants, violated, sometimes, thresholds, effective_faults } = self.clone();
+        let mut thresholds: Vec<_> = thresholds.iter().map(Threshold::to_model).collect();
+
+        // The thresholds of later metrics keep their places, so that an unchanged scenario converts to an equal one.
+        for (place, threshold) in std::mem::take(&mut parsed.thresholds).into_iter().enumerate() {
+            if Threshold::from_model(&threshold).is_none() {
+                thresholds.insert(place.min(thresholds.len()), threshold);
+            }
+        }
         model::Expect { invariants, violated, sometimes, thresholds, effective_faults, ..parsed }
     }
 }
@@ -40,6 +48,7 @@ impl Expect {
 impl From<model::Expect> for Expect {
     fn from(expect: model::Expect) -> Self {
         let model::Expect { invariants, violated, sometimes, thresholds, effective_faults, .. } = expect;
+        let thresholds = thresholds.iter().filter_map(Threshold::from_model).collect();
         Self { invariants, violated, sometimes, thresholds, effective_faults }
     }
 }

@@ -7,6 +7,7 @@ mod action;
 pub mod application;
 mod expect;
 pub mod faults;
+mod metric;
 mod renamed;
 mod scenario;
 mod step;
@@ -20,11 +21,11 @@ pub use ferret_model::{
     AckMode, AcquireMode, AdminAction, Admins, At, BACKLOG, BODY_BYTES_MIN, Binding, BindingPath, CONSUMER_TIMEOUT,
     ChannelEnd, ClientFault, ClientKind, Cluster, Comparison, ConsumerBehavior, Consumers, DISK_MIN, DISK_UNLIMITED,
     DisconnectMode, DiskError, DiskSpeed, DrawnTarget, Exchange, ExchangeKind, Field, Getters, Invariant, Limit,
-    LinkFault, Lockers, MachineFault, MessageCounter, Metric, NAME_BYTES_MAX, Name, Net, OnCancel, PANIC, Partition,
-    Placement, Problem, Publishers, Quantile, Queue, QueueKind, Repeat, Repro, Request, Reset, Routing, Run, SECTOR,
-    SPARES_MAX, Seeds, Sometimes, Spread, StallScope, Subscribers, SwarmKind, TRIGGER_EVENTS, Target, Threshold,
-    TriggerEvent, binding_matches, budget, expand_definitions, is_policy, is_unrelated_file, limit, line_of, names,
-    parse_with_definitions, resolve, scenario_for, schema,
+    LinkFault, Lockers, MachineFault, MessageCounter, NAME_BYTES_MAX, Name, Net, OnCancel, PANIC, Partition, Placement,
+    Problem, Publishers, Quantile, Queue, QueueKind, Repeat, Repro, Request, Reset, Routing, Run, SECTOR, SPARES_MAX,
+    Seeds, Sometimes, Spread, StallScope, Subscribers, SwarmKind, TRIGGER_EVENTS, Target, TriggerEvent,
+    binding_matches, budget, expand_definitions, is_policy, is_unrelated_file, line_of, names, parse_with_definitions,
+    resolve, scenario_for, schema,
 };
 
 #[doc(hidden)]
@@ -32,6 +33,7 @@ pub use self::renamed::root::*;
 pub use self::{
     action::Action,
     expect::Expect,
+    metric::{Metric, Threshold, limit},
     scenario::Scenario,
     step::{DrawnStep, Step, Trigger},
     swarm::Swarm,

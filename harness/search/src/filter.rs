@@ -79,6 +79,26 @@ impl Filter {
     }
 }
 
+impl Filter {
+    /// Returns each condition that none of the scenarios meets, such as `name(soak)`. It is often a misspelling.
+    pub(crate) fn unmatched(&self, scenarios: &[Scenario]) -> Vec<String> {
+        let (kind, pattern) = match self {
+            Self::Tag(pattern) => ("tag", pattern),
+            Self::Name(pattern) => ("name", pattern),
+            Self::Path(pattern) => ("path", pattern),
+            Self::Not(filter) => return filter.unmatched(scenarios),
+            Self::And(one, other) | Self::Or(one, other) => {
+                return [one.unmatched(scenarios), other.unmatched(scenarios)].concat();
+            }
+        };
+        if scenarios.iter().any(|scenario| self.matches(scenario)) {
+            return Vec::new();
+        }
+        let (Pattern::Glob(text) | Pattern::Text(text)) = pattern;
+        vec![format!("{kind}({text})")]
+    }
+}
+
 impl FilterError {
     /// Converts this error to a diagnostic for a filter that is not part of a file, such as a command-line argument.
     pub fn problem(self, source: &str, text: &str) -> Problem {

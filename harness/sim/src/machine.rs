@@ -75,6 +75,8 @@ pub(super) struct Machine {
     /// The wakers of tasks that became ready while the process was paused.
     paused_wakers: RefCell<Vec<Waker>>,
     counters: Cell<MachineCounters>,
+    /// The most message bytes that a process has held since the last sample.
+    pub(super) held_peak: Cell<u64>,
     /// The abort handle of an empty task. Returned when a process that has already ended tries to spawn a task.
     noop_abort_handle: OnceCell<AbortHandle>,
 }
@@ -115,6 +117,7 @@ impl Machine {
             paused: Cell::new(false),
             paused_wakers: RefCell::default(),
             counters: Cell::default(),
+            held_peak: Cell::new(0),
             noop_abort_handle: OnceCell::new(),
         }
     }

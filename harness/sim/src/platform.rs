@@ -139,6 +139,7 @@ impl Platform for SimPlatform {
 
     fn holds(&self, bytes: u64) {
         self.process.held_bytes.set(bytes);
+        self.process.machine.held_peak.update(|peak| peak.max(bytes));
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> AbortHandle {

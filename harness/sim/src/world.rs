@@ -503,6 +503,13 @@ impl World {
         self.machine(machine).held_bytes()
     }
 
+    /// Returns the highest value of [`Self::held_bytes`] since the previous call.
+    #[doc(hidden)]
+    pub fn take_held_peak(&self, machine: MachineId) -> u64 {
+        let machine = self.machine(machine);
+        machine.held_peak.replace(machine.held_bytes())
+    }
+
     /// Drops all packets from one machine to another, including those in flight.
     pub fn cut(&self, from: MachineId, to: MachineId) {
         self.0.shared.trace(Some(from), TraceKind::Cut, to.0.into(), 0);

@@ -46,7 +46,7 @@ fn select<T>(mut cases: Vec<T>, size: usize, name: impl Fn(&T) -> String) -> Vec
 }
 
 /// Checks the cases on all cores. Fails with every problem that `check` returns.
-fn assert_no_problems<T: Sync>(cases: &[T], check: impl Fn(&T) -> Vec<String> + Sync) {
+pub(crate) fn assert_no_problems<T: Sync>(cases: &[T], check: impl Fn(&T) -> Vec<String> + Sync) {
     assert!(!cases.is_empty());
     let next = AtomicUsize::new(0);
     let work = || {

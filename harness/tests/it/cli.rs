@@ -198,6 +198,7 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         replay: format!("ferret run scenario.toml --seed {seed}"),
         selected_rabbitmq: ferret_engine::blank_record(scenario, seed, &Default::default()).selected_rabbitmq,
         reasons: Vec::new(),
+        figures: None,
         invariants: vec![
             invariant("no-confirmed-loss", "confirmed messages", 1200),
             invariant("no-phantom", "deliveries", 1234),

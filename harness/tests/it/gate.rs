@@ -68,7 +68,8 @@ fn verdict(output: &CommandOutput) -> String {
 fn a_passing_gate_lists_its_checks() {
     let workspace = workspace();
     let output = gate(&workspace, &[], &good());
-    assert_eq!((output.code, output.err.as_str()), (exit::PASS, ""), "{}", output.out);
+    assert_eq!(output.code, exit::PASS, "{}", output.out);
+    assert_eq!(output.err, "warning: `name(soak)` in the filter matches no scenario; check its spelling\n");
     insta::assert_snapshot!(verdict(&output));
     let record: GateRecord = serde_json::from_str(&workspace.read("out/gate.json")).expect("gate.json is a record");
     assert_eq!((record.verdict, record.checks.len()), (Verdict::Pass, 6));

@@ -16,6 +16,7 @@ mod end_to_end;
 mod explain;
 mod export;
 mod faults;
+mod figures;
 mod fixture;
 mod gate;
 mod generated_docs;

@@ -104,7 +104,7 @@ fn skipped_runs_are_listed_with_seed_and_reason() {
     assert!(summary.contains("7 runs skipped: interrupted"), "{summary}");
     assert!(summary.contains("| first | 2 to 4 |\n| second | 1 to 4 |"), "{summary}");
     let (_, junit, summary) = run(&interrupted(), &["--seeds", "1..60"]);
-    assert!(junit.contains("name=\"seeds 51 to 75\"") && junit.contains("tests=\"6\""), "{junit}");
+    assert!(junit.contains("name=\"seeds 51 to 75\"") && junit.contains("tests=\"7\""), "{junit}");
     assert!(junit.contains("message=\"25 of 25 seeds were not run: interrupted\""), "{junit}");
     assert!(summary.contains("119 runs skipped"), "{summary}");
     let fails = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };

@@ -26,6 +26,7 @@ mod tenant_client;
 
 use std::{rc::Rc, time::Duration};
 
+use ferret_engine::clients::RECONNECT_DELAY;
 pub use ferret_engine::clients::{Phase, WorkloadState};
 use ferret_events::{
     Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, QueueId, conditions::Broker,
@@ -54,8 +55,6 @@ pub mod internal {
     };
 }
 
-/// How long a client waits before it connects to the next node.
-const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// If a channel does not open within this time, the client drops the connection.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a client checks whether the run's phase has changed.

@@ -15,6 +15,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
+use ferret_engine::clients::{CATCH_UP_MAX, ramped_interval};
 use ferret_events::{ChannelId, CloseReason, EventKind, ExchangeId, MessageId, PublishOutcome, Stray};
 use ferret_model::Spread;
 use rand_pcg::Pcg64;
@@ -28,9 +29,6 @@ use super::{
     publisher_faults::PublisherFaults,
     record_declare_outcome, spawn_joinable,
 };
-
-/// After a delay, a publisher catches up on at most this much of its schedule in one burst.
-const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct PublisherPlan {
@@ -412,12 +410,7 @@ impl<P: Platform> Publisher<P> {
     /// Returns the time between publishes, which is longer during the ramp-up.
     fn interval(&self) -> Duration {
         let since = self.workload.load_elapsed().saturating_sub(self.plan.start.unwrap_or_default());
-        match self.plan.ramp {
-            Some(ramp) if since < ramp => {
-                self.plan.interval.div_f64((since.as_secs_f64() / ramp.as_secs_f64()).max(0.1))
-            }
-            _ => self.plan.interval,
-        }
+        ramped_interval(self.plan.interval, self.plan.ramp, since)
     }
 
     /// Returns whether flow control allows another publish while `open` publishes are unconfirmed.

@@ -1,4 +1,6 @@
-//! Computes outages and recovery times from publisher confirms. Thresholds and reports share this definition.
+//! The released computation of outages and recovery times, which sees only the publishes that were sent.
+//!
+//! Metrics no longer use it. It remains for programs, and for the records and baselines of earlier versions.
 //!
 //! Each queue is measured separately ([`AvailabilityByQueue`]), so a healthy queue cannot hide one that lost its
 //! majority.

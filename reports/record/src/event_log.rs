@@ -144,7 +144,8 @@ pub enum ReplicaKind {
     HardStatePersisted = 18,
 }
 
-/// A node's disk activity in one sampling interval, and its disk and memory usage at the end of the interval.
+/// A node's disk activity in one sampling interval, and its peak disk and memory usage there. A live run has
+/// the usage at the end of the interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSample {
     /// The index of the interval, counted from the start of the run.

@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{FaultRecord, InvariantResult, Latency, Reason, Timeline, violated};
+use crate::{FaultRecord, Figures, InvariantResult, Latency, Reason, Timeline, violated};
 
 /// The format version of [`RunRecord`]. It increases when a field changes its meaning or is removed.
 pub const RECORD_VERSION: u32 = 1;
@@ -48,6 +48,8 @@ pub struct RunRecord {
     pub latency: Latency,
     /// Peak resource usage; `None` in records of earlier versions.
     pub growth: Option<Growth>,
+    /// `None` in records of earlier versions.
+    pub figures: Option<Figures>,
 }
 
 /// The peak resource usage of nodes and queues.

@@ -96,12 +96,11 @@ pub struct Latency {
     /// Length of the buckets below, and of [`OperationBucket`]s.
     pub bucket_ns: u64,
     pub buckets: Vec<LatencyBucket>,
-    /// Over the whole run; `None` without confirms.
+    /// From a publish to its outcome, for the worst queue. `None` if no publish awaited a confirm.
     pub confirm: Option<Quantiles>,
-    /// From publish to first delivery, over the whole run; `None` without deliveries.
+    /// From a publish to its first delivery from a queue, for the worst queue. `None` without deliveries.
     pub end_to_end: Option<Quantiles>,
-    /// The longest interval in which a queue confirmed nothing while its publishers waited for an outcome or a
-    /// connection.
+    /// The longest interval in which a queue served none of its waiting publishers, or none of its waiting consumers.
     pub unavailable_max_ns: u64,
     /// The queue of [`Self::unavailable_max_ns`]; `None` in records of earlier versions, which judged all queues as
     /// one.
@@ -113,7 +112,7 @@ pub struct Latency {
     /// The queue of [`Self::unended_ns`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unended_queue: Option<String>,
-    /// Longest time that publishers of one queue waited from a fault's end during the load to the queue's next confirm.
+    /// The longest time that the clients of a queue waited after the end of the fault that had caused their outage.
     pub recovery_max_ns: u64,
     /// The queue of [`Self::recovery_max_ns`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -124,7 +123,7 @@ pub struct Latency {
     /// The longest finished recovery. Set only if [`Self::not_recovered`] is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_max_ns: Option<u64>,
-    /// Whether a fault ended during the load and publishers waited then, so that there was a recovery to measure.
+    /// Whether a fault ended during the load and clients waited then, so that there was a recovery to measure.
     #[serde(default)]
     pub recovery_measured: bool,
 }

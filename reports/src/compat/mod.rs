@@ -1,6 +1,7 @@
 //! Deprecated names of renamed public items, so that programs written against an earlier release still compile.
 
 pub(crate) mod matrix;
+pub(crate) mod outages;
 pub(crate) mod records;
 mod stored_run;
 

@@ -36,6 +36,7 @@ pub use history::{is_history_html, render_history_html};
 pub use layout::POLICY;
 pub use load::render_load_html;
 use maud::{Markup, Render, html};
+pub(crate) use recovery::ServiceSummary;
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
 use ferret_record::{InvariantResult, RunRecord};

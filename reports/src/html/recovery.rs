@@ -1,146 +1,128 @@
-//! The tables of outages (publishers waited and a queue confirmed nothing) and of recovery times after faults.
+//! The tables of outages (clients waited and a queue served none) and of recovery times after faults.
 
-use ferret_record::{FaultRecord, OUTAGE_MIN_NS, RunRecord};
+use std::cmp::Reverse;
+
+use ferret_record::{FaultRecord, FaultRecovery, OUTAGE_MIN_NS, Outage, RunRecord, Service};
 use maud::{Markup, html};
 
 use super::{column, fault_id, join, number_column, time_link};
 use crate::{
-    Attempt, AvailabilityByQueue, EventLog, OutageSpan, Outcome, Recovery,
+    EventLog,
+    compat::outages::former_service,
     quantity::{duration, instant},
 };
 
 /// The row limit of the outage table, which keeps the longest.
 const OUTAGES_MAX: usize = 8;
-/// An outage is shown only if it lasts at least this multiple of the median confirm latency.
-const OUTAGE_LATENCY_FACTOR: u64 = 5;
 
-#[derive(Clone, Copy)]
-pub(super) struct QueueOutage {
-    pub(super) queue: u32,
-    pub(super) span: OutageSpan,
+/// The outages of a run and its recoveries from faults, each in order.
+pub(crate) struct ServiceSummary {
+    pub(crate) outages: Vec<Outage>,
+    pub(crate) recoveries: Vec<FaultRecovery>,
 }
 
-impl QueueOutage {
-    fn length(self) -> u64 {
-        self.span.to_ns - self.span.from_ns
+impl ServiceSummary {
+    pub(super) fn of(run: &RunRecord, log: &EventLog) -> Self {
+        match &run.figures {
+            Some(figures) => Self { outages: figures.outages.clone(), recoveries: figures.recoveries.clone() },
+            None => former_service(run, log),
+        }
+    }
+
+    /// Returns the outages for the timeline, in time order. One that lies within another is omitted.
+    pub(super) fn outermost_outages(&self) -> Vec<&Outage> {
+        let mut outages: Vec<&Outage> = self.outages.iter().collect();
+        outages.sort_by_key(|outage| (outage.from_ns, Reverse(outage.to_ns)));
+        let mut shown_until = 0;
+        outages.retain(|outage| {
+            let longer = outage.to_ns > shown_until;
+            shown_until = shown_until.max(outage.to_ns);
+            longer
+        });
+        outages
     }
 }
 
-/// Computes availability with the definition that thresholds use.
-fn service(run: &RunRecord, log: &EventLog) -> AvailabilityByQueue {
-    if let Some(gaps) = &log.gaps {
-        return gaps.service.clone();
-    }
-    let attempts = log.publishes.iter().map(|publish| {
-        (publish.queue, Attempt { client: publish.client, at_ns: publish.at_ns, outcome: publish.outcome })
-    });
-    let connected = (0..)
-        .zip(&run.timeline.clients)
-        .flat_map(|(client, lane)| lane.connections.iter().map(move |connection| (connection.from_ns, client)));
-    AvailabilityByQueue::new(attempts, connected, run.timeline.load_stopped_ns, run.timeline.end_ns)
-}
-
-/// The significant outages for the timeline, in time order. One that lies within another queue's outage is omitted.
-pub(super) fn outages(run: &RunRecord, log: &EventLog) -> Vec<QueueOutage> {
-    let mut outages = significant_outages(run, &service(run, log));
-    outages.sort_by_key(|outage| (outage.span.from_ns, std::cmp::Reverse(outage.span.to_ns)));
-    let mut shown_until = 0;
-    outages.retain(|outage| {
-        let longer = outage.span.to_ns > shown_until;
-        shown_until = shown_until.max(outage.span.to_ns);
-        longer
-    });
-    outages
-}
-
-fn significant_outages(run: &RunRecord, service: &AvailabilityByQueue) -> Vec<QueueOutage> {
-    let median = run.latency.confirm.map_or(0, |confirm| confirm.p50_ns);
-    let min = OUTAGE_MIN_NS.max(median.saturating_mul(OUTAGE_LATENCY_FACTOR));
-    let of = |queue, outages: &[OutageSpan]| {
-        outages.iter().map(|span| QueueOutage { queue, span: *span }).collect::<Vec<_>>()
-    };
-    let all = service.queues().flat_map(|(queue, availability)| of(queue, &availability.silences));
-    let mut long: Vec<QueueOutage> = all.filter(|outage| outage.length() >= min).collect();
-    long.sort_by_key(|outage| (outage.span.from_ns, outage.queue));
-    long
-}
-
-pub(super) fn table(run: &RunRecord, log: &EventLog, number: usize) -> Markup {
-    if !log.publishes.iter().any(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _)))) {
+pub(super) fn table(run: &RunRecord, service: &ServiceSummary, number: usize) -> Markup {
+    if run.latency.confirm.is_none() && service.outages.is_empty() {
         return Markup::default();
     }
-    let service = service(run, log);
-    let mut longest = significant_outages(run, &service);
-    longest.sort_by_key(|outage| std::cmp::Reverse(outage.length()));
+    let mut longest: Vec<&Outage> = service.outages.iter().collect();
+    longest.sort_by_key(|outage| Reverse(outage.length_ns()));
     longest.truncate(OUTAGES_MAX);
-    longest.sort_by_key(|outage| (outage.span.from_ns, outage.queue));
+    longest.sort_by_key(|outage| outage.from_ns);
     html! {
         div.columns {
-            section #silences { (outage_table(run, log, &longest, number)) }
-            section #recoveries { (recovery_table(run, log, &service, number)) }
+            section #silences { (outage_table(run, &longest, number)) }
+            section #recoveries { (recovery_table(run, &service.recoveries, number)) }
         }
     }
 }
 
-fn outage_table(run: &RunRecord, log: &EventLog, outages: &[QueueOutage], number: usize) -> Markup {
+fn outage_table(run: &RunRecord, outages: &[&Outage], number: usize) -> Markup {
+    let unwatched = run.figures.as_ref().and_then(|figures| figures.unwatched_queue.as_ref());
+    let unmeasured = html! {
+        @if let Some(queue) = unwatched { p.caption { "Not measured for " (queue) ": no client waits for its replies." } }
+    };
     if outages.is_empty() {
         if let Some(stall) = run.invariants.iter().find(|result| result.name == "app-stalls" && result.lost.is_some()) {
             return html! { h3 { "Unavailable to a stalled client" } p.caption { (stall.warning_text()) "." } };
         }
-        return html! { h3 { "Always available" } p.caption { "Publishers never waited long without a confirm." } };
+        let slowest =
+            run.figures.as_ref().and_then(|it| it.worst(|queue| queue.due_to_confirm)).or(run.latency.confirm);
+        return html! {
+            h3 { "No outage of a whole queue" }
+            p.caption {
+                "No queue left all of its clients waiting for " (duration(OUTAGE_MIN_NS)) "."
+                @if let Some(slowest) = slowest { " The slowest publish waited " b { (duration(slowest.max_ns)) } "." }
+            }
+            (unmeasured)
+        };
     }
     html! {
-        h3 { "Unavailable: a queue's publishers waited, nothing was confirmed" }
+        h3 { "Unavailable: clients waited, and none was served" }
         div.scroll { table {
             thead { tr {
-                (column("Queue")) (number_column("From")) (number_column("To")) (number_column("Duration"))
-                (column("Faults"))
+                (column("Queue")) (column("Without")) (number_column("From")) (number_column("To"))
+                (number_column("Duration")) (column("Faults"))
             } }
             tbody {
                 @for outage in outages {
                     tr {
-                        td { (queue_name(log, outage.queue)) }
-                        td.r { (time_link(outage.span.from_ns)) }
-                        td.r { (instant(outage.span.to_ns)) }
-                        td.r { b { (duration(outage.length())) } }
-                        td { (overlapping_faults(run, &outage.span, number)) }
+                        td { (outage.queue) }
+                        td { @if outage.service == Service::Confirms { "confirms" } @else { "deliveries" } }
+                        td.r { (time_link(outage.from_ns)) }
+                        td.r { (instant(outage.to_ns)) }
+                        td.r { b { (duration(outage.length_ns())) } }
+                        td { (overlapping_faults(run, outage, number)) }
                     }
                 }
             }
         } }
+        (unmeasured)
     }
 }
 
-fn queue_name(log: &EventLog, queue: u32) -> &str {
-    log.queues.get(queue as usize).map_or("", String::as_str)
-}
-
-/// For each fault, the time from its end to the next confirm of the slowest queue.
-fn recovery_table(run: &RunRecord, log: &EventLog, service: &AvailabilityByQueue, number: usize) -> Markup {
+/// For each fault, the time from its end until the slowest queue served its clients.
+fn recovery_table(run: &RunRecord, recoveries: &[FaultRecovery], number: usize) -> Markup {
     let ended: Vec<_> =
-        (1..).zip(&run.faults).filter_map(|(position, fault)| Some((position, fault, fault.ended_ns?))).collect();
+        (0..).zip(&run.faults).filter_map(|(index, fault)| Some((index, fault, fault.ended_ns?))).collect();
     if ended.is_empty() {
         return html! { h3 { "No fault ended during the run" } };
     }
-    let end_times: Vec<u64> = ended.iter().map(|(.., at)| *at).collect();
-    let queues: Vec<(u32, Vec<Recovery>)> =
-        service.queues().map(|(queue, availability)| (queue, availability.recoveries(&end_times))).collect();
-    let slowest = |index: usize| {
-        let of_fault = queues.iter().map(|(queue, recoveries)| (*queue, recoveries[index]));
-        of_fault.rev().max_by_key(|(_, recovery)| recovery.rank())
-    };
     html! {
-        h3 { "Recovery: from a fault's end to the next confirm" }
+        h3 { "Recovery: from a fault's end to the next service" }
         div.scroll.tall { table {
             thead { tr {
                 (column("Fault")) (number_column("Ended")) (column("Slowest queue")) (number_column("Recovery"))
             } }
             tbody {
-                @for (index, (position, fault, ended_ns)) in ended.into_iter().enumerate() {
+                @for (index, fault, ended_ns) in ended {
                     tr {
-                        td { (fault_link(position, fault, number)) }
+                        td { (fault_link(index as usize + 1, fault, number)) }
                         td.r { (instant(ended_ns)) }
-                        (recovery_cells(log, slowest(index)))
+                        @let found = recoveries.binary_search_by_key(&index, |recovery| recovery.fault);
+                        (recovery_cells(run, ended_ns, found.ok().map(|place| &recoveries[place])))
                     }
                 }
             }
@@ -148,26 +130,26 @@ fn recovery_table(run: &RunRecord, log: &EventLog, service: &AvailabilityByQueue
     }
 }
 
-fn recovery_cells(log: &EventLog, slowest: Option<(u32, Recovery)>) -> Markup {
-    let unmeasured = |reason: &str| html! { td {} td.r { span.faint { (reason) } } };
-    match slowest {
-        Some((queue, Recovery::Took(took))) => {
-            html! { td { (queue_name(log, queue)) } td.r { b { (duration(took)) } } }
+fn recovery_cells(run: &RunRecord, ended_ns: u64, recovery: Option<&FaultRecovery>) -> Markup {
+    let Some(FaultRecovery { queue, length_ns, is_finished, .. }) = recovery else {
+        let is_after_load = run.timeline.load_stopped_ns.is_some_and(|stopped| ended_ns >= stopped);
+        let reason = if is_after_load { "after the load" } else { "no wait depended on it" };
+        return html! { td {} td.r { span.faint { (reason) } } };
+    };
+    html! {
+        td { (queue) }
+        @if *is_finished {
+            td.r { b { (duration(*length_ns)) } }
+        } @else {
+            td.r { b { "not recovered" } " " (duration(*length_ns)) " later, when the load ended" }
         }
-        Some((_, Recovery::NotWithin(0))) | None => unmeasured("no publisher was waiting"),
-        Some((queue, Recovery::NotWithin(waited))) => html! {
-            td { (queue_name(log, queue)) }
-            td.r { b { "not recovered" } " " (duration(waited)) " later, when the load ended" }
-        },
-        Some((_, Recovery::Overtaken)) => unmeasured("no confirm before another fault's end"),
-        Some((_, Recovery::AfterLoad)) => unmeasured("after the load"),
     }
 }
 
-fn overlapping_faults(run: &RunRecord, span: &OutageSpan, number: usize) -> Markup {
+fn overlapping_faults(run: &RunRecord, outage: &Outage, number: usize) -> Markup {
     let overlapping = (1..).zip(&run.faults).filter(|(_, fault)| {
         let ended = fault.ended_ns.unwrap_or(u64::MAX);
-        fault.began_ns.is_some_and(|began| began <= span.to_ns) && ended >= span.from_ns
+        fault.began_ns.is_some_and(|began| began <= outage.to_ns) && ended >= outage.from_ns
     });
     let links: Vec<Markup> = overlapping.map(|(position, fault)| fault_link(position, fault, number)).collect();
     html! { @if links.is_empty() { span.faint { "no fault" } } @else { (join(links, ", ")) } }

@@ -38,10 +38,10 @@ pub(super) struct Events {
 impl Events {
     pub(super) fn of(run: &RunRecord, log: &EventLog) -> Self {
         let packed = Packed::new(log);
-        let outages: Vec<_> = recovery::outages(run, log)
-            .iter()
-            .map(|outage| json!([outage.span.from_ns, outage.span.to_ns, log.queues.get(outage.queue as usize)]))
-            .collect();
+        let service = recovery::ServiceSummary::of(run, log);
+        let outages = service.outermost_outages();
+        let outages: Vec<_> =
+            outages.iter().map(|outage| json!([outage.from_ns, outage.to_ns, outage.queue])).collect();
         let mut layout = packed.layout;
         layout["silences"] = json!(outages);
         if let Some(gaps) = &log.gaps {
@@ -51,7 +51,7 @@ impl Events {
             losses: losses::map(run, log),
             node_logs: Markup::default(),
             outcomes: outcomes::table(run, log),
-            recovery: recovery::table(run, log, NUMBER),
+            recovery: recovery::table(run, &service, NUMBER),
             data: html! {
                 script #layout type="application/json" { (json_in_script(&layout)) }
                 script #events type="text/plain" { (packed.data) }

@@ -125,6 +125,8 @@ pub(super) fn chaos(run: &RunRecord) -> Markup {
 /// Latency over the whole run.
 pub(super) fn quantiles(run: &RunRecord) -> Markup {
     let latency = &run.latency;
+    let due_to_confirm = run.figures.as_ref().and_then(|figures| figures.worst(|queue| queue.due_to_confirm));
+    let has_several_queues = run.figures.as_ref().is_some_and(|figures| figures.queues.len() > 1);
     let recovery = match (latency.recovery_measured, latency.not_recovered) {
         (false, _) => "not measured".to_owned(),
         (true, false) => duration(latency.recovery_max_ns),
@@ -132,18 +134,20 @@ pub(super) fn quantiles(run: &RunRecord) -> Markup {
     };
     html! {
         section {
-            h3 { "Latency over the whole run" }
+            h3 { "Latency over the whole run" @if has_several_queues { ", of the slowest queue" } }
             div.scroll { table {
                 thead { tr { th {} @for label in ["p50", "p90", "p99", "max", "count"] { (number_column(label)) } } }
                 tbody {
+                    @if due_to_confirm.is_some() { (quantile_row("Due time to confirm", due_to_confirm)) }
                     (quantile_row("Publish to confirm", latency.confirm))
                     (quantile_row("Publish to delivery", latency.end_to_end))
                 }
             } }
             p.caption {
-                "Longest time without a confirm while a queue's publishers waited: "
+                "Longest time without service: "
                 b { (duration(latency.unavailable_max_ns)) }
                 @if let Some(queue) = &latency.unavailable_max_queue { " (" (queue) ")" }
+                @if latency.unended_ns.is_some() { ", or more: the load ended during an outage" }
                 ". Longest recovery after a fault: " b { (recovery) }
                 @if let Some(queue) = &latency.recovery_max_queue { " (" (queue) ")" }
                 "."
@@ -174,7 +178,7 @@ pub(super) fn growth(run: &RunRecord) -> Markup {
     };
     // Runs on real processes measure whole nodes.
     let (disk, memory) = match run.broker_label() {
-        Some(_) => ("all stored data", "all processes"),
+        Some(_) => ("all stored data, sampled each second", "all processes, sampled each second"),
         None => ("log and snapshots", "messages only"),
     };
     let queue = &growth.queue_depth_max_queue;
@@ -203,7 +207,7 @@ pub(super) fn messages(run: &RunRecord) -> Markup {
         ("nacked", m.nacked, ""),
         ("returned", m.returned, ""),
         ("unknown", m.unknown, "no answer before the connection was lost"),
-        ("delivered", m.delivered, "gets and drain included"),
+        ("delivered", m.delivered, "redeliveries, gets and drain included"),
         ("redelivered", m.redelivered, ""),
         ("settled", m.settled, "acks, rejects, nacks"),
         ("drained", m.drained, "found by the final drain"),

@@ -101,7 +101,7 @@ fn scenario_suite(suite: &Suite<'_>, skip_reason: &str) -> TestSuite {
     for seed in &suite.seeds {
         groups.entry(group_of(seed.seed)).or_default().push(*seed);
     }
-    test_suite(&suite.title, groups.values().map(|group| group_case(suite, group, skip_reason)))
+    test_suite(&suite.title, groups.values().flat_map(|group| group_cases(suite, group, skip_reason)))
 }
 
 /// The offset of a seed's group: 0 for seeds 0 to 25, 25 for seeds 26 to 50, and so on.
@@ -109,16 +109,27 @@ fn group_of(seed: u64) -> u64 {
     seed.saturating_sub(1) / GROUP_SEEDS * GROUP_SEEDS
 }
 
-fn group_case(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> TestCase {
+/// Returns a case for the runs of the group, and a skipped case for its seeds that were not run.
+fn group_cases(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> Vec<TestCase> {
     let offset = group_of(group[0].seed);
-    let name = format!("seeds {} to {}", offset + 1, offset.saturating_add(GROUP_SEEDS));
+    let mut name = format!("seeds {} to {}", offset + 1, offset.saturating_add(GROUP_SEEDS));
     let runs: Vec<&RunRecord> = group.iter().filter_map(|seed| seed.run).collect();
-    let mut case = test_case(&suite.title, &name, suite.path, group_status(&runs, group.len(), skip_reason));
-    case.set_time(total(runs.iter().map(|run| duration(run.wall_seconds))));
-    let broker = runs.first().and_then(|run| run.simulated_rabbitmq());
-    case.add_properties(broker.map(|it| Property::new("broker", attribute(&format!("{it}, in virtual time")))));
-    add_warnings(&mut case, &runs);
-    case
+
+    let mut cases = Vec::new();
+    if let Some(first) = runs.first() {
+        let mut case = test_case(&suite.title, &name, suite.path, group_status(&runs));
+        case.set_time(total(runs.iter().map(|run| duration(run.wall_seconds))));
+        let broker = first.simulated_rabbitmq();
+        case.add_properties(broker.map(|it| Property::new("broker", attribute(&format!("{it}, in virtual time")))));
+        add_warnings(&mut case, &runs);
+        cases.push(case);
+        name += ", not run";
+    }
+    if runs.len() < group.len() {
+        let message = format!("{} of {} seeds were not run: {skip_reason}", group.len() - runs.len(), group.len());
+        cases.push(test_case(&suite.title, &name, suite.path, skipped(&message)));
+    }
+    cases
 }
 
 /// Writes the first warning of each name to the case's output.
@@ -132,12 +143,10 @@ fn add_warnings(case: &mut TestCase, runs: &[&RunRecord]) {
     }
 }
 
-fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestCaseStatus {
-    let missing = planned - runs.len();
-    let not_run = (missing > 0).then(|| format!("{missing} of {planned} seeds were not run: {skip_reason}"));
+fn group_status(runs: &[&RunRecord]) -> TestCaseStatus {
     let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| run.verdict() != Verdict::Pass).collect();
     let Some(worst) = failed.iter().max_by_key(|run| run.verdict()) else {
-        return not_run.as_deref().map_or_else(TestCaseStatus::success, skipped);
+        return TestCaseStatus::success();
     };
     let mut text = String::new();
     for (index, run) in failed.iter().enumerate() {
@@ -147,8 +156,7 @@ fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestC
             false => drop(write!(text, "{}\n{}: {}", finding::headline(run), run.replay_label(), run.replay)),
         }
     }
-    text.extend(not_run.map(|not_run| format!("\n\n{not_run}")));
-    failure(worst.verdict(), &format!("{} of {planned} seeds; {}", failed.len(), finding::headline(worst)), &text)
+    failure(worst.verdict(), &format!("{} of {} seeds; {}", failed.len(), runs.len(), finding::headline(worst)), &text)
 }
 
 fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str) -> TestCase {

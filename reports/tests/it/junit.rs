@@ -1,6 +1,6 @@
 //! Tests of the JUnit XML output.
 
-use ferret_reports::{SkippedRun, SkippedRuns, Verdict, render_junit};
+use ferret_reports::{RunRecord, SkippedRun, SkippedRuns, Verdict, render_junit};
 
 use crate::{degenerate, hostile, sample};
 
@@ -57,8 +57,13 @@ fn seeds_that_did_not_run_are_skipped_and_hide_no_failure() {
     assert!(xml.contains("tests=\"3\" skipped=\"2\" failures=\"1\" errors=\"0\""), "{xml}");
     assert_eq!(xml.matches("<skipped message=\"not run: the budget is spent\"/>").count(), 2, "{xml}");
     let xml = render_junit(&[sample::violated(1)], &unmade(2..=40));
-    assert!(xml.contains("tests=\"2\" skipped=\"1\" failures=\"1\" errors=\"0\""), "{xml}");
+    assert!(xml.contains("tests=\"3\" skipped=\"2\" failures=\"1\" errors=\"0\""), "{xml}");
     assert!(xml.contains("24 of 25 seeds were not run: the budget is spent"), "{xml}");
+
+    // The run that passed is not among the skipped ones.
+    let passed = RunRecord { scenario: sample::violated(1).scenario, ..sample::passing(1) };
+    let xml = render_junit(&[passed], &unmade(2..=25));
+    assert!(xml.contains("tests=\"2\" skipped=\"1\" failures=\"0\""), "{xml}");
 }
 
 #[test]

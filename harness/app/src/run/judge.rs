@@ -141,10 +141,13 @@ impl AppRun<'_> {
         raw.history = History { clients, queues, events, ..raw.history };
         raw.stopped |= !self.is_complete;
         let standstills = standstills(recording, Nanos(conclusion.ending.at));
-        let longest_stall = findings
-            .longest_stall
-            .map(|it| Stall { length_ns: it.length, queue: recording.queue(it.queue).to_string() });
-        let clients = Clients::Application { standstills, longest_stall };
+        let stalls = findings.unserved.iter().map(|it| Stall {
+            queue: recording.queue(it.queue).to_string(),
+            service: it.service,
+            from_ns: it.from,
+            to_ns: it.from.saturating_add(it.length),
+        });
+        let clients = Clients::Application { standstills, stalls: stalls.collect() };
         let mut output = evaluate(Evaluation { scenario: &self.scenario, seed, options, raw, clients });
         output.record.sometimes.extend(assertions.sometimes);
         if self.services.start_failure.is_some() {

@@ -26,6 +26,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use ferret_engine::BUILTIN_CLIENTS;
 use ferret_engine::{BuiltinClients, Faults, PhaseResult, WorkloadState};
 use ferret_events::{Nanos, nanos};
 use ferret_model::Scenario;
@@ -68,7 +69,6 @@ use crate::{
     processes::{Services, instance::FaultState, launcher::Launcher},
 };
 
-pub(crate) const BUILTIN_CLIENTS: &str = "built-in clients";
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
 const GRACE_MIN: Duration = Duration::from_secs(2);
 

@@ -4,6 +4,7 @@
 //! too. Ferret's own code does not use them.
 
 mod fault_records;
+pub(crate) mod former_metrics;
 mod output;
 mod scheduler;
 

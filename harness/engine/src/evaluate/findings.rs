@@ -170,7 +170,7 @@ mod tests {
         let events = events.into_iter().map(|kind| Event { at: Nanos(0), kind }).collect();
         let history = History { events, queues: vec!["q".to_owned()], ..History::default() };
         let raw = RawRun { history, found, from_outside: true, ..RawRun::default() };
-        let clients = Clients::Application { standstills: pauses, longest_stall: None };
+        let clients = Clients::Application { standstills: pauses, stalls: Vec::new() };
         evaluate(Evaluation { scenario: &scenario, seed: 1, options: &RunOptions::default(), raw, clients }).record
     }
 

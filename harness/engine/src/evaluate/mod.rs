@@ -5,6 +5,7 @@ mod panic;
 pub(crate) mod record;
 mod settings;
 mod shortened;
+pub(crate) mod thresholds;
 mod unchecked;
 pub(crate) mod verdict;
 
@@ -17,10 +18,11 @@ use ferret_events::{
 };
 use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::BROKER_CRASHES};
 use ferret_record::{
-    InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, Reason, RunRecord, Severity, Standstill, violated,
+    InvariantResult, InvariantVerdict, LongestStandstill, REPLICATION_INVARIANTS, Reason, RunRecord, Service, Severity,
+    Standstill, violated,
 };
 
-use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
+use crate::{ClientRole, Demand, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
 
 /// The input of [`evaluate()`], for a simulated or a live run.
 pub struct Evaluation<'a> {
@@ -39,40 +41,60 @@ pub enum Clients {
     /// [`RawRun::found`], where a violation may become a warning and an undecided result makes the run undecided.
     Application {
         standstills: Vec<Standstill>,
-        /// Counts as time without service.
-        longest_stall: Option<Stall>,
+        /// They count as outages.
+        stalls: Vec<Stall>,
     },
 }
 
 /// A period in which a client of an application got no service from a queue.
 pub struct Stall {
-    pub length_ns: u64,
     pub queue: String,
+    pub service: Service,
+    pub from_ns: u64,
+    pub to_ns: u64,
 }
+
+/// The name under which an application's history has the built-in clients that run beside its processes.
+pub const BUILTIN_CLIENTS: &str = "built-in clients";
 
 /// Measures and checks a complete history, and returns it with the run's record.
 pub fn evaluate(mut evaluation: Evaluation<'_>) -> RunOutput {
     let raw = &mut evaluation.raw;
-    if matches!(evaluation.clients, Clients::Application { .. }) {
-        let role = |name: &String| ClientRole { name: name.clone(), role: "application" };
-        raw.roles = raw.history.clients.iter().map(role).collect();
-        // The conditions describe the scenario's queues and built-in clients, not those of the application.
-        raw.history.conditions = Conditions::default();
-    }
-    let metrics = RunMetrics::of(&raw.history, &raw.roles);
+    let metrics = match &evaluation.clients {
+        Clients::Builtin => {
+            RunMetrics::of(&raw.history, &raw.roles, Demand::of_builtin_clients(evaluation.scenario), &[])
+        }
+        Clients::Application { stalls, .. } => measure_application(evaluation.scenario, raw, stalls),
+    };
     evaluate_measured(evaluation, metrics)
+}
+
+fn measure_application(scenario: &Scenario, raw: &mut RawRun, stalls: &[Stall]) -> RunMetrics {
+    let history = &mut raw.history;
+    let role = |name: &String| ClientRole { name: name.clone(), role: "application" };
+    raw.roles = history.clients.iter().map(role).collect();
+    // The other conditions describe the scenario's queues and built-in clients, not those of the application.
+    history.conditions = Conditions { impacts: mem::take(&mut history.conditions.impacts), ..Conditions::default() };
+
+    // In virtual time, `stalls` has the time in which the connections of the application were refused.
+    let is_live = raw.from_outside && !raw.has_supervised_nodes;
+    let reconnecting = (0..).zip(&history.clients).filter(|(_, name)| is_live || *name == BUILTIN_CLIENTS);
+    let demand = Demand::of_application(scenario, reconnecting.map(|(client, _)| client).collect());
+    RunMetrics::of(history, &raw.roles, demand, stalls)
 }
 
 /// Like [`evaluate()`], for a long run that has pruned its history. `metrics` covers all of its events.
 pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) -> RunOutput {
     let Evaluation { scenario, seed, options, mut raw, clients } = evaluation;
     let has_application = matches!(clients, Clients::Application { .. });
-    if let Clients::Application { standstills, longest_stall } = clients {
+    if let Clients::Application { standstills, .. } = clients {
+        let worst = standstills.iter().max_by_key(|it| (!it.went_on, it.lasted_ns()));
+        metrics.figures.standstill = Some(LongestStandstill {
+            length_ns: worst.map_or(0, Standstill::lasted_ns),
+            client: worst.map(|it| it.client.clone()),
+            is_unended: worst.is_some_and(|it| !it.went_on),
+        });
         metrics.timeline.standstills = standstills;
-        if let Some(stall) = longest_stall.filter(|stall| stall.length_ns > metrics.latency.unavailable_max_ns) {
-            metrics.latency.unavailable_max_ns = stall.length_ns;
-            metrics.latency.unavailable_max_queue = Some(stall.queue);
-        }
     }
 
     metrics.add_sampled_leaders(mem::take(&mut raw.sampled_leaders));
@@ -131,6 +153,7 @@ impl Evaluator<'_> {
         record.virtual_seconds = raw.history.events.last().map_or(0.0, |last| last.at.seconds());
         record.messages = mem::take(&mut metrics.messages);
         record.latency = mem::take(&mut metrics.latency);
+        record.figures = Some(mem::take(&mut metrics.figures));
         // Resource usage is not sampled on an existing cluster.
         let has_samples = !raw.from_outside || !raw.history.samples.disks.is_empty();
         record.growth = (has_samples && !raw.has_supervised_nodes).then(|| mem::take(&mut metrics.growth));
@@ -225,6 +248,7 @@ impl Evaluator<'_> {
         let is_complete = !raw.stopped && raw.failure.is_none();
 
         record.invariants.extend(shortened::warning(&record.faults));
+        record.invariants.extend(settings::reversed_limits(scenario));
         if !self.has_application {
             record
                 .invariants
@@ -247,9 +271,7 @@ impl Evaluator<'_> {
     fn check_metrics(&mut self, metrics: &RunMetrics) {
         let expect = &self.scenario.expect;
         let record = &mut self.record;
-        record.thresholds = verdict::thresholds(expect, record, metrics);
-        let standstills = self.has_application.then_some(&record.timeline.standstills[..]);
-        record.thresholds.extend(verdict::standstill(self.scenario, standstills));
+        record.thresholds = expect.thresholds.iter().map(|threshold| thresholds::judge(threshold, record)).collect();
         record.sometimes = verdict::sometimes(metrics, &expect.sometimes);
         if self.raw.from_outside {
             // A live run cannot observe many of these conditions, so a count of zero does not show that one never

@@ -1,7 +1,7 @@
-//! Warns of the keys that a run has changed or ignored, and of the habits of clients that never occurred.
+//! Warns of the keys that a run has changed or ignored, of habits that never occurred, and of reversed limits.
 
 use ferret_events::ClientId;
-use ferret_model::{Consumers, DisconnectMode, OnCancel, Scenario, Setting};
+use ferret_model::{Consumers, DisconnectMode, OnCancel, Scenario, Setting, findings::LIMIT_REVERSED};
 use ferret_record::InvariantResult;
 
 use crate::measure::{Habit, Habits};
@@ -17,6 +17,15 @@ pub(super) fn changed(scenario: &Scenario, setting: Setting) -> Option<Invariant
 
     let lost = "the run did not follow every setting";
     warning("setting-changed", "the run follows each key as written", lost, &as_written.deviations(setting))
+}
+
+pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
+    let promise = "each threshold rejects the worse values";
+    let mut result = warning(LIMIT_REVERSED, promise, "a threshold points the wrong way", &scenario.reversed_limits())?;
+    if let Some(severity) = scenario.expect.severities.get(LIMIT_REVERSED) {
+        result.set_severity(*severity);
+    }
+    Some(result)
 }
 
 pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits) -> Option<InvariantResult> {

@@ -77,7 +77,7 @@ mod tests {
         let text = format!("{}\n{line}", crate::sample_record().scenario.text);
         let scenario = Scenario::parse("s.toml", &text).expect("the scenario is valid");
         let raw = RawRun { from_outside: true, ..RawRun::default() };
-        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        let clients = Clients::Application { standstills: Vec::new(), stalls: Vec::new() };
         evaluate(Evaluation { scenario: &scenario, seed: 1, options: &RunOptions::default(), raw, clients }).record
     }
 

@@ -1,8 +1,11 @@
-//! Measures the latency and count of confirms and deliveries, in buckets of virtual time.
+//! Counts publishes, confirms and deliveries in buckets of virtual time, for the charts.
+
+use std::mem;
 
 use ferret_events::Nanos;
 use ferret_record::{Latency, LatencyBucket, Quantiles};
-use hdrhistogram::Histogram;
+
+use super::distribution::Distribution;
 
 /// The maximum number of time buckets in a chart.
 const BUCKETS_MAX: u64 = 240;
@@ -25,23 +28,24 @@ pub(super) fn bucket_length(end: Nanos) -> u64 {
     BUCKET_LENGTHS.into_iter().find(|length| end.0 / length < BUCKETS_MAX).unwrap_or(longest)
 }
 
-pub(super) struct Latencies {
+pub(super) struct Buckets {
     bucket_ns: u64,
     buckets: Vec<LatencyBucket>,
     /// The end-to-end latency quantiles of each completed bucket.
     deliveries: Vec<Option<Quantiles>>,
-    /// The confirm and delivery latencies of the current bucket.
-    latest: [Histogram<u64>; 2],
-    confirm: Histogram<u64>,
-    end_to_end: Histogram<u64>,
+    latest_confirms: Distribution,
+    latest_deliveries: Distribution,
 }
 
-impl Latencies {
+impl Buckets {
     pub(super) fn new(bucket_ns: u64) -> Self {
-        let buckets = Vec::new();
-        let deliveries = Vec::new();
-        let latest = [histogram(), histogram()];
-        Self { bucket_ns, buckets, deliveries, latest, confirm: histogram(), end_to_end: histogram() }
+        Self {
+            bucket_ns,
+            buckets: Vec::new(),
+            deliveries: Vec::new(),
+            latest_confirms: Distribution::default(),
+            latest_deliveries: Distribution::default(),
+        }
     }
 
     pub(super) fn published(&mut self, at: Nanos) {
@@ -50,31 +54,22 @@ impl Latencies {
 
     pub(super) fn confirmed(&mut self, at: Nanos, sent: Nanos) {
         self.bucket(at).confirmed += 1;
-        self.confirm.saturating_record(at.0 - sent.0);
-        self.latest[0].saturating_record(at.0 - sent.0);
+        self.latest_confirms.record(at.0 - sent.0);
     }
 
-    /// Records a delivery. `sent` is the publish time, and is given only for a message's first delivery.
-    pub(super) fn delivered(&mut self, at: Nanos, sent: Option<Nanos>) {
+    /// Records a delivery, with its end-to-end latency if it has one.
+    pub(super) fn delivered(&mut self, at: Nanos, latency: Option<u64>) {
         self.bucket(at).delivered += 1;
-        if let Some(sent) = sent {
-            self.end_to_end.saturating_record(at.0 - sent.0);
-            self.latest[1].saturating_record(at.0 - sent.0);
+        if let Some(latency) = latency {
+            self.latest_deliveries.record(latency);
         }
     }
 
-    /// Returns the latency figures, with the availability fields left unset, and the end-to-end latency of each bucket.
+    /// Returns the buckets, in a value whose other fields are unset, and the end-to-end latency of each bucket.
     pub(super) fn finish(mut self, end: Nanos) -> (Latency, Vec<Option<Quantiles>>) {
         self.bucket(end);
         self.close_bucket();
-        let latency = Latency {
-            bucket_ns: self.bucket_ns,
-            buckets: self.buckets,
-            confirm: quantiles(&self.confirm),
-            end_to_end: quantiles(&self.end_to_end),
-            ..Latency::default()
-        };
-        (latency, self.deliveries)
+        (Latency { bucket_ns: self.bucket_ns, buckets: self.buckets, ..Latency::default() }, self.deliveries)
     }
 
     fn bucket(&mut self, at: Nanos) -> &mut LatencyBucket {
@@ -87,27 +82,9 @@ impl Latencies {
     }
 
     fn close_bucket(&mut self) {
-        let [confirms, deliveries] = self.latest.each_mut().map(|latest| quantiles(latest).inspect(|_| latest.reset()));
-        self.deliveries.resize(self.buckets.len(), None);
-        if let Some(bucket) = self.buckets.last_mut()
-            && let Some(last) = self.deliveries.last_mut()
-        {
-            bucket.confirm = confirms;
-            *last = deliveries;
-        }
+        let Some(last) = self.buckets.last_mut() else { return };
+        last.confirm = mem::take(&mut self.latest_confirms).quantiles();
+        self.deliveries.resize(self.buckets.len() - 1, None);
+        self.deliveries.push(mem::take(&mut self.latest_deliveries).quantiles());
     }
-}
-
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, 3_600_000_000_000, 3).expect("constant bounds are valid")
-}
-
-fn quantiles(histogram: &Histogram<u64>) -> Option<Quantiles> {
-    (!histogram.is_empty()).then(|| Quantiles {
-        count: histogram.len(),
-        p50_ns: histogram.value_at_quantile(0.5),
-        p90_ns: histogram.value_at_quantile(0.9),
-        p99_ns: histogram.value_at_quantile(0.99),
-        max_ns: histogram.max(),
-    })
 }

@@ -7,9 +7,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::{
     ClientId, History, Victim,
-    conditions::{ClockFault, Reach},
+    conditions::{ClockFault, Impact, Reach},
 };
-use ferret_model::{Action, AdminAction, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
+use ferret_model::{
+    Action, AdminAction, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets,
+};
 use warren_platform::NodeId;
 
 use crate::targets::target_nodes;
@@ -49,6 +51,45 @@ pub(super) fn is_mild(action: &Action<ResolvedTargets>) -> bool {
             Duration::from_nanos(by_nanos.unsigned_abs()) <= DELAY_MAX
         }
         _ => false,
+    }
+}
+
+/// Returns what `action` takes out of service. `cluster` lists the current members.
+pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId]) -> Impact {
+    if is_mild(action) {
+        return Impact::None;
+    }
+
+    let all_except = |part: &[NodeId]| cluster.iter().copied().filter(|node| !part.contains(node)).collect();
+    match action {
+        Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: MachineFault::BackUp, .. } => Impact::None,
+        Action::Partition(Partition::Isolate(part)) if 2 * part.nodes.len() > cluster.len() => {
+            Impact::StopsNodes(all_except(&part.nodes))
+        }
+        Action::Partition(Partition::Halves(parts)) => {
+            let largest = parts.iter().map(|part| &part.nodes[..]).max_by_key(|nodes| nodes.len());
+            Impact::StopsNodes(all_except(largest.unwrap_or(cluster)))
+        }
+        Action::Partition(Partition::Isolate(node))
+        | Action::Kill { node }
+        | Action::PowerLoss { node }
+        | Action::Wipe { node }
+        | Action::Pause { node }
+        | Action::DiskStall { node, .. }
+        | Action::BlackHole { node } => Impact::StopsNodes(node.nodes.iter().copied().collect()),
+        Action::Partition(Partition::Ring | Partition::Bridge(_))
+        | Action::OneWay { .. }
+        | Action::Flap { .. }
+        | Action::RollingRestart { .. } => Impact::StopsNodes(BTreeSet::new()),
+        Action::Client { trouble: ClientFault::Crash, .. } => Impact::StopsClients,
+        Action::Client { .. }
+        | Action::DiskSlow { .. }
+        | Action::Reset(_)
+        | Action::Weather { .. }
+        | Action::FrameLoss { .. }
+        | Action::Trouble { .. }
+        | Action::Operate { .. }
+        | Action::Process(_) => Impact::Degrades,
     }
 }
 

@@ -72,7 +72,7 @@ fn messages(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     for (outcome, count) in outcomes {
         text.sample("_total", &[("outcome", outcome)], count)?;
     }
-    text.family("ferret_deliveries", "counter", "", "Messages that clients received, by a get or a delivery.")?;
+    text.family("ferret_deliveries", "counter", "", "Deliveries and successful gets, including redeliveries.")?;
     text.sample("_total", &[("redelivered", "false")], counts.delivered - counts.redelivered.min(counts.delivered))?;
     text.sample("_total", &[("redelivered", "true")], counts.redelivered)?;
     text.family("ferret_settles", "counter", "", "Acks, rejects and nacks that clients sent.")?;
@@ -82,29 +82,31 @@ fn messages(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
 }
 
 fn latencies(text: &mut Exposition<'_>, record: &RunRecord, log: &EventLog) -> io::Result<()> {
+    // A publish without confirms has an unknown outcome at once.
     let confirms = log.publishes.iter().filter_map(|publish| match publish.outcome {
-        Some((Outcome::Confirmed, at)) => Some(at - publish.at_ns),
-        _ => None,
+        Some((Outcome::Unknown, at)) if at == publish.at_ns => None,
+        Some((_, at)) => Some(at - publish.at_ns),
+        None => Some(record.timeline.end_ns.saturating_sub(publish.at_ns)),
     });
-    let help = "From a publish to its confirm, in virtual time.";
+    let help = "From an attempt to publish to its outcome or timeout, in virtual time.";
     text.histogram("ferret_confirm_latency_seconds", help, confirms)?;
-    let mut first: BTreeMap<u32, u64> = BTreeMap::new();
+    let mut first: BTreeMap<(u32, u32), u64> = BTreeMap::new();
     for receipt in &log.receipts {
         if let Some(publish) = receipt.publish {
-            first.entry(publish).or_insert(receipt.at_ns);
+            first.entry((publish, receipt.queue)).or_insert(receipt.at_ns);
         }
     }
-    let end_to_end = first.iter().map(|(row, at)| at.saturating_sub(log.publishes[*row as usize].at_ns));
-    let help = "From a publish to the first receipt of its message, in virtual time.";
+    let end_to_end = first.iter().map(|((row, _), at)| at.saturating_sub(log.publishes[*row as usize].at_ns));
+    let help = "From a publish to the first receipt of its message from each queue, in virtual time.";
     text.histogram("ferret_end_to_end_latency_seconds", help, end_to_end)?;
-    let help = "The longest time without any confirm while publishers waited.";
+    let help = "The longest time in which a queue served none of its waiting publishers or consumers.";
     text.family("ferret_unavailable_max_seconds", "gauge", "seconds", help)?;
     text.sample("", &[], Seconds(record.latency.unavailable_max_ns))?;
     // If no fault ended, omit the recovery time instead of reporting 0 s.
     if !record.latency.recovery_measured {
         return Ok(());
     }
-    let help = "The longest time from the end of a fault to the next confirm.";
+    let help = "The longest part of an outage after the end of its fault.";
     text.family("ferret_recovery_max_seconds", "gauge", "seconds", help)?;
     text.sample("", &[], Seconds(record.latency.recovery_max_ns))
 }

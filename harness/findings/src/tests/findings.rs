@@ -234,7 +234,7 @@ fn a_queue_is_unavailable_while_its_publisher_cannot_connect() {
             script.when(has_other_publisher, |it| it.process("other").send("", "q", false, "b").confirm());
         }
         script.wait(1000).process("pub");
-        script.judge(crate::lockouts::longest).map(|unserved| (unserved.length / MILLISECOND + 500) / 1000)
+        script.judge(crate::lockouts::find).iter().map(|unserved| (unserved.length / MILLISECOND + 500) / 1000).max()
     };
     assert_eq!([run("pub", false), run("pub", true), run("consumer", false)], [Some(3), Some(1), None]);
 }

@@ -2,7 +2,7 @@
 
 use ferret_scenario::{Scenario, Step, Threshold};
 
-use crate::{Broker, capabilities::needs_node_metrics, internal};
+use crate::{Broker, internal};
 
 /// Returns `scenario` adapted to a live run. It uses the native client, and omits [`unsupported_steps`],
 /// [`unsupported_thresholds`] and the swarm.
@@ -25,7 +25,7 @@ pub fn unsupported_steps<'a>(scenario: &'a Scenario, broker: &Broker, has_app: b
 
 /// Returns the thresholds that a live run cannot check, because they need the nodes' internal metrics.
 pub fn unsupported_thresholds(scenario: &Scenario) -> impl Iterator<Item = &Threshold> {
-    scenario.expect.thresholds.iter().filter(|threshold| needs_node_metrics(threshold))
+    scenario.expect.thresholds.iter().filter(|threshold| threshold.metric.to_model().needs_node_state())
 }
 
 /// Like [`explain_unsupported`], for a scenario that may have processes. Built-in clients run beside those.

@@ -336,7 +336,7 @@ impl Scenario {
 
     /// Returns whether the scenario can only run with a command from the command line.
     pub fn needs_application(&self) -> bool {
-        let refers_to_application = self.expect.standstill.is_some()
+        let refers_to_application = self.expect.thresholds.iter().any(|it| it.metric == crate::Metric::StandstillMax)
             || !self.application.checks.is_empty()
             || self.steps.iter().any(Step::needs_application);
         !self.has_processes() && (refers_to_application || !self.has_builtin_clients())

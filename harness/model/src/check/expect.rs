@@ -1,18 +1,14 @@
 //! Validates `[expect]`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use ferret_check::{Invariant, LivenessCheck};
+use ferret_text::problem::Problems;
 
-use super::Checker;
+use super::{Checker, Clients};
 use crate::{
-    Expect, KnownBug, Metric, Scenario, Sometimes, StandstillLimit, Threshold,
-    expect::invariant_of,
-    fates::ExpectedFates,
-    file::ExpectTable,
-    findings::{LIKE_STANDSTILL, STANDSTILL_MAX, Severity},
-    required, text,
-    values::At,
+    Expect, KnownBug, Metric, Scenario, Sometimes, Threshold, expect::invariant_of, fates::ExpectedFates,
+    file::ExpectTable, findings::Severity, required, text, values::At,
 };
 
 impl Checker<'_> {
@@ -49,7 +45,6 @@ impl Checker<'_> {
             violated_liveness: violated_liveness(table),
             sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect(),
             thresholds: Vec::new(),
-            standstill: None,
             severities: table.findings.iter().filter_map(severity).collect(),
             fates: fates(table),
             accepted,
@@ -63,16 +58,33 @@ impl Checker<'_> {
     }
 
     fn add_threshold(&mut self, name: &str, written: &At<String>, expect: &mut Expect) {
-        let is_standstill = name == STANDSTILL_MAX;
-        let Some(metric) = Metric::from_name(name).or(is_standstill.then_some(LIKE_STANDSTILL)) else { return };
+        let Some(metric) = Metric::from_name(name) else { return };
         let text = written.value.trim().to_owned();
         match text::limit(metric, &written.value) {
-            Ok((comparison, limit)) if is_standstill => {
-                expect.standstill = Some(StandstillLimit { comparison, limit, text });
-            }
             Ok((comparison, limit)) => expect.thresholds.push(Threshold { metric, comparison, limit, text }),
             Err(error) => self.report_invalid(&written.span, &format!("`{name}` has no valid limit"), error),
         }
+    }
+}
+
+/// Reports a threshold whose metric does not exist for the run's kind of clients.
+pub(super) fn check_measurable(
+    metric: Metric,
+    span: &Range<usize>,
+    clients: Clients,
+    scenario: &Scenario,
+    problems: &mut Problems,
+) {
+    let name = metric.name();
+    let has_application = clients == Clients::External || scenario.has_processes();
+    if has_application && metric.needs_builtin_clients() {
+        let message = format!("`{name}` is not measured with an application");
+        let help = "use `standstill.max`, `confirm.p99` or `unavailable.max`".to_owned();
+        problems.add(span, message, "Ferret cannot see when an application wants to publish or consume", Some(help));
+    } else if !has_application && clients == Clients::OfFileOnly && metric == Metric::StandstillMax {
+        let message = format!("`{name}` is measured only for an application");
+        let help = "use `unavailable.max`, or run `ferret live SCENARIO -- COMMAND`".to_owned();
+        problems.add(span, message, "this run has built-in clients", Some(help));
     }
 }
 

@@ -9,12 +9,12 @@ use ferret_engine::{
 };
 use ferret_events::{ClusterView, Nanos};
 use ferret_history::History;
-use ferret_model::{ClientKind, Metric};
+use ferret_model::ClientKind;
 use ferret_record::{
-    EventLog, Standstill,
+    EventLog, Latency, Standstill,
     compat::{FaultRecord, InvariantResult, RunRecord},
 };
-use ferret_scenario::Scenario;
+use ferret_scenario::{Metric, Scenario};
 use ferret_sim::{MachineId, SimError, TraceEvent};
 use warren_platform::Sabotage;
 
@@ -153,13 +153,19 @@ pub fn evaluate_application(
     raw: RawRun,
     standstills: Vec<Standstill>,
 ) -> RunOutput {
-    let clients = Clients::Application { standstills, longest_stall: None };
+    let clients = Clients::Application { standstills, stalls: Vec::new() };
     evaluate(Evaluation { scenario: &scenario.to_model(), seed, options, raw: raw.into(), clients }).into()
 }
 
 /// Returns a metric's value from a run's record, or `None` if there was nothing to measure.
 pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
-    ferret_engine::measured(metric, &record.to_model())
+    ferret_engine::measured(metric.to_model(), &record.to_model())
+}
+
+/// Returns the value of a time metric in nanoseconds, or `None` if there was nothing to measure.
+pub fn metric_time(metric: Metric, latency: &Latency) -> Option<u64> {
+    let record = ferret_record::RunRecord { latency: latency.clone(), ..ferret_engine::sample_record() };
+    Some(ferret_engine::reading(metric.to_model(), &record)?.amount)
 }
 
 /// Makes a fault's start and end times relative to `zero`, the start of the load phase.

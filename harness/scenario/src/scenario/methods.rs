@@ -155,7 +155,9 @@ impl Scenario {
 
     /// Returns the limit on [`crate::findings::STANDSTILL_MAX`], as written and as parsed.
     pub fn standstill_limit(&self) -> Option<(String, Comparison, Limit)> {
-        self.to_model().expect.standstill.map(|it| (it.text, it.comparison, it.limit))
+        let mut thresholds = self.to_model().expect.thresholds.into_iter();
+        let threshold = thresholds.find(|it| it.metric == ferret_model::Metric::StandstillMax)?;
+        Some((threshold.text, threshold.comparison, threshold.limit))
     }
 
     /// Reads the file of `[cluster] definitions`, if there is one. Returns it as an export of a whole cluster, and the

@@ -14,6 +14,9 @@ use crate::{
     shrink::{Goal, ShrinkHints, Size},
 };
 
+/// The type of the thresholds in the released `Policy`.
+pub(crate) type ReleasedThreshold = ferret_scenario::Threshold;
+
 pub(crate) mod filter {
     #[deprecated = "renamed"]
     pub use crate::filter::FilterError as Mistake;
@@ -80,7 +83,7 @@ pub mod judge {
     #[deprecated = "renamed"]
     pub use crate::gate::checks::{PlantedBugResult as Chased, is_expected_catch as tells};
     use crate::{
-        gate::{Policy, comparison::Comparison, edits::Edits, unit::Unit},
+        gate::{Policy, comparison::Comparison, edits::Edits, policy::WithLine, unit::Unit},
         internal,
     };
 
@@ -130,7 +133,15 @@ pub mod judge {
             build: evidence.build,
             results_hash: evidence.results_hash,
         };
-        internal::judge(policy, evidence, &unit::to_models(units), &to_models(records), edits)
+        let thresholds = policy.thresholds.iter().map(|it| WithLine { line: it.line, what: it.what.to_model() });
+        internal::judge(
+            policy,
+            &thresholds.collect::<Vec<_>>(),
+            evidence,
+            &unit::to_models(units),
+            &to_models(records),
+            edits,
+        )
     }
 }
 
@@ -312,7 +323,8 @@ impl Size {
 
 impl Baseline {
     pub fn of(build: &str, records: &[RunRecord]) -> Self {
-        internal::baseline_of(build, &to_models(records))
+        // A released record does not show which version has measured it.
+        Self { version: crate::gate::baseline::BASELINE_VERSION, ..internal::baseline_of(build, &to_models(records)) }
     }
 
     /// Parses and validates a baseline.

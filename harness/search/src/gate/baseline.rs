@@ -4,15 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::RunRecord;
-use ferret_reports::Quantiles;
+use ferret_engine::reading;
+use ferret_model::Metric;
+use ferret_record::{FormerFigures, Latency, RunRecord};
 use serde::{Deserialize, Serialize};
 
 pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
 
 /// The format version of [`Baseline`].
-pub const BASELINE_VERSION: u32 = 1;
+pub const BASELINE_VERSION: u32 = 2;
+/// The version whose metrics have the definitions of [`FormerFigures`].
+pub(super) const FORMER_VERSION: u32 = 1;
 
 /// A change in a time metric below this value (one default tick of virtual time) is never a regression.
 const SLACK_NS: f64 = 1_000_000.0;
@@ -37,6 +40,7 @@ const fn messages(name: &'static str, more_is_better: bool) -> BaselineMetric {
     BaselineMetric { name, is_time: false, more_is_better }
 }
 
+/// The metrics that every version of the format has.
 pub const METRICS: [BaselineMetric; 10] = [
     time("confirm.p50"),
     time("confirm.p99"),
@@ -53,24 +57,44 @@ pub const METRICS: [BaselineMetric; 10] = [
 /// Metric values by name, in nanoseconds or messages.
 pub(super) type Metrics = BTreeMap<String, u64>;
 
+/// Returns all metrics that a baseline can have.
+pub(super) fn all_metrics() -> impl Iterator<Item = BaselineMetric> {
+    METRICS.into_iter().chain(["due-to-confirm.p99", "publish-outage.max", "delivery-outage.max"].map(time))
+}
+
 /// Extracts a run's metrics. Metrics without samples are omitted.
-fn measure(record: &RunRecord) -> Metrics {
-    let latency = &record.latency;
-    let of = |quantiles: Option<Quantiles>, pick: fn(Quantiles) -> u64| quantiles.map(pick);
-    let messages = &record.messages;
-    let values = [
-        of(latency.confirm, |quantiles| quantiles.p50_ns),
-        of(latency.confirm, |quantiles| quantiles.p99_ns),
-        of(latency.end_to_end, |quantiles| quantiles.p50_ns),
-        of(latency.end_to_end, |quantiles| quantiles.p99_ns),
-        latency.confirm.map(|_| latency.unavailable_max_ns),
-        latency.confirm.filter(|_| latency.recovery_measured).map(|_| latency.recovery_max_ns),
-        Some(messages.confirmed),
-        Some(messages.nacked),
-        Some(messages.unknown),
-        Some(messages.redelivered),
-    ];
-    METRICS.iter().zip(values).filter_map(|(metric, value)| Some((metric.name.to_owned(), value?))).collect()
+fn measure(record: &RunRecord, version: u32) -> Metrics {
+    if let Some(figures) = record.figures.as_ref().filter(|_| version == FORMER_VERSION) {
+        return measure(
+            &RunRecord { latency: former_latency(&figures.former), figures: None, ..record.clone() },
+            version,
+        );
+    }
+
+    let counts = &record.messages;
+    let counts = [counts.confirmed, counts.nacked, counts.unknown, counts.redelivered];
+    let mut metrics: Metrics =
+        METRICS.iter().filter(|metric| !metric.is_time).map(|metric| metric.name.to_owned()).zip(counts).collect();
+
+    // The former version has no times for a run without confirms.
+    let has_times = version != FORMER_VERSION || record.latency.confirm.is_some();
+    for metric in all_metrics().filter_map(|metric| Metric::from_name(metric.name)) {
+        if let Some(value) = reading(metric, record).filter(|_| has_times || matches!(metric, Metric::EndToEnd(_))) {
+            metrics.insert(metric.name().to_owned(), value.amount);
+        }
+    }
+    metrics
+}
+
+fn former_latency(former: &FormerFigures) -> Latency {
+    Latency {
+        confirm: former.confirm,
+        end_to_end: former.end_to_end,
+        unavailable_max_ns: former.unavailable_max_ns,
+        recovery_max_ns: former.recovery_max_ns.unwrap_or(0),
+        recovery_measured: former.recovery_max_ns.is_some(),
+        ..Latency::default()
+    }
 }
 
 /// The saved metrics of earlier runs.
@@ -103,12 +127,13 @@ pub(super) fn name_of(record: &RunRecord) -> String {
 }
 
 impl BaselineRun {
-    pub(super) fn of(record: &RunRecord) -> Self {
+    /// Measures a run for a baseline of this `version`.
+    pub(super) fn of(record: &RunRecord, version: u32) -> Self {
         Self {
             scenario: name_of(record),
             text_hash: text_hash(&record.scenario.text),
             seed: record.seed,
-            metrics: measure(record),
+            metrics: measure(record, version),
         }
     }
 
@@ -156,6 +181,11 @@ impl BaselineMetric {
     /// Returns the absolute change below which this metric never counts as regressed.
     pub(super) fn slack(self) -> f64 {
         if self.is_time { SLACK_NS } else { SLACK_MESSAGES }
+    }
+
+    /// Converts a value so that a higher one is always worse.
+    pub(super) fn badness(self, value: f64) -> f64 {
+        if self.more_is_better { -value } else { value }
     }
 
     pub(super) fn format_value(self, value: f64) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::baseline::{BASELINE_VERSION, Baseline, METRICS};
+use super::baseline::{BASELINE_VERSION, Baseline, FORMER_VERSION, all_metrics};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BaselineError {
@@ -18,7 +18,7 @@ pub enum BaselineError {
 
 pub fn parse_baseline(text: &str) -> Result<Baseline, BaselineError> {
     let baseline: Baseline = serde_json::from_str(text)?;
-    if baseline.version != BASELINE_VERSION {
+    if !(FORMER_VERSION..=BASELINE_VERSION).contains(&baseline.version) {
         return Err(BaselineError::UnknownVersion(baseline.version));
     }
     let mut seen = BTreeSet::new();
@@ -26,7 +26,7 @@ pub fn parse_baseline(text: &str) -> Result<Baseline, BaselineError> {
         if !seen.insert((run.scenario.as_str(), run.text_hash.as_str(), run.seed)) {
             return Err(BaselineError::DuplicateRun { run: run.name() });
         }
-        let known = |metric: &String| METRICS.iter().any(|known| known.name == metric);
+        let known = |metric: &String| all_metrics().any(|known| known.name == metric);
         if let Some(metric) = run.metrics.keys().find(|metric| !known(metric)) {
             return Err(BaselineError::UnknownMetric { metric: metric.clone(), run: run.name() });
         }

@@ -1,9 +1,9 @@
 //! Evaluates runs against a policy. Each requirement becomes one check, and the worst check is the gate's verdict.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use ferret_engine::{Measured, measured};
-use ferret_model::{KnownBug, Limit, Metric, Sometimes, Threshold};
+use ferret_engine::{Measured, measured_for_policy};
+use ferret_model::{KnownBug, Sometimes, Threshold};
 use ferret_record::RunRecord;
 use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict};
 use warren_platform::Sabotage;
@@ -53,6 +53,7 @@ pub struct PlantedBugResult {
 /// simulated sweep. `records` has its runs and those of `units`.
 pub fn judge(
     policy: &Policy,
+    thresholds: &[WithLine<Threshold>],
     evidence: Evidence<'_>,
     units: &[Unit],
     records: &[RunRecord],
@@ -60,10 +61,11 @@ pub fn judge(
 ) -> GateRecord {
     let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
     checks.extend(check_units(units));
-    checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, records)));
+    let made: Vec<&RunRecord> = records.iter().chain(evidence.more).collect();
+    checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, &made)));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
-    checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records, lacks_runs)));
+    checks.extend(thresholds.iter().map(|threshold| check_threshold(threshold, &made, lacks_runs)));
     checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records, lacks_runs)));
     checks.extend(
         policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
@@ -126,9 +128,9 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
 }
 
 /// Names a known bug that occurred in passing runs, so that a passing gate does not hide it.
-fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[RunRecord]) -> Option<GateCheck> {
+fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> Option<GateCheck> {
     let has_bug = |run: &&RunRecord| run.verdict() == Verdict::Pass && run.warnings().any(|it| it.name == bug.name());
-    let runs: Vec<&RunRecord> = records.iter().filter(has_bug).collect();
+    let runs: Vec<&RunRecord> = records.iter().copied().filter(has_bug).collect();
     let first = runs.first()?;
 
     let mut finding = format!("in {}, {}", pluralize(runs.len(), "passing run"), bug.effect());
@@ -190,7 +192,7 @@ const LACKS_RUNS: &str = "; some runs were not made";
 
 /// Returns whether one run is enough to fail a policy's threshold.
 pub fn crosses_threshold(threshold: &Threshold, record: &RunRecord) -> bool {
-    let measured = measure_for_policy(threshold, record).filter(|_| !is_exempt(record));
+    let measured = measured_for_policy(threshold, record).filter(|_| !is_exempt(record));
     measured.is_some_and(|measured| !measured.keeps_to(threshold.comparison, threshold.limit))
 }
 
@@ -199,11 +201,13 @@ fn is_exempt(record: &RunRecord) -> bool {
 }
 
 /// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
-fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord], lacks_runs: bool) -> GateCheck {
+fn check_threshold(threshold: &WithLine<Threshold>, all: &[&RunRecord], lacks_runs: bool) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
-    let (exempt, records): (Vec<_>, Vec<_>) = all.iter().partition(|record| is_exempt(record));
-    let measured: Vec<(Measured, &RunRecord)> =
-        records.into_iter().filter_map(|record| Some((measure_for_policy(&threshold.what, record)?, record))).collect();
+    let (exempt, records): (Vec<_>, Vec<_>) = all.iter().copied().partition(|record| is_exempt(record));
+    let measured: Vec<(Measured, &RunRecord)> = records
+        .into_iter()
+        .filter_map(|record| Some((measured_for_policy(&threshold.what, record)?, record)))
+        .collect();
     let upward = comparison.holds(0, 1);
     // Select the first run with the worst value.
     let worst = match upward {
@@ -229,35 +233,12 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord], lacks_run
         }
     };
     let replay = worst.filter(|_| crossed > 0).map(|(_, record)| record.replay.clone());
-    let finding = match exempt.len() {
+    let mut finding = match exempt.len() {
         0 => finding,
         count => format!("{finding}; {count} exempt by the tag `{NO_THRESHOLDS}`"),
     };
+    finding.extend(threshold.what.reversal().map(|warning| format!("; warning: {warning}")));
     GateCheck { name: format!("{} {text}", metric.name()), verdict, finding, line: threshold.line, replay }
-}
-
-/// Returns a run's value for a policy threshold. Ignores a recovery or outage that was unfinished but still within the
-/// limit when the load ended, because a policy also covers scenarios with faults up to the end. A scenario with its own
-/// recovery threshold must leave time to recover.
-fn measure_for_policy(threshold: &Threshold, record: &RunRecord) -> Option<Measured> {
-    let Threshold { metric, limit, .. } = threshold;
-    let latency = &record.latency;
-    let waited = Duration::from_nanos(latency.recovery_max_ns);
-    let is_still_recovering = *metric == Metric::RecoveryMax && latency.not_recovered;
-    match limit {
-        Limit::Time(limit) if is_still_recovering && waited < *limit => {
-            let amount = latency.recovered_max_ns?;
-            Some(Measured { amount, text: format!("{:.1?}", Duration::from_nanos(amount)) })
-        }
-        Limit::Time(limit)
-            if *metric == Metric::UnavailableMax
-                && latency.unended_ns.is_some_and(|length| Duration::from_nanos(length) < *limit) =>
-        {
-            let amount = latency.unavailable_max_ns;
-            Some(Measured { amount, text: format!("{:.1?}", Duration::from_nanos(amount)) })
-        }
-        _ => measured(*metric, record),
-    }
 }
 
 fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord], lacks_runs: bool) -> GateCheck {

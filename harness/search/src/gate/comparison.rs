@@ -1,31 +1,26 @@
 //! Compares runs with a baseline, using each metric's distribution over all seeds of a scenario.
 //!
 //! A seed-by-seed comparison would not work: even a harmless code change alters the random events of each seed, and the
-//! seeds may differ. A metric has regressed only if its mean is worse by more than the tolerance and the difference is
-//! statistically significant. If there are too few samples to decide, the comparison requests more seeds.
+//! seeds may differ. A metric has regressed only if all seeds, or the share of bad seeds, are significantly worse. If
+//! there are too few samples to decide, the comparison requests more seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_reports::{MetricMove, Verdict};
 
 use super::{
-    baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance},
-    rank_sum::{min_p_value, p_value_greater},
+    baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance, all_metrics},
+    samples::{Change, Finding, Samples},
 };
 pub use crate::compat::gate_comparison::*;
 use crate::results::text_hash;
-
-/// The highest p-value at which a change counts as significant.
-const SIGNIFICANT_P_MAX: f64 = 0.001;
-/// The highest p-value at which a possible regression justifies running more seeds.
-const SUSPICIOUS_P_MAX: f64 = 0.01;
 
 /// The result of comparing runs with a baseline.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
     /// The number of runs whose scenario is in the baseline.
     pub compared: usize,
-    /// The changed metrics: regressions first, then by descending relative change.
+    /// The changed metrics: regressions first, then the undecided ones, each by descending relative change.
     pub moves: Vec<MetricMove>,
     /// Scenarios with a suspected regression but too few seeds to confirm it.
     pub open: Vec<UndecidedScenario>,
@@ -47,9 +42,6 @@ pub struct UndecidedScenario {
     /// The number of seeds needed for a significant result. `None` if the baseline itself has too few seeds.
     pub seeds: Option<usize>,
 }
-
-/// The maximum number of seeds requested for one scenario. More would cost too much time.
-const SEEDS_MAX: usize = 48;
 
 impl Comparison {
     /// Returns `Regression` if a metric regressed. Otherwise returns `Vacuous` if anything is undecided or could not be
@@ -77,13 +69,17 @@ impl Comparison {
             }
             (worse, moved) => format!("{compared} compared, {} changed, {worse} regressed", pluralize(moved, "metric")),
         };
+        let first_worse = self.moves.iter().find(|one| one.worst_seed.is_some());
+        if let Some(MetricMove { scenario, metric, was_text, now_text, .. }) = first_worse.or(self.moves.first()) {
+            text += &format!("; the largest change is {metric} of {scenario}, from {was_text} to {now_text}");
+        }
         let open: Vec<String> = self.open.iter().map(|open| open.scenario.clone()).collect();
         if worse == 0
             && let Some(first) = summarize_names(&open)
         {
             let next = match self.open.iter().filter_map(|open| open.seeds).max() {
                 Some(seeds) => format!("run {seeds} seeds of each scenario"),
-                None => "save the baseline again with ten seeds".to_owned(),
+                None => "save a baseline of the earlier build with more seeds, at least ten".to_owned(),
             };
             text += &format!("; {first} may be worse, and there are too few seeds to be sure: {next}");
         }
@@ -112,22 +108,27 @@ pub(super) fn summarize_names(names: &[String]) -> Option<String> {
 }
 
 /// The scenarios of a baseline, by name and hash of their texts.
-pub struct KnownTexts<'a>(BTreeSet<(&'a str, &'a str)>);
+pub struct KnownTexts<'a> {
+    texts: BTreeSet<(&'a str, &'a str)>,
+    /// The baseline's version, which decides how a run is measured for it.
+    pub(super) version: u32,
+}
 
 impl<'a> KnownTexts<'a> {
     pub fn of(baseline: &'a Baseline) -> Self {
-        Self(baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect())
+        let texts = baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect();
+        Self { texts, version: baseline.version }
     }
 
     /// Returns the hash of a scenario's text, in the form that the baseline uses for it.
     pub fn hash(&self, scenario: &str, text: &str) -> String {
         let hash = text_hash(text);
-        if self.0.contains(&(scenario, hash.as_str())) {
+        if self.texts.contains(&(scenario, hash.as_str())) {
             return hash;
         }
         // Older versions hashed the text without normalising CRLF line endings.
         let windows = text_hash(&text.replace('\n', "\r\n"));
-        if self.0.contains(&(scenario, windows.as_str())) { windows } else { hash }
+        if self.texts.contains(&(scenario, windows.as_str())) { windows } else { hash }
     }
 }
 
@@ -142,6 +143,7 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
         current.entry((&run.scenario, &run.text_hash)).or_default().push(run);
     }
     let mut comparison = Comparison::default();
+    let mut changes = Vec::new();
     for ((scenario, hash), now) in &current {
         let Some(was) = known.get(&(*scenario, *hash)) else {
             comparison.unknown.push((*scenario).to_owned());
@@ -149,32 +151,29 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
         };
         comparison.compared += now.len();
         comparison.one_sided.extend(one_sided(scenario, was, now));
-        let mut open: Option<UndecidedScenario> = None;
-        for metric in METRICS {
-            let Some(found) = (Samples { metric, was, now }).compare(scenario, tolerance.for_metric(metric.name))
-            else {
-                continue;
-            };
-            if let Some(seeds) = found.seeds_needed {
-                let most = open.take().map_or(seeds, |open| open.seeds.max(seeds));
-                open = Some(UndecidedScenario {
-                    scenario: (*scenario).to_owned(),
-                    text_hash: (*hash).to_owned(),
-                    seeds: most,
-                });
+
+        let mut undecided = Vec::new();
+        for metric in all_metrics() {
+            let change = Samples::new(metric, was, now).compare(scenario, tolerance.for_metric(metric.name));
+            if let Some(Change { finding: Finding::Undecided { seeds }, .. }) = change {
+                undecided.push(seeds);
             }
-            comparison.moves.push(found.change);
+            changes.extend(change);
         }
-        comparison.open.extend(open);
+        if let Some(seeds) = undecided.into_iter().max() {
+            let scenario = (*scenario).to_owned();
+            comparison.open.push(UndecidedScenario { scenario, text_hash: (*hash).to_owned(), seeds });
+        }
     }
+
     let ran: BTreeSet<&str> = current.keys().map(|(scenario, _)| *scenario).collect();
     let absent: BTreeSet<&str> =
         known.keys().map(|(scenario, _)| *scenario).filter(|name| !ran.contains(name)).collect();
     comparison.absent = absent.into_iter().map(str::to_owned).collect();
-    let size = |one: &MetricMove| one.change_percent.map_or(f64::INFINITY, f64::abs);
-    comparison
-        .moves
-        .sort_by(|one, other| other.regression.cmp(&one.regression).then_with(|| size(other).total_cmp(&size(one))));
+
+    let rank = |change: &Change| (change.moved.regression, change.finding != Finding::NotWorse);
+    changes.sort_by(|one, other| rank(other).cmp(&rank(one)).then_with(|| other.size.total_cmp(&one.size)));
+    comparison.moves = changes.into_iter().map(|change| change.moved).collect();
     comparison
 }
 
@@ -192,85 +191,6 @@ fn one_sided(scenario: &str, was: &[&BaselineRun], now: &[&BaselineRun]) -> Opti
             None
         }
     })
-}
-
-/// The baseline and current samples of one metric in one scenario.
-struct Samples<'a> {
-    metric: BaselineMetric,
-    was: &'a [&'a BaselineRun],
-    now: &'a [&'a BaselineRun],
-}
-
-struct MetricComparison {
-    change: MetricMove,
-    /// `Some` if a suspected regression needs more seeds. The inner value is the number needed, or `None` if no number
-    /// is enough.
-    seeds_needed: Option<Option<usize>>,
-}
-
-impl Samples<'_> {
-    /// Compares the samples. Returns `None` if the metric is unchanged: common seeds have equal values, and the other
-    /// seeds do not differ significantly.
-    fn compare(&self, scenario: &str, tolerance: f64) -> Option<MetricComparison> {
-        let metric = self.metric;
-        let values = |runs: &[&BaselineRun]| -> Vec<(u64, f64)> {
-            let value = |run: &&BaselineRun| Some((run.seed, *run.metrics.get(metric.name)? as f64));
-            runs.iter().filter_map(value).collect()
-        };
-        let was = values(self.was);
-        let now = values(self.now);
-        if was.is_empty() || now.is_empty() {
-            return None;
-        }
-        let before: BTreeMap<u64, f64> = was.iter().copied().collect();
-        let differs = now.iter().any(|(seed, value)| before.get(seed).is_some_and(|before| before != value));
-        if !differs && now.iter().all(|(seed, _)| before.contains_key(seed)) {
-            return None;
-        }
-        // Normalise the sign, so that a higher value is always worse.
-        let bad = |value: f64| if metric.more_is_better { -value } else { value };
-        let bad_ones = |values: &[(u64, f64)]| values.iter().map(|(_, value)| bad(*value)).collect::<Vec<_>>();
-        let tolerated = |value: f64| bad(value) + value * tolerance + metric.slack();
-        let limits: Vec<f64> = was.iter().map(|(_, value)| tolerated(*value)).collect();
-        let mean = |values: &[(u64, f64)]| values.iter().map(|(_, value)| value).sum::<f64>() / values.len() as f64;
-        let mean_was = mean(&was);
-        let mean_now = mean(&now);
-        let is_worse = bad(mean_now) > tolerated(mean_was);
-        let p_value = if is_worse {
-            p_value_greater(&limits, &bad_ones(&now))
-        } else {
-            let was = bad_ones(&was);
-            let now = bad_ones(&now);
-            // Use a two-sided test.
-            (2.0 * p_value_greater(&was, &now).min(p_value_greater(&now, &was))).min(1.0)
-        };
-        let p_min = min_p_value(was.len(), now.len());
-        let suspicious = is_worse && p_value <= p_min.max(SUSPICIOUS_P_MAX) * (1.0 + 1e-9);
-        let is_unremarkable = !differs && !suspicious && p_value > SIGNIFICANT_P_MAX;
-        if is_unremarkable {
-            return None;
-        }
-        let worst = now.iter().max_by(|one, other| bad(one.1).total_cmp(&bad(other.1)));
-        let moved = MetricMove {
-            scenario: scenario.to_owned(),
-            metric: metric.name.to_owned(),
-            seeds: now.len() as u64,
-            baseline_seeds: was.len() as u64,
-            was: mean_was,
-            now: mean_now,
-            was_text: metric.format_value(mean_was),
-            now_text: metric.format_value(mean_now),
-            change_percent: (mean_was > 0.0).then(|| (mean_now - mean_was) / mean_was * 100.0),
-            regression: is_worse && p_value <= SIGNIFICANT_P_MAX,
-            sure_percent: (1.0 - p_value) * 100.0,
-            worst_seed: worst.filter(|_| bad(mean_now) > bad(mean_was)).map(|(seed, _)| *seed),
-        };
-        let needs = (suspicious && p_min > SIGNIFICANT_P_MAX).then(|| {
-            let enough = |seeds: &usize| min_p_value(was.len(), *seeds) <= SIGNIFICANT_P_MAX;
-            (now.len() + 1..=SEEDS_MAX).find(enough)
-        });
-        Some(MetricComparison { change: moved, seeds_needed: needs })
-    }
 }
 
 #[cfg(test)]
@@ -317,9 +237,9 @@ mod tests {
         assert_eq!(verdict(&slower, 0.1), Verdict::Regression);
         assert_eq!(verdict(&slower, 0.5), Verdict::Pass, "that much is tolerated");
         assert_eq!(verdict(&seeds(1, 10, |_| MS), 0.0), Verdict::Pass, "better");
-        // One outlier in ten seeds shifts the mean, but is not significant.
+        // One outlier in ten seeds is not significant, but the baseline has nothing like it.
         let once = seeds(1, 10, |seed| if seed == 3 { 5000 * MS } else { (100 + seed) * MS });
-        assert_eq!(verdict(&once, 0.1), Verdict::Pass);
+        assert_eq!(verdict(&once, 0.1), Verdict::Vacuous);
         // More confirms are better.
         let confirmed = seeds(1, 10, |seed| 1000 + seed);
         let now = |value| compared("messages.confirmed", &confirmed, &seeds(1, 10, |_| value), 0.1).verdict();
@@ -327,6 +247,23 @@ mod tests {
         // A change from zero has no percentage.
         let unknown = compared("messages.unknown", &seeds(1, 10, |_| 0), &seeds(1, 10, |_| 9), 0.1);
         assert_eq!((unknown.verdict(), unknown.moves[0].change_percent), (Verdict::Regression, None));
+    }
+
+    #[test]
+    fn a_larger_share_of_bad_seeds_is_a_regression_or_undecided() {
+        let with_bad = |count, every: u64| seeds(1, count, |seed| if seed % every == 0 { 6000 * MS } else { 200 * MS });
+        let verdict = |was: &[(u64, u64)], now: &[(u64, u64)]| compared("unavailable.max", was, now, 0.1).verdict();
+        assert_eq!(verdict(&with_bad(10, 99), &with_bad(10, 2)), Verdict::Vacuous);
+        assert_eq!(verdict(&with_bad(48, 99), &with_bad(48, 3)), Verdict::Regression);
+        assert_eq!(verdict(&with_bad(48, 20), &with_bad(48, 2)), Verdict::Regression, "the worst value is the same");
+        assert_eq!(verdict(&with_bad(48, 4), &with_bad(48, 3)), Verdict::Pass);
+    }
+
+    #[test]
+    fn the_finding_of_a_pass_names_the_largest_change() {
+        let result = compared("confirm.p99", &seeds(1, 3, |seed| seed * 100 * MS), &seeds(4, 3, |_| 250 * MS), 0.1);
+        assert_eq!(result.verdict(), Verdict::Pass);
+        assert!(result.finding().ends_with("the largest change is confirm.p99 of s, from 200.0ms to 250.0ms"));
     }
 
     #[test]

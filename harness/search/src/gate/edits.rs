@@ -6,7 +6,7 @@ use ferret_record::RunRecord;
 
 use super::{
     Baseline,
-    baseline::{BaselineRun, name_of},
+    baseline::{BaselineRun, FORMER_VERSION, name_of},
     comparison::{Comparison, KnownTexts, summarize_names},
 };
 
@@ -14,6 +14,8 @@ use super::{
 pub struct Edits {
     names: Vec<String>,
     are_compared: bool,
+    /// Whether the runs have newer definitions of the metrics than the baseline.
+    is_baseline_outdated: bool,
 }
 
 impl Edits {
@@ -36,11 +38,21 @@ impl Edits {
                 run.text_hash.clone_from(new);
             }
         }
-        Self { names, are_compared: compare }
+        let is_baseline_outdated = baseline.version == FORMER_VERSION && records.iter().any(|it| it.figures.is_some());
+        Self { names, are_compared: compare, is_baseline_outdated }
     }
 
     /// Describes a comparison like [`Comparison::finding`], and distinguishes edited scenarios from new ones.
     pub fn finding(&self, comparison: &Comparison) -> String {
+        let mut finding = self.finding_of_edits(comparison);
+        if self.is_baseline_outdated {
+            finding += "; the baseline is from an earlier Ferret, so the times were compared by its definitions, which \
+                        miss some waits: save it again";
+        }
+        finding
+    }
+
+    fn finding_of_edits(&self, comparison: &Comparison) -> String {
         let mut rest = comparison.clone();
         rest.unknown.retain(|name| !self.names.contains(name));
         let Some(names) = summarize_names(&self.names) else { return rest.finding() };

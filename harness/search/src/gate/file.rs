@@ -7,7 +7,7 @@ use ferret_model::{At, Field, Metric, Name, names};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
-use super::{baseline, entry::EntryBroker, policy};
+use super::{baseline, entry::EntryBroker};
 
 /// A gate policy: the scenarios and seeds to run, and the requirements on their combined results.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -120,7 +120,7 @@ fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {
     let limit = |metric: Metric| {
         (metric.name().to_owned(), serde_json::json!({ "type": "string", "examples": [metric.example()] }))
     };
-    let properties: serde_json::Map<String, serde_json::Value> = policy::metrics().map(limit).collect();
+    let properties: serde_json::Map<String, serde_json::Value> = Metric::ALL.into_iter().map(limit).collect();
     json_schema!({
         "type": "object",
         "description": "Limits on metrics, applied to every run that measures them, such as `\"confirm.p99\" = \"< 7s\"`.",
@@ -163,7 +163,7 @@ pub(super) struct BaselineTable {
 fn tolerances_schema(_: &mut SchemaGenerator) -> Schema {
     let one = |name: &str| (name.to_owned(), serde_json::json!({ "type": "string", "examples": ["25%"] }));
     let properties: serde_json::Map<String, serde_json::Value> =
-        baseline::METRICS.iter().map(|metric| one(metric.name)).collect();
+        baseline::all_metrics().map(|metric| one(metric.name)).collect();
     json_schema!({
         "type": "object",
         "description": "Tolerances for individual metrics, such as `\"confirm.p99\" = \"25%\"`.",

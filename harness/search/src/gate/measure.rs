@@ -3,15 +3,17 @@
 use ferret_record::RunRecord;
 
 use super::{
-    baseline::{BASELINE_VERSION, Baseline, BaselineRun, Tolerance},
+    baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION, Tolerance},
     comparison::{Comparison, KnownTexts, compare_runs},
     edits::Edits,
 };
 
+/// Makes a baseline. It has the former version if an earlier Ferret has made any of the runs.
 pub fn baseline_of(build: &str, records: &[RunRecord]) -> Baseline {
-    let mut runs: Vec<BaselineRun> = records.iter().map(BaselineRun::of).collect();
+    let version = if records.iter().all(|record| record.figures.is_some()) { BASELINE_VERSION } else { FORMER_VERSION };
+    let mut runs: Vec<BaselineRun> = records.iter().map(|record| BaselineRun::of(record, version)).collect();
     runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
-    Baseline { version: BASELINE_VERSION, build: build.to_owned(), runs }
+    Baseline { version, build: build.to_owned(), runs }
 }
 
 /// Compares the metrics of `records` with the baseline.
@@ -23,7 +25,7 @@ pub fn compare_with_baseline(baseline: &Baseline, records: &[RunRecord], toleran
 /// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
 pub fn measure_run(known: &KnownTexts<'_>, record: &RunRecord) -> BaselineRun {
     let text_hash = known.hash(&record.scenario.name, &record.scenario.text);
-    BaselineRun { text_hash, ..BaselineRun::of(record) }
+    BaselineRun { text_hash, ..BaselineRun::of(record, known.version) }
 }
 
 /// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts.

@@ -17,6 +17,8 @@ mod file;
 pub(crate) mod measure;
 pub mod policy;
 mod rank_sum;
+mod samples;
+mod tail;
 pub(crate) mod units;
 
 pub use baseline::{Baseline, Tolerance};

@@ -19,16 +19,11 @@ use super::{
 };
 #[doc(hidden)]
 pub use crate::compat::gate_policy::*;
-use crate::{filter::Filter, plan::SeedRange, seed_syntax::seed_range};
+use crate::{compat::ReleasedThreshold, filter::Filter, plan::SeedRange, seed_syntax::seed_range};
 
 /// Begins the path of a scenario that is compiled into Ferret.
 const BUILTIN: &str = "builtin:";
 const EXAMPLE: &str = "a minimal policy:\nversion = 1\nname = \"main\"\nscenarios = [\"smoke\"]";
-
-/// Returns the metrics that a policy may limit, which are the metrics stored in a run record.
-pub(super) fn metrics() -> impl Iterator<Item = Metric> {
-    Metric::ALL.into_iter().filter(|metric| *metric != Metric::ThroughputMin)
-}
 
 /// A validated gate policy: the scenarios to run and the requirements on their results.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,7 +41,8 @@ pub struct Policy {
     pub budget: Option<Duration>,
     pub max_fail: Option<usize>,
     pub sometimes: Vec<WithLine<Sometimes>>,
-    pub thresholds: Vec<WithLine<Threshold>>,
+    /// Only the limits on the released metrics.
+    pub thresholds: Vec<WithLine<ReleasedThreshold>>,
     pub planted: Vec<WithLine<Planted>>,
     pub baseline: Option<WithLine<BaselinePolicy>>,
 }
@@ -97,13 +93,15 @@ impl Policy {
     /// # Errors
     /// Returns all errors, in file order.
     pub fn parse_with_entries(path: &str, text: &str) -> Result<(Self, Vec<Entry>), Vec<Problem>> {
-        let ParsedPolicy { policy, entries, overrides } = parse_policy(path, text)?;
-        if overrides == Overrides::default() {
+        let ParsedPolicy { policy, entries, overrides, thresholds } = parse_policy(path, text)?;
+        let has_all_thresholds = thresholds.len() == policy.thresholds.len();
+        if overrides == Overrides::default() && has_all_thresholds {
             return Ok((policy, entries));
         }
         let mut problems = Problems::new(path, text);
         let help = Some("use `ferret gate`".to_owned());
-        problems.add(&(0..0), "this program cannot apply `[cluster]` or `accept`", "in this policy", help);
+        let what = if has_all_thresholds { "`[cluster]` or `accept`" } else { "a limit on one of these metrics" };
+        problems.add(&(0..0), format!("this program cannot apply {what}"), "in this policy", help);
         Err(problems.into_sorted())
     }
 }
@@ -115,6 +113,7 @@ pub struct ParsedPolicy {
     pub policy: Policy,
     pub entries: Vec<Entry>,
     pub overrides: Overrides,
+    pub thresholds: Vec<WithLine<Threshold>>,
 }
 
 #[doc(hidden)]
@@ -133,8 +132,13 @@ pub fn parse_policy(path: &str, text: &str) -> Result<ParsedPolicy, Vec<Problem>
     let mut validator = Validator { problems: &mut problems, text, folder };
     let entries = validator.entries(&file);
     let overrides = validator.overrides(&file);
-    let policy = validator.policy(path, file);
-    if problems.is_empty() { Ok(ParsedPolicy { policy, entries, overrides }) } else { Err(problems.into_sorted()) }
+    let thresholds: Vec<_> =
+        file.expect.thresholds.iter().filter_map(|(name, at)| validator.threshold(name, at)).collect();
+    let policy = validator.policy(path, file, &thresholds);
+    if !problems.is_empty() {
+        return Err(problems.into_sorted());
+    }
+    Ok(ParsedPolicy { policy, entries, overrides, thresholds })
 }
 
 /// Returns a top-level key of `text` that only scenarios have, if any. Detects a scenario passed as a policy.
@@ -152,7 +156,7 @@ pub(super) struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    fn policy(mut self, path: &str, file: File) -> Policy {
+    fn policy(mut self, path: &str, file: File, thresholds: &[WithLine<Threshold>]) -> Policy {
         if let Field(Some(version)) = &file.version
             && version.value != 1
         {
@@ -169,7 +173,9 @@ impl Validator<'_> {
             self.problems.add(&name.span, "invalid name", "empty, or with control characters", help);
         }
         let scenarios_line = file.scenarios.0.as_ref().map_or(1, |at| self.line(&at.span));
-        let thresholds = file.expect.thresholds.iter().filter_map(|(name, at)| self.threshold(name, at)).collect();
+        let released =
+            |it: &WithLine<Threshold>| Some(WithLine { line: it.line, what: ReleasedThreshold::from_model(&it.what)? });
+        let thresholds = thresholds.iter().filter_map(released).collect();
         let sometimes =
             file.expect.sometimes.iter().filter_map(|at| {
                 Some(WithLine { line: self.line(&at.span), what: Sometimes::from_name(&at.value.text)? })

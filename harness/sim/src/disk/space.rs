@@ -12,11 +12,13 @@ pub(super) struct Space {
     /// A reading of at least this much free space changes nothing for the process.
     plenty: Cell<u64>,
     fill_hits: Cell<u64>,
+    /// The most bytes that were stored since [`SimDiskControl::take_stored_peak`].
+    peak: Cell<u64>,
 }
 
 impl Space {
     pub(super) fn new(size: u64) -> Self {
-        Self { size, filled: Cell::new(0), plenty: Cell::new(u64::MAX), fill_hits: Cell::new(0) }
+        Self { size, filled: Cell::new(0), plenty: Cell::new(u64::MAX), fill_hits: Cell::new(0), peak: Cell::new(0) }
     }
 
     fn usable_bytes(&self) -> u64 {
@@ -41,6 +43,13 @@ impl SimDiskControl {
         self.0.space.plenty.set(bytes);
     }
 
+    /// Returns the highest value of [`Self::stored_bytes`] since the previous call.
+    #[doc(hidden)]
+    pub fn take_stored_peak(&self) -> u64 {
+        let stored = self.0.stored_bytes();
+        self.0.space.peak.replace(stored).max(stored)
+    }
+
     /// Returns the number of free-space readings and refused writes while another process occupied space.
     pub fn fill_hits(&self) -> u64 {
         self.0.space.fill_hits.get()
@@ -55,9 +64,13 @@ impl DiskState {
     /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
     pub(super) fn check_free_space(&self, inode: &Inode, len: u64) -> io::Result<()> {
         let growth = len.saturating_sub(inode.contents.borrow().len());
-        let is_unlimited = self.space.size == u64::MAX;
-        let fits = is_unlimited || growth == 0 || self.stored_bytes() + growth <= self.space.usable_bytes();
-        if fits {
+        if growth == 0 {
+            return Ok(());
+        }
+
+        let stored = self.stored_bytes() + growth;
+        if self.space.size == u64::MAX || stored <= self.space.usable_bytes() {
+            self.space.peak.update(|peak| peak.max(stored));
             return Ok(());
         }
         self.space.count_fill_hit();

@@ -35,10 +35,11 @@ Examples:
       Prints a table of changed metrics. Exits with 10 if any is worse by more than 5 %.
 
 These metrics are compared over all seeds of a scenario: confirm.p50, confirm.p99, end-to-end.p50,
-end-to-end.p99, unavailable.max, recovery.max, and the counts of confirmed, nacked, unknown-outcome
-and redelivered messages. The seeds may differ from the baseline's. A metric has regressed only if
-its mean is worse by more than the tolerance and the difference is significant (p <= 0.001).
-Ten seeds in the baseline and four in the new run are enough to reach that level.
+end-to-end.p99, due-to-confirm.p99, unavailable.max, publish-outage.max, delivery-outage.max,
+recovery.max, and the counts of confirmed, nacked, unknown-outcome and redelivered messages. The
+seeds may differ from the baseline's. A metric has regressed if the seeds as a whole, or the share
+of much worse seeds, differ significantly (p <= 0.001). One seed that is far worse than all of the
+baseline's leaves the comparison undecided. Use at least ten seeds on each side.
 
 Exit codes: 0 no regression · 10 regression · 104 too few seeds to decide, or a scenario is new,
 edited or only in the baseline · 3 missing or invalid baseline · 5 the run is missing, is an

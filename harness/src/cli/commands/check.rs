@@ -104,8 +104,12 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
         for why in obstacles(scenario, args, simulate) {
             writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
         }
-        let differences =
-            [scenario.steps_past_the_load(), scenario.habits_past_the_load(), scenario.deviations(Setting::Simulation)];
+        let differences = [
+            scenario.steps_past_the_load(),
+            scenario.habits_past_the_load(),
+            scenario.deviations(Setting::Simulation),
+            scenario.reversed_limits(),
+        ];
         for difference in differences.concat() {
             let line = visible::escape_line(&difference);
             writeln!(streams.out, "{}", wrapped("    warning: ", &line, streams.out_style.width))?;
@@ -169,6 +173,8 @@ fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<
         for note in notes {
             writeln!(streams.out, "note: left out: {}", visible::escape_line(&note))?;
         }
+    } else if let Some((_, filter)) = &policy.filter {
+        Selection::read(&policy.scenarios).apply_filter(filter, streams.err)?;
     }
     let mut tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
     entries::brokers(&policy, &mut tasks, simulate, ErrorOutput::PLAIN, streams).map(drop)

@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ferret_engine::reading;
 use ferret_events::History;
 use ferret_explain::internal::Narrator;
+use ferret_model::Metric;
 use ferret_record::RunRecord;
-use ferret_reports::{Difference, Divergence, Quantiles, ThresholdResult, WitnessEvent, grouped};
+use ferret_reports::{Difference, Divergence, ThresholdResult, WitnessEvent, grouped};
 
 use crate::cli::{
     error::CommandResult,
@@ -181,33 +183,16 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         row(name, grouped(one), format_with_change(one, other, grouped));
     }
     let millis = |nanos: u64| format!("{:.3} ms", nanos as f64 / 1e6);
-    for (name, one, other) in [
-        ("confirm", first.latency.confirm, second.latency.confirm),
-        ("end-to-end", first.latency.end_to_end, second.latency.end_to_end),
-    ] {
-        let quantiles = |of: Option<Quantiles>| {
-            let value = |pick: fn(Quantiles) -> u64| of.map(pick);
-            [
-                ("p50", value(|of| of.p50_ns)),
-                ("p90", value(|of| of.p90_ns)),
-                ("p99", value(|of| of.p99_ns)),
-                ("max", value(|of| of.max_ns)),
-            ]
+    let is_time = |metric: &Metric| *metric != Metric::ThroughputMin && !metric.needs_node_state();
+    for metric in Metric::ALL.into_iter().filter(is_time) {
+        let [one, other] = [first, second].map(|record| Some(reading(metric, record)?.amount));
+        let nothing = || "-".to_owned();
+        let new = match (one, other) {
+            (None, None) => continue,
+            (Some(one), Some(other)) => format_with_change(one, other, millis),
+            _ => other.map_or_else(nothing, millis),
         };
-        for ((quantile, one), (_, other)) in quantiles(one).into_iter().zip(quantiles(other)) {
-            let nothing = || "-".to_owned();
-            let new = match (one, other) {
-                (Some(one), Some(other)) => format_with_change(one, other, millis),
-                _ => other.map_or_else(nothing, millis),
-            };
-            row(&format!("{name}.{quantile}"), one.map_or_else(nothing, millis), new);
-        }
-    }
-    let worst = |record: &RunRecord| [record.latency.unavailable_max_ns, record.latency.recovery_max_ns];
-    for (name, (one, other)) in
-        ["unavailable.max", "recovery.max"].iter().zip(worst(first).into_iter().zip(worst(second)))
-    {
-        row(name, millis(one), format_with_change(one, other, millis));
+        row(metric.name(), one.map_or_else(nothing, millis), new);
     }
     let reached = |record: &RunRecord, name: &str| {
         record.sometimes.iter().find(|result| result.name == name).map_or(0, |result| result.count)

@@ -33,7 +33,7 @@ use crate::cli::{
         gate::{
             existing::{import_runs, import_units, load_existing_runs},
             inputs::{ErrorOutput, read_baseline, read_policy, select, select_all, validate},
-            more_seeds::{FinalComparison, MoreSeeds},
+            more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
             planted::HuntTarget,
             unit_runner::UnitRunner,
         },
@@ -110,9 +110,9 @@ Examples:
       Can this gate fail? With a bug in every node it must (exit code 100; 104 if no run detects
       the bug).
 
-A metric has regressed if its mean over the seeds is worse than the baseline's by more than the
-tolerance, and the difference is significant (p <= 0.001). If there are too few runs to decide,
-the gate runs more seeds of that scenario. Live runs and explorations are not compared.
+A metric has regressed if the seeds as a whole, or the share of much worse seeds, differ
+significantly from the baseline (p <= 0.001). If there are too few runs to decide, the gate runs
+more seeds of that scenario, or exits with 104. Live runs and explorations are not compared.
 
 Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
 checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
@@ -209,6 +209,24 @@ pub(crate) fn gate<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
+    let result = run_gate(args, simulate, interrupt, streams);
+    let is_refused = matches!(
+        result,
+        Err(CommandError::InvalidInput | CommandError::InvalidBaseline { .. } | CommandError::StoredRuns(_))
+    );
+    if let Some(out) = args.out.as_deref().filter(|out| is_refused && out.is_dir()) {
+        // An earlier pass would look like the result of this gate. The refusal is the error to report in any case.
+        let _ = Artifacts::remove_reports(out, &Vec::from_iter(args.from.as_deref()));
+    }
+    result
+}
+
+fn run_gate<S: Simulate>(
+    args: &GateArgs,
+    simulate: &S,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> CommandResult {
     let meter = CpuMeter::new(simulate);
     let simulate = &args.hold.apply_to(&meter);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
@@ -218,7 +236,7 @@ pub(crate) fn gate<S: Simulate>(
         return Err(UsageError::AnnotateWithJson.into());
     }
     let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let ParsedPolicy { policy, mut entries, overrides, .. } = read_policy(&path, error_output, streams)?;
+    let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = read_policy(&path, error_output, streams)?;
     let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
     if has_overrides && policy.scenarios.is_empty() {
         return Err(UsageError::NoScenariosToOverride.into());
@@ -264,7 +282,7 @@ pub(crate) fn gate<S: Simulate>(
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
-    let thresholds = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
+    let stopping = thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
     let sweep = Sweep {
         leaves_results: false,
         shows_output: false,
@@ -279,7 +297,7 @@ pub(crate) fn gate<S: Simulate>(
         swarm: false,
         request: RunOptions::default(),
         verify_determinism: false,
-        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(thresholds),
+        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(stopping),
         workers,
         keep: args.keep,
         verbose: false,
@@ -346,6 +364,8 @@ pub(crate) fn gate<S: Simulate>(
         interrupt,
         limits: &sweep.limits,
         workers: sweep.workers,
+        artifacts: &artifacts,
+        keep: args.keep,
     };
     // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
     // once the verdict is worse than a regression.
@@ -354,12 +374,21 @@ pub(crate) fn gate<S: Simulate>(
     let more = (is_comparable && can_change_verdict).then_some(&more);
     let edits = baseline.as_mut().map(|baseline| resolve_edits(baseline, &sweep_result.records, args.compare_edited));
     let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
-    let (comparison, more) = extended.map(|extended| (extended.comparison, extended.records)).unzip();
-    let more = more.unwrap_or_default();
+    let (comparison, more) = extended.map(|extended| (extended.comparison, extended.extra)).unzip();
+    let ExtraRuns { records: more, entries: more_entries } = more.unwrap_or_default();
     let results_hash = whole.results_hash.clone();
     let evidence = Evidence { sabotage, more: &more, results_hash, ..evidence(&sweep_result, &planted, comparison) };
-    let record = ferret_search::internal::judge(&policy, evidence, &units, &records, edits.as_ref());
+    let record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
+
+    // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
+    let mut records = records;
+    let mut whole = whole;
+    if !more.is_empty() {
+        whole.verdict = more.iter().map(RunRecord::verdict).fold(whole.verdict, Verdict::max);
+        whole.runs.extend(more_entries);
+        records.to_mut().extend(more);
+    }
     artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&record, &explorations));
     output::print_verdict(args, &record, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
@@ -421,9 +450,10 @@ fn compare<S: Simulate>(
     let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
     match more {
         Some(more) => more.compare_until_decided(baseline, records, &tolerance),
-        None => {
-            FinalComparison { comparison: compare_with_baseline(baseline, records, &tolerance), records: Vec::new() }
-        }
+        None => FinalComparison {
+            comparison: compare_with_baseline(baseline, records, &tolerance),
+            extra: ExtraRuns::default(),
+        },
     }
 }
 

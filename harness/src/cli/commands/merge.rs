@@ -14,7 +14,7 @@ use ferret_search::{
 
 use crate::cli::{
     commands::gate::{table::format_checks, unit_files},
-    error::CommandResult,
+    error::{CommandError, CommandResult},
     files::{
         artifacts::{Artifacts, Summary},
         code_versions::{CodeDiffers, CodeVersions},
@@ -49,7 +49,7 @@ part is absent or ended early) or duplicated; if the parts differ in build, scen
 options or application code; if a record was modified or a report is missing; or if the history of
 a violated run is missing or belongs to another run.
 A build is identified by the hash of its executable, so compile once and give all machines
-the same file.
+the same file. A refused merge removes the earlier results from --out.
 
 Two checks need all seeds and are made only here: whether each `sometimes` condition occurred, and
 whether a bug planted by name was detected.
@@ -86,6 +86,17 @@ pub(crate) enum MergeFailure {
 }
 
 pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResult {
+    let result = merge_parts(args, streams);
+    if let (Err(CommandError::NotMerged(_)), Some(out)) = (&result, args.out.as_deref().filter(|out| out.is_dir())) {
+        // The results of an earlier merge would pass `ferret gate --from`. The refusal is the error to report, even if
+        // the folder is one of the parts and therefore stays.
+        let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
+        let _ = Artifacts::create_clean(Some(out), &inputs, streams);
+    }
+    result
+}
+
+fn merge_parts(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResult {
     let stored: Result<Vec<_>, _> = args.runs.iter().map(|folder| stored_runs::read_complete(folder)).collect();
     let stored = stored.map_err(MergeFailure::Read)?;
     if stored.iter().any(exploration::is_part) {

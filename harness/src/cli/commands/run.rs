@@ -310,7 +310,7 @@ pub(crate) fn run<S: Simulate>(
     require_valid(&selection, format, streams)?;
     if let Some(text) = &args.filter {
         match Filter::parse(text) {
-            Ok(filter) => selection.apply_filter(&filter),
+            Ok(filter) => selection.apply_filter(&filter, streams.err)?,
             Err(mistake) => {
                 let problem = mistake.problem("--filter", text);
                 writeln!(streams.err, "{}", render_problem(&problem, streams.err_style))?;

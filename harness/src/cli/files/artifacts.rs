@@ -141,6 +141,16 @@ impl Artifacts {
         Ok(artifacts)
     }
 
+    /// Removes the summaries of an earlier invocation from `out`, unless it is one of `inputs`. Its runs stay.
+    pub(crate) fn remove_reports(out: &Path, inputs: &[&Path]) -> io::Result<()> {
+        let _lock = OutLock::acquire(out)?;
+        let previous = PreviousOutput::find(out)?;
+        if previous.find_input(inputs).is_none() {
+            previous.remove_reports(out)?;
+        }
+        Ok(())
+    }
+
     /// Records the error of a failed write, to be reported at the end.
     pub(crate) fn record_write(&self, written: io::Result<()>) {
         if let Err(error) = written {

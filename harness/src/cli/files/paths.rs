@@ -8,7 +8,8 @@ use std::{
 
 use ferret_app::internal::unmask_copy;
 use ferret_model::{Place, Problem, Scenario, ScenarioFiles, SimulatedBroker, Step};
-use ferret_search::{filter::Filter, gate, regressions};
+use ferret_search::{filter::Filter, gate, internal::unmatched_conditions, regressions};
+use ferret_text::visible::escape_line;
 
 use crate::cli::{
     files::{builtin, reading::read_text},
@@ -135,10 +136,20 @@ impl Selection {
         self.scenarios.iter().zip(self.regression_seeds.iter().map(Vec::as_slice))
     }
 
-    /// Retains only the scenarios that match `filter`.
-    pub(crate) fn apply_filter(&mut self, filter: &Filter) {
+    /// Retains only the scenarios that match `filter`. Unless none remains, warns of each condition that matches none.
+    pub(crate) fn apply_filter(&mut self, filter: &Filter, warnings: &mut dyn io::Write) -> io::Result<()> {
+        let unmatched = unmatched_conditions(filter, &self.scenarios);
         let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
         (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.matches(scenario)).unzip();
+
+        for condition in unmatched.iter().filter(|_| !self.scenarios.is_empty()) {
+            writeln!(
+                warnings,
+                "warning: `{}` in the filter matches no scenario; check its spelling",
+                escape_line(condition)
+            )?;
+        }
+        Ok(())
     }
 
     /// Returns whether no scenario file was found, valid or invalid.

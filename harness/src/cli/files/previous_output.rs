@@ -86,6 +86,12 @@ impl PreviousOutput {
         Ok(self.runs)
     }
 
+    /// Removes only the files in `folder` itself that present the results. `sweep.json` and the runs can restore them.
+    pub(crate) fn remove_reports(&self, folder: &Path) -> io::Result<()> {
+        let is_report = |file: &&PathBuf| file.parent() == Some(folder) && !file.ends_with(SWEEP_FILE);
+        self.files.iter().filter(is_report).try_for_each(fs::remove_file)
+    }
+
     fn add(&mut self, folder: &Path, names: &[&str]) {
         let files = names.iter().map(|name| folder.join(name));
         self.files.extend(files.filter(|file| fs::symlink_metadata(file).is_ok_and(|metadata| metadata.is_file())));

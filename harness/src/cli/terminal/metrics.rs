@@ -11,9 +11,13 @@ use crate::cli::terminal::style::{Style, wrapped};
 /// Formats the worst value of each metric over `records`. Returns an empty string if nothing was measured.
 pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
     let several = if records.len() > 1 { "at worst, " } else { "" };
+    // An application has no schedule, so its latency counts from each publish.
+    let has_schedule = worst(Metric::DueToConfirm(Quantile::P50), records).is_some();
+    let (label, latency): (_, fn(Quantile) -> Metric) =
+        if has_schedule { ("due-to-confirm p50", Metric::DueToConfirm) } else { ("confirm p50", Metric::Confirm) };
     let known = [
-        ("confirm p50", Metric::Confirm(Quantile::P50)),
-        ("p99", Metric::Confirm(Quantile::P99)),
+        (label, latency(Quantile::P50)),
+        ("p99", latency(Quantile::P99)),
         ("longest time without service", Metric::UnavailableMax),
         ("longest recovery", Metric::RecoveryMax),
     ];
@@ -38,7 +42,12 @@ pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
 }
 
 fn worst(metric: Metric, records: &[&RunRecord]) -> Option<Measured> {
-    records.iter().filter_map(|record| measured(metric, record)).max_by_key(|measured| measured.amount)
+    let values = records.iter().filter_map(|record| measured(metric, record));
+    if metric == Metric::ThroughputMin {
+        values.min_by_key(|measured| measured.amount)
+    } else {
+        values.max_by_key(|measured| measured.amount)
+    }
 }
 
 /// Formats a threshold that all seeds met, with its worst value and its limit. Returns `None` if a seed crossed it,
@@ -49,7 +58,7 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
         return None;
     }
     let worst = Metric::from_name(&threshold.name).and_then(|metric| worst(metric, records)).map(|worst| worst.text);
-    // Minimum throughput is recorded only as formatted text, so it can be shown only for a single run.
+    // An earlier version has recorded some values only as text, which can be shown only for a single run.
     let measured = worst.or_else(|| threshold.measured.clone().filter(|_| records.len() == 1));
     let measured = measured.map(|text| format!(" {text}")).unwrap_or_default();
     Some(format!("{}{measured} (asked for: {})", threshold.name, threshold.limit))

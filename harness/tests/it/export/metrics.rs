@@ -130,7 +130,7 @@ fn the_metrics_match_the_run_record() {
     assert_eq!(sample("ferret_publishes_total", ""), counts.published);
     assert_eq!(sample("ferret_publish_outcomes_total", r#",outcome="confirmed""#), counts.confirmed);
     assert_eq!(sample("ferret_deliveries_total", r#",redelivered="true""#), counts.redelivered);
-    assert_eq!(sample("ferret_confirm_latency_seconds_count", ""), counts.confirmed);
+    assert_eq!(sample("ferret_confirm_latency_seconds_count", ""), counts.published);
     assert_eq!(sample("ferret_faults_total", r#",kind="kill",effect="true""#), 1);
     assert_eq!(sample("ferret_invariant", r#",invariant="prefetch",ferret_invariant="holds""#), 1);
     assert_eq!(sample("ferret_invariant", r#",invariant="prefetch",ferret_invariant="violated""#), 0);

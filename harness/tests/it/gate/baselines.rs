@@ -72,7 +72,7 @@ fn a_suspected_regression_runs_more_seeds_until_it_is_decided() {
     assert_eq!(ran, [1, 2, 3, 4, 5, 6], "four more seeds are enough");
     // A small baseline needs more extra seeds. If the first seeds were slow only by chance, the extra runs stop early.
     let workspace = super::workspace();
-    workspace.write("gate.toml", &POLICY.replace("\"< 1s\"", "\"< 9s\""));
+    workspace.write("gate.toml", &POLICY.replace("\"< 1s\"", "\"< 9s\"").replace("< 100ms", "< 9s"));
     assert_eq!(gate(&workspace, &[], &FakeSimulator { slower: 1, ..good() }).code, 10);
     let unlucky = FakeSimulator { slow_seeds: 1..=3, ..good() };
     assert_eq!(gate(&workspace, &[], &unlucky).code, exit::PASS, "{:?}", baseline_check(&workspace));

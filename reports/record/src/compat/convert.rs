@@ -40,6 +40,7 @@ impl From<RunRecord> for model::RunRecord {
         let mut converted = Self {
             selected_rabbitmq: record.selected_rabbitmq(),
             reasons: Vec::new(),
+            figures: None,
             invariants: record.invariants.into_iter().map(Into::into).collect(),
             faults: record.faults.into_iter().map(Into::into).collect(),
             version: record.version,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{FaultTarget, Finding, LostWrites, Reason, RunRecord, Verdict};
+use crate::{FaultTarget, Figures, Finding, LostWrites, Reason, RunRecord, Verdict};
 
 /// The result of running one scenario with one seed.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -22,6 +22,9 @@ struct Details {
     findings: Vec<FindingDetails>,
     /// One for each of `faults`.
     faults: Vec<FaultDetails>,
+    /// The metrics of each queue, the outages and the recoveries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    figures: Option<Figures>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -53,7 +56,9 @@ struct FaultDetails {
 }
 
 impl From<RunRecord> for StoredRecord {
-    fn from(record: RunRecord) -> Self {
+    fn from(mut record: RunRecord) -> Self {
+        let figures = record.figures.take();
+
         let mut findings = Vec::new();
         for result in &record.invariants {
             if result.explanation.is_some() || result.finding != Finding::default() {
@@ -74,7 +79,7 @@ impl From<RunRecord> for StoredRecord {
             unfinished: fault.unfinished.clone(),
             targets: fault.targets.clone(),
         });
-        let details = Details { reasons: record.reasons.clone(), findings, faults: faults.collect() };
+        let details = Details { reasons: record.reasons.clone(), findings, faults: faults.collect(), figures };
         Self { released: record.into(), details: Some(details) }
     }
 }
@@ -83,6 +88,7 @@ impl From<StoredRecord> for RunRecord {
     fn from(stored: StoredRecord) -> Self {
         let mut record = Self::from(stored.released);
         let Some(details) = stored.details else { return record };
+        record.figures = details.figures;
 
         // A program that knows only the released fields may have changed the verdict.
         if Verdict::of(&details.reasons) == record.verdict() {

@@ -65,7 +65,7 @@ async function buildIndex(run, layout, tables) {
   const end = run.end / 1e6;
   const index = { end };
 
-  // What never got an outcome, or was never settled, lasts until its channel is gone or the run is over.
+  // An open operation lasts until its channel or the run ends.
   const channelEnd = layout.channels.map(() => end);
   const opened = run.clients.map(() => 0);
   layout.channels.forEach(([client], channel) => {
@@ -83,7 +83,8 @@ async function buildIndex(run, layout, tables) {
   for (let row = 0; row < receipts.rows; row++) {
     settledAt[row] = receipts.settled[row] ? receipts.at[row] + receipts.after[row] : channelEnd[receipts.channel[row]] ?? end;
     const publish = receipts.publish[row] - 1;
-    if (publish >= 0 && firstReceipt[publish] < 0) firstReceipt[publish] = row;
+    const known = firstReceipt[publish]; // That of the slowest queue.
+    if (known < 0 || (publish >= 0 && !(receipts.how[row] & 1) && receipts.queue[known] !== receipts.queue[row])) firstReceipt[publish] = row;
   }
   await breathe();
   Object.assign(index, { outcomeAt, settledAt, firstReceipt, channelEnd });
@@ -124,7 +125,6 @@ async function buildIndex(run, layout, tables) {
   index.unknownTimes = publishes.at.filter((_, row) => publishes.outcome[row] === OUTCOME.unknown || publishes.outcome[row] === OUTCOME.open);
   await breathe();
 
-  // Only what was confirmed has a confirm latency; only what was received one from end to end.
   const confirmed = Uint32Array.from({ length: index.confirmTimes.length });
   let next = 0;
   for (let row = 0; row < publishes.rows; row++) if (publishes.outcome[row] === OUTCOME.confirmed) confirmed[next++] = row;

@@ -57,8 +57,12 @@ impl Ledger<'_> {
         self.memoize(Evidence::new)
     }
 
+    pub(crate) fn clock_errors(&self) -> Rc<ferret_events::clocks::ClockErrors> {
+        self.memoize(|ledger| ferret_events::clocks::ClockErrors::of(ledger.history))
+    }
+
     pub(crate) fn clock_error_ns(&self) -> u64 {
-        *self.memoize(|ledger| ledger.history.clock_error_ns())
+        self.clock_errors().between(0, u64::MAX)
     }
 
     /// Returns whether the history has the broker's internal events.

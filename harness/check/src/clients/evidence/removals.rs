@@ -261,7 +261,8 @@ fn reachable_rules(ledger: &Ledger<'_>) -> BTreeSet<(QueueId, Reason)> {
 
 fn may_expire(ledger: &Ledger<'_>, attempt: &Attempt, stay: Span) -> bool {
     let Some(ttl) = ttl_ns(ledger, attempt) else { return false };
-    let age_max = stay.length().saturating_add(CLOCK_OFFSET_MAX_NS).saturating_add(ledger.clock_error_ns());
+    let clock_error = ledger.clock_errors().between(stay.from, stay.to);
+    let age_max = stay.length().saturating_add(CLOCK_OFFSET_MAX_NS).saturating_add(clock_error);
     age_max >= ttl
 }
 

@@ -12,7 +12,7 @@ use ferret_search::{
     gate::{Baseline, Policy},
     internal::{BaselineError, ParsedPolicy, parse_baseline, parse_policy},
 };
-use ferret_text::internal::write_own_commands;
+use ferret_text::{internal::write_own_commands, visible::escape_line};
 use serde_json::json;
 
 use crate::cli::{
@@ -68,6 +68,11 @@ pub(crate) fn read_policy(
     };
     match parse_policy(&path.to_string_lossy(), &text) {
         Ok(mut parsed) => {
+            for threshold in &parsed.thresholds {
+                if let Some(warning) = threshold.what.reversal() {
+                    writeln!(streams.err, "warning: {}:{}: {}", path.shown(), threshold.line, escape_line(&warning))?;
+                }
+            }
             if parsed.overrides != Overrides::default() {
                 parsed.policy.scenarios = overridden::paths(path, &parsed.policy.scenarios);
             }
@@ -121,7 +126,7 @@ pub(crate) fn select(
     }
     let mut selection = select_all(paths, error_output, streams)?;
     if let Some((text, filter)) = &policy.filter {
-        selection.apply_filter(filter);
+        selection.apply_filter(filter, streams.err)?;
         if selection.is_empty() {
             return Err(NoMatch::new(text, paths).into());
         }

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
+use ferret_reports::{PlannedRun, SweptRun};
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
@@ -16,14 +18,21 @@ use ferret_search::{
     internal::{measure_run, slim},
 };
 
-use crate::cli::runner::{
-    cutoff::Cutoff,
-    interrupt::Interrupt,
-    limits::Limits,
-    run_thread::simulate_on_new_thread,
-    simulate::{RunRequest, Simulate},
-    trial_runner::PanicSilencer,
-    workers::Workers,
+use crate::cli::{
+    files::{
+        artifacts::{Artifacts, Keep, RunFiles, write_run},
+        layout::{folder_names, seed_folder},
+        node_logs,
+    },
+    runner::{
+        cutoff::Cutoff,
+        interrupt::Interrupt,
+        limits::Limits,
+        run_thread::simulate_on_new_thread,
+        simulate::{RunRequest, Simulate},
+        trial_runner::PanicSilencer,
+        workers::Workers,
+    },
 };
 
 /// The number of extra seeds per scenario in the first round. This is usually enough to rule out a regression.
@@ -32,7 +41,14 @@ const FIRST_ROUND_SEEDS: usize = 4;
 /// The final comparison with the baseline, and the extra runs made for it.
 pub(crate) struct FinalComparison {
     pub(crate) comparison: Comparison,
+    pub(crate) extra: ExtraRuns,
+}
+
+#[derive(Default)]
+pub(crate) struct ExtraRuns {
     pub(crate) records: Vec<RunRecord>,
+    /// The folder of each record.
+    pub(crate) entries: Vec<SweptRun>,
 }
 
 /// The scenarios and resources that a gate uses to run extra seeds.
@@ -42,6 +58,8 @@ pub(crate) struct MoreSeeds<'a, S> {
     pub(crate) interrupt: &'a Interrupt,
     pub(crate) limits: &'a Limits,
     pub(crate) workers: usize,
+    pub(crate) artifacts: &'a Artifacts,
+    pub(crate) keep: Keep,
 }
 
 impl<S: Simulate> MoreSeeds<'_, S> {
@@ -56,17 +74,17 @@ impl<S: Simulate> MoreSeeds<'_, S> {
         let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
         let mut runs: Vec<_> = records.iter().map(|record| measure_run(&known, record)).collect();
-        let mut more: Vec<RunRecord> = Vec::new();
+        let mut extra = ExtraRuns::default();
         let mut made: BTreeMap<String, usize> = BTreeMap::new();
         loop {
             let comparison = compare_runs(baseline, &runs, tolerance);
             // One confirmed regression fails the gate, so no more seeds are needed.
             let decided = comparison.moves.iter().any(|one| one.regression);
-            let mut jobs: Vec<RunRequest<'_>> = Vec::new();
+            let mut jobs: Vec<PlannedRun> = Vec::new();
             for open in comparison.open.iter().filter(|_| !decided) {
                 let is_same_scenario = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
                 let mut scenarios = self.scenarios.iter();
-                let scenario = scenarios.find(|one| {
+                let scenario = scenarios.position(|one| {
                     let name = name_in_baseline(&one.name, one.uses_rabbitmq());
                     is_same_scenario(&name, &known.hash(&one.name, &one.text))
                 });
@@ -78,29 +96,57 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                 let before = made.entry(open.text_hash.clone()).or_default();
                 let round = (*before).max(FIRST_ROUND_SEEDS).min(enough.saturating_sub(count).max(FIRST_ROUND_SEEDS));
                 *before += round;
-                jobs.extend(
-                    (1..=round as u64).filter_map(|next| Some(RunRequest::new(scenario, last.checked_add(next)?))),
-                );
+                let seeds = (1..=round as u64).filter_map(|next| last.checked_add(next));
+                jobs.extend(seeds.map(|seed| PlannedRun { scenario: scenario as u32, seed }));
             }
             let fresh = self.run(&jobs);
             if fresh.is_empty() {
-                return FinalComparison { comparison, records: more };
+                return FinalComparison { comparison, extra };
             }
-            runs.extend(fresh.iter().map(|record| measure_run(&known, record)));
-            more.extend(fresh);
+            for (entry, record) in fresh {
+                runs.push(measure_run(&known, &record));
+                extra.entries.push(entry);
+                extra.records.push(record);
+            }
         }
     }
 
-    /// Runs `jobs` in parallel and returns their records in order. Jobs that did not finish within the budget are
-    /// omitted.
-    fn run(&self, jobs: &[RunRequest<'_>]) -> Vec<RunRecord> {
+    /// Runs `jobs` in parallel, writes their files, and returns their records in order. Jobs that did not finish within
+    /// the budget are omitted.
+    fn run(&self, jobs: &[PlannedRun]) -> Vec<(SweptRun, RunRecord)> {
+        let names: Vec<&str> = self.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+        let folders = folder_names(&names);
         let may_start = || !self.interrupt.asked() && !self.limits.is_past_deadline();
         let cutoff = Cutoff::new(self.interrupt, self.limits.deadline);
-        let records = Workers::new(self.workers, jobs.len()).map(may_start, |index| {
-            let stop = if jobs[index].scenario.has_processes() { &cutoff.stop } else { self.interrupt };
-            let simulated = simulate_on_new_thread(self.simulate, jobs[index], stop);
-            (!stop.asked()).then(|| slim(simulated.record))
+
+        let made = Workers::new(self.workers, jobs.len()).map(may_start, |index| {
+            let PlannedRun { scenario: number, seed } = jobs[index];
+            let scenario = &self.scenarios[number as usize];
+            let options = RunOptions { spool: Some(self.artifacts.folder()), ..RunOptions::default() };
+            let stop = if scenario.has_processes() { &cutoff.stop } else { self.interrupt };
+            let run =
+                simulate_on_new_thread(self.simulate, RunRequest::new(scenario, seed).with_options(options), stop);
+            if stop.asked() {
+                return None;
+            }
+
+            let files = RunFiles {
+                record: &run.record,
+                observations: run.observations.as_ref(),
+                history: &run.history,
+                spool: run.spool.as_ref(),
+                node_logs: &node_logs::of_run(&run.record, &run.log, &run.machines),
+            };
+            let entry = SweptRun {
+                scenario: number,
+                seed,
+                folder: format!("{}/{}", folders[number as usize], seed_folder(seed)),
+                verdict: run.record.verdict(),
+                trace_hash: run.record.trace_hash.clone(),
+            };
+            self.artifacts.record_write(write_run(&self.artifacts.folder_of(&entry), files, self.keep));
+            Some((entry, slim(run.record)))
         });
-        records.into_iter().flatten().collect()
+        made.into_iter().flatten().collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use ferret_engine::metric_time;
+use ferret_engine::reading;
 use ferret_model::{Metric, Quantile};
 use ferret_record::RunRecord;
 use ferret_reports::Verdict;
@@ -29,7 +29,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
         let figures = [("without service", Metric::UnavailableMax), ("confirm p99", Metric::Confirm(Quantile::P99))];
         parts.extend(figures.into_iter().filter_map(|(what, metric)| {
             let mut amounts: Vec<u64> =
-                records.iter().filter_map(|record| metric_time(metric, &record.latency)).collect();
+                records.iter().filter_map(|record| Some(reading(metric, record)?.amount)).collect();
             amounts.sort_unstable();
             let worst = *amounts.last()?;
             let median = amounts[amounts.len() / 2];

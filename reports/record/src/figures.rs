@@ -1,0 +1,113 @@
+//! The metrics of a run for each queue, its outages, and its recoveries from faults.
+//!
+//! [`Latency`](crate::Latency) has the worst values. `docs/ferret/thresholds.md` has the definitions.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Quantiles;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Figures {
+    pub queues: Vec<QueueFigures>,
+    /// The longest outages of at least 200 ms, in time order.
+    pub outages: Vec<Outage>,
+    /// The slowest recovery from each fault that has one, in the order of the faults.
+    pub recoveries: Vec<FaultRecovery>,
+    /// The confirms in the slowest whole second of the load.
+    pub throughput_min: Option<u32>,
+    /// A queue whose availability is unknown, because no client waits for a confirm or a get reply from it.
+    pub unwatched_queue: Option<String>,
+    /// `None` without an application.
+    pub standstill: Option<LongestStandstill>,
+    pub former: FormerFigures,
+}
+
+impl Figures {
+    /// Returns the worst queue's value of each quantile, with the number of samples in all queues.
+    pub fn worst(&self, latency: impl Fn(&QueueFigures) -> Option<Quantiles>) -> Option<Quantiles> {
+        self.queues.iter().filter_map(latency).reduce(|one, other| Quantiles {
+            count: one.count + other.count,
+            p50_ns: one.p50_ns.max(other.p50_ns),
+            p90_ns: one.p90_ns.max(other.p90_ns),
+            p99_ns: one.p99_ns.max(other.p99_ns),
+            max_ns: one.max_ns.max(other.max_ns),
+        })
+    }
+}
+
+/// The metrics of one queue. Each is absent if it was not measured.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct QueueFigures {
+    pub queue: String,
+    pub confirm: Option<Quantiles>,
+    pub due_to_confirm: Option<Quantiles>,
+    pub end_to_end: Option<Quantiles>,
+    pub publish_outage: Option<LongestOutage>,
+    pub delivery_outage: Option<LongestOutage>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LongestOutage {
+    pub length_ns: u64,
+    /// The age of an outage that had not ended with the load. Its full length is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unended_ns: Option<u64>,
+}
+
+/// A period in which clients waited for a queue, and it served none of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Outage {
+    pub queue: String,
+    pub service: Service,
+    pub from_ns: u64,
+    pub to_ns: u64,
+}
+
+impl Outage {
+    pub fn length_ns(&self) -> u64 {
+        self.to_ns - self.from_ns
+    }
+}
+
+/// What the clients of a queue wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Service {
+    Confirms,
+    /// Deliveries and the replies to `basic.get`.
+    Deliveries,
+}
+
+/// How long the clients of a queue waited after the end of the fault that had caused their outage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FaultRecovery {
+    /// The index in the record's `faults`.
+    pub fault: u32,
+    pub queue: String,
+    pub length_ns: u64,
+    /// If false, the queue had not recovered when the load ended, and `length_ns` is the time until then.
+    pub is_finished: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LongestStandstill {
+    pub length_ns: u64,
+    /// `None` if no client had a standstill.
+    pub client: Option<String>,
+    pub is_unended: bool,
+}
+
+/// The metrics as Ferret 0.1.1 defined them. They serve only for the comparison with a baseline of that version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FormerFigures {
+    pub confirm: Option<Quantiles>,
+    pub end_to_end: Option<Quantiles>,
+    pub unavailable_max_ns: u64,
+    pub recovery_max_ns: Option<u64>,
+}
