@@ -120,9 +120,12 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
                     let lost = state.connections[*client].abandoned.map_or(*at, Nanos);
                     progress.paused_since = Some(progress.paused_since.map_or(lost, |since| since.min(lost)));
                 } else if spans[*client].lost.is_some() {
-                    // The client has given up on a confirm. Its pause goes on if it tries again on a new connection.
+                    // The client has given up on a confirm. Unless it publishes again, it pauses until it reconnects.
                     if last[&first[*client]] == *client {
-                        progress.end_pause(*at, Some(*client));
+                        let is_next =
+                            |span: &&ConnectionSpan<'_>| span.name == spans[*client].name && span.opened > *at;
+                        let next = spans[*client..].iter().find(is_next);
+                        progress.end_pause(next.map_or(*at, |next| next.opened), Some(*client));
                     }
                 } else if progress.unconfirmed == 0 {
                     // The client has no pending work. A pause that began on an earlier connection still counts.

@@ -206,7 +206,7 @@ fn slowest_confirm(run: &Run, naive: &Naive) -> Expected {
 /// A message that was sent in the blackout cannot arrive before its end.
 fn slowest_delivery(run: &Run, naive: &Naive) -> Expected {
     let Some(span) = blackout(run) else { return ANY };
-    let sent = naive.publishes.iter().filter(|it| (span.from + MS..span.to).contains(&it.sent));
+    let sent = naive.publishes.iter().filter(|it| (span.from + MS + clock_slack(run)..span.to).contains(&it.sent));
     let mut delivered = sent.filter(|it| naive.receipts.iter().any(|receipt| receipt.delivery.message == Some(it.id)));
     Expected::at_least(delivered.next().map_or(0, |publish| span.to - publish.sent))
 }
@@ -226,8 +226,8 @@ fn due_to_confirm(run: &Run, naive: &Naive, quantile: Quantile) -> Expected {
     Expected::at_least(if quantile != Quantile::P50 && is_even { wait.saturating_sub(long_part) } else { 0 })
 }
 
-/// In real time, the record and the history read the clock separately for the end of a fault.
-fn end_slack(run: &Run) -> u64 {
+/// In real time, the record and the history read the clock separately for the start and end of a fault.
+fn clock_slack(run: &Run) -> u64 {
     if run.case.platform == Platform::Live { 20 * MS } else { ROUNDING }
 }
 
@@ -247,7 +247,7 @@ fn recovery(run: &Run, naive: &Naive) -> Expected {
     // Another step can have an outage and a recovery of its own.
     let others: Vec<Outage> = outages.iter().filter(|it| !follows_blackout(it)).copied().collect();
     let of_others = if run.record.faults.len() > 1 { longest(&others) } else { 0 };
-    let slack = end_slack(run);
+    let slack = clock_slack(run);
     match high {
         0 => Expected::AtMost(of_others + ROUNDING),
         _ => Expected::Between(high.saturating_sub(slack), high.max(of_others) + slack),
@@ -262,7 +262,7 @@ fn recovery_of_first_confirm(run: &Run, naive: &Naive) -> Expected {
     }
     let confirms = naive.publishes.iter().filter(|it| it.outcome == PublishOutcome::Confirmed);
     let first = confirms.map(|it| it.answered).filter(|at| *at >= span.to).min();
-    Expected::at_least(first.map_or(0, |at| (at - span.to).saturating_sub(end_slack(run))))
+    Expected::at_least(first.map_or(0, |at| (at - span.to).saturating_sub(clock_slack(run))))
 }
 
 fn throughput(naive: &Naive) -> Option<u64> {
