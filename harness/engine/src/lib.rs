@@ -30,7 +30,7 @@ pub use self::{
         BUILTIN_CLIENTS, Clients, Evaluation, Stall, evaluate, evaluate_measured,
         findings::apply_severities,
         record::{blank_record, replay_command, replay_command_with, sample_record},
-        thresholds::{Measured, measured, measured_for_policy, reading},
+        thresholds::{Measured, measured, measured_for_policy, reading, unwatched_queue},
     },
     event_log::event_log,
     initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},

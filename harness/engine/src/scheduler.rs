@@ -237,7 +237,7 @@ impl Scheduler {
         }
         self.recorder.update_conditions(|conditions| {
             self.describe_to_checkers(fault, &action, conditions);
-            conditions.impacts.insert(fault, victims::impact(&action, &roster.members));
+            conditions.impacts.insert(fault, victims::impact(&action, &roster.members, self.scenario.run.disk.size));
         });
 
         self.recorder.record(EventKind::FaultBegan { fault });

@@ -114,6 +114,8 @@ pub enum Impact {
     Degrades,
     /// These nodes cannot serve a queue. The set is empty if the nodes vary, as in a rolling restart.
     StopsNodes(BTreeSet<NodeId>),
+    /// A resource alarm on each of these nodes, which are all of the cluster. Consumers can still work.
+    BlocksPublishers(BTreeSet<NodeId>),
     /// The clients that it hits do not run.
     StopsClients,
 }

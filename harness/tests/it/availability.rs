@@ -78,5 +78,5 @@ fn a_queue_that_had_not_recovered_when_the_load_ended_crosses_any_limit() {
                    { at = "4s", disk-slow = { node = "followers:small", sync = "10s" }, for = "60s" }"#;
     let output = fixture::run(&one_queue_down("9s", steps, r#""recovery.max" = "< 20s""#), 1);
     let reason = crossed_threshold(&output);
-    assert!(reason.contains("recovery.max is not recovered when the load ended, after 4.0s"), "{reason}");
+    assert!(reason.contains("recovery.max is at least 4.0s"), "{reason}");
 }

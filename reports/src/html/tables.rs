@@ -22,6 +22,7 @@ pub(super) fn faults(run: &RunRecord, number: usize) -> Markup {
     let title = match run.faults.len() {
         all if all == effective && shortened > 0 => format!("{shortened} of {} ended early", plural(all, "fault")),
         1 if effective == 1 => "The fault took effect".to_owned(),
+        2 if effective == 2 => "Both faults took effect".to_owned(),
         all if all == effective => format!("All {all} faults took effect"),
         all => format!("{} of {} had no effect", all - effective, plural(all, "fault")),
     };

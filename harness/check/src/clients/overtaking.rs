@@ -53,6 +53,9 @@ enum Clock {
     History,
     /// A requeue on the channel itself. It precedes the deliveries for which a later settle gave the credit.
     Settles,
+    /// The last delivery to a single active consumer that was then lost. The queue takes back its messages before it
+    /// serves the next consumer, but it can answer a `basic.get` earlier.
+    Takeover,
 }
 
 /// For each level and clock, the later delivery of a channel whose message was ready first.
@@ -87,6 +90,7 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
             };
             let was_ready = match clock {
                 Clock::History => ready < seen.hold.dispatched_after,
+                Clock::Takeover => ready < seen.hold.dispatched_after && seen.hold.consumer.is_some(),
                 Clock::Settles => seen.hold.credited.is_some_and(|credited| ready <= credited),
             };
             if must_wait
@@ -101,8 +105,9 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
         if rule == Rule::Returned && seen.receipt.is_fresh() {
             continue;
         }
-        if let Some((clock, ready)) = ready_after(ledger, evidence, seen) {
-            tally.checked += 1;
+        let Some(ready) = ready_after(ledger, evidence, seen) else { continue };
+        tally.checked += 1;
+        for (clock, ready) in [ready].into_iter().chain(taken_over_after(ledger, evidence, seen)) {
             let first = rivals.entry((level, clock)).or_insert((ready, seen));
             if ready < first.0 {
                 *first = (ready, seen);
@@ -129,15 +134,17 @@ fn ready_after(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>) -> Opti
         return Some((Clock::Settles, before.hold.settled()?));
     }
 
-    // A queue takes back the messages of a lost active consumer before it serves the next one.
-    let was_lost = before.hold.consumer.is_some_and(|index| !evidence.consumers[index].is_cancelled);
-    let is_successor = !is_same_channel && seen.hold.consumer.is_some();
-    if ledger.rules(seen.receipt.queue).single_active && was_lost && is_successor {
-        return Some((Clock::History, before.receipt.received));
-    }
-
     let returned_by = evidence.released_by(ledger, before);
     Some((Clock::History, ledger.history.events.partition_point(|event| event.at.0 <= returned_by) - 1))
+}
+
+/// Returns the previous delivery of the message, if it was to the active consumer that `seen` has replaced.
+fn taken_over_after(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>) -> Option<(Clock, Position)> {
+    let before = evidence.previous(ledger, seen).filter(|_| !seen.receipt.is_fresh())?;
+    let was_lost = before.hold.consumer.is_some_and(|index| !evidence.consumers[index].is_cancelled);
+    let is_successor = before.receipt.channel != seen.receipt.channel && seen.hold.consumer.is_some();
+    let is_takeover = ledger.rules(seen.receipt.queue).single_active && was_lost && is_successor;
+    is_takeover.then_some((Clock::Takeover, before.receipt.received))
 }
 
 /// Returns whether a node of Warren may have installed a snapshot in `span`. It then learns its assignments from the

@@ -210,6 +210,16 @@ fn the_active_consumer_changes_only_for_a_reason() {
 }
 
 #[test]
+fn only_the_next_consumer_waits_for_the_messages_of_a_lost_active_one() {
+    let held = || rabbitmq_with(QueueRules { single_active: true, ..QueueRules::default() }).holding_one().put(m(2));
+    let by_consumer = held().lost(CON).subscribe(CON_2, 2).deliver(CON_2, m(2));
+    by_consumer.redeliver_with_count(CON_2, m(1), 1).rejected(RequeueOrder, "which was ready");
+
+    let by_get = held().get(CON_2).get_ok(CON_2, m(2)).lost(CON).subscribe(CON_2, 2);
+    by_get.redeliver_with_count(CON_2, m(1), 1).accepted(RequeueOrder);
+}
+
+#[test]
 fn the_drain_exposes_a_starved_consumer() {
     let drained = |story: Story| story.put(m(2)).until_the_drain().get(DRAIN).get_ok(DRAIN, m(2)).drained();
     drained(rabbitmq().holding_one().ack(CON, 1)).rejected(Liveness, "[liveness/starved-consumer]");

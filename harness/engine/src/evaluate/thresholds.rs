@@ -113,7 +113,8 @@ pub(super) fn judge(threshold: &Threshold, record: &RunRecord) -> ThresholdResul
     ThresholdResult { name: metric.name().into(), limit: text.clone(), measured, held }
 }
 
-fn unwatched_queue(metric: Metric, record: &RunRecord) -> Option<&str> {
+/// Returns a queue whose outages the metric does not include, because no client waits for it.
+pub fn unwatched_queue(metric: Metric, record: &RunRecord) -> Option<&str> {
     let is_of_outages = matches!(
         metric,
         Metric::UnavailableMax | Metric::PublishOutageMax | Metric::DeliveryOutageMax | Metric::RecoveryMax
@@ -125,8 +126,8 @@ fn unwatched_queue(metric: Metric, record: &RunRecord) -> Option<&str> {
 fn unfinished(metric: Metric, record: &RunRecord) -> Option<Measured> {
     let Latency { unended_ns, unended_queue, not_recovered, .. } = &record.latency;
     let outage = |length: u64, queue: &str| {
-        let text = format!("no service for {} when the load ended (queue {queue})", duration(length));
-        Measured { amount: length, text: format!("unknown, as there had been {text}") }
+        let text = format!("unknown (queue {queue} had no service for {} when the load ended)", duration(length));
+        Measured { amount: length, text }
     };
     match metric {
         Metric::UnavailableMax => Some(outage((*unended_ns)?, unended_queue.as_deref().unwrap_or("?"))),
@@ -136,7 +137,7 @@ fn unfinished(metric: Metric, record: &RunRecord) -> Option<Measured> {
         }
         Metric::RecoveryMax if *not_recovered => {
             let Measured { amount, text } = reading(metric, record)?;
-            Some(Measured { amount, text: format!("not recovered when the load ended, after {text}") })
+            Some(Measured { amount, text: format!("at least {text}, unfinished when the load ended") })
         }
         Metric::StandstillMax => {
             let standstill = record.figures.as_ref()?.standstill.as_ref().filter(|it| it.is_unended)?;

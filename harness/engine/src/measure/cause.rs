@@ -62,19 +62,16 @@ impl Dependencies {
         };
         let new = faults.iter().copied().filter(is_new);
         let new = new.min_by_key(|fault| (mildness(fault), fault.ended < gap.from, fault.ended));
-        if new.is_some_and(|fault| fault.ended <= gap.to) {
-            return new;
-        }
-
-        // The queue has served under each older fault, so none of them stops it alone. With a new fault, it can.
         let ended = faults.iter().copied().filter(|fault| fault.ended <= gap.to);
-        let first_ended = ended.min_by_key(|fault| (mildness(fault), fault.ended));
-        if new.is_none() {
-            return first_ended;
-        }
-        let stopped = stopped_nodes(faults, onset).len();
-        let may_add_up = self.may_stop_at > 1 && stopped >= self.may_stop_at;
-        first_ended.filter(|fault| may_add_up && stopped_by(fault).is_some() && fault.ended >= onset)
+        let Some(new) = new else { return ended.min_by_key(|fault| (mildness(fault), fault.ended)) };
+
+        // The queue has served under each older fault, so none of them stops it alone. With the new fault, it can.
+        let may_add_up = self.may_stop_at > 1 && stopped_nodes(faults, onset).len() >= self.may_stop_at;
+        let contributes = |fault: &&Fault| {
+            let holds_nodes_at_onset = stopped_by(fault).is_some() && fault.began <= onset && onset < fault.ended;
+            fault.number == new.number || may_add_up && holds_nodes_at_onset
+        };
+        ended.filter(contributes).min_by_key(|fault| fault.ended)
     }
 
     fn is_stopped_by(&self, nodes: &BTreeSet<NodeId>) -> bool {
@@ -86,7 +83,7 @@ impl Dependencies {
 fn mildness(fault: &Fault) -> u8 {
     match fault.impact {
         Impact::StopsNodes(_) => 0,
-        Impact::Degrades => 1,
+        Impact::Degrades | Impact::BlocksPublishers(_) => 1,
         Impact::StopsClients | Impact::None => 2,
     }
 }

@@ -135,6 +135,22 @@ impl Demand {
         self.clients.get(client as usize).map(|client| &client.wants)
     }
 
+    /// Returns the queues that the scenario gives no consumer, getter or locker.
+    pub(super) fn unread_queues(&self) -> BTreeSet<QueueId> {
+        let mut unread: BTreeSet<QueueId> = (0..).map(QueueId).take(self.replicas.len()).collect();
+        for client in &self.clients {
+            let read = match &client.wants {
+                Wants::Publishes(_) => &[],
+                Wants::Deliveries { queues, .. } => queues.as_slice(),
+                Wants::Gets { queue, .. } => std::slice::from_ref(queue),
+            };
+            for queue in read {
+                unread.remove(queue);
+            }
+        }
+        unread
+    }
+
     /// Returns the number of the queue's replicas. An application's queue is assumed to have the default number.
     pub(super) fn replicas(&self, queue: QueueId) -> u64 {
         self.replicas.get(queue.0 as usize).copied().unwrap_or(self.nodes.min(3))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::conditions::Impact;
+use ferret_record::Service;
 
 pub(super) struct Fault {
     pub(super) number: u32,
@@ -10,6 +11,17 @@ pub(super) struct Fault {
     pub(super) began: u64,
     /// `u64::MAX` while the fault lasts.
     pub(super) ended: u64,
+}
+
+impl Fault {
+    /// Returns the fault with its impact on one service.
+    pub(super) fn on(&self, service: Service) -> Self {
+        let impact = match &self.impact {
+            Impact::BlocksPublishers(nodes) if service == Service::Confirms => Impact::StopsNodes(nodes.clone()),
+            other => other.clone(),
+        };
+        Self { impact, ..*self }
+    }
 }
 
 #[derive(Default)]

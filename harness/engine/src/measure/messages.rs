@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ferret_events::{ChannelId, ClientId, Delivery, History, MessageId, QueueId, QueueRules, Settle};
 use warren_platform::Reason;
 
-use super::distribution::Distribution;
+use super::{distribution::Distribution, drops::Drops};
 
 const MILLISECOND_NS: u64 = 1_000_000;
 /// How many finished messages stay known. An ack can be lost, and its message can then reach another queue.
@@ -17,6 +17,9 @@ pub(super) struct Messages {
     /// The per-message TTL and the delay of each publisher that has one, in nanoseconds.
     ttls: BTreeMap<ClientId, u64>,
     delays: BTreeMap<ClientId, u64>,
+    /// The queues that no client reads before the final drain.
+    unread: BTreeSet<QueueId>,
+    drops: Drops,
     known: BTreeMap<MessageId, Message>,
     finished: VecDeque<MessageId>,
     unacked: BTreeMap<(ChannelId, u64), (QueueId, Option<MessageId>)>,
@@ -42,6 +45,8 @@ struct MessageCopy {
     was_delivered: bool,
     /// When a consumer returned the copy to its queue, unless it was delivered again since.
     returned: Option<u64>,
+    /// When newer messages had filled the queue to its length limit.
+    displaced: Option<u64>,
 }
 
 /// What one delivery adds to the metrics.
@@ -55,8 +60,9 @@ pub(super) struct Delivered {
 }
 
 impl Messages {
-    pub(super) fn new(history: &History) -> Self {
-        let mut messages = Self { rules: history.rules.clone(), ..Self::default() };
+    pub(super) fn new(history: &History, unread: BTreeSet<QueueId>) -> Self {
+        let drops = Drops::new(&history.rules);
+        let mut messages = Self { rules: history.rules.clone(), unread, drops, ..Self::default() };
         for publishing in &history.publishing {
             let of_client = |millis: u64| (publishing.client, millis.saturating_mul(MILLISECOND_NS));
             messages.ttls.extend(publishing.ttl_ms.map(of_client));
@@ -66,9 +72,11 @@ impl Messages {
     }
 
     pub(super) fn publish(&mut self, at: u64, id: MessageId, targets: &[QueueId]) {
-        let copy =
-            |queue: &QueueId| MessageCopy { queue: *queue, is_routed: true, was_delivered: false, returned: None };
-        let copies: Vec<_> = targets.iter().map(copy).collect();
+        for queue in targets {
+            self.drops.publish(*queue, self.ttls.get(&id.publisher).copied());
+        }
+
+        let copies: Vec<_> = targets.iter().map(|queue| MessageCopy::new(*queue, true)).collect();
         let unfinished = copies.len().max(1);
         self.known.insert(id, Message { published: at, enqueued: None, released: None, copies, unfinished });
         if targets.is_empty() {
@@ -86,13 +94,24 @@ impl Messages {
         }
 
         let mut perishable = Vec::new();
+        let mut displaced = Vec::new();
         for copy in message.copies.iter().filter(|copy| !copy.was_delivered) {
+            let older = self.drops.confirm(copy.queue, id, message.published, at);
+            displaced.extend(older.into_iter().map(|older| (older, copy.queue)));
+
             let rules = self.rules.get(copy.queue.0 as usize);
             let ttl = queue_ttl(rules).into_iter().chain(self.ttls.get(&id.publisher).copied()).min();
             let overflows =
                 rules.is_some_and(|it| !it.refuses && it.length_max.or(it.bytes_max).is_some_and(|n| n > 0));
             let expires = ttl.map(|ttl| message.published.saturating_add(ttl)).or(overflows.then_some(u64::MAX));
             perishable.extend(expires.filter(|expires| *expires > at).map(|expires| (copy.queue, expires)));
+        }
+
+        for (older, queue) in displaced {
+            let mut copies = self.known.get_mut(&older).into_iter().flat_map(|message| &mut message.copies);
+            if let Some(copy) = copies.find(|copy| copy.queue == queue) {
+                copy.displaced = Some(at);
+            }
         }
         perishable
     }
@@ -114,7 +133,8 @@ impl Messages {
         is_draining: bool,
     ) -> Delivered {
         let delivered = delivery.message.and_then(|id| self.known.get_mut(&id));
-        let delivered = delivered.map(|message| message.deliver(at, queue, is_draining)).unwrap_or_default();
+        let is_unread = self.unread.contains(&queue);
+        let delivered = delivered.map(|message| message.deliver(at, queue, is_draining, is_unread)).unwrap_or_default();
         if let Some(latency) = delivered.latency {
             self.end_to_end.entry(queue).or_default().record(latency);
         }
@@ -132,7 +152,7 @@ impl Messages {
         let message = self.known.get(&id)?;
         match reason {
             Reason::Rejected | Reason::DeliveryLimit => message.released,
-            Reason::Length => None,
+            Reason::Length => message.copies.iter().find(|copy| copy.queue == from && !copy.was_delivered)?.displaced,
             Reason::Expired => {
                 let leads_there = |copy: &MessageCopy| {
                     let rules = self.rules.get(copy.queue.0 as usize);
@@ -140,7 +160,8 @@ impl Messages {
                     copy.queue == from || may_forward && message.released.is_some() && copy.was_delivered
                 };
                 let entered = message.released.max(message.enqueued).filter(|_| message.copies.iter().any(leads_there));
-                Some(entered?.saturating_add(queue_ttl(self.rules.get(from.0 as usize))?))
+                let ttls = queue_ttl(self.rules.get(from.0 as usize)).into_iter().chain(self.drops.longest_ttl(from));
+                Some(entered?.saturating_add(ttls.min()?))
             }
         }
     }
@@ -203,11 +224,17 @@ impl Messages {
     }
 }
 
+impl MessageCopy {
+    fn new(queue: QueueId, is_routed: bool) -> Self {
+        Self { queue, is_routed, was_delivered: false, returned: None, displaced: None }
+    }
+}
+
 impl Message {
-    fn deliver(&mut self, at: u64, queue: QueueId, is_draining: bool) -> Delivered {
+    fn deliver(&mut self, at: u64, queue: QueueId, is_draining: bool, is_unread: bool) -> Delivered {
         let is_first = self.copies.iter().all(|copy| !copy.was_delivered);
         let index = self.copies.iter().position(|copy| copy.queue == queue).unwrap_or_else(|| {
-            self.copies.push(MessageCopy { queue, is_routed: false, was_delivered: false, returned: None });
+            self.copies.push(MessageCopy::new(queue, false));
             self.copies.len() - 1
         });
         let copy = &mut self.copies[index];
@@ -215,8 +242,8 @@ impl Message {
             return Delivered { ready_since: copy.returned.take(), ..Delivered::default() };
         }
 
-        // A dead letter that only the drain reads has already had its latency.
-        let is_parked = is_draining && !copy.is_routed && !is_first;
+        // No client waits for a further copy that only the drain reads, such as a dead letter.
+        let is_parked = is_draining && (is_unread || !copy.is_routed) && !is_first;
         let latency = (!is_parked).then(|| at.saturating_sub(self.published));
         Delivered { latency, is_first, ready_since: self.enqueued.filter(|_| copy.is_routed) }
     }

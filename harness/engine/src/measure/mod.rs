@@ -6,6 +6,7 @@ mod consumers;
 mod demand;
 mod discards;
 mod distribution;
+mod drops;
 mod faults;
 mod figures;
 mod gets;

@@ -84,7 +84,8 @@ impl OutageLog {
             let mut gaps = gaps.kept.clone();
             gaps.sort_by_key(|gap| gap.served_before);
 
-            let mut later = self.faults.all.iter().peekable();
+            let faults: Vec<_> = self.faults.all.iter().map(|fault| fault.on(service)).collect();
+            let mut later = faults.iter().peekable();
             let mut overlapping = Vec::new();
             for gap in gaps {
                 overlapping.extend(std::iter::from_fn(|| later.next_if(|fault| fault.began <= gap.to)));

@@ -179,6 +179,17 @@ fn recovery_counts_from_the_end_of_the_fault_that_caused_the_outage() {
     assert_eq!(recovery_ms(vec![(2500, 5000, stops(&[3]))]), 2510, "two nodes can serve the queue");
     assert_eq!(recovery_ms(vec![(500, 2200, stops(&[3]))]), 2510);
     assert_eq!(recovery_ms(vec![(2500, 5000, stops(&[2, 3]))]), 510, "the majority is still missing");
+    assert_eq!(recovery_ms(vec![(2500, 5000, Impact::BlocksPublishers([1, 2, 3].map(NodeId).into()))]), 510);
+}
+
+#[test]
+fn recovery_from_two_faults_counts_from_the_return_of_the_majority() {
+    for second_ends in [5400, 5900] {
+        let mut script = interrupted();
+        script.fault(500, 4000, stops(&[1]));
+        script.fault(1500, second_ends, stops(&[2]));
+        assert_eq!(script.measure(6000).latency.recovery_max_ns, 1510 * MS);
+    }
 }
 
 #[test]
@@ -231,6 +242,38 @@ fn a_dead_letter_waits_from_its_expiry() {
     script.deliver(3500, 1, 1, message);
     script.at(3500, EventKind::CameDead { channel: ChannelId(1), from: QueueId(0), reason: Reason::Expired, count: 1 });
     assert_eq!(delivery_outage_ms(&script.measure(6000).figures.queues[1]), 490);
+}
+
+#[test]
+fn a_dead_letter_waits_from_its_own_ttl_or_from_its_overflow() {
+    let outage_ms = |publisher: &str, limit: &str, reason| {
+        let queues = format!("queues = [{{ name = 'q', dead-letters = 'due' {limit} }}, {{ name = 'due' }}]");
+        let mut script = Script::new(&format!("rate = 1, messages = 3 {publisher}"), "queue = 'due'", &queues);
+        script.subscribe(0, 1, 1, 0);
+        let messages = [0, 1000, 2000].map(|ms| script.confirmed(ms, 0));
+        script.deliver(3500, 1, 1, messages[0]);
+        script.at(3500, EventKind::CameDead { channel: ChannelId(1), from: QueueId(0), reason, count: 1 });
+        delivery_outage_ms(&script.measure(6000).figures.queues[1])
+    };
+    assert_eq!(outage_ms(", expires = '3s'", "", Reason::Expired), 490);
+    assert_eq!(outage_ms("", ", max-length = 1", Reason::Length), 2490);
+    assert_eq!(outage_ms("", ", max-length = 2", Reason::Length), 1490);
+}
+
+#[test]
+fn a_copy_that_only_the_drain_reads_has_no_latency() {
+    let longest_ms = |consumer: &str| {
+        let topology = "queues = [{ name = 'q' }, { name = 'audit' }]\n\
+                        exchanges = [{ name = 'x', type = 'fanout', queues = ['q', 'audit'] }]";
+        let mut script = Script::new("rate = 1, messages = 1, exchange = 'x'", consumer, topology);
+        let message = script.confirmed(0, 0);
+        script.deliver(15, 1, 0, message);
+        script.at(20_000, EventKind::DrainBegan);
+        script.deliver(20_010, 1, 1, message);
+        script.measure(9000).latency.end_to_end.unwrap().max_ns / MS
+    };
+    assert_eq!(longest_ms("queue = 'q'"), 15);
+    assert_eq!(longest_ms("queue = 'q', also = ['audit']"), 20_010);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Waits {
         Self {
             publishes: Publishes::new(&demand),
             gets: Gets::new(&demand),
-            messages: Messages::new(history),
+            messages: Messages::new(history, demand.unread_queues()),
             log: OutageLog::default(),
             consumers: Consumers::new(&demand, history),
             clients: BTreeMap::new(),

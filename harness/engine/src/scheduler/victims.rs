@@ -54,15 +54,25 @@ pub(super) fn is_mild(action: &Action<ResolvedTargets>) -> bool {
     }
 }
 
-/// Returns what `action` takes out of service. `cluster` lists the current members.
-pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId]) -> Impact {
+/// Returns what `action` takes out of service. `cluster` lists the current members, and `disk_bytes` is the capacity of
+/// each one's disk.
+pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId], disk_bytes: u64) -> Impact {
     if is_mild(action) {
         return Impact::None;
     }
 
     let all_except = |part: &[NodeId]| cluster.iter().copied().filter(|node| !part.contains(node)).collect();
+    let is_all = |targets: &ResolvedTargets| cluster.iter().all(|node| targets.nodes.contains(node));
     match action {
         Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: MachineFault::BackUp, .. } => Impact::None,
+        Action::OneWay { from, to } if is_all(to) => Impact::StopsNodes(from.nodes.iter().copied().collect()),
+        Action::OneWay { from, to } if is_all(from) => Impact::StopsNodes(to.nodes.iter().copied().collect()),
+        // A node raises its disk alarm while less than a quarter of its disk is free.
+        Action::Trouble { node, trouble: MachineFault::DiskFill { bytes } }
+            if is_all(node) && disk_bytes.saturating_sub(*bytes) < disk_bytes / 4 =>
+        {
+            Impact::BlocksPublishers(cluster.iter().copied().collect())
+        }
         Action::Partition(Partition::Isolate(part)) if 2 * part.nodes.len() > cluster.len() => {
             Impact::StopsNodes(all_except(&part.nodes))
         }

@@ -126,6 +126,7 @@ pub mod judge {
             runs: evidence.runs,
             planned: evidence.planned,
             edited: evidence.edited,
+            unmatched: &[],
             planted: evidence.planted,
             more: &to_models(evidence.more),
             sabotage: evidence.sabotage,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::{Measured, measured_for_policy};
+use ferret_engine::{Measured, measured_for_policy, unwatched_queue};
 use ferret_model::{KnownBug, Sometimes, Threshold};
 use ferret_record::RunRecord;
 use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict};
@@ -26,6 +26,8 @@ pub struct Evidence<'a> {
     pub planned: usize,
     /// Scenarios that were edited after their runs were recorded. Their runs do not count.
     pub edited: Vec<String>,
+    /// The conditions of the policy's filter that match no scenario.
+    pub unmatched: &'a [String],
     /// The result for each planted bug, in policy order. Empty if the planted bugs were skipped.
     pub planted: &'a [PlantedBugResult],
     /// Extra runs made to distinguish a regression from random variation.
@@ -118,6 +120,9 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     // Select the first run with the worst verdict.
     let worst = failed.rev().max_by_key(|record| record.verdict());
     finding.extend(worst.map(describe_failure));
+    for condition in evidence.unmatched {
+        finding += &format!("; warning: `{condition}` in the filter matches no scenario");
+    }
     GateCheck {
         name: "runs".to_owned(),
         verdict: evidence.runs,
@@ -237,6 +242,10 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[&RunRecord], lacks_ru
         0 => finding,
         count => format!("{finding}; {count} exempt by the tag `{NO_THRESHOLDS}`"),
     };
+    let unwatched = all.iter().find_map(|run| Some((unwatched_queue(*metric, run)?, &run.scenario.name)));
+    if let Some((queue, scenario)) = unwatched {
+        finding += &format!("; not measured for queue {queue} of {scenario}, whose publishers use no confirms");
+    }
     finding.extend(threshold.what.reversal().map(|warning| format!("; warning: {warning}")));
     GateCheck { name: format!("{} {text}", metric.name()), verdict, finding, line: threshold.line, replay }
 }

@@ -79,7 +79,9 @@ impl Comparison {
         {
             let next = match self.open.iter().filter_map(|open| open.seeds).max() {
                 Some(seeds) => format!("run {seeds} seeds of each scenario"),
-                None => "save a baseline of the earlier build with more seeds, at least ten".to_owned(),
+                None => {
+                    "save a baseline of the earlier build with three times as many seeds, and at least ten".to_owned()
+                }
             };
             text += &format!("; {first} may be worse, and there are too few seeds to be sure: {next}");
         }

@@ -377,7 +377,9 @@ fn run_gate<S: Simulate>(
     let (comparison, more) = extended.map(|extended| (extended.comparison, extended.extra)).unzip();
     let ExtraRuns { records: more, entries: more_entries } = more.unwrap_or_default();
     let results_hash = whole.results_hash.clone();
-    let evidence = Evidence { sabotage, more: &more, results_hash, ..evidence(&sweep_result, &planted, comparison) };
+    let unmatched = &selection.unmatched;
+    let evidence =
+        Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
     let record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
 
@@ -469,6 +471,7 @@ fn evidence<'a>(
         edited: sweep_result.edited.clone(),
         planted,
         more: &[],
+        unmatched: &[],
         sabotage: None,
         comparison,
         build: sweep_result.record.build.clone(),

@@ -34,6 +34,8 @@ pub(crate) struct Selection {
     pub(crate) orphaned_seed_files: Vec<PathBuf>,
     /// Files that could not be read.
     pub(crate) unreadable: Vec<(PathBuf, io::Error)>,
+    /// The conditions of the filter that match no scenario.
+    pub(crate) unmatched: Vec<String>,
 }
 
 impl Selection {
@@ -142,7 +144,8 @@ impl Selection {
         let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
         (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.matches(scenario)).unzip();
 
-        for condition in unmatched.iter().filter(|_| !self.scenarios.is_empty()) {
+        self.unmatched = if self.scenarios.is_empty() { Vec::new() } else { unmatched };
+        for condition in &self.unmatched {
             writeln!(
                 warnings,
                 "warning: `{}` in the filter matches no scenario; check its spelling",

@@ -1,7 +1,7 @@
 //! Summarises a scenario's metrics over its seeds: confirm latency, queue downtime, and measured values against
 //! thresholds.
 
-use ferret_engine::{Measured, measured};
+use ferret_engine::{Measured, measured, unwatched_queue};
 use ferret_model::{Metric, Quantile};
 use ferret_record::RunRecord;
 use ferret_reports::ThresholdResult;
@@ -21,8 +21,13 @@ pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
         ("longest time without service", Metric::UnavailableMax),
         ("longest recovery", Metric::RecoveryMax),
     ];
-    let measured: Vec<String> =
+    let mut measured: Vec<String> =
         known.iter().filter_map(|(name, metric)| Some(format!("{name} {}", worst(*metric, records)?.text))).collect();
+    let unwatched = records.iter().find_map(|record| unwatched_queue(Metric::UnavailableMax, record));
+    if let Some(queue) = unwatched.filter(|_| !measured.is_empty()) {
+        measured.push(format!("not measured for queue {queue}, whose publishers use no confirms"));
+    }
+
     let mut text = String::new();
     if !measured.is_empty() {
         text += &wrapped("  ", &format!("{several}{}", measured.join(", ")), style.width);
