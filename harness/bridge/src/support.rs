@@ -3,6 +3,7 @@
 use ferret_app::internal::{DeclaredDefinitions, ProgramError, check_programs};
 use ferret_engine::Support;
 use ferret_model::Scenario;
+use ferret_rabbitmq::settings::SettingsError;
 use ferret_rabbitmq_nodes::{Installation, InstallationError};
 use ferret_supervisor::internal::Unsupported;
 
@@ -25,6 +26,13 @@ pub enum SupportError {
     /// The supervisor does not work on this machine. `path` is the scenario's file.
     #[error("{path}: {reason}. `ferret doctor` gives the remedy")]
     Machine { path: String, reason: Unsupported },
+}
+
+impl SupportError {
+    /// Returns whether the scenario is wrong, and not only unsuitable for this machine.
+    pub fn is_invalid_setting(&self) -> bool {
+        matches!(self, Self::RabbitMq(InstallationError::Settings { reason: SettingsError::InvalidValue { .. }, .. }))
+    }
 }
 
 /// Checks that this machine can run the scenario's processes and RabbitMQ nodes in virtual time.
@@ -59,6 +67,7 @@ pub fn left_out(scenario: &Scenario) -> Vec<String> {
     {
         entries = import.skipped;
     }
+    entries.extend(scenario.untested_queues());
 
     if scenario.uses_rabbitmq() {
         entries.extend(Installation::for_scenario(scenario).into_iter().flat_map(|found| found.settings.left_out));

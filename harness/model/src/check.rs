@@ -232,6 +232,14 @@ impl Checker<'_> {
             expect: Expect::default(),
             repro: file.repro.0.map(|at| repro(at.value)),
         };
+
+        // An unknown queue has been reported, and replaced by the first one. The next checks need that one to exist.
+        let Scenario { publishers, consumers, getters, lockers, admins, .. } = &scenario;
+        let groups = publishers.len() + consumers.len() + getters.len() + lockers.len() + admins.len();
+        if scenario.queues.is_empty() && groups > 0 {
+            return scenario;
+        }
+
         self.resolve_dead_letters(&file.queues, &mut scenario, file.cluster.defined_by.0.is_some());
         scenario.expect = self.expect(&file.expect, &scenario);
         self.check_publisher_routes(&file.publishers, &scenario);

@@ -103,12 +103,16 @@ impl Scenario {
         lost.collect()
     }
 
-    /// Whether the dead-letter exchange of `queue` routes every dead letter, and only to queues without limits.
-    pub(super) fn retains_all_dead_letters(&self, queue: usize) -> bool {
+    /// Whether the dead-letter exchange of `queue` routes every dead letter, and only to queues that keep it. A
+    /// rejected message may also return to `queue` through a retry queue.
+    pub(super) fn retains_all_dead_letters(&self, queue: usize, is_rejected: bool) -> bool {
+        let keeps = |rules: &QueueRules| {
+            !rules.drop_unseen() || is_rejected && rules.dead_letters.is_some_and(|next| next.0 as usize == queue)
+        };
         let exchanges = self.dead_letter_exchanges();
         exchanges[queue].is_some_and(|exchange| {
             let (to, lost) = self.route_dead_letters(queue, exchange, &self.incoming_keys(&exchanges)[queue]);
-            lost.is_none() && to.iter().all(|to| !self.queues[to.0 as usize].rules.drop_unseen())
+            lost.is_none() && to.iter().all(|to| keeps(&self.queues[to.0 as usize].rules))
         })
     }
 

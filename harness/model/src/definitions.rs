@@ -6,6 +6,7 @@
 
 mod broker;
 mod convert;
+pub mod failures;
 mod left_out;
 mod policy;
 mod routes;

@@ -18,9 +18,13 @@ pub struct Expect {
     pub violated: BTreeSet<Invariant>,
     /// The checks to which the file narrows an expected violation of `liveness`. Empty if it does not narrow it.
     pub violated_liveness: Vec<LivenessCheck>,
+    /// The invariants whose violation gives only a warning.
+    pub tolerated: BTreeSet<Invariant>,
     /// Coverage conditions: events that must each occur in at least one seed.
     pub sometimes: BTreeSet<Sometimes>,
     pub thresholds: Vec<Threshold>,
+    /// The thresholds that the command line has added, each as an argument of `--threshold`.
+    pub added_thresholds: Vec<String>,
     /// The severities that the file sets, by the name of the finding.
     pub severities: BTreeMap<String, Severity>,
     pub fates: ExpectedFates,

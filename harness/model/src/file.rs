@@ -607,6 +607,8 @@ pub(super) struct ExpectTable {
     pub(super) invariants: Field<Vec<At<Name<names::InvariantOrAll>>>>,
     /// The exact set of invariants that must be violated. Used in scenarios with a planted bug.
     pub(super) violated: Vec<At<Name<names::InvariantOrCheck>>>,
+    /// The invariants whose violation gives only a warning.
+    pub(super) tolerate: Vec<At<Name<names::InvariantName>>>,
     /// The events that must occur at least once.
     pub(super) sometimes: Vec<At<Name<names::SometimesName>>>,
     /// Limits by metric, such as `"confirm.p99" = "< 400ms"`.

@@ -8,8 +8,9 @@ use std::{collections::BTreeSet, io, path::Path};
 use toml_edit::{Array, DocumentMut, Item, Value};
 
 use crate::{
-    KnownBug, QueueKind, Scenario, SimulatedBroker,
+    KnownBug, QueueKind, Scenario, SimulatedBroker, Threshold,
     definitions::{CoverageError, scenario_covering},
+    failures::{AcceptedCells, ClusterLayout, FailurePlan, PlanError, PlannedScenario, Request},
     rabbitmq::{CONF_FILE_KEY, PLUGINS_FILE_KEY},
 };
 
@@ -17,6 +18,7 @@ const WORKLOAD_TABLES: [&str; 8] =
     ["queues", "exchanges", "publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
 /// The messages per second of all publishers together. A message is the main cost of a run on RabbitMQ.
 const TOTAL_RATE: i64 = 16;
+const PREFETCH: i64 = 4;
 
 /// The paths are relative to the policy's folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,14 +29,20 @@ pub struct Overrides {
     pub conf_file: Option<String>,
     pub plugins_file: Option<String>,
     pub accepted: Option<BTreeSet<KnownBug>>,
+    pub layout: ClusterLayout,
+    pub accepted_cells: Vec<AcceptedCells>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum OverrideError {
-    #[error("cannot read the definitions {file}: {error}")]
+    #[error("cannot read {file}: {error}")]
     Unreadable { file: String, error: io::Error },
     #[error("cannot use the definitions {file}: {reason}")]
     Unusable { file: String, reason: CoverageError },
+    #[error("cannot use the definitions {file}: {reason}")]
+    NoPlan { file: String, reason: PlanError },
+    #[error("these scenarios need `definitions` under `[cluster]`")]
+    NoDefinitions,
 }
 
 impl Overrides {
@@ -48,16 +56,10 @@ impl Overrides {
         if self.conf_file.is_some() || self.plugins_file.is_some() {
             file["cluster"]["broker"] = SimulatedBroker::RABBITMQ.into();
         }
-        if let Some(path) = &self.conf_file {
+        if self.conf_file.is_some() {
             file["cluster"]["rabbitmq-conf"] = Item::None;
-            file["cluster"][CONF_FILE_KEY] = path.into();
         }
-        if let Some(path) = &self.plugins_file {
-            file["cluster"][PLUGINS_FILE_KEY] = path.into();
-        }
-        if let Some(accepted) = &self.accepted {
-            write_accepted(&mut file, accepted);
-        }
+        self.write_settings(&mut file);
         let Some(path) = &self.definitions else { return Ok(file.to_string()) };
 
         let json = read(Path::new(path)).map_err(|error| OverrideError::Unreadable { file: path.clone(), error })?;
@@ -66,6 +68,46 @@ impl Overrides {
 
         retarget_steps(&mut file, &parsed);
         Ok(with_workload(file, starter.parse().expect("it has just been parsed")))
+    }
+
+    /// Plans the runs of each queue in each failure. `read` loads a file of the policy's folder.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the definitions have no queue to test.
+    pub fn failure_plan(&self, read: impl Fn(&Path) -> io::Result<String>) -> Result<FailurePlan, OverrideError> {
+        let read = |file: &String| {
+            read(Path::new(file)).map_err(|error| OverrideError::Unreadable { file: file.clone(), error })
+        };
+        let file = self.definitions.as_ref().ok_or(OverrideError::NoDefinitions)?;
+        let request = Request {
+            file,
+            definitions: &read(file)?,
+            conf: &self.conf_file.as_ref().map(read).transpose()?.unwrap_or_default(),
+            vhost: self.vhost.as_deref(),
+            queues: self.queues.as_deref(),
+            layout: &self.layout,
+            accepted: &self.accepted_cells,
+        };
+        FailurePlan::new(request).map_err(|reason| OverrideError::NoPlan { file: file.clone(), reason })
+    }
+
+    /// Returns the text of a scenario of [`Self::failure_plan`] with the other settings.
+    pub fn apply_to_planned(&self, planned: &PlannedScenario) -> String {
+        let mut file: DocumentMut = planned.text.parse().expect("a planned scenario is valid TOML");
+        self.write_settings(&mut file);
+        file.to_string()
+    }
+
+    fn write_settings(&self, file: &mut DocumentMut) {
+        if let Some(path) = &self.conf_file {
+            file["cluster"][CONF_FILE_KEY] = path.into();
+        }
+        if let Some(path) = &self.plugins_file {
+            file["cluster"][PLUGINS_FILE_KEY] = path.into();
+        }
+        if let Some(accepted) = &self.accepted {
+            write_accepted(file, accepted);
+        }
     }
 }
 
@@ -77,6 +119,18 @@ impl Scenario {
         self.text = file.to_string();
         self.expect.accepted.clone_from(bugs);
         self.expect.only_tolerates = false;
+    }
+
+    /// Adds a threshold from the command line, also to the text. It replaces one for the same metric.
+    pub fn add_threshold(&mut self, threshold: &Threshold) {
+        let mut file: DocumentMut = self.text.parse().expect("the text has been parsed before");
+        let expect = file.entry("expect").or_insert_with(toml_edit::table);
+        expect["thresholds"][threshold.metric.name()] = threshold.text.as_str().into();
+        self.text = file.to_string();
+
+        self.expect.thresholds.retain(|other| other.metric != threshold.metric);
+        self.expect.thresholds.push(threshold.clone());
+        self.expect.added_thresholds.push(format!("{} {}", threshold.metric.name(), threshold.text));
     }
 }
 
@@ -99,13 +153,19 @@ fn with_workload(mut file: DocumentMut, mut starter: DocumentMut) -> String {
     }
 
     starter.retain(|key, _| WORKLOAD_TABLES.contains(&key));
+    let mut rate = TOTAL_RATE;
     if let Some(publishers) = starter.get_mut("publishers").and_then(Item::as_array_of_tables_mut) {
-        let rate = (TOTAL_RATE / publishers.len() as i64).max(2);
+        rate = (TOTAL_RATE / publishers.len() as i64).max(2);
         publishers.iter_mut().for_each(|group| group["rate"] = rate.into());
     }
-    // A consumer must hold some deliveries when a fault begins.
-    if let Some(consumers) = starter.get_mut("consumers").and_then(Item::as_array_of_tables_mut) {
-        consumers.iter_mut().for_each(|group| group["work"] = "0ms..60ms".into());
+
+    // A consumer is a fifth slower than its publisher, because an empty queue has nothing to lose.
+    let work_ms = PREFETCH * 1000 / rate;
+    for group in
+        starter.get_mut("consumers").and_then(Item::as_array_of_tables_mut).into_iter().flat_map(|it| it.iter_mut())
+    {
+        group["prefetch"] = toml_edit::value(PREFETCH);
+        group["work"] = toml_edit::value(format!("{work_ms}ms..{}ms", work_ms * 3 / 2));
     }
     format!("{file}{starter}")
 }

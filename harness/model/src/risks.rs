@@ -31,7 +31,7 @@ impl Scenario {
             let Some(next) = rules.dead_letters.map(|next| next.0 as usize) else {
                 return match &rules.letter_exchange {
                     None => Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
-                    Some(_) if self.retains_all_dead_letters(path[path.len() - 1]) => None,
+                    Some(_) if self.retains_all_dead_letters(path[path.len() - 1], is_rejected) => None,
                     Some(exchange) => Some(format!(
                         "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
                          a queue"
@@ -62,8 +62,11 @@ impl Scenario {
         let mut confirming = self.clone();
         confirming.publishers.retain(|group| group.confirms || group.transactions);
         let queues = if is_certain { confirming.reached_queues() } else { (0..self.queues.len()).collect() };
-        let hidden =
-            if self.uses_rabbitmq() { "" } else { " Warren replicates every durable queue, which hides this loss." };
+        let hidden = if self.uses_rabbitmq() {
+            ""
+        } else {
+            " Warren replicates every durable queue, which hides this loss, and the outage while that node is down."
+        };
         let risk = |queue: usize| {
             let when = match self.queues[queue].kind {
                 QueueKind::Quorum => return None,

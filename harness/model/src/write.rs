@@ -353,6 +353,9 @@ impl Scenario {
             violated.extend(checks.iter().map(|check| check.name()));
             line(out, "violated", list(&violated));
         }
+        if !expect.tolerated.is_empty() {
+            line(out, "tolerate", list(&names(&expect.tolerated)));
+        }
         if !expect.sometimes.is_empty() {
             line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));
         }

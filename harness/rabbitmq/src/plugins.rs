@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::datatype::Datatype;
+
 /// The Erlang application of the broker itself.
 pub(crate) const CORE: &str = "rabbit";
 pub const MANAGEMENT: &str = "rabbitmq_management";
@@ -60,24 +62,32 @@ impl Catalog {
         for file in fs::read_dir(folder.join("priv/schema")).into_iter().flatten().flatten() {
             // Each key has a term `{mapping, "KEY", …}`.
             let text = fs::read_to_string(file.path()).ok()?;
-            patterns
-                .extend(text.split("{mapping").skip(1).filter_map(|term| term.split('"').nth(1)).map(str::to_owned));
+            let mapping = |term: &str| Some((term.split('"').nth(1)?.to_owned(), Datatype::of_mapping(term)));
+            patterns.extend(text.split("{mapping").skip(1).filter_map(mapping));
         }
         Some(Schema(patterns))
     }
 }
 
 /// The keys of one application. A part such as `$name` stands for any part.
-pub(crate) struct Schema(Vec<String>);
+pub(crate) struct Schema(Vec<(String, Option<Datatype>)>);
 
 impl Schema {
     pub(crate) fn defines(&self, key: &str) -> bool {
+        self.datatypes(key).next().is_some()
+    }
+
+    /// Returns the type of each mapping of `key`, or `None` for one that Ferret cannot check.
+    pub(crate) fn datatypes(&self, key: &str) -> impl Iterator<Item = Option<&Datatype>> {
         // An escaped dot does not end a part.
         let key = key.replace("\\.", "_");
-        let parts: Vec<&str> = key.split('.').collect();
-        self.0.iter().any(|pattern| {
-            pattern.split('.').count() == parts.len()
-                && pattern.split('.').zip(&parts).all(|(wanted, part)| wanted.starts_with('$') || wanted == *part)
-        })
+        let is_match = move |pattern: &str| {
+            pattern.split('.').count() == key.split('.').count()
+                && pattern
+                    .split('.')
+                    .zip(key.split('.'))
+                    .all(|(wanted, part)| wanted.starts_with('$') || wanted == part)
+        };
+        self.0.iter().filter(move |(pattern, _)| is_match(pattern)).map(|(_, datatype)| datatype.as_ref())
     }
 }

@@ -63,6 +63,8 @@ pub enum SettingsError {
     MissingPlugin(String),
     #[error("the installed RabbitMQ has no setting `{0}`. Correct or remove that line of rabbitmq.conf")]
     UnknownKey(String),
+    #[error("RabbitMQ does not boot with this value of `{key}` in rabbitmq.conf. It accepts {allowed}")]
+    InvalidValue { key: String, allowed: String },
     #[error("`{0}` of rabbitmq.conf names no node of this cluster. Set it to a name such as `n1@localhost`")]
     UnknownNode(String),
 }
@@ -180,7 +182,10 @@ impl NodeSettings {
             }
             match omission {
                 Some(omission) => omitted.entry(omission).or_default().push(key),
-                None => lines.push(format!("{key} = {}", setting.written)),
+                None => {
+                    check_value(setting, &schemas)?;
+                    lines.push(format!("{key} = {}", setting.written));
+                }
             }
         }
 
@@ -189,5 +194,16 @@ impl NodeSettings {
             self.left_out.push(format!("`{}` of rabbitmq.conf: {omission}", keys.join("`, `")));
         }
         Ok(())
+    }
+}
+
+fn check_value(setting: conf::Setting<'_>, schemas: &[Option<Schema>]) -> Result<(), SettingsError> {
+    let datatypes: Option<Vec<_>> = schemas.iter().flatten().flat_map(|schema| schema.datatypes(setting.key)).collect();
+    let datatypes = datatypes.unwrap_or_default();
+    match datatypes.first() {
+        Some(first) if !datatypes.iter().any(|datatype| datatype.allows(setting.value())) => {
+            Err(SettingsError::InvalidValue { key: setting.key.to_owned(), allowed: first.describe() })
+        }
+        _ => Ok(()),
     }
 }

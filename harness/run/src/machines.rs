@@ -102,7 +102,11 @@ pub async fn declare_quorum_queues<P: Platform>(scenario: &Scenario, platform: &
     const TIMEOUT: Duration = Duration::from_secs(10);
     let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let quorum_queues = scenario.queues.iter().filter(|queue| queue.kind == QueueKind::Quorum);
-    // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
+
+    // RabbitMQ puts the leader on the declaring node, so the nodes take turns. In the table of queues and failures, one
+    // fault must hit all leaders.
+    let is_of_table = scenario.tags.iter().any(|tag| tag == ferret_model::failures::TAG);
+    let urls = if is_of_table { &urls[..1] } else { urls };
     for (queue, url) in quorum_queues.zip(urls.iter().cycle()) {
         let setup = declaration_in(scenario, queue, &names);
         // The clients declare the queue again, so a failure here needs no handling.

@@ -1,6 +1,7 @@
 //! Tests for `ferret gate` with a fake simulator: policies, verdicts, baselines and every exit code.
 
 mod baselines;
+mod configuration;
 mod entries;
 mod existing_runs;
 mod invalid_input;

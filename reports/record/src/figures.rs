@@ -47,6 +47,10 @@ pub struct QueueFigures {
     pub end_to_end: Option<Quantiles>,
     pub publish_outage: Option<LongestOutage>,
     pub delivery_outage: Option<LongestOutage>,
+    /// Deliveries of a message that the queue had delivered before, and that no consumer had rejected or nacked.
+    pub repeated: u64,
+    /// First deliveries of a message after a later message of its publisher.
+    pub reordered: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

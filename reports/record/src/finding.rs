@@ -1,5 +1,7 @@
 //! The typed facts of a result. Grouping, advice and layout use these, and never the result's sentences.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +16,9 @@ pub struct Finding {
     pub severity: Severity,
     /// The number of occurrences, or 0 if they were not counted.
     pub cases: u64,
+    /// The lost messages of each queue. Only `no-confirmed-loss` counts them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cases_by_queue: BTreeMap<String, u64>,
     /// Whether each event of the witness is a separate occurrence. The explanation then describes the first.
     pub lists_cases: bool,
     pub subjects: Subjects,

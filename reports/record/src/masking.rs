@@ -32,8 +32,18 @@ impl InvariantResult {
         // No pattern has `..`, so that a new field cannot be forgotten here.
         let Self { name, promise, lost, explanation, witness, finding, verdict: _, required: _, checked: _, unit: _ } =
             self;
-        let Finding { kind, subjects, circumstances, output, advice, source: _, severity: _, cases: _, lists_cases: _ } =
-            finding;
+        let Finding {
+            kind,
+            subjects,
+            circumstances,
+            output,
+            advice,
+            source: _,
+            severity: _,
+            cases: _,
+            cases_by_queue,
+            lists_cases: _,
+        } = finding;
         let Subjects { clients, messages, nodes, queues, references, releases: _, are_in_sentences: _ } = subjects;
 
         let mut texts = vec![name, promise, kind];
@@ -50,6 +60,7 @@ impl InvariantResult {
         for text in texts {
             *text = mask(text);
         }
+        *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect();
         for names in [clients, nodes, queues] {
             *names = names.iter().map(|name| mask(name)).collect();
         }

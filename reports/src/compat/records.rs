@@ -82,7 +82,7 @@ pub fn render_gate_html(
     gate: &GateRecord,
     explorations: &[&ExplorationRecord],
 ) -> String {
-    with_models(runs, |runs| internal::render_gate_html(runs, unmade, gate, explorations))
+    with_models(runs, |runs| internal::render_gate_html(runs, unmade, gate, explorations, None))
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.

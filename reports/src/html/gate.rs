@@ -10,9 +10,13 @@ use super::{
     overview::{self, fold_after},
     paragraph,
     prose::prose,
-    sweep, tone,
+    queue_table, sweep, tone,
 };
-use crate::{ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict};
+use crate::{
+    ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict,
+    gate_headline::{gate_damage, gate_scope, is_accepted_bug},
+    queue_table::QueueTable,
+};
 
 const CHECKS_SHOWN: usize = 5;
 const EXPLORATIONS_SHOWN: usize = 5;
@@ -25,11 +29,13 @@ pub fn render_gate_html(
     unmade: &SkippedRuns,
     gate: &GateRecord,
     explorations: &[&ExplorationRecord],
+    queues: Option<&QueueTable>,
 ) -> String {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let listed = without_points(runs, explorations);
     let worst_run = records.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Pass);
-    let (passed, mut failed): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|it| it.verdict == Verdict::Pass);
+    let (accepted, others): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|check| is_accepted_bug(check));
+    let (passed, mut failed): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.verdict == Verdict::Pass);
     failed.sort_by_key(|check| Reverse(check.verdict));
     let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, index == 0));
     let passed_cards = passed.iter().map(|check| check_card(gate, check, false));
@@ -39,7 +45,10 @@ pub fn render_gate_html(
             header.hero.(tone(gate.verdict)) {
                 h1 {
                     (badge(gate.verdict)) " Gate " (gate.name) ": "
-                    (sweep::tally(failed.len(), gate.checks.len(), "check"))
+                    @match gate_damage(gate, &records, queues) {
+                        Some(damage) => (prose(&damage)),
+                        None => (sweep::tally(failed.len(), gate.checks.len(), "check")),
+                    }
                 }
                 p.why {
                     @if worst_run != Verdict::Pass || !unmade.runs.is_empty() {
@@ -47,10 +56,13 @@ pub fn render_gate_html(
                     }
                     (overview::totals(&records, &listed)) (overview::skipped(unmade))
                 }
+                @if let Some(scope) = gate_scope(&records) { p.why { (scope) } }
             }
+            @if let Some(table) = queues { (queue_table::section(table, runs)) }
             section #policy {
                 h2 { "Checks" }
                 (fold_after(CHECKS_SHOWN, "failed check", failed_cards))
+                @for check in &accepted { (check_card(gate, check, false)) }
                 (fold_after(if failed.is_empty() { CHECKS_SHOWN } else { 0 }, "passing check", passed_cards))
             }
             (changes(&gate.significant_moves()))
@@ -58,7 +70,7 @@ pub fn render_gate_html(
             (overview::sections(&listed))
         }
     };
-    layout::page(&format!("{}: gate {}", gate.verdict.word(), gate.name), layout::Kind::Overview, body)
+    layout::page(&format!("{}: gate {}", gate.verdict.word(), gate.name), layout::Kind::Gate, body)
 }
 
 fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
@@ -66,7 +78,11 @@ fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
         article.cause.(tone(check.verdict)) {
             details open[is_open] {
                 summary {
-                    h3 { (badge(check.verdict)) " " (check.name) }
+                    h3 {
+                        @if is_accepted_bug(check) { span.badge.warn { (icon("over")) "Accepted" } }
+                        @else { (badge(check.verdict)) }
+                        " " (check.name)
+                    }
                     span.times.preview { (prose(&parse_passage(&check.finding).prose)) }
                 }
                 (paragraph(&parse_passage(&check.finding)))

@@ -38,6 +38,7 @@ const RUN_SCRIPT: &str = concat!(
 
 /// The style of the pages that can show an application.
 const APPLICATION_STYLE: &str = include_str!("page/application.css");
+const GATE_STYLE: &str = concat!(include_str!("page/application.css"), include_str!("page/queues.css"));
 const RUN_STYLE: &str = concat!(include_str!("page/application.css"), include_str!("page/story.css"));
 
 /// The additional style and script of the `ferret serve` pages.
@@ -52,6 +53,7 @@ pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-
 pub(super) enum Kind {
     Run,
     Overview,
+    Gate,
     History,
     Store,
 }
@@ -74,6 +76,7 @@ pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
         Kind::Run => (RUN_STYLE, RUN_SCRIPT),
         Kind::Store => (STORE_STYLE, STORE_SCRIPT),
         Kind::Overview => (APPLICATION_STYLE, ""),
+        Kind::Gate => (GATE_STYLE, ""),
         Kind::History => ("", ""),
     };
     let page = html! {

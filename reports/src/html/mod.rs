@@ -18,6 +18,7 @@ mod node_logs;
 mod outcomes;
 mod overview;
 mod prose;
+mod queue_table;
 mod recovery;
 mod regions;
 mod run;

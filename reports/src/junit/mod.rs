@@ -80,7 +80,13 @@ fn serialize(suites: impl IntoIterator<Item = TestSuite>) -> String {
 
 fn gate_suite(gate: &GateRecord) -> TestSuite {
     let title = format!("gate {}", gate.name);
-    let case = |check: &GateCheck| test_case(&title, &check.name, &gate.policy, check_status(gate, check));
+    let case = |check: &GateCheck| {
+        let mut case = test_case(&title, &check.name, &gate.policy, check_status(gate, check));
+        if check.verdict == Verdict::Pass {
+            case.set_system_out(show_controls(&check.finding).to_string());
+        }
+        case
+    };
     test_suite(&title, gate.checks.iter().map(case))
 }
 

@@ -54,8 +54,9 @@ pub fn render_gate_summary(
     verdict: Verdict,
     gate: &GateRecord,
     explorations: &[&ExplorationRecord],
+    queues: Option<&crate::queue_table::QueueTable>,
 ) -> String {
-    let mut prefix = gate_summary(gate);
+    let mut prefix = gate_summary(gate, runs, queues);
     let limit = prefix.len() + GATE_BYTES_MAX;
     let sections = explorations.iter().map(|record| render_exploration_markdown(record) + "\n");
     let omitted = push_while(&mut prefix, sections, limit);

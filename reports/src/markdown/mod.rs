@@ -1,6 +1,7 @@
 //! Markdown for the summary page of a CI step.
 
 mod exploration;
+mod queue_table;
 
 use std::{collections::BTreeSet, fmt::Write};
 
@@ -13,7 +14,9 @@ use crate::{
     GateRecord, InvariantVerdict, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
     finding,
+    gate_headline::{gate_damage, gate_scope, is_accepted_bug},
     quantity::{count, instant, seconds},
+    queue_table::QueueTable,
     title::Titles,
 };
 
@@ -50,28 +53,30 @@ pub fn render_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdic
 
 /// Renders runs like [`render_markdown`], preceded by a gate's verdict, its checks and the changes from the baseline.
 pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, gate: &GateRecord) -> String {
-    render(runs, unmade, verdict, gate_summary(gate), &|_| true)
+    render(runs, unmade, verdict, gate_summary(gate, runs, None), &|_| true)
 }
 
-fn gate_summary(gate: &GateRecord) -> String {
+fn gate_summary(gate: &GateRecord, runs: &[RunRecord], queues: Option<&QueueTable>) -> String {
+    let runs = Vec::from_iter(runs);
     let total = gate.checks.len();
     let tally = match gate.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
         0 => format!("{total} of {}", crate::quantity::plural(total, "check")),
         failed => format!("{failed} of {} failed", crate::quantity::plural(total, "check")),
     };
-    let mut out =
-        format!("## {} Gate {}: {} ({tally})\n\n", symbol(gate.verdict), cell(&gate.name), gate.verdict.word());
+    let detail =
+        gate_damage(gate, &runs, queues).map_or(format!(" ({tally})"), |damage| format!(": {}", cell(&damage)));
+    let mut out = format!("## {} Gate {}: {}{detail}\n\n", symbol(gate.verdict), cell(&gate.name), gate.verdict.word());
+    out.extend(gate_scope(&runs).map(|scope| format!("{}\n\n", text(&scope))));
+    out.extend(queues.map(queue_table::render));
+
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
     for check in gate.checks.iter().take(ROWS_MAX) {
         let replay = check.replay.as_ref().map(|replay| format!(" {}", code(replay))).unwrap_or_default();
         let name = cell(&check.name);
-        let word = check.verdict.word();
-        let _ = writeln!(
-            out,
-            "| {} | {name} | {word} | {}{replay} |",
-            symbol(check.verdict),
-            cell(&parse_passage(&check.finding).prose)
-        );
+        let (symbol, word) =
+            if is_accepted_bug(check) { ("⚠️", "Accepted") } else { (symbol(check.verdict), check.verdict.word()) };
+        let _ =
+            writeln!(out, "| {symbol} | {name} | {word} | {}{replay} |", cell(&parse_passage(&check.finding).prose));
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
     let moves = gate.significant_moves();

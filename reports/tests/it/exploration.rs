@@ -123,8 +123,14 @@ fn the_summary_of_a_gate_has_the_matrix_and_states_a_warning_of_every_run_once()
     let mut point = baseline.clone();
     point.scenario.name = "shop.0".to_owned();
     let record = explored(&[("cut", Pass)], &[]);
-    let summary =
-        render_gate_summary(&[baseline.into(), point.into()], &SkippedRuns::default(), Pass, &gate("main"), &[&record]);
+    let summary = render_gate_summary(
+        &[baseline.into(), point.into()],
+        &SkippedRuns::default(),
+        Pass,
+        &gate("main"),
+        &[&record],
+        None,
+    );
     assert_once_in_order(&summary, &["| billing acks | ok |", "nodes were not killed", "queue q is classic"]);
 }
 

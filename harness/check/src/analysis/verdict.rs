@@ -1,6 +1,6 @@
 //! A checker's result, and the formatting of witness events as text.
 
-use std::fmt::Write as _;
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
@@ -48,6 +48,8 @@ enum Outcome {
 pub(crate) struct Witness {
     pub(crate) explanation: String,
     pub(crate) events: Vec<Position>,
+    /// The number of violations in each queue, if the checker counts them.
+    pub(crate) cases_by_queue: BTreeMap<String, u64>,
     /// The subjects that the events may lack. They come before those of the events.
     pub(crate) subjects: Vec<Subject>,
     pub(crate) check: Option<LivenessCheck>,
@@ -55,7 +57,7 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(crate) fn new(explanation: String, events: Vec<Position>) -> Self {
-        Self { explanation, events, subjects: Vec::new(), check: None }
+        Self { explanation, events, cases_by_queue: BTreeMap::new(), subjects: Vec::new(), check: None }
     }
 
     pub(crate) fn about(mut self, subject: Subject) -> Self {
@@ -186,6 +188,7 @@ impl Judgement {
         let mut finding = Finding { cases: self.cases, ..Finding::default() };
         if let Outcome::Warning { witness, .. } | Outcome::Violated(witness) = &self.outcome {
             finding.subjects = ledger.subjects(witness);
+            finding.cases_by_queue.clone_from(&witness.cases_by_queue);
             witness.check.map_or("", LivenessCheck::name).clone_into(&mut finding.kind);
         }
 

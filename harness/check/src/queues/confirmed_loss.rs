@@ -96,7 +96,11 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let unexplained = missing.len();
     let (open, rest): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_undecided);
     if let Some(lost) = find_unexplained_by_gets(ledger, &rest) {
-        return Judgement::violated(checked, build_witness(ledger, lost, &drained)).cases(unexplained);
+        let mut witness = build_witness(ledger, lost, &drained);
+        for attempt in rest.iter().chain(&open) {
+            *witness.cases_by_queue.entry(ledger.queue(attempt.queue)).or_default() += 1;
+        }
+        return Judgement::violated(checked, witness).cases(unexplained);
     }
     if let Some(first) = uncertain.first() {
         return Judgement::undecided(checked, describe_uncertain(ledger, first, uncertain.len()));

@@ -238,6 +238,7 @@ impl Evaluator<'_> {
         if self.raw.from_outside && !self.has_application {
             unchecked::note_limits(&mut results);
         }
+        verdict::tolerate(&scenario.expect, &mut results);
         self.record.invariants = results;
     }
 
@@ -249,6 +250,7 @@ impl Evaluator<'_> {
 
         record.invariants.extend(shortened::warning(&record.faults));
         record.invariants.extend(settings::reversed_limits(scenario));
+        record.invariants.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
         if !self.has_application {
             record
                 .invariants

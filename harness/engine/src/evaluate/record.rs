@@ -75,6 +75,7 @@ pub fn replay_command_with(
     if let Some(client) = client {
         line += &format!(" --client {}", client.name());
     }
+    line.extend(scenario.expect.added_thresholds.iter().map(|text| format!(" --threshold {}", quoted(text))));
     line.extend(flags.iter().map(|flag| format!(" {flag}")));
     if let Some(words) = scenario.command_line() {
         line += &format!(" -- {}", words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "));

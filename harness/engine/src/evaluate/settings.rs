@@ -19,6 +19,16 @@ pub(super) fn changed(scenario: &Scenario, setting: Setting) -> Option<Invariant
     warning("setting-changed", "the run follows each key as written", lost, &as_written.deviations(setting))
 }
 
+/// Warns that a run on Warren lacks the scenario's settings and plugins for RabbitMQ.
+pub(super) fn of_rabbitmq(scenario: &Scenario) -> Option<InvariantResult> {
+    let has_settings = !scenario.rabbitmq_conf.is_empty() || !scenario.rabbitmq.plugins.is_empty();
+    (has_settings && !scenario.uses_rabbitmq()).then(|| {
+        let promise = "the nodes have all of the scenario's definitions, settings and plugins";
+        let lost = "Warren ran without the scenario's settings and plugins for RabbitMQ".to_owned();
+        InvariantResult::warning("left-out", promise, lost, "Add `--broker rabbitmq` to test them".to_owned())
+    })
+}
+
 pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
     let promise = "each threshold rejects the worse values";
     let mut result = warning(LIMIT_REVERSED, promise, "a threshold points the wrong way", &scenario.reversed_limits())?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ferret_check::{LivenessCheck, internal::violated_check};
 use ferret_model::{Expect, Invariant, Sometimes};
-use ferret_record::{InvariantResult, InvariantVerdict, Reason, RunRecord, SometimesResult, violated};
+use ferret_record::{InvariantResult, InvariantVerdict, Reason, RunRecord, Severity, SometimesResult, violated};
 
 use crate::measure::RunMetrics;
 
@@ -45,6 +45,15 @@ pub(super) fn shortcomings(expect: &Expect, record: &RunRecord) -> Vec<Reason> {
 pub(super) fn violations(expect: &Expect, record: &RunRecord) -> Vec<Reason> {
     let unexpected = record.violated().filter(|result| !is_expected(expect, result));
     unexpected.map(|result| Reason::Violated { invariant: result.name.clone() }).collect()
+}
+
+/// Turns each violation that the scenario tolerates into a warning.
+pub(super) fn tolerate(expect: &Expect, results: &mut [InvariantResult]) {
+    for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Violated) {
+        if expect.tolerated.iter().any(|invariant| invariant.name() == result.name) {
+            result.set_severity(Severity::Warn);
+        }
+    }
 }
 
 fn is_expected(expect: &Expect, result: &InvariantResult) -> bool {

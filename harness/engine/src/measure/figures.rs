@@ -79,6 +79,8 @@ fn queue_figures(waits: &Waits, id: QueueId, queue: String) -> QueueFigures {
         end_to_end: waits.messages.end_to_end.get(&id).and_then(|latencies| latencies.quantiles()),
         publish_outage: waits.log.longest(id, Service::Confirms),
         delivery_outage: waits.log.longest(id, Service::Deliveries),
+        repeated: waits.messages.arrivals.repeated.get(&id).copied().unwrap_or(0),
+        reordered: waits.messages.arrivals.reordered.get(&id).copied().unwrap_or(0),
     }
 }
 

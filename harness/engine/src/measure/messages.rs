@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ferret_events::{ChannelId, ClientId, Delivery, History, MessageId, QueueId, QueueRules, Settle};
 use warren_platform::Reason;
 
-use super::{distribution::Distribution, drops::Drops};
+use super::{arrivals::Arrivals, distribution::Distribution, drops::Drops};
 
 const MILLISECOND_NS: u64 = 1_000_000;
 /// How many finished messages stay known. An ack can be lost, and its message can then reach another queue.
@@ -24,6 +24,9 @@ pub(super) struct Messages {
     finished: VecDeque<MessageId>,
     unacked: BTreeMap<(ChannelId, u64), (QueueId, Option<MessageId>)>,
     auto_acking: BTreeSet<(ChannelId, QueueId)>,
+    /// When each channel with automatic acks was lost. A crash can bring back the messages that it had received.
+    lost_auto_acking: BTreeMap<ChannelId, u64>,
+    pub(super) arrivals: Arrivals,
     pub(super) end_to_end: BTreeMap<QueueId, Distribution>,
 }
 
@@ -45,6 +48,8 @@ struct MessageCopy {
     was_delivered: bool,
     /// When a consumer returned the copy to its queue, unless it was delivered again since.
     returned: Option<u64>,
+    /// The channel of its latest delivery.
+    channel: Option<ChannelId>,
     /// When newer messages had filled the queue to its length limit.
     displaced: Option<u64>,
 }
@@ -132,9 +137,19 @@ impl Messages {
         delivery: Delivery,
         is_draining: bool,
     ) -> Delivered {
-        let delivered = delivery.message.and_then(|id| self.known.get_mut(&id));
-        let is_unread = self.unread.contains(&queue);
-        let delivered = delivered.map(|message| message.deliver(at, queue, is_draining, is_unread)).unwrap_or_default();
+        // Dead letters arrive in the order of their deaths.
+        let is_routed = |message: &Message| message.copies.iter().any(|copy| copy.queue == queue && copy.is_routed);
+        if let Some(id) = delivery.message.filter(|id| self.known.get(id).is_some_and(is_routed)) {
+            self.arrivals.deliver(queue, id);
+        }
+
+        let mut delivered = Delivered::default();
+        if let Some(message) = delivery.message.and_then(|id| self.known.get_mut(&id)) {
+            delivered = message.deliver(at, queue, is_draining, self.unread.contains(&queue));
+            let copy = message.copies.iter_mut().find(|copy| copy.queue == queue);
+            let previous = copy.and_then(|copy| copy.channel.replace(channel));
+            delivered.ready_since = delivered.ready_since.or_else(|| self.lost_auto_acking.get(&previous?).copied());
+        }
         if let Some(latency) = delivered.latency {
             self.end_to_end.entry(queue).or_default().record(latency);
         }
@@ -178,6 +193,10 @@ impl Messages {
 
         for &(queue, id) in &settled {
             let Some(id) = id else { continue };
+            if !matches!(settle, Settle::Ack { .. }) {
+                self.arrivals.give_back(queue, id);
+            }
+
             let has_onward_queue =
                 self.rules.get(queue.0 as usize).is_some_and(|it| it.letter_queues().next().is_some());
             match settle {
@@ -199,7 +218,8 @@ impl Messages {
                 self.release(at, id, Some(queue));
             }
         }
-        self.auto_acking.retain(|(reader, _)| *reader != channel);
+        let was_auto_acking = self.auto_acking.extract_if(.., |(reader, _)| *reader == channel).count() > 0;
+        self.lost_auto_acking.extend(at.filter(|_| was_auto_acking).map(|at| (channel, at)));
     }
 
     fn release(&mut self, at: u64, id: MessageId, returned_to: Option<QueueId>) {
@@ -226,7 +246,7 @@ impl Messages {
 
 impl MessageCopy {
     fn new(queue: QueueId, is_routed: bool) -> Self {
-        Self { queue, is_routed, was_delivered: false, returned: None, displaced: None }
+        Self { queue, is_routed, was_delivered: false, returned: None, channel: None, displaced: None }
     }
 }
 

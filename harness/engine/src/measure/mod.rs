@@ -1,5 +1,6 @@
 //! Computes a run's metrics in one pass over its events. Only in-flight operations are kept in memory.
 
+mod arrivals;
 mod backlog;
 mod cause;
 mod consumers;

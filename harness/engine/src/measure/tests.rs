@@ -234,6 +234,19 @@ fn a_consumer_without_a_connection_waits_for_messages_that_expire() {
 }
 
 #[test]
+fn an_auto_acked_message_that_returns_waits_from_the_loss_of_its_channel() {
+    let mut script = Script::plain("rate = 1, messages = 1");
+    script.at(0, EventKind::Subscribe { channel: ChannelId(1), queue: QueueId(0), prefetch: 0, no_ack: true });
+    let message = script.confirmed(0, 0);
+    script.deliver(15, 1, 0, message);
+    script.lose(1000, 1);
+    script.open(3000, CONSUMER, 2);
+    script.subscribe(3000, 2, 0, 0);
+    script.deliver(3010, 2, 0, message);
+    assert_eq!(delivery_outage_ms(&script.first_queue(6000)), 2010);
+}
+
+#[test]
 fn a_dead_letter_waits_from_its_expiry() {
     let queues = "queues = [{ name = 'q', ttl = '3s', dead-letters = 'due' }, { name = 'due' }]";
     let mut script = Script::new("rate = 1, messages = 1", "queue = 'due'", queues);

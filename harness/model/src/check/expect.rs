@@ -24,6 +24,11 @@ impl Checker<'_> {
             invariants.extend(&required::exercised_invariants(scenario) - &violated);
         }
         for at in &table.violated {
+            if table.tolerate.iter().any(|other| invariant_of(&other.value.text) == invariant_of(&at.value.text)) {
+                let message = format!("`{}` is both tolerated and expected to be violated", at.value.text);
+                let help = "remove it from one of the two lists".to_owned();
+                self.problems.add(&at.span, message, "also under `tolerate`", Some(help));
+            }
             if invariant_of(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
                 let message = format!("`{}` is expected both to hold and to be violated", at.value.text);
                 let help = "remove it from one of the two lists".to_owned();
@@ -43,6 +48,8 @@ impl Checker<'_> {
             named,
             violated,
             violated_liveness: violated_liveness(table),
+            tolerated: table.tolerate.iter().filter_map(|at| Invariant::from_name(&at.value.text)).collect(),
+            added_thresholds: Vec::new(),
             sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect(),
             thresholds: Vec::new(),
             severities: table.findings.iter().filter_map(severity).collect(),

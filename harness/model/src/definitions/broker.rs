@@ -9,7 +9,7 @@ use super::{
     convert::Converter,
     left_out,
     policy::{Policy, Subject, applied_keys, best_match},
-    source::cluster_export,
+    source::{ExportError, VHOST_LISTS, cluster_export},
     tables::{Table, Tables},
 };
 use crate::rabbitmq::{Arguments, ExportedQueue};
@@ -116,6 +116,28 @@ impl VhostDefinitions {
             let label = format!("it has queues and exchanges in the virtual hosts {}", known.join(", "));
             return Err((label, Some("write `vhost` with one of them under `[cluster]`")));
         };
+        let others = vhosts.keys().filter(|other| **other != vhost).map(|other| (*other).to_owned());
+        Ok(Self { other_vhosts: others.collect(), ..Self::of_export(&json, vhost) })
+    }
+
+    /// Parses each virtual host that has queues.
+    pub(super) fn read_all(text: &str) -> Result<Vec<Self>, ExportError> {
+        let mut json = cluster_export(text, ROOT)?;
+        let mut parts: BTreeMap<String, BTreeMap<&str, Vec<Json>>> = BTreeMap::new();
+        for name in VHOST_LISTS.into_iter().chain(["vhosts"]) {
+            let Json::Array(items) = json[name].take() else { continue };
+            for item in items {
+                let vhost = if name == "vhosts" { item["name"].as_str().unwrap_or_default() } else { vhost_of(&item) };
+                parts.entry(vhost.to_owned()).or_default().entry(name).or_default().push(item);
+            }
+        }
+
+        parts.retain(|_, lists| lists.contains_key("queues"));
+        Ok(parts.into_iter().map(|(vhost, lists)| Self::of_export(&Json::from_iter(lists), &vhost)).collect())
+    }
+
+    fn of_export(json: &Json, vhost: &str) -> Self {
+        let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
         let in_vhost = |name: &str| list(name).iter().filter(|item| vhost_of(item) == vhost).cloned();
         let by_name = |name: &str| {
             let named = in_vhost(name).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item)));
@@ -128,19 +150,19 @@ impl VhostDefinitions {
         let operators = in_vhost("parameters").filter(|item| item["component"] == "operator_policy");
         let definitions = Self {
             vhost: vhost.to_owned(),
-            other_vhosts: vhosts.keys().filter(|other| **other != vhost).map(|other| (*other).to_owned()).collect(),
+            other_vhosts: Vec::new(),
             queues: by_name("queues"),
             exchanges: by_name("exchanges"),
             bindings,
             policies: in_vhost("policies").filter_map(|item| Policy::read(&item["name"], &item)).collect(),
             operator_policies: operators.filter_map(|item| Policy::read(&item["name"], &item["value"])).collect(),
-            left_out: left_out::of_vhost(&json, vhost),
+            left_out: left_out::of_vhost(json, vhost),
         };
 
         let settings = list("vhosts").iter().find(|item| item["name"] == vhost).unwrap_or(&Json::Null);
         let default_type =
             settings["metadata"]["default_queue_type"].as_str().or(settings["default_queue_type"].as_str());
-        Ok(definitions.with_default_type(default_type))
+        definitions.with_default_type(default_type)
     }
 
     /// Returns tables for the queues and exchanges that the scenario refers to, and all those reachable from them. If

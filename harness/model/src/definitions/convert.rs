@@ -139,7 +139,12 @@ impl<'a> Converter<'a> {
         unhandled.retain(|key| !UNCHECKED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
         write_limits(&arguments, self.setting, &mut table, &mut unhandled);
         let exchange = text(&arguments, "x-dead-letter-exchange");
-        let key = text(&arguments, "x-dead-letter-routing-key");
+        let mut key = text(&arguments, "x-dead-letter-routing-key");
+
+        // A retry queue returns each message by the key with which it has arrived.
+        let is_retry_queue = exchange == Some("") && key.is_none() && !self.mentions.has_queue(name);
+        let arriving_key = if is_retry_queue { self.broker.dead_letter_key_into(name) } else { None };
+        key = key.or(arriving_key.as_deref());
         unhandled.remove("x-dead-letter-exchange");
         unhandled.remove("x-dead-letter-routing-key");
         let len_before_destination = table.len();

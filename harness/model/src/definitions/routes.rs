@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value as Json;
+
 use super::{broker::VhostDefinitions, convert::text};
 use crate::topology::builtin_exchange_kind;
 
 /// The exchange, routing key and headers with which a message reaches a queue.
 pub(super) struct PublishRoute<'a> {
     pub(super) exchange: &'a str,
+    pub(super) binding: &'a Json,
     pub(super) key: Option<String>,
     pub(super) headers: BTreeMap<String, String>,
 }
@@ -24,7 +27,7 @@ impl VhostDefinitions {
         let item = &self.exchanges[exchange];
         let is_delayed = item["type"] == "x-delayed-message";
         let kind = if is_delayed { &item["arguments"]["x-delayed-type"] } else { &item["type"] };
-        let route = |key, headers| Some(PublishRoute { exchange, key, headers });
+        let route = |key, headers| Some(PublishRoute { exchange, binding, key, headers });
         match kind.as_str() {
             // Replace each wildcard with an arbitrary word.
             Some("topic") => {
@@ -104,6 +107,20 @@ impl VhostDefinitions {
         }
         found.retain(|queue| self.is_delay_queue(queue) || !self.has_argument(queue, "x-dead-letter-exchange"));
         found
+    }
+
+    /// Returns the routing key of all messages in `queue`, if it gets only dead letters, and those have one fixed key.
+    pub(super) fn dead_letter_key_into(&self, queue: &str) -> Option<String> {
+        let is_bound =
+            |exchange: &str| self.bindings.get(exchange).into_iter().flatten().any(|it| it["destination"] == queue);
+        let mut keys = BTreeSet::new();
+        for item in self.queues.values() {
+            let (arguments, _) = self.queue_arguments(item);
+            if text(&arguments, "x-dead-letter-exchange").is_some_and(is_bound) {
+                keys.insert(text(&arguments, "x-dead-letter-routing-key")?.to_owned());
+            }
+        }
+        keys.pop_first().filter(|_| keys.is_empty())
     }
 
     /// Returns whether the queue has a TTL and a dead-letter exchange, so that it forwards messages after a delay.

@@ -9,7 +9,7 @@ use warren_types::ROOT;
 use super::{
     EXPANDED_KEY,
     broker::{Mentions, VhostDefinitions},
-    mentions,
+    failures, mentions,
 };
 use crate::{
     Scenario,
@@ -17,8 +17,11 @@ use crate::{
     write::{line, quoted},
 };
 
+/// The number of untested queues that a note names.
+const NAMES_MAX: usize = 10;
+
 /// The lists whose entries belong to a virtual host.
-const VHOST_LISTS: [&str; 7] =
+pub(super) const VHOST_LISTS: [&str; 7] =
     ["queues", "exchanges", "bindings", "policies", "parameters", "permissions", "topic_permissions"];
 
 /// The keys of `[cluster]` that name the definitions from which queues and exchanges were imported.
@@ -33,11 +36,13 @@ pub struct DefinitionsSource {
 
 /// Why a text is not a definitions file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ExportError {
+pub enum ExportError {
     #[error("it is not JSON: {0}")]
     NotJson(#[from] serde_json::Error),
     #[error("it is not a JSON object")]
     NotAnObject,
+    #[error("entry {number} of `{list}` has no `name`")]
+    Unnamed { list: &'static str, number: usize },
 }
 
 impl DefinitionsSource {
@@ -68,6 +73,27 @@ impl Scenario {
         self.definitions.vhost.clone().or_else(|| Some(self.definitions_file().ok()??.1))
     }
 
+    /// Names the queues of `[cluster] definitions` that no built-in client reaches, in the form `entry: reason`.
+    pub fn untested_queues(&self) -> Option<String> {
+        if self.needs_application() || self.has_processes() || self.tags.iter().any(|tag| tag == failures::TAG) {
+            return None;
+        }
+        let (file, vhost) = self.definitions_file().ok()??;
+        let tested: BTreeSet<&str> = self.queues.iter().map(|queue| queue.name.as_str()).collect();
+        let queues = file["queues"].as_array()?.iter().filter_map(|it| Some((it["name"].as_str()?, &it["vhost"])));
+        let untested = queues.filter(|(name, own)| **own != vhost || !tested.contains(name));
+        let names: Vec<String> = untested.map(|(name, _)| format!("`{name}`")).collect();
+
+        let listed = names.get(..NAMES_MAX).unwrap_or(&names).join(", ");
+        let subject = match names.len() {
+            0 => return None,
+            1 => format!("the queue {listed}"),
+            ..=NAMES_MAX => format!("the queues {listed}"),
+            count => format!("the queues {listed} and {} more", count - NAMES_MAX),
+        };
+        Some(format!("{subject}: not tested by any client; `ferret gate builtin:rabbitmq --definitions` tests all"))
+    }
+
     /// Reads the file of `[cluster] definitions`, if there is one. Returns it as an export of a whole cluster, and the
     /// virtual host to which the scenario's queue names refer.
     ///
@@ -93,6 +119,13 @@ impl Scenario {
 pub(super) fn cluster_export(text: &str, default_vhost: &str) -> Result<Json, ExportError> {
     let json = serde_json::from_str(text)?;
     let Json::Object(mut file) = json else { return Err(ExportError::NotAnObject) };
+    for list in ["queues", "exchanges"] {
+        let mut entries = file.get(list).and_then(Json::as_array).into_iter().flatten();
+        if let Some(index) = entries.position(|entry| !entry["name"].is_string()) {
+            return Err(ExportError::Unnamed { list, number: index + 1 });
+        }
+    }
+
     let mut used = BTreeSet::new();
     for name in VHOST_LISTS {
         let entries = file.get_mut(name).and_then(Json::as_array_mut).into_iter().flatten();

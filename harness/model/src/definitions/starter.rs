@@ -196,7 +196,7 @@ impl StarterBuilder<'_> {
         let published = |queue: &&&str| queues.len() == 1 || !letters.contains(**queue);
         for queue in queues.iter().filter(published) {
             let _ = writeln!(text, "\n[[publishers]]\n{}", client("to", queue));
-            if let Some(PublishRoute { exchange, key, headers }) = broker.route_to(queue) {
+            if let Some(PublishRoute { exchange, key, headers, .. }) = broker.route_to(queue) {
                 let _ = writeln!(text, "exchange = {}", quoted(exchange));
                 if let Some(key) = key {
                     let _ = writeln!(text, "key = {}", quoted(&key));

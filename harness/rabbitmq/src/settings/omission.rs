@@ -29,6 +29,7 @@ pub(super) enum Omission {
     Variable,
     File,
     SharedPort,
+    DiskLimit,
     DisabledPlugin(String),
 }
 
@@ -73,6 +74,7 @@ impl Omission {
             ["definitions", "import_backend"] if value == "local_filesystem" && keeps_local_path(scenario) => None,
             [.., "load_definitions"] | ["definitions", ..] => Some(Self::Definitions),
             ["default_policies", ..] if !usage.has_application => Some(Self::DefaultPolicy),
+            ["disk_free_limit", "absolute"] if !usage.is_live && exceeds_free_space(value) => Some(Self::DiskLimit),
 
             _ if setting.is_secret() => Some(Self::Secret),
             _ if value.contains("$(") || value.starts_with("$<") => Some(Self::Variable),
@@ -82,6 +84,15 @@ impl Omission {
             _ => None,
         }
     }
+}
+
+/// Returns whether a size such as `100GB` would raise the disk alarm of a node in virtual time, which has 64 GiB free.
+fn exceeds_free_space(size: &str) -> bool {
+    let unit = size.trim_start_matches(|it: char| it.is_ascii_digit());
+    let Ok(number) = size[..size.len() - unit.len()].parse::<u128>() else { return false };
+    let power = unit.chars().next().and_then(|prefix| "KMGTP".find(prefix.to_ascii_uppercase())).map_or(0, |at| at + 1);
+    let base: u128 = if unit.len() == 2 && unit.ends_with('B') { 1000 } else { 1024 };
+    number.saturating_mul(base.pow(power as u32)) >= 64 << 30
 }
 
 /// With a plugin, a shovel or a federation link in the file could connect to the user's real brokers.
@@ -124,6 +135,7 @@ impl fmt::Display for Omission {
             Self::Variable => "the nodes do not have your variables and files, so write the value into `rabbitmq-conf`",
             Self::File => "each node uses only its own folder",
             Self::SharedPort => "live nodes would all listen on the same port",
+            Self::DiskLimit => "a node in virtual time has 64 GiB of free disk space",
             Self::DisabledPlugin(name) => return write!(f, "the plugin `{name}` is not enabled"),
         })
     }

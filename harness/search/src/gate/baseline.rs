@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 
 use ferret_engine::reading;
-use ferret_model::Metric;
-use ferret_record::{FormerFigures, Latency, RunRecord};
+use ferret_model::{Metric, failures};
+use ferret_record::{FormerFigures, Latency, QueueFigures, RunRecord};
 use serde::{Deserialize, Serialize};
 
+use super::queue_table::is_planned;
 pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
 
@@ -126,12 +127,50 @@ pub(super) fn name_of(record: &RunRecord) -> String {
     name_in_baseline(&record.scenario.name, record.simulated_rabbitmq().is_some())
 }
 
+/// Returns the hash by which a baseline of this `version` knows a scenario.
+///
+/// It leaves out what comes from the user's definitions, settings and plugins. A baseline exists to compare the runs
+/// before and after a change of those.
+pub(super) fn scenario_hash(text: &str, version: u32) -> String {
+    let mut file: toml::Table = text.parse().unwrap_or_default();
+    let Some(cluster) = file.get_mut("cluster").and_then(toml::Value::as_table_mut) else { return text_hash(text) };
+    let has_definitions = cluster.contains_key("defined-by");
+    if version == FORMER_VERSION || !has_definitions && !cluster.contains_key("rabbitmq-conf-copy") {
+        return text_hash(text);
+    }
+
+    cluster.retain(|key, _| !["defined-by", "rabbitmq-conf-copy", "plugins", "broker-version"].contains(&key));
+    file.retain(|key, _| !has_definitions || !["queues", "exchanges", "left-out"].contains(&key));
+    text_hash(&file.to_string())
+}
+
 impl BaselineRun {
+    /// Measures a run. A run of the table of queues and failures gives one entry for each of its tested queues, so that
+    /// the queue that stops does not hide a change of another.
+    pub(super) fn all_of(record: &RunRecord, version: u32) -> Vec<Self> {
+        if !is_planned(record) {
+            return vec![Self::of(record, version)];
+        }
+
+        let queues = record.figures.iter().flat_map(|figures| &figures.queues);
+        let of_queue = |figures: &QueueFigures| {
+            let delivery = figures.delivery_outage.map(|outage| (Metric::DeliveryOutageMax, outage));
+            let outages = [(Metric::PublishOutageMax, figures.publish_outage?)].into_iter().chain(delivery);
+            Some(Self {
+                scenario: format!("queue {} in {}", figures.queue, record.scenario.name),
+                text_hash: failures::TAG.to_owned(),
+                seed: record.seed,
+                metrics: outages.map(|(metric, outage)| (metric.name().to_owned(), outage.length_ns)).collect(),
+            })
+        };
+        queues.filter_map(of_queue).collect()
+    }
+
     /// Measures a run for a baseline of this `version`.
     pub(super) fn of(record: &RunRecord, version: u32) -> Self {
         Self {
             scenario: name_of(record),
-            text_hash: text_hash(&record.scenario.text),
+            text_hash: scenario_hash(&record.scenario.text, version),
             seed: record.seed,
             metrics: measure(record, version),
         }

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use ferret_engine::{Measured, measured_for_policy, unwatched_queue};
 use ferret_model::{KnownBug, Sometimes, Threshold};
 use ferret_record::RunRecord;
-use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict};
+use ferret_reports::{
+    GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict, internal::KNOWN_BUG_CHECK,
+};
 use warren_platform::Sabotage;
+use warren_types::text::quoted;
 
 use super::{
     Policy,
@@ -67,7 +70,8 @@ pub fn judge(
     checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, &made)));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
-    checks.extend(thresholds.iter().map(|threshold| check_threshold(threshold, &made, lacks_runs)));
+    let is_of_sweep = |run: &RunRecord| evidence.records.iter().chain(evidence.more).any(|it| it.replay == run.replay);
+    checks.extend(thresholds.iter().map(|threshold| check_threshold(threshold, &made, lacks_runs, is_of_sweep)));
     checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records, lacks_runs)));
     checks.extend(
         policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
@@ -139,6 +143,7 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> O
     let first = runs.first()?;
 
     let mut finding = format!("in {}, {}", pluralize(runs.len(), "passing run"), bug.effect());
+    finding += &bug.fixed_in().map_or("; no release has a fix".to_owned(), |fix| format!("; RabbitMQ {fix} fixes it"));
     finding.extend(bug.link().map(|link| format!(" ({link})")));
     let results = runs.iter().flat_map(|run| &run.invariants);
     let excused = results.filter(|result| result.verdict == InvariantVerdict::NotRecoverable);
@@ -147,7 +152,7 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> O
         finding += &format!("; violated and excused there: {}", Vec::from_iter(excused).join(", "));
     }
 
-    let name = format!("known bug {}", bug.name());
+    let name = format!("{KNOWN_BUG_CHECK}{}", bug.name());
     Some(GateCheck {
         name,
         verdict: Verdict::Pass,
@@ -206,7 +211,13 @@ fn is_exempt(record: &RunRecord) -> bool {
 }
 
 /// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
-fn check_threshold(threshold: &WithLine<Threshold>, all: &[&RunRecord], lacks_runs: bool) -> GateCheck {
+/// `is_of_sweep` tells the runs that `ferret run` replays, which accepts the limit as an option.
+fn check_threshold(
+    threshold: &WithLine<Threshold>,
+    all: &[&RunRecord],
+    lacks_runs: bool,
+    is_of_sweep: impl Fn(&RunRecord) -> bool,
+) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
     let (exempt, records): (Vec<_>, Vec<_>) = all.iter().copied().partition(|record| is_exempt(record));
     let measured: Vec<(Measured, &RunRecord)> = records
@@ -237,7 +248,12 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[&RunRecord], lacks_ru
             }
         }
     };
-    let replay = worst.filter(|_| crossed > 0).map(|(_, record)| record.replay.clone());
+    let replay = worst.filter(|_| crossed > 0).map(|(_, record)| {
+        if !is_of_sweep(record) {
+            return record.replay.clone();
+        }
+        format!("{} --threshold {}", record.replay, quoted(&format!("{} {text}", metric.name())))
+    });
     let mut finding = match exempt.len() {
         0 => finding,
         count => format!("{finding}; {count} exempt by the tag `{NO_THRESHOLDS}`"),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_reports::{MetricMove, Verdict};
 
 use super::{
-    baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance, all_metrics},
+    baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance, all_metrics, scenario_hash},
     samples::{Change, Finding, Samples},
 };
 pub use crate::compat::gate_comparison::*;
@@ -130,7 +130,7 @@ impl<'a> KnownTexts<'a> {
         }
         // Older versions hashed the text without normalising CRLF line endings.
         let windows = text_hash(&text.replace('\n', "\r\n"));
-        if self.texts.contains(&(scenario, windows.as_str())) { windows } else { hash }
+        if self.texts.contains(&(scenario, windows.as_str())) { windows } else { scenario_hash(text, self.version) }
     }
 }
 

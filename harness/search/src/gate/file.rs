@@ -15,6 +15,7 @@ use super::{baseline, entry::EntryBroker};
 #[schemars(extend("required" = ["version", "name"]))]
 pub(super) struct File {
     /// The version of this format: 1.
+    #[schemars(extend("examples" = [1]))]
     pub(super) version: Field<u32>,
     /// The gate's name, shown in reports.
     pub(super) name: Field<String>,
@@ -50,12 +51,18 @@ pub(super) struct ClusterTable {
     pub(super) definitions: Field<String>,
     /// The virtual host of `definitions` to use.
     pub(super) vhost: Field<String>,
-    /// The queues of `definitions` that get clients, at most 12. Default: all.
+    /// The queues of `definitions` that get clients. Default: all. Only `builtin:rabbitmq/failures` takes more than 12.
     pub(super) queues: Field<Vec<String>>,
     /// Your rabbitmq.conf. It replaces the `rabbitmq-conf` of each scenario.
     pub(super) rabbitmq_conf_file: Field<String>,
     /// Your enabled_plugins file.
     pub(super) enabled_plugins_file: Field<String>,
+    /// For `builtin:rabbitmq/failures`: the number of nodes. Default: those of `zones`, or of the peer discovery in
+    /// rabbitmq.conf, or 3.
+    #[schemars(range(min = 1, max = 7))]
+    pub(super) nodes: Field<u64>,
+    /// For `builtin:rabbitmq/failures`: the names of the nodes in each zone. The nodes of a zone lose power together.
+    pub(super) zones: Field<BTreeMap<String, Vec<String>>>,
 }
 
 /// Scenarios to run on real processes, as `ferret live` does.
@@ -114,6 +121,23 @@ pub(super) struct ExpectTable {
     /// The known bugs of RabbitMQ that give a warning in place of a failure. It replaces the list of each scenario
     /// of `scenarios`.
     pub(super) accept: Field<Vec<At<Name<names::KnownBugName>>>>,
+    /// For `builtin:rabbitmq/failures`: the cells of the table that pass despite lost, repeated or reordered messages,
+    /// and despite the thresholds.
+    pub(super) accept_cells: Vec<At<CellsTable>>,
+}
+
+/// Cells of the table of queues and failures.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["failures"]))]
+pub(super) struct CellsTable {
+    /// The names of queues, in any virtual host.
+    pub(super) queues: Vec<String>,
+    /// A regular expression that selects queues, as in a policy of RabbitMQ.
+    pub(super) pattern: Field<String>,
+    /// The names of columns, such as `power-loss`.
+    #[schemars(extend("minItems" = 1))]
+    pub(super) failures: Vec<String>,
 }
 
 fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {

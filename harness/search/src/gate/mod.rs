@@ -12,10 +12,12 @@ pub(crate) mod checks;
 pub mod comparison;
 pub mod edits;
 pub mod entry;
+mod failure_keys;
 mod file;
 
 pub(crate) mod measure;
 pub mod policy;
+pub(crate) mod queue_table;
 mod rank_sum;
 mod samples;
 mod tail;

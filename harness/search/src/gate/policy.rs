@@ -199,8 +199,10 @@ impl Validator<'_> {
     fn overrides(&mut self, file: &File) -> Overrides {
         let names = file.expect.accept.0.as_ref().map(|at| &at.value);
         let accepted = names.map(|names| names.iter().filter_map(|it| KnownBug::from_name(&it.value.text)).collect());
+        let accepted_cells = self.accepted_cells(file);
+        let layout = self.layout(file);
         let Field(Some(At { value: cluster, span })) = &file.cluster else {
-            return Overrides { accepted, ..Overrides::default() };
+            return Overrides { accepted, accepted_cells, ..Overrides::default() };
         };
 
         let mut scenarios = file.scenarios.0.iter().flat_map(|at| &at.value);
@@ -220,6 +222,8 @@ impl Validator<'_> {
             conf_file: self.existing_file(&cluster.rabbitmq_conf_file),
             plugins_file: self.existing_file(&cluster.enabled_plugins_file),
             accepted,
+            layout,
+            accepted_cells,
         }
     }
 

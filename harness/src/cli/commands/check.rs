@@ -79,6 +79,12 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
             valid = false;
             continue;
         }
+        let obstacles = obstacles(scenario, args, simulate);
+        if let Some(refusal) = obstacles.iter().find(|refusal| refusal.is_invalid_setting()) {
+            writeln!(streams.err, "{}  {refusal}", streams.err_style.bad("invalid"))?;
+            valid = false;
+            continue;
+        }
         let Risks { text: risks, fails } = describe_risks(scenario, streams.out_style.width);
         if fails {
             exit = Exit::Violated;
@@ -101,8 +107,8 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
             )?;
         }
         // The scenario may be meant for another machine, so it is still valid.
-        for why in obstacles(scenario, args, simulate) {
-            writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
+        for why in obstacles {
+            writeln!(streams.out, "    warning: {}", visible::escape_line(&why.to_string()))?;
         }
         let differences = [
             scenario.steps_past_the_load(),
@@ -127,16 +133,16 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
 }
 
 /// Lists the reasons why this machine cannot run the scenario.
-fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &impl Simulate) -> Vec<String> {
+fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &impl Simulate) -> Vec<Refusal> {
     let refusals = program_problems(scenario).into_iter().map(|problem| Refusal::from(SupportError::from(problem)));
-    let mut obstacles: Vec<String> = refusals.map(|refusal| refusal.to_string()).collect();
+    let mut obstacles: Vec<Refusal> = refusals.collect();
 
     // The check for RabbitMQ also reports the first missing program.
     if scenario.uses_rabbitmq()
         && let Err(refusal) = args.broker.prepare(&mut scenario.clone(), simulate)
-        && !obstacles.contains(&refusal.to_string())
+        && obstacles.iter().all(|known| known.to_string() != refusal.to_string())
     {
-        obstacles.push(refusal.to_string());
+        obstacles.push(refusal);
     }
     obstacles
 }
@@ -162,10 +168,12 @@ fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>
 }
 
 fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
-    let ParsedPolicy { policy, entries, .. } = read_policy(path, ErrorOutput::PLAIN, streams)?;
+    let (ParsedPolicy { policy, entries, .. }, plan) = read_policy(path, ErrorOutput::PLAIN, streams)?;
     // The parser has looked for the files, but it does not know the built-in scenarios.
     if policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
-        let mut notes = BTreeSet::new();
+        let mut notes = BTreeSet::from_iter(
+            plan.iter().flat_map(|plan| ferret_search::internal::queue_table(plan, &[], &[]).omissions()),
+        );
         for mut scenario in select(&policy, ErrorOutput::PLAIN, streams)?.scenarios {
             BrokerOption::default().prepare(&mut scenario, simulate)?;
             notes.extend(left_out(&scenario));

@@ -6,6 +6,7 @@ pub(crate) mod inputs;
 mod more_seeds;
 mod output;
 mod planted;
+mod queue_table;
 pub(crate) mod table;
 pub(crate) mod unit_files;
 mod unit_runner;
@@ -20,10 +21,12 @@ use clap::{Args, ValueEnum};
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
-use ferret_reports::{SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
+use ferret_reports::{SkippedRuns, Slice, Stopped, SweepRecord, Verdict, internal::GateFile};
 use ferret_search::{
     gate::{Baseline, Policy, comparison::Comparison, judge::PlantedBugResult},
-    internal::{Evidence, ParsedPolicy, Unit, compare_with_baseline, resolve_edits, seed_range},
+    internal::{
+        Evidence, ParsedPolicy, Unit, check_queue_table, compare_with_baseline, queue_table, resolve_edits, seed_range,
+    },
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -43,6 +46,7 @@ use crate::cli::{
     files::{
         artifacts::{Artifacts, Keep, Summary},
         build_id,
+        cluster_options::ClusterOptions,
         paths::Selection,
     },
     runner::{
@@ -90,9 +94,10 @@ A policy:
 Examples:
   ferret gate
       gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
+  ferret gate builtin:rabbitmq --definitions definitions.json --rabbitmq-conf rabbitmq.conf
+      Shows which of your queues loses messages or stops, in which failure, and for how long.
   ferret gate builtin:rabbitmq
-      Tests the installed RabbitMQ. To test it with your definitions and rabbitmq.conf, name them
-      under [cluster] in a policy with scenarios = [\"builtin:rabbitmq/gate\"].
+      Tests the installed RabbitMQ.
   ferret gate release.toml --annotate github
       Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
   ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
@@ -184,6 +189,9 @@ pub(crate) struct GateArgs {
 
     #[command(flatten)]
     hold: HoldArg,
+
+    #[command(flatten)]
+    cluster: ClusterOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -231,12 +239,17 @@ fn run_gate<S: Simulate>(
     let simulate = &args.hold.apply_to(&meter);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
-    let path = args.policy.clone().or(found).ok_or(UsageError::NoPolicy)?;
+    let path =
+        args.cluster.policy(args.policy.as_deref())?.or(args.policy.clone()).or(found).ok_or(UsageError::NoPolicy)?;
     if args.annotate.is_some() && format == MessageFormat::Json {
         return Err(UsageError::AnnotateWithJson.into());
     }
     let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = read_policy(&path, error_output, streams)?;
+    let (parsed, failure_plan) = read_policy(&path, error_output, streams)?;
+    let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
+    if failure_plan.is_some() && args.broker.broker == Some(broker::BrokerName::Warren) {
+        return Err(UsageError::TableOnWarren.into());
+    }
     let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
     if has_overrides && policy.scenarios.is_empty() {
         return Err(UsageError::NoScenariosToOverride.into());
@@ -380,7 +393,13 @@ fn run_gate<S: Simulate>(
     let unmatched = &selection.unmatched;
     let evidence =
         Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
-    let record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
+    let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
+    let limits: Vec<_> = thresholds.into_iter().map(|threshold| threshold.what).collect();
+    let queues = failure_plan.map(|plan| queue_table(&plan, &sweep_result.records, &limits));
+    if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
+        record.verdict = record.verdict.max(check.verdict);
+        record.checks.push(check);
+    }
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
 
     // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
@@ -391,8 +410,9 @@ fn run_gate<S: Simulate>(
         whole.runs.extend(more_entries);
         records.to_mut().extend(more);
     }
-    artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&record, &explorations));
-    output::print_verdict(args, &record, &sweep_result, &units, meter.total(), streams)?;
+    let file = GateFile { gate: &record, queues: queues.as_ref() };
+    artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&file, &explorations));
+    output::print_verdict(args, &file, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
 }
 

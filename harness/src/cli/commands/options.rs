@@ -60,3 +60,12 @@ mod tests {
         }
     }
 }
+
+/// Parses a metric and its limit, such as `confirm.p99 < 400ms`.
+pub(crate) fn threshold_parser(text: &str) -> Result<ferret_model::Threshold, ArgumentError> {
+    let (name, written) = text.split_at(text.find(['<', '>']).ok_or(ArgumentError::UnknownMetric)?);
+    let metric = ferret_model::Metric::from_name(name.trim()).ok_or(ArgumentError::UnknownMetric)?;
+    let (comparison, limit) = ferret_model::limit(metric, written)
+        .map_err(|error| ArgumentError::InvalidLimit { label: error.label, help: error.help })?;
+    Ok(ferret_model::Threshold { metric, comparison, limit, text: written.trim().to_owned() })
+}

@@ -187,6 +187,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     swarm: bool,
 
+    /// Add a limit to each scenario, such as 'unavailable.max < 8s'; it can be repeated
+    #[arg(long, value_name = "LIMIT", conflicts_with_all = ["swarm", "save_failures"])]
+    #[arg(value_parser = super::options::threshold_parser)]
+    threshold: Vec<ferret_model::Threshold>,
+
     #[command(flatten)]
     broker: BrokerOption,
 
@@ -324,6 +329,9 @@ pub(crate) fn run<S: Simulate>(
     }
     args.broker.select(&mut selection);
     require_valid(&selection, format, streams)?;
+    for scenario in &mut selection.scenarios {
+        args.threshold.iter().for_each(|threshold| scenario.add_threshold(threshold));
+    }
     check_scenarios(args, &selection.scenarios)?;
     if args.swarm {
         selection.scenarios.iter_mut().for_each(Scenario::enable_swarm);

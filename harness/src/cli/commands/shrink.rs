@@ -356,9 +356,16 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
     scenario.repro = None;
     // Naming these invariants changes the clients.
     let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
-    let Expect { invariants, severities, fates, accepted, only_tolerates, .. } = scenario.expect;
-    scenario.expect =
-        Expect { invariants: &invariants & &named, severities, fates, accepted, only_tolerates, ..Expect::default() };
+    let Expect { invariants, tolerated, severities, fates, accepted, only_tolerates, .. } = scenario.expect;
+    scenario.expect = Expect {
+        invariants: &invariants & &named,
+        tolerated,
+        severities,
+        fates,
+        accepted,
+        only_tolerates,
+        ..Expect::default()
+    };
     scenario.expect.invariants.extend(Invariant::from_name(goal));
     scenario
 }

@@ -13,6 +13,12 @@ pub(crate) enum ArgumentError {
     Seeds(#[from] SeedError),
     #[error("a gate needs a finite seed range: write both ends, as in 1..20")]
     OpenSeedRange,
+    #[error("write the zone's name and its nodes, as in a=rabbit1,rabbit2")]
+    MalformedZone,
+    #[error("write a metric and its limit, as in 'unavailable.max < 30s'")]
+    UnknownMetric,
+    #[error("{label}; {help}")]
+    InvalidLimit { label: String, help: String },
     #[error("write slice:2/8 for the second of eight parts")]
     MalformedSlice,
     #[error("there is no part {part} of {of}: parts are numbered from 1")]

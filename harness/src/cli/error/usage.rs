@@ -35,6 +35,12 @@ pub(crate) enum UsageError {
     NativeOnlyStep { place: String, kind: &'static str },
     #[error("no policy: name one, or write gate.toml (see `ferret gate --help`)")]
     NoPolicy,
+    #[error("--definitions goes with builtin:rabbitmq; a policy names the file under `[cluster]`")]
+    DefinitionsWithPolicy,
+    #[error("--{option}: there is no file {}", file.shown())]
+    NoSuchFile { option: &'static str, file: PathBuf },
+    #[error("the table of queues and failures needs RabbitMQ, because Warren replicates every queue: omit --broker")]
+    TableOnWarren,
     #[error("--annotate cannot be combined with --message-format json: omit one of them")]
     AnnotateWithJson,
     #[error("--sabotage, --seeds and --broker apply to the policy's top-level `scenarios`, and it has none: omit them")]

@@ -27,9 +27,9 @@ use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_record::{RunFile, RunRecord};
 use ferret_reports::{
-    ApplicationRecord, ExplorationRecord, GateRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
+    ApplicationRecord, ExplorationRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
     internal::{
-        LinkedRun, NodeLine, RunPage, add_remedy_html, rejudge_run_html, render_exploration_html,
+        GateFile, LinkedRun, NodeLine, RunPage, add_remedy_html, rejudge_run_html, render_exploration_html,
         render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit, render_gate_summary,
         render_junit, render_markdown, render_overview_html,
     },
@@ -257,8 +257,8 @@ impl Artifacts {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
                 write_file(&self.folder.join("gate.json"), json)?;
                 (
-                    render_gate_junit(records, skipped, gate),
-                    render_gate_summary(records, skipped, *verdict, gate, explorations),
+                    render_gate_junit(records, skipped, gate.gate),
+                    render_gate_summary(records, skipped, *verdict, gate.gate, explorations, gate.queues),
                 )
             }
         };
@@ -273,7 +273,7 @@ impl Artifacts {
             return self.add_remedies(exploration, records);
         }
         if let Summary::Gate(gate, explorations) = summary {
-            let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate, explorations);
+            let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate.gate, explorations, gate.queues);
             return write_file(&self.report(), page);
         }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
@@ -307,7 +307,7 @@ impl Artifacts {
 pub(crate) enum Summary<'a> {
     Runs,
     /// The gate's checks and explorations, followed by the runs.
-    Gate(&'a GateRecord, &'a [&'a ExplorationRecord]),
+    Gate(&'a GateFile<'a>, &'a [&'a ExplorationRecord]),
     /// The causes and the matrix of an exploration.
     Exploration(&'a ExplorationRecord),
 }

@@ -13,7 +13,7 @@ use std::{
 
 use ferret_search::gate;
 
-use super::overridden::is_overridden;
+use super::{cluster_options, overridden::is_overridden};
 
 const PREFIX: &str = "builtin:";
 
@@ -53,12 +53,15 @@ pub(crate) fn text(path: &Path) -> Option<&'static str> {
 }
 
 /// Returns the text of the policy `gate.toml` in a built-in folder, or `None` if `path` has no `builtin:` prefix.
-pub(crate) fn policy(path: &Path) -> Option<io::Result<&'static str>> {
+pub(crate) fn policy(path: &Path) -> Option<io::Result<String>> {
+    if let Some(text) = cluster_options::policy_text(path) {
+        return Some(Ok(text));
+    }
     let inner = strip_builtin_prefix(path)?;
     let is_named = |file: &str| file == inner || file.strip_suffix("/gate.toml") == Some(inner);
     let found = POLICIES.get().into_iter().flatten().find(|(file, _)| is_named(file));
     let unknown = || io::Error::new(ErrorKind::NotFound, "no such built-in policy; available: builtin:rabbitmq");
-    Some(found.map(|(_, text)| *text).ok_or_else(unknown))
+    Some(found.map(|(_, text)| (*text).to_owned()).ok_or_else(unknown))
 }
 
 /// Lists the built-in scenarios at or below `path`. Returns `None` if `path` has no `builtin:` prefix.

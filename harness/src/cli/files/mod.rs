@@ -3,6 +3,7 @@
 pub(crate) mod artifacts;
 pub(crate) mod build_id;
 pub(crate) mod builtin;
+pub(crate) mod cluster_options;
 pub(crate) mod code_versions;
 mod compat;
 pub(crate) mod failing_seeds;

@@ -112,7 +112,8 @@ impl Selection {
                 Ok(entries) => entries,
                 Err(problem) => return self.invalid.push((stored, vec![problem])),
             },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            // The path of a built-in scenario can be too long for a file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || builtin::is_builtin(file) => Vec::new(),
             Err(error) => return self.unreadable.push((stored, error)),
         };
         scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect();

@@ -59,6 +59,13 @@ pub(crate) enum Refusal {
     Plant(#[from] PlantError),
 }
 
+impl Refusal {
+    /// Returns whether no machine could run the scenario.
+    pub(crate) fn is_invalid_setting(&self) -> bool {
+        matches!(self, Self::Machine(CannotSimulate::Application(error)) if error.is_invalid_setting())
+    }
+}
+
 impl From<SupportError> for Refusal {
     fn from(error: SupportError) -> Self {
         Self::Machine(error.into())
@@ -150,10 +157,12 @@ pub(crate) fn announce_boot<'a>(
     streams.err.flush()
 }
 
-/// Names the definitions that built-in clients run without on Warren. Other runs have them in their results.
+/// Names the queues of the definitions that no client tests. On Warren, it also names the other definitions that the
+/// built-in clients run without. Other runs have those in their results.
 pub(crate) fn announce_left_out(scenarios: &[Scenario], streams: &mut Streams<'_>) -> io::Result<()> {
-    for scenario in scenarios.iter().filter(|scenario| !scenario.uses_rabbitmq() && !scenario.has_processes()) {
-        for entry in &scenario.rabbitmq.left_out {
+    for scenario in scenarios.iter().filter(|scenario| !scenario.has_processes()) {
+        let untested = scenario.untested_queues();
+        for entry in scenario.rabbitmq.left_out.iter().filter(|_| !scenario.uses_rabbitmq()).chain(&untested) {
             writeln!(streams.err, "note: left out of {}: {}", scenario.name, visible::escape_line(entry))?;
         }
     }

@@ -234,7 +234,9 @@ fn clock_slack(run: &Run) -> u64 {
 /// A recovery is the rest of an outage. After a blackout, it counts from exactly the end of that.
 fn recovery(run: &Run, naive: &Naive) -> Expected {
     let outages = [&naive.publish_outages[..], &naive.delivery_outages].concat();
-    let Some(Span { to: ended, .. }) = blackout(run) else { return Expected::AtMost(longest(&outages) + ROUNDING) };
+    let Some(Span { from: began, to: ended }) = blackout(run) else {
+        return Expected::AtMost(longest(&outages) + ROUNDING);
+    };
 
     let follows_blackout = |outage: &&Outage| outage.served_before <= ended && ended <= outage.span.to;
     let rest = |outage: &Outage, until: u64| outage.span.to.min(until).saturating_sub(outage.span.from.max(ended));
@@ -247,10 +249,21 @@ fn recovery(run: &Run, naive: &Naive) -> Expected {
     // Another step can have an outage and a recovery of its own.
     let others: Vec<Outage> = outages.iter().filter(|it| !follows_blackout(it)).copied().collect();
     let of_others = if run.record.faults.len() > 1 { longest(&others) } else { 0 };
+
+    // An outage that another step has caused before the blackout counts from the later of the two ends.
+    let earlier_ends = run.record.faults.iter().filter(|fault| fault.began_ns.is_some_and(|at| at < began));
+    let earlier_end = earlier_ends.filter_map(|fault| fault.ended_ns).max().unwrap_or(0);
+    let certain_rest = |outage: &Outage| {
+        let whole = rest(outage, u64::MAX);
+        let is_older = outage.span.from + 100 * MS < began;
+        if is_older { whole.min(outage.span.to.saturating_sub(earlier_end)) } else { whole }
+    };
+    let low = after.map(certain_rest).max().unwrap_or(0);
+
     let slack = clock_slack(run);
     match high {
         0 => Expected::AtMost(of_others + ROUNDING),
-        _ => Expected::Between(high.saturating_sub(slack), high.max(of_others) + slack),
+        _ => Expected::Between(low.saturating_sub(slack), high.max(of_others) + slack),
     }
 }
 

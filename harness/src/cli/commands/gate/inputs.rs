@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_model::{Overrides, Problem};
+use ferret_model::{Overrides, Problem, failures::FailurePlan};
 use ferret_reports::{FileError, render_file_errors};
 use ferret_search::{
     gate::{Baseline, Policy},
@@ -47,23 +47,18 @@ impl ErrorOutput {
     }
 }
 
-/// Reads and validates a policy. On failure, also prints the errors.
+/// Reads and validates a policy, and plans its table of queues and failures if it has one. On failure, also
+/// prints the errors.
 pub(crate) fn read_policy(
     path: &Path,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> Result<ParsedPolicy, CommandError> {
-    let text = match builtin::policy(path).map_or_else(|| read_text(path), |text| text.map(str::to_owned)) {
+) -> Result<(ParsedPolicy, Option<FailurePlan>), CommandError> {
+    let text = match builtin::policy(path).unwrap_or_else(|| read_text(path)) {
         Ok(text) => text,
         Err(error) => {
             writeln!(streams.err, "ferret: {}: {error}", path.shown())?;
-            let why = error.to_string();
-            error_output.annotate(&[file_error("Unreadable policy", path, &why)], streams)?;
-            if error_output.format == MessageFormat::Json {
-                let object = json!({ "policy": path.shown(), "verdict": "unreadable", "explanation": why });
-                writeln!(streams.out, "{object}")?;
-            }
-            return Err(CommandError::InvalidInput);
+            return Err(report_unreadable(path, &error.to_string(), error_output, streams)?);
         }
     };
     match parse_policy(&path.to_string_lossy(), &text) {
@@ -73,10 +68,17 @@ pub(crate) fn read_policy(
                     writeln!(streams.err, "warning: {}:{}: {}", path.shown(), threshold.line, escape_line(&warning))?;
                 }
             }
+            let plan = match overridden::plan(path, &parsed.overrides, &parsed.policy.scenarios) {
+                Ok(plan) => plan,
+                Err(error) => {
+                    writeln!(streams.err, "ferret: {}", escape_line(&error.to_string()))?;
+                    return Err(report_unreadable(path, &error.to_string(), error_output, streams)?);
+                }
+            };
             if parsed.overrides != Overrides::default() {
-                parsed.policy.scenarios = overridden::paths(path, &parsed.policy.scenarios);
+                parsed.policy.scenarios = overridden::paths(path, &parsed.policy.scenarios, plan.as_ref());
             }
-            Ok(parsed)
+            Ok((parsed, plan))
         }
         Err(problems) => {
             for problem in &problems {
@@ -91,6 +93,21 @@ pub(crate) fn read_policy(
             Err(CommandError::InvalidInput)
         }
     }
+}
+
+/// Reports a policy that cannot be used in the formats for programs, and returns the command's error.
+fn report_unreadable(
+    path: &Path,
+    why: &str,
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> io::Result<CommandError> {
+    error_output.annotate(&[file_error("Unreadable policy", path, why)], streams)?;
+    if error_output.format == MessageFormat::Json {
+        let object = json!({ "policy": path.shown(), "verdict": "unreadable", "explanation": why });
+        writeln!(streams.out, "{object}")?;
+    }
+    Ok(CommandError::InvalidInput)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -15,7 +15,7 @@ use ferret_search::{
         baseline::name_in_baseline,
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    internal::{measure_run, slim},
+    internal::{measure_queues, slim},
 };
 
 use crate::cli::{
@@ -73,7 +73,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
     ) -> FinalComparison {
         let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
-        let mut runs: Vec<_> = records.iter().map(|record| measure_run(&known, record)).collect();
+        let mut runs: Vec<_> = records.iter().flat_map(|record| measure_queues(&known, record)).collect();
         let mut extra = ExtraRuns::default();
         let mut made: BTreeMap<String, usize> = BTreeMap::new();
         loop {
@@ -104,7 +104,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                 return FinalComparison { comparison, extra };
             }
             for (entry, record) in fresh {
-                runs.push(measure_run(&known, &record));
+                runs.extend(measure_queues(&known, &record));
                 extra.entries.push(entry);
                 extra.records.push(record);
             }

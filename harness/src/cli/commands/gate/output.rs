@@ -3,7 +3,10 @@
 use std::io;
 
 use ferret_record::RunRecord;
-use ferret_reports::{GATE_VERSION, GateRecord, internal::render_annotations};
+use ferret_reports::{
+    GATE_VERSION, GateRecord,
+    internal::{GateFile, render_annotations},
+};
 use ferret_search::{
     gate::Policy,
     internal::{Unit, check_units, warning_examples},
@@ -27,16 +30,17 @@ use crate::cli::{
 
 pub(super) fn print_verdict(
     args: &GateArgs,
-    record: &GateRecord,
+    file: &GateFile<'_>,
     simulated: &SweepResult,
     units: &[Unit],
     cpu: Option<CpuTime>,
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
+    let record = file.gate;
     print_for_programs(args, record, simulated, units, streams)?;
     match args.message_format {
         MessageFormat::Json => {
-            let mut object = json!({ "gate": record });
+            let mut object = json!({ "gate": file });
             if let Some(CpuTime(cpu)) = cpu {
                 object["cpu_seconds"] = cpu.as_secs_f64().into();
             }
@@ -55,7 +59,8 @@ pub(super) fn print_verdict(
                     write!(streams.out, "{}", exploration(record, false, streams.out_style))?;
                 }
             }
-            write!(streams.out, "\n{}", table::table(record, streams.out_style))?;
+            let runs: Vec<&RunRecord> = simulated.records.iter().chain(unit_files::runs(units)).collect();
+            write!(streams.out, "\n{}", table::table(file, &runs, streams.out_style))?;
             print_cpu_time(cpu, streams)?;
             writeln!(streams.out, "results: {}", record.results_hash)
         }

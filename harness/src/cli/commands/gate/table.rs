@@ -2,7 +2,12 @@
 
 use std::fmt::Write;
 
-use ferret_reports::{GateCheck, GateRecord, MetricMove, Verdict};
+use ferret_record::RunRecord;
+use ferret_reports::{
+    GateCheck, MetricMove, Verdict,
+    internal::{GateFile, gate_damage, gate_scope, is_accepted_bug},
+};
+use ferret_text::visible::escape_line;
 use warren_types::table::align;
 
 use crate::cli::terminal::{
@@ -14,8 +19,9 @@ use crate::cli::terminal::{
 /// The maximum number of changed metrics to print. `gate.json` lists all of them.
 const CHANGES_MAX: usize = 20;
 
-/// Formats the gate's verdict, the result of each check, and the changed metrics.
-pub(crate) fn table(record: &GateRecord, style: Style) -> String {
+/// Formats the gate's verdict, its table of queues, the result of each check, and the changed metrics.
+pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunRecord], style: Style) -> String {
+    let record = file.gate;
     let total = record.checks.len();
     let tally = match record.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
         0 => format!("{total} of {}", pluralize(total as u64, "check")),
@@ -23,7 +29,12 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
     };
     let headline = format!("gate {}: {}", record.name, verdict_name(record.verdict));
     let headline = if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) };
-    let text = format!("{headline} ({tally})\n");
+    let mut text = match gate_damage(record, runs, file.queues) {
+        Some(damage) => format!("{headline}: {}\n", escape_line(&damage)),
+        None => format!("{headline} ({tally})\n"),
+    };
+    text.extend(gate_scope(runs).map(|scope| wrapped("  ", &escape_line(&scope), style.width) + "\n"));
+    text.extend(file.queues.map(|table| super::queue_table::format(table, style)));
     text + &format_checks(&record.checks, style) + &format_changes(&record.significant_moves(), style)
 }
 
@@ -31,10 +42,15 @@ pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {
     let mut text = String::new();
     let width = checks.iter().map(|check| check.name.chars().count()).max().unwrap_or(0);
     for check in checks {
-        let word = format!("{:<17}", verdict_name(check.verdict));
+        let is_accepted = is_accepted_bug(check);
+        let word = format!("{:<17}", if is_accepted { "accepted".to_owned() } else { verdict_name(check.verdict) });
         let lead = format!("  {word} {:<width$}  ", check.name);
-        let line = wrapped(&lead, &ferret_text::visible::escape_line(&check.finding), style.width.max(lead.len() + 40));
-        let painted = if check.verdict == Verdict::Pass { style.good(&word) } else { style.bad(&word) };
+        let line = wrapped(&lead, &escape_line(&check.finding), style.width.max(lead.len() + 40));
+        let painted = match check.verdict {
+            Verdict::Pass if is_accepted => style.warning(&word),
+            Verdict::Pass => style.good(&word),
+            _ => style.bad(&word),
+        };
         let _ = writeln!(text, "{}", line.replacen(&word, &painted, 1));
         if check.verdict != Verdict::Pass
             && let Some(replay) = &check.replay

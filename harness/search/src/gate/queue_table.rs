@@ -1,0 +1,259 @@
+//! Builds the table of queues and failures from the runs of a [`FailurePlan`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_check::Invariant;
+use ferret_engine::Measured;
+use ferret_model::{
+    Metric, QueueKind, Threshold,
+    failures::{self, Failure, FailurePlan, QueueClass},
+};
+use ferret_record::{InvariantResult, InvariantVerdict, LongestOutage, Reason, RunRecord, Service};
+use ferret_reports::{
+    GateCheck, Verdict,
+    internal::{CellRun, Downtime, FailureColumn, QueueCell, QueueRow, QueueTable, UntestedQueues, queue_names},
+};
+
+use super::comparison::pluralize;
+
+/// Returns whether the run is one of a [`FailurePlan`].
+pub(super) fn is_planned(record: &RunRecord) -> bool {
+    record.scenario.tags.iter().any(|tag| tag == failures::TAG)
+}
+
+/// `thresholds` are those of the policy.
+pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Threshold]) -> QueueTable {
+    let mut by_scenario: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
+    for record in records.iter().filter(|record| is_planned(record)) {
+        by_scenario.entry(&record.scenario.name).or_default().push(record);
+    }
+
+    let mut cells = vec![Vec::new(); plan.classes.len()];
+    for scenario in &plan.scenarios {
+        let runs = by_scenario.remove(scenario.name.as_str()).unwrap_or_default();
+        let tested = scenario.classes.iter().map(|class| plan.classes[*class].queue.as_str()).collect();
+        let failure = &plan.failures[scenario.failure];
+        for &class in &scenario.classes {
+            let reader =
+                CellReader { class: &plan.classes[class], failure, nodes: plan.nodes, tested: &tested, thresholds };
+            cells[class].push(runs.iter().map(|run| reader.read(run)).reduce(worse).unwrap_or_else(without_runs));
+        }
+    }
+
+    let mut rows: Vec<QueueRow> =
+        plan.classes.iter().zip(cells).map(|(class, cells)| row(plan, class, cells)).collect();
+    rows.sort_by_cached_key(|row| {
+        let worst = row.cells.iter().map(|cell| (cell.verdict, cell.lost > 0)).max();
+        std::cmp::Reverse((worst, row.cells.iter().filter(|cell| cell.stops()).count()))
+    });
+
+    let column = |it: &Failure| FailureColumn { name: it.name(), clause: it.clause(), seconds: it.seconds };
+    let untested = plan.untested.clone().into_iter().map(|(reason, queues)| UntestedQueues { reason, queues });
+    QueueTable {
+        nodes: plan.nodes,
+        failures: plan.failures.iter().map(column).collect(),
+        rows,
+        untested: untested.collect(),
+        left_out: plan.left_out.iter().cloned().collect(),
+    }
+}
+
+/// Says which queues were tested. It fails if a run did not have the planned failure.
+pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
+    let tested: usize = table.rows.iter().map(|row| row.queues.len()).sum();
+    let all = tested + table.untested.iter().map(|it| it.queues.len()).sum::<usize>();
+    let mut finding =
+        format!("{tested} of {} are in the table, as {}", pluralize(all, "queue"), pluralize(table.rows.len(), "row"));
+    for untested in &table.untested {
+        finding += &format!("; not tested: {} ({})", queue_names(&untested.queues), untested.reason);
+    }
+
+    let vacuous = table.rows.iter().flat_map(|row| &row.cells).find(|cell| cell.verdict == Verdict::Vacuous);
+    finding.extend(vacuous.and_then(|cell| cell.problem.as_ref()).map(|problem| format!("; {problem}")));
+    GateCheck {
+        name: "queues".to_owned(),
+        verdict: if vacuous.is_some() { Verdict::Vacuous } else { Verdict::Pass },
+        finding,
+        line,
+        replay: vacuous.and_then(|cell| Some(cell.worst_run.as_ref()?.replay.clone())),
+    }
+}
+
+/// Reads the results of one queue from the runs of one failure.
+struct CellReader<'a> {
+    class: &'a QueueClass,
+    failure: &'a Failure,
+    nodes: u64,
+    /// The tested queues of the scenario.
+    tested: &'a BTreeSet<&'a str>,
+    thresholds: &'a [Threshold],
+}
+
+impl CellReader<'_> {
+    fn read(&self, run: &RunRecord) -> QueueCell {
+        let queue = &self.class.queue;
+        let figures = run.figures.iter().flat_map(|figures| &figures.queues).find(|figures| figures.queue == *queue);
+        let loss = run.result(Invariant::NoConfirmedLoss.name());
+        let worst_run = CellRun { scenario: run.scenario.name.clone(), seed: run.seed, replay: run.replay.clone() };
+        let mut cell = QueueCell {
+            verdict: Verdict::Pass,
+            is_accepted: self.class.accepted.contains(&self.failure.name()),
+            seeds: 1,
+            lost: loss.and_then(|loss| loss.finding.cases_by_queue.get(queue)).copied().unwrap_or(0),
+            repeated: figures.map_or(0, |figures| figures.repeated),
+            reordered: figures.map_or(0, |figures| figures.reordered),
+            publish_outage: figures.and_then(|it| Some(self.downtime(run, Service::Confirms, it.publish_outage?))),
+            delivery_outage: figures.and_then(|it| Some(self.downtime(run, Service::Deliveries, it.delivery_outage?))),
+            problem: None,
+            worst_run: Some(worst_run),
+        };
+
+        // Only a later delivery proves that a message has waited, and the lost ones have none.
+        if cell.lost > 0 {
+            cell.delivery_outage = None;
+        }
+
+        let problems = self.problems(run, &cell);
+        if let Some((verdict, problem)) = problems.into_iter().rev().max_by_key(|(verdict, _)| *verdict) {
+            cell.verdict = verdict;
+            cell.problem = problem;
+        } else if loss.is_some_and(|loss| loss.verdict == InvariantVerdict::NotRecoverable) {
+            cell.is_accepted = true;
+            cell.problem = Some("an accepted bug has lost messages in this run".to_owned());
+        }
+        cell
+    }
+
+    /// Returns each reason why the cell does not pass. A loss needs no text.
+    fn problems(&self, run: &RunRecord, cell: &QueueCell) -> Vec<(Verdict, Option<String>)> {
+        let mut problems = Vec::new();
+        if cell.lost > 0 && !cell.is_accepted {
+            problems.push((Verdict::Violated, None));
+        }
+        for result in run.violated().filter(|result| self.is_affected_by(result)) {
+            problems.push((Verdict::Violated, Some(format!("{} is violated", result.name))));
+        }
+        for reason in run.reasons.iter().filter(|reason| !matches!(reason, Reason::Violated { .. })) {
+            problems.push((reason.verdict(), Some(run.state(reason))));
+        }
+
+        let hit: BTreeSet<&String> = run.faults.iter().flat_map(|fault| &fault.nodes).collect();
+        if hit.len() as u64 != self.failure.node_count(self.nodes) {
+            let problem = format!("the failure has hit {}, which was not planned", pluralize(hit.len(), "node"));
+            problems.push((Verdict::Vacuous, Some(problem)));
+        }
+
+        for Threshold { metric, comparison, limit, text } in self.thresholds.iter().filter(|_| !cell.is_accepted) {
+            let times = match metric {
+                Metric::PublishOutageMax => [cell.publish_outage, None],
+                Metric::DeliveryOutageMax => [cell.delivery_outage, None],
+                Metric::UnavailableMax => [cell.publish_outage, cell.delivery_outage],
+                _ => continue,
+            };
+            let Some(time) = times.into_iter().flatten().max_by_key(|time| time.length_ns) else { continue };
+            if !(Measured { amount: time.length_ns, text: String::new() }).keeps_to(*comparison, *limit) {
+                problems.push((Verdict::Threshold, Some(format!("{} is {time}, not {text}", metric.name()))));
+            }
+        }
+        problems
+    }
+
+    /// A violation that names no tested queue counts for all of them.
+    fn is_affected_by(&self, result: &InvariantResult) -> bool {
+        let queues = &result.finding.subjects.queues;
+        let is_of_none = !queues.iter().any(|queue| self.tested.contains(queue.as_str()));
+        result.finding.cases_by_queue.is_empty() && (is_of_none || queues.contains(&self.class.queue))
+    }
+
+    fn downtime(&self, run: &RunRecord, service: Service, longest: LongestOutage) -> Downtime {
+        let repaired = run.faults.first().and_then(|fault| fault.ended_ns).unwrap_or(u64::MAX);
+        let mut outages = run.figures.iter().flat_map(|figures| &figures.outages);
+        let outlasts_failure = outages.any(|outage| {
+            // A short outage can also begin just before the repair.
+            let has_waited = outage.from_ns.saturating_add(self.failure.seconds * 500_000_000) <= repaired;
+            outage.queue == self.class.queue && outage.service == service && has_waited && outage.to_ns >= repaired
+        });
+        Downtime { outlasts_failure: outlasts_failure || longest.unended_ns.is_some(), length_ns: longest.length_ns }
+    }
+}
+
+fn without_runs() -> QueueCell {
+    QueueCell {
+        verdict: Verdict::Incomplete,
+        is_accepted: false,
+        seeds: 0,
+        lost: 0,
+        repeated: 0,
+        reordered: 0,
+        publish_outage: None,
+        delivery_outage: None,
+        problem: Some("no run was made".to_owned()),
+        worst_run: None,
+    }
+}
+
+/// Returns the worst of each figure. The first run wins a tie.
+fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
+    let rank = |it: &QueueCell| (it.verdict, it.lost, it.problem.is_some(), it.publish_outage.max(it.delivery_outage));
+    let (worst, other) = if rank(&second) > rank(&first) { (second, first) } else { (first, second) };
+    let longer = |one: Option<Downtime>, other: Option<Downtime>| {
+        one.into_iter().chain(other).reduce(|one, other| Downtime {
+            outlasts_failure: one.outlasts_failure || other.outlasts_failure,
+            length_ns: one.length_ns.max(other.length_ns),
+        })
+    };
+    QueueCell {
+        is_accepted: worst.is_accepted || other.is_accepted,
+        seeds: worst.seeds + other.seeds,
+        lost: worst.lost.max(other.lost),
+        repeated: worst.repeated.max(other.repeated),
+        reordered: worst.reordered.max(other.reordered),
+        publish_outage: longer(worst.publish_outage, other.publish_outage),
+        delivery_outage: longer(worst.delivery_outage, other.delivery_outage),
+        ..worst
+    }
+}
+
+fn row(plan: &FailurePlan, class: &QueueClass, cells: Vec<QueueCell>) -> QueueRow {
+    QueueRow {
+        queues: class.members.clone(),
+        kind: class.kind.name().to_owned(),
+        replicas: class.replicas,
+        settings: class.settings.clone(),
+        advice: advice(plan, class, &cells),
+        cells,
+    }
+}
+
+/// Returns the change that removes a loss or a stop which the cells show.
+fn advice(plan: &FailurePlan, class: &QueueClass, cells: &[QueueCell]) -> Option<String> {
+    let is_harmed = |cell: &QueueCell| !cell.is_accepted && (cell.lost > 0 || cell.stops());
+    let harmful = plan.failures.iter().zip(cells).filter(|(_, cell)| is_harmed(cell));
+    // No queue can serve while all nodes of its cluster are down.
+    let harmful: Vec<_> = harmful.filter(|(it, _)| plan.nodes == 1 || it.node_count(plan.nodes) < plan.nodes).collect();
+    if harmful.is_empty() {
+        return None;
+    }
+
+    let change = if class.kind != QueueKind::Quorum {
+        let cluster = if plan.nodes < 3 { ", on three nodes" } else { "" };
+        format!(
+            "use a quorum queue{cluster}. It keeps its confirmed messages, and serves while a majority of its replicas \
+             runs. Declare a new queue with `x-queue-type` set to `quorum`, because a policy cannot change the type."
+        )
+    } else if plan.nodes < 3 {
+        "run three nodes, so that a majority remains when one fails.".to_owned()
+    } else if class.replicas < 3 {
+        "give it three replicas, with `rabbitmq-queues grow` or `x-quorum-initial-group-size`.".to_owned()
+    } else if harmful.iter().any(|(failure, _)| failure.is_of_zone()) {
+        "place its replicas so that no zone has a majority of them. RabbitMQ does not know your zones, so give the \
+         queue a replica on every node, or use `rabbitmq-queues add_member` and `delete_member`."
+            .to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("{}: {change}", queue_names(&class.members)))
+}
+
+#[cfg(test)]
+mod tests;

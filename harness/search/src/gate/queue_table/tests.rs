@@ -1,0 +1,97 @@
+use ferret_engine::{RunOptions, blank_record};
+use ferret_model::{
+    Scenario,
+    failures::{ClusterLayout, Request},
+};
+use ferret_record::{FaultRecord, Figures, Outage, QueueFigures};
+
+use super::*;
+
+const SECOND: u64 = 1_000_000_000;
+const DEFINITIONS: &str = r#"{"queues": [{"name": "mail"}, {"name": "orders", "type": "quorum"}]}"#;
+
+fn plan() -> FailurePlan {
+    let layout = &ClusterLayout::default();
+    let definitions = DEFINITIONS;
+    FailurePlan::new(Request { file: "d", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] })
+        .unwrap()
+}
+
+/// A run in which n1 is killed from 5 s to 20 s. `mail` stops until 22 s, and `orders` for `seed` seconds.
+fn killed(seed: u64) -> RunRecord {
+    let scenario = Scenario::parse("kill.toml", &plan().scenarios[0].text).unwrap();
+    let mut record = blank_record(&scenario, seed, &RunOptions::default());
+    let nodes = vec!["n1".to_owned(); 2];
+    record.faults =
+        vec![FaultRecord { nodes, began_ns: Some(5 * SECOND), ended_ns: Some(20 * SECOND), ..Default::default() }];
+
+    let mut figures = Figures::default();
+    for (queue, seconds) in [("mail", 17), ("orders", seed)] {
+        let publish_outage = Some(LongestOutage { length_ns: seconds * SECOND, unended_ns: None });
+        figures.queues.push(QueueFigures { queue: queue.into(), publish_outage, ..QueueFigures::default() });
+        let to_ns = (5 + seconds) * SECOND;
+        figures.outages.push(Outage { queue: queue.into(), service: Service::Confirms, from_ns: 5 * SECOND, to_ns });
+    }
+    record.figures = Some(figures);
+    record
+}
+
+fn violate(record: &mut RunRecord, invariant: Invariant, change: impl FnOnce(&mut InvariantResult)) {
+    let mut result = InvariantResult::holding(invariant.name(), "", 1, "messages");
+    result.verdict = InvariantVerdict::Violated;
+    change(&mut result);
+    record.reasons.push(Reason::Violated { invariant: result.name.clone() });
+    record.invariants.push(result);
+}
+
+/// Returns the first cell of `mail` and of `orders`, each as its word and its figures.
+fn cells(records: &[RunRecord], thresholds: &[Threshold]) -> [String; 2] {
+    let table = queue_table(&plan(), records, thresholds);
+    ["mail", "orders"].map(|queue| {
+        let cell = &table.rows.iter().find(|row| row.queues == [queue]).unwrap().cells[0];
+        format!("{}: {}", cell.word(), cell.figures().join(", "))
+    })
+}
+
+#[test]
+fn a_cell_has_the_worst_of_its_own_queue() {
+    let mut lossy = killed(1);
+    violate(&mut lossy, Invariant::NoConfirmedLoss, |it| it.finding.cases_by_queue = [("mail".into(), 4)].into());
+    let records = [killed(3), lossy, killed(2)];
+    assert_eq!(cells(&records, &[]), ["loses: 4, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 3.0 s, ?"]);
+
+    let table = queue_table(&plan(), &records, &[]);
+    let [mail, orders] = &table.rows[..] else { panic!("{table:?}") };
+    assert_eq!((mail.cells[0].seeds, mail.cells[0].worst_run.as_ref().unwrap().seed), (3, 1));
+    assert!(mail.advice.as_ref().unwrap().contains("quorum queue") && orders.advice.is_none());
+    assert_eq!(orders.cells[1].verdict, Verdict::Incomplete);
+    let damage = table.worst_damage(Verdict::Violated).unwrap();
+    assert_eq!(damage, "queue mail loses 4 confirmed messages when its node is killed");
+}
+
+#[test]
+fn a_violation_without_a_queue_counts_for_all() {
+    let words = |queues: &[&str]| {
+        let mut record = killed(1);
+        let queues = queues.iter().map(ToString::to_string).collect();
+        violate(&mut record, Invariant::PublisherOrder, |result| result.finding.subjects.queues = queues);
+        cells(&[record], &[]).map(|cell| cell.split(':').next().unwrap().to_owned())
+    };
+    assert_eq!(words(&["orders"]), ["stops", "violated"]);
+    assert_eq!(words(&[]), ["violated", "violated"]);
+}
+
+#[test]
+fn a_time_fails_only_against_a_limit() {
+    let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
+    let threshold = Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() };
+    assert_eq!(cells(&[killed(1)], &[threshold]), ["too slow: 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 1.0 s, ?"]);
+}
+
+#[test]
+fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
+    let verdict = |record: RunRecord| check_queue_table(&queue_table(&plan(), &[record], &[]), 1).verdict;
+    let mut spread = killed(1);
+    spread.faults[0].nodes.push("n2".to_owned());
+    assert_eq!([verdict(killed(1)), verdict(spread)], [Verdict::Pass, Verdict::Vacuous]);
+}

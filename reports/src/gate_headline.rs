@@ -1,0 +1,78 @@
+//! The first lines of a gate's result in every format: what has failed, on which broker, and what was not checked.
+
+use std::collections::BTreeSet;
+
+use ferret_record::{InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity, WitnessKind};
+
+use crate::{GateCheck, GateRecord, Verdict, escape::clip, quantity::list, queue_table::QueueTable};
+
+/// Begins the name of the check that reports a known bug of RabbitMQ.
+pub const KNOWN_BUG_CHECK: &str = "known bug ";
+const CHARACTERS_MAX: usize = 240;
+
+/// Returns the damage for which the gate fails. `None` if it passes, or fails only for what it could not test.
+pub fn gate_damage(gate: &GateRecord, runs: &[&RunRecord], table: Option<&QueueTable>) -> Option<String> {
+    if !matches!(gate.verdict, Verdict::Violated | Verdict::Threshold | Verdict::Regression) {
+        return None;
+    }
+    let damage = table.and_then(|table| table.worst_damage(gate.verdict)).or_else(|| {
+        let run = runs.iter().find(|run| run.verdict() == gate.verdict);
+        let check = gate.checks.iter().find(|check| check.verdict == gate.verdict);
+        run.and_then(|run| of_run(run)).or_else(|| check.map(|check| format!("{}: {}", check.name, check.finding)))
+    })?;
+    Some(clip(damage.lines().next()?, CHARACTERS_MAX).into())
+}
+
+fn of_run(run: &RunRecord) -> Option<String> {
+    let is_reason = |name: &str| run.reasons.iter().any(|reason| reason.reports_violation_of(name));
+    let Some(result) = run.violated().find(|result| is_reason(&result.name)) else {
+        return Some(format!("{} in {}", run.first_reason()?, run.scenario.name));
+    };
+
+    let mut text = result.lost.clone().unwrap_or_else(|| format!("{} is violated", result.name));
+    let finding = &result.finding;
+    let counted = Vec::from_iter(finding.cases_by_queue.keys());
+    let queues = if counted.is_empty() { Vec::from_iter(&finding.subjects.queues) } else { counted };
+    if !queues.is_empty() {
+        text = format!("queue {}: {text}", list(&queues));
+    }
+
+    // Without a fault in the witness, the latest one before the violation is the most likely cause.
+    let witnessed = result.witness.iter().find_map(|event| match event.kind {
+        WitnessKind::FaultBegan(index) => run.faults.get(index as usize),
+        _ => None,
+    });
+    let earlier = run.faults.iter().filter(|it| it.bit && it.began_ns.is_some_and(|at| at <= result.broken_ns()));
+    match witnessed.or_else(|| earlier.max_by_key(|fault| fault.began_ns)) {
+        Some(fault) => Some(format!("{text}, after the step \"{}\" of {}", fault.description, run.scenario.name)),
+        None => Some(format!("{text}, in {}", run.scenario.name)),
+    }
+}
+
+/// Names the brokers of the runs, and the invariants that no run could check.
+pub fn gate_scope(runs: &[&RunRecord]) -> Option<String> {
+    let label = |run: &&RunRecord| run.broker_label().unwrap_or_else(|| "Warren, simulated".to_owned());
+    let brokers = Vec::from_iter(runs.iter().map(label).collect::<BTreeSet<_>>());
+    if brokers.is_empty() {
+        return None;
+    }
+
+    let results = || runs.iter().flat_map(|run| &run.invariants);
+    let checked: BTreeSet<&str> =
+        results().filter(|it| it.verdict != InvariantVerdict::Vacuous).map(|it| it.name.as_str()).collect();
+    let vacuous =
+        results().filter(|it| it.verdict == InvariantVerdict::Vacuous && it.finding.severity == Severity::Fail);
+    let expected = vacuous.map(|it| it.name.as_str()).chain(REPLICATION_INVARIANTS);
+    let unchecked = Vec::from_iter(expected.filter(|name| !checked.contains(name)).collect::<BTreeSet<_>>());
+
+    let mut text = format!("Tested on {}.", brokers.join("; "));
+    if !unchecked.is_empty() {
+        text += &format!(" Not checked in any run: {}.", unchecked.join(", "));
+    }
+    Some(text)
+}
+
+/// Returns whether the check passes only because a known bug is accepted.
+pub fn is_accepted_bug(check: &GateCheck) -> bool {
+    check.verdict == Verdict::Pass && check.name.starts_with(KNOWN_BUG_CHECK)
+}

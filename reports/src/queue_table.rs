@@ -1,0 +1,208 @@
+//! The table of a gate that tests each queue of a definitions file in each failure of its cluster.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    GateRecord, Verdict,
+    quantity::{count, list, plural},
+};
+
+/// The number of queues that a sentence names.
+const NAMES_MAX: usize = 4;
+
+/// The result of one invocation of `ferret gate`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "GateRecord")]
+pub struct GateFile<'a> {
+    #[serde(flatten)]
+    pub gate: &'a GateRecord,
+    /// Present if the policy runs `builtin:rabbitmq/failures`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queues: Option<&'a QueueTable>,
+}
+
+/// What each failure does to each queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct QueueTable {
+    pub nodes: u64,
+    pub failures: Vec<FailureColumn>,
+    /// The worst row is first.
+    pub rows: Vec<QueueRow>,
+    pub untested: Vec<UntestedQueues>,
+    /// The other entries of the definitions that the runs lack, each as `entry: reason`.
+    pub left_out: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailureColumn {
+    /// Such as `power-loss`.
+    pub name: String,
+    /// A clause about a queue, such as `its node loses power`.
+    pub clause: String,
+    /// How long the failure lasts.
+    pub seconds: u64,
+}
+
+/// The queues that have the same effective settings.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct QueueRow {
+    /// The first one was tested, and stands for the others.
+    pub queues: Vec<String>,
+    /// `quorum`, `classic` or `mirrored`.
+    pub kind: String,
+    pub replicas: u64,
+    /// Such as `max-length 1000`.
+    pub settings: Vec<String>,
+    /// One for each of the table's failures.
+    pub cells: Vec<QueueCell>,
+    /// The change that would help, in one or two sentences.
+    pub advice: Option<String>,
+}
+
+/// The worst of each figure over the runs of one queue in one failure.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct QueueCell {
+    pub verdict: Verdict,
+    /// Whether the cell passes only because the policy accepts it, or accepts a known bug.
+    pub is_accepted: bool,
+    /// The number of runs.
+    pub seeds: u64,
+    /// Confirmed messages that were never delivered.
+    pub lost: u64,
+    pub repeated: u64,
+    pub reordered: u64,
+    pub publish_outage: Option<Downtime>,
+    pub delivery_outage: Option<Downtime>,
+    /// What else is wrong, such as a violation other than a loss.
+    pub problem: Option<String>,
+    pub worst_run: Option<CellRun>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CellRun {
+    pub scenario: String,
+    pub seed: u64,
+    pub replay: String,
+}
+
+/// A time without service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Downtime {
+    /// Whether it outlasted the failure. A longer failure would then prolong it.
+    pub outlasts_failure: bool,
+    pub length_ns: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UntestedQueues {
+    pub reason: String,
+    pub queues: Vec<String>,
+}
+
+impl QueueTable {
+    /// Explains the figures.
+    pub fn legend(&self) -> String {
+        let seeds = || self.rows.iter().flat_map(|row| &row.cells).map(|cell| cell.seeds as usize);
+        let most = seeds().max().unwrap_or(0);
+        let bound = if seeds().any(|count| count < most) { "up to " } else { "" };
+        format!(
+            "Each figure is the worst of {bound}{} on {}. A time with + lasts as long as the failure.",
+            plural(most, "run"),
+            plural(self.nodes as usize, "node")
+        )
+    }
+
+    /// Returns a sentence for each reason why queues were not tested.
+    pub fn omissions(&self) -> Vec<String> {
+        let queues = self.untested.iter().map(|it| format!("{}: {}", names(&it.queues), it.reason));
+        queues.chain(self.left_out.iter().cloned()).collect()
+    }
+
+    /// Names the queue, the damage and the failure of the worst cell with this verdict.
+    pub fn worst_damage(&self, verdict: Verdict) -> Option<String> {
+        let cells = self.rows.iter().flat_map(|row| row.cells.iter().zip(&self.failures).map(move |cell| (row, cell)));
+        let failed: Vec<_> = cells.filter(|(_, (cell, _))| cell.verdict == verdict).collect();
+        let (row, (cell, failure)) = failed.iter().rev().max_by_key(|(_, (cell, _))| cell.lost)?;
+
+        let queue = &row.queues[0];
+        let clause = &failure.clause;
+        let damage = match &cell.problem {
+            Some(problem) if cell.lost == 0 => format!("queue {queue}, when {clause}: {problem}"),
+            _ => format!("queue {queue} loses {} when {clause}", plural(cell.lost as usize, "confirmed message")),
+        };
+        match failed.len() - 1 {
+            0 => Some(damage),
+            more => Some(format!("{damage} (and {})", plural(more, "more failed cell"))),
+        }
+    }
+}
+
+impl QueueRow {
+    /// Returns the type and the settings, such as `quorum, 3 replicas, max-length 1000`.
+    pub fn description(&self) -> String {
+        let replicas = (self.kind == "quorum").then(|| plural(self.replicas as usize, "replica"));
+        let parts: Vec<_> =
+            [&self.kind].into_iter().chain(&replicas).chain(&self.settings).map(String::as_str).collect();
+        parts.join(", ")
+    }
+
+    /// Returns a phrase such as `also stands for a, b and 7 more`.
+    pub fn others(&self) -> Option<String> {
+        self.queues
+            .get(1..)
+            .filter(|others| !others.is_empty())
+            .map(|others| format!("also stands for {}", names(others)))
+    }
+}
+
+impl QueueCell {
+    /// The labels of [`Self::figures`].
+    pub const LABELS: [&str; 5] = ["lost", "repeated", "reordered", "no publishing", "no delivery"];
+
+    /// A figure that was not measured is a question mark.
+    pub fn figures(&self) -> [String; 5] {
+        let messages = |number: u64| if self.seeds == 0 { "?".to_owned() } else { count(number) };
+        let time = |time: Option<Downtime>| time.map_or("?".to_owned(), |time| time.to_string());
+        let is_loss_known =
+            self.lost > 0 || matches!(self.verdict, Verdict::Pass | Verdict::Threshold | Verdict::Violated);
+        [
+            if is_loss_known { messages(self.lost) } else { "?".to_owned() },
+            messages(self.repeated),
+            messages(self.reordered),
+            time(self.publish_outage),
+            time(self.delivery_outage),
+        ]
+    }
+
+    /// Returns the verdict in one word.
+    pub fn word(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Pass if self.is_accepted => "accepted",
+            Verdict::Pass if self.stops() => "stops",
+            Verdict::Pass => "ok",
+            Verdict::Violated if self.lost > 0 => "loses",
+            Verdict::Threshold => "too slow",
+            other => other.name(),
+        }
+    }
+
+    /// Whether the queue is without service until the failure is over.
+    pub fn stops(&self) -> bool {
+        self.publish_outage.into_iter().chain(self.delivery_outage).any(|time| time.outlasts_failure)
+    }
+}
+
+impl std::fmt::Display for Downtime {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:.1} s{}", self.length_ns as f64 / 1e9, if self.outlasts_failure { "+" } else { "" })
+    }
+}
+
+/// Names the first few queues, and counts the others.
+pub fn names(queues: &[String]) -> String {
+    match queues.split_at_checked(NAMES_MAX).filter(|(_, others)| others.len() > 1) {
+        Some((first, others)) => format!("{} and {} more", first.join(", "), count(others.len() as u64)),
+        None => list(queues),
+    }
+}
