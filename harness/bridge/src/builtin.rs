@@ -18,7 +18,7 @@ use ferret_rabbitmq::{
     policies::{default_limit_note, with_default_limit},
 };
 use ferret_rabbitmq_nodes::{
-    BOOT_SEED, Cluster, Installation, Remains, add_findings,
+    BOOT_SEED, Cluster, Installation, Remains, add_findings, add_stalled_boots,
     search::{self, Guide, GuidedClients},
 };
 use ferret_record::{InvariantResult, Reason};
@@ -118,7 +118,7 @@ fn execute(
         return Err(Error::Diverged);
     }
     progress.enter(Phase::Judging);
-    let booting = backend.booting_nodes();
+    let mut booting = backend.booting_nodes();
     let mut raw = backend.into_raw_run();
     let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.version));
     let scenario = with_steps.as_ref().unwrap_or(scenario);
@@ -130,6 +130,7 @@ fn execute(
     }
     let is_complete = !raw.stopped && raw.failure.is_none();
     raw.sampled_leaders = leaders.since(raw.load_began);
+    add_stalled_boots(&mut raw, &logs, &mut booting, scenario);
     ferret_sim::without_watchdog(|| add_findings(&mut raw, logs, &replicas, scenario));
     let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));

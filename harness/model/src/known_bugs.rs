@@ -66,7 +66,7 @@ impl KnownBug {
             },
             Self::StalledBoot => Descriptor {
                 name: "rabbitmq-stalled-boot",
-                effect: "a node did not finish its boot after it had lost its connection to another node",
+                effect: "a restarted node hung before its first boot step, and stayed down",
                 link: None,
                 fixed_in: None,
             },

@@ -147,9 +147,9 @@ impl Cluster {
     /// Ends the nodes.
     pub fn finish(&self) -> Remains {
         let mut logs = BTreeMap::new();
-        for (id, NodeState { process, log, exits, .. }) in self.nodes.take() {
+        for (id, NodeState { process, log, exits, first_line, .. }) in self.nodes.take() {
             process.into_iter().for_each(|node| self.add_summary(node.driver.call(Session::finish)));
-            logs.insert(id, NodeLog { lines: log, exits });
+            logs.insert(id, NodeLog { lines: log, exits, last_start: first_line });
         }
         Remains { logs, leaders: self.leaders.take(), replicas: self.replicas.take(), summaries: self.summaries.take() }
     }

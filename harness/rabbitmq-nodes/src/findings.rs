@@ -1,6 +1,9 @@
 //! Adds what the nodes have left to the results of a run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_engine::{Excuse, RawRun, queue_id};
 use ferret_events::{
@@ -25,12 +28,22 @@ const SHOWN: usize = 2;
 const NOT_REGISTERED: &str = "name_not_registered";
 /// Ra saves the registration of a new replica within this time.
 const REGISTERED_WITHIN: Nanos = Nanos(1_500_000_000);
+/// This exceeds every timeout of a boot.
+const STALLED_AFTER: Duration = Duration::from_secs(420);
 
 /// What the processes of one node have left.
 pub struct NodeLog {
     pub(super) lines: Vec<LogLine>,
     /// The exits of its VM that no step has asked for.
     pub(super) exits: Vec<Crash>,
+    /// The index in `lines` at which its last process began.
+    pub(super) last_start: usize,
+}
+
+/// Returns whether the log of a boot has RabbitMQ's banner, and neither a boot step nor an error.
+fn hangs_before_boot_steps(boot: &[LogLine]) -> bool {
+    let has = |text: &str| boot.iter().any(|line| line.text.contains(text));
+    has("Starting RabbitMQ") && !has("Running boot step") && boot.iter().all(|line| line.level != "ERROR")
 }
 
 impl NodeLog {
@@ -65,6 +78,26 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
     raw.log = logs.into_values().flat_map(|log| log.lines).collect();
     raw.log.sort_by_key(|line| line.at);
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
+}
+
+/// Names each of the `booting` nodes that has `rabbitmq-stalled-boot`. If the scenario accepts that bug, removes the node
+/// from `booting`. The checkers then treat it like any node that is down.
+pub fn add_stalled_boots(
+    raw: &mut RawRun,
+    logs: &BTreeMap<NodeId, NodeLog>,
+    booting: &mut Vec<(NodeId, Duration)>,
+    scenario: &Scenario,
+) {
+    let is_stalled = |(node, lasted): &(NodeId, Duration)| {
+        *lasted >= STALLED_AFTER
+            && logs.get(node).is_some_and(|log| hangs_before_boot_steps(&log.lines[log.last_start..]))
+    };
+    let Some((node, lasted)) = booting.iter().copied().find(is_stalled) else { return };
+
+    let is_accepted = scenario.expect.accepted.contains(&KnownBug::StalledBoot);
+    let evidence = format!("{node} printed its banner, and began no boot step in {} s", lasted.as_secs());
+    raw.found.push(known_bugs::warning(KnownBug::StalledBoot, &evidence, is_accepted));
+    booting.retain(|boot| !is_accepted || !is_stalled(boot));
 }
 
 /// Records the effect of an occurrence of an accepted bug, for the checkers.
@@ -207,7 +240,7 @@ mod tests {
 
     fn logs(texts: &[&str], exits: Vec<Crash>) -> BTreeMap<NodeId, NodeLog> {
         let line = |text: &&str| LogLine { at: Nanos(0), machine: MachineId(0), level: "INFO", text: (*text).into() };
-        BTreeMap::from([(NodeId(1), NodeLog { lines: texts.iter().map(line).collect(), exits })])
+        BTreeMap::from([(NodeId(1), NodeLog { lines: texts.iter().map(line).collect(), exits, last_start: 0 })])
     }
 
     fn findings(texts: &[&str], accepted: &[KnownBug]) -> Vec<InvariantResult> {
@@ -259,6 +292,26 @@ mod tests {
         };
         assert_eq!(effects("accept = ['rabbitmq-17710']"), 1);
         assert_eq!(effects("tolerate-known-bugs = true"), 0);
+    }
+
+    #[test]
+    fn only_an_accepted_boot_that_hangs_before_its_first_step_is_excused() {
+        let is_excused = |texts: &[&str], seconds, expect: &str| {
+            let text = format!("version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n{expect}");
+            let scenario = Scenario::parse_for_application("s.toml", &text).expect("the scenario is valid");
+            let mut logs = logs(texts, Vec::new());
+            logs.values_mut().flat_map(|log| &mut log.lines).for_each(|line| line.level = "INFO");
+            let mut booting = vec![(NodeId(1), Duration::from_secs(seconds))];
+            add_stalled_boots(&mut RawRun::default(), &logs, &mut booting, &scenario);
+            booting.is_empty()
+        };
+        let accept = "expect.accept = ['rabbitmq-stalled-boot']";
+        let banner = "Starting RabbitMQ 4.2.5";
+        assert!(is_excused(&[banner], 489, accept));
+        assert!(!is_excused(&[banner], 489, ""));
+        assert!(!is_excused(&[banner], 60, accept));
+        assert!(!is_excused(&["ra: starting system coordination"], 489, accept));
+        assert!(!is_excused(&[banner, "Running boot step database defined by app rabbit"], 489, accept));
     }
 
     fn verdict(texts: &[&str]) -> InvariantVerdict {

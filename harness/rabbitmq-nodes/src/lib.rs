@@ -29,7 +29,7 @@ pub use self::{
     boot::BOOT_SEED,
     cluster::{Cluster, Remains},
     error::Error,
-    findings::{NodeLog, add_findings, forgotten_replica_note},
+    findings::{NodeLog, add_findings, add_stalled_boots, forgotten_replica_note},
     installation::{Installation, InstallationError},
     plant::{PlantError, plant},
 };
