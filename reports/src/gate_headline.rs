@@ -20,7 +20,7 @@ pub fn gate_damage(gate: &GateRecord, runs: &[&RunRecord], table: Option<&QueueT
         let check = gate.checks.iter().find(|check| check.verdict == gate.verdict);
         run.and_then(|run| of_run(run)).or_else(|| check.map(|check| format!("{}: {}", check.name, check.finding)))
     })?;
-    Some(clip(damage.lines().next()?, CHARACTERS_MAX).into())
+    Some(clip(damage.lines().next()?, CHARACTERS_MAX))
 }
 
 fn of_run(run: &RunRecord) -> Option<String> {

@@ -121,7 +121,8 @@ impl Waits {
                 self.begin_fault(at, fault, conditions.impacts.get(&fault).cloned().unwrap_or(Impact::Degrades));
             }
             EventKind::FaultHits { fault, victim: Victim::Client(client) } => {
-                if self.log.faults.hit(fault, client.0) {
+                let was_running = self.log.faults.hit(fault, client.0);
+                if was_running {
                     self.stop(client.0, at);
                 }
             }

@@ -88,7 +88,7 @@ impl Scenario {
         let subject = match names.len() {
             0 => return None,
             1 => format!("the queue {listed}"),
-            ..=NAMES_MAX => format!("the queues {listed}"),
+            2..=NAMES_MAX => format!("the queues {listed}"),
             count => format!("the queues {listed} and {} more", count - NAMES_MAX),
         };
         Some(format!("{subject}: not tested by any client; `ferret gate builtin:rabbitmq --definitions` tests all"))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use ferret_model::{ClientKind, Scenario, budget};
+use ferret_model::{ClientKind, Metric, Scenario, Threshold, budget, limit};
 use warren::platform::Sabotage;
 
 use crate::cli::{
@@ -46,6 +46,15 @@ pub(crate) fn check_command<T>(command: &[T]) -> Result<(), UsageError> {
     if command.is_empty() && ends_with_separator { Err(UsageError::EmptyCommand) } else { Ok(()) }
 }
 
+/// Parses a metric and its limit, such as `confirm.p99 < 400ms`.
+pub(crate) fn threshold_parser(text: &str) -> Result<Threshold, ArgumentError> {
+    let (name, written) = text.split_at(text.find(['<', '>']).ok_or(ArgumentError::UnknownMetric)?);
+    let metric = Metric::from_name(name.trim()).ok_or(ArgumentError::UnknownMetric)?;
+    let (comparison, limit) =
+        limit(metric, written).map_err(|error| ArgumentError::InvalidLimit { label: error.label, help: error.help })?;
+    Ok(Threshold { metric, comparison, limit, text: written.trim().to_owned() })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -59,13 +68,4 @@ mod tests {
             assert!(budget_parser(wrong).is_err(), "{wrong}");
         }
     }
-}
-
-/// Parses a metric and its limit, such as `confirm.p99 < 400ms`.
-pub(crate) fn threshold_parser(text: &str) -> Result<ferret_model::Threshold, ArgumentError> {
-    let (name, written) = text.split_at(text.find(['<', '>']).ok_or(ArgumentError::UnknownMetric)?);
-    let metric = ferret_model::Metric::from_name(name.trim()).ok_or(ArgumentError::UnknownMetric)?;
-    let (comparison, limit) = ferret_model::limit(metric, written)
-        .map_err(|error| ArgumentError::InvalidLimit { label: error.label, help: error.help })?;
-    Ok(ferret_model::Threshold { metric, comparison, limit, text: written.trim().to_owned() })
 }
