@@ -3,7 +3,6 @@
 use ferret_app::internal::{DeclaredDefinitions, ProgramError, check_programs};
 use ferret_engine::Support;
 use ferret_model::Scenario;
-use ferret_rabbitmq::settings::SettingsError;
 use ferret_rabbitmq_nodes::{Installation, InstallationError};
 use ferret_supervisor::internal::Unsupported;
 
@@ -31,7 +30,7 @@ pub enum SupportError {
 impl SupportError {
     /// Returns whether the scenario is wrong, and not only unsuitable for this machine.
     pub fn is_invalid_setting(&self) -> bool {
-        matches!(self, Self::RabbitMq(InstallationError::Settings { reason: SettingsError::InvalidValue { .. }, .. }))
+        matches!(self, Self::RabbitMq(InstallationError::InvalidValue { .. }))
     }
 }
 

@@ -6,7 +6,7 @@ use ferret_model::{Scenario, SimulatedBroker};
 use ferret_rabbitmq::{
     features, installation,
     plugins::Catalog,
-    settings::{NodeSettings, SettingsError, Usage},
+    settings::{InvalidValue, NodeSettings, SettingsError, Usage},
 };
 
 use super::image::{IMAGE_VARIABLE, NodeImage};
@@ -59,6 +59,8 @@ pub enum InstallationError {
     Feature { path: String, reason: String },
     #[error("{path}: {reason}")]
     Settings { path: String, reason: SettingsError },
+    #[error("{path}: {reason}")]
+    InvalidValue { path: String, reason: InvalidValue },
 }
 
 impl Installation {
@@ -132,6 +134,9 @@ impl Installation {
             scenario.rabbitmq.plugins = image.enabled_plugins(has_application);
         }
         match NodeSettings::new(&scenario, &Catalog::read(&found.plugins), Usage { is_live: false, has_application }) {
+            Ok(NodeSettings { invalid_value: Some(reason), .. }) => {
+                Err(InstallationError::InvalidValue { path, reason })
+            }
             Ok(settings) => Ok(Self { settings, ..found }),
             Err(reason) => Err(InstallationError::Settings { path, reason }),
         }

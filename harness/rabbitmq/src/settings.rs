@@ -53,6 +53,8 @@ pub struct NodeSettings {
     pub folders: Vec<PathBuf>,
     /// Each entry has the form `settings: reason`, without any value.
     pub left_out: Vec<String>,
+    /// The first value with which the nodes would not boot.
+    pub invalid_value: Option<InvalidValue>,
 }
 
 /// Why the nodes would not work with the user's settings.
@@ -63,10 +65,17 @@ pub enum SettingsError {
     MissingPlugin(String),
     #[error("the installed RabbitMQ has no setting `{0}`. Correct or remove that line of rabbitmq.conf")]
     UnknownKey(String),
-    #[error("RabbitMQ does not boot with this value of `{key}` in rabbitmq.conf. It accepts {allowed}")]
-    InvalidValue { key: String, allowed: String },
     #[error("`{0}` of rabbitmq.conf names no node of this cluster. Set it to a name such as `n1@localhost`")]
     UnknownNode(String),
+}
+
+/// A value that the type of its key does not allow.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("RabbitMQ does not boot with this value of `{key}` in rabbitmq.conf. It accepts {allowed}")]
+#[doc(hidden)]
+pub struct InvalidValue {
+    key: String,
+    allowed: String,
 }
 
 impl NodeSettings {
@@ -183,7 +192,7 @@ impl NodeSettings {
             match omission {
                 Some(omission) => omitted.entry(omission).or_default().push(key),
                 None => {
-                    check_value(setting, &schemas)?;
+                    self.invalid_value = self.invalid_value.take().or_else(|| invalid_value(setting, &schemas));
                     lines.push(format!("{key} = {}", setting.written));
                 }
             }
@@ -197,13 +206,9 @@ impl NodeSettings {
     }
 }
 
-fn check_value(setting: conf::Setting<'_>, schemas: &[Option<Schema>]) -> Result<(), SettingsError> {
-    let datatypes: Option<Vec<_>> = schemas.iter().flatten().flat_map(|schema| schema.datatypes(setting.key)).collect();
-    let datatypes = datatypes.unwrap_or_default();
-    match datatypes.first() {
-        Some(first) if !datatypes.iter().any(|datatype| datatype.allows(setting.value())) => {
-            Err(SettingsError::InvalidValue { key: setting.key.to_owned(), allowed: first.describe() })
-        }
-        _ => Ok(()),
-    }
+fn invalid_value(setting: conf::Setting<'_>, schemas: &[Option<Schema>]) -> Option<InvalidValue> {
+    let datatypes = schemas.iter().flatten().flat_map(|schema| schema.datatypes(setting.key));
+    let datatypes: Vec<_> = datatypes.collect::<Option<_>>()?;
+    let first = datatypes.first().filter(|_| !datatypes.iter().any(|datatype| datatype.allows(setting.value())))?;
+    Some(InvalidValue { key: setting.key.to_owned(), allowed: first.describe() })
 }

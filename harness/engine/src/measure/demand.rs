@@ -65,6 +65,8 @@ pub(super) struct Schedule {
     pub(super) start: u64,
     pub(super) messages: Option<u64>,
     pub(super) retries: bool,
+    /// The wait after which the client gives up on a confirm.
+    pub(super) timeout: u64,
 }
 
 impl Schedule {
@@ -185,6 +187,7 @@ fn publishing(scenario: &Scenario, group: &Publishers) -> Publishing {
         start: group.start.map_or(0, nanos),
         messages: group.messages,
         retries: group.retry,
+        timeout: nanos(scenario.run.publish_timeout),
     };
     Publishing { queue, targets, schedule: (group.confirms || group.transactions).then_some(schedule) }
 }

@@ -2,7 +2,7 @@
 //!
 //! A built-in publisher has a schedule for each channel. If it cannot send, it skips due times and later continues from
 //! the present. A due time whose publish was skipped or not confirmed waits for the publisher's next confirm. So does a
-//! publish without an answer, because a timeout must not shorten the wait that is measured.
+//! publish that has timed out, because a timeout must not shorten the wait that is measured.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,9 @@ use super::{
     waiters::Waiters,
 };
 use crate::clients::CATCH_UP_MAX;
+
+/// In real time, a client starts its timer slightly before the publish is recorded.
+const TIMER_SLACK_NS: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Publishes {
@@ -51,8 +54,8 @@ struct Publisher {
     is_stopped: bool,
     /// The due times that wait for the next confirm.
     unconfirmed: Vec<(QueueId, DueTimes)>,
-    /// When each publish was sent that got no answer. It also waits for the next confirm.
-    unanswered: Vec<u64>,
+    /// When each publish was sent that has timed out. It also waits for the next confirm.
+    timed_out: Vec<u64>,
     /// Whether the publisher is known not to use confirms.
     is_without_confirms: bool,
     /// The queues in whose `failed` the publisher may be.
@@ -168,8 +171,9 @@ impl Publishes {
         let is_unanswered = outcome == PublishOutcome::Unknown;
         let has_waited =
             publisher.schedule.is_some() || !publisher.is_without_confirms && (!is_unanswered || at > pending.sent);
-        if is_unanswered && publisher.schedule.is_some() {
-            publisher.unanswered.push(pending.sent);
+        let has_timed_out = |schedule: Schedule| at - pending.sent + TIMER_SLACK_NS >= schedule.timeout;
+        if is_unanswered && publisher.schedule.is_some_and(has_timed_out) {
+            publisher.timed_out.push(pending.sent);
         } else if has_waited {
             queue.confirm.record(at - pending.sent);
         }
@@ -356,7 +360,7 @@ impl Publisher {
 
     /// Records a sample for each publish and each due time that waits for a confirm.
     fn end_waits(&mut self, at: u64, queues: &mut BTreeMap<QueueId, Queue>) {
-        while let Some((sent, queue)) = self.unanswered.pop().zip(self.queue) {
+        while let Some((sent, queue)) = self.timed_out.pop().zip(self.queue) {
             queues.entry(queue).or_default().confirm.record(at.saturating_sub(sent));
         }
         while let Some((queue, due)) = self.unconfirmed.pop() {

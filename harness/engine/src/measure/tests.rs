@@ -153,13 +153,17 @@ fn a_publisher_that_has_sent_all_its_messages_wants_nothing() {
 }
 
 #[test]
-fn a_publish_without_an_answer_waits_until_the_next_confirm() {
-    let mut script = Script::plain("rate = 1, messages = 2");
-    script.publish(0, 0, PublishOutcome::Unknown, 1000);
-    script.open(4000, PUBLISHER, 2);
-    script.confirmed(4000, 2);
-    let confirm = script.first_queue(9000).confirm.unwrap();
-    assert_eq!((confirm.count, confirm.max_ns), (2, 4010 * MS));
+fn a_publish_waits_until_its_connection_ends_or_after_a_timeout_until_the_next_confirm() {
+    let confirm = |given_up_ms| {
+        let mut script = Script::plain("rate = 1, messages = 2");
+        script.publish(0, 0, PublishOutcome::Unknown, given_up_ms);
+        script.open(14_000, PUBLISHER, 2);
+        script.confirmed(14_000, 2);
+        let confirm = script.first_queue(19_000).confirm.unwrap();
+        (confirm.count, confirm.max_ns / MS)
+    };
+    assert_eq!(confirm(1000), (2, 1000));
+    assert_eq!(confirm(10_000), (2, 14_010));
 }
 
 #[test]

@@ -59,7 +59,10 @@ pub fn unsupported(scenario: &Scenario, broker: &Broker, has_app: bool) -> Optio
             return refused;
         }
     }
-    node_settings(program.initial_path(), scenario, has_app).err().map(|error| error.to_string())
+    match node_settings(program.initial_path(), scenario, has_app) {
+        Ok(settings) => settings.invalid_value.map(|error| error.to_string()),
+        Err(error) => Some(error.to_string()),
+    }
 }
 
 /// Returns the scenario with the queues that its built-in clients get on `broker`, whichever broker its file names.

@@ -251,7 +251,9 @@ impl Naive {
                 self.next_confirm(publish, life.to).unwrap_or(stopped)
             };
             if publish.outcome == PublishOutcome::Unknown {
-                unanswered.push((publish.queue, to - publish.sent));
+                let has_timed_out = publish.answered + MS >= publish.sent + nanos(run.scenario.run.publish_timeout);
+                let waited_until = if has_timed_out { to } else { publish.answered };
+                unanswered.push((publish.queue, waited_until - publish.sent));
             }
             waits.extend(times.into_iter().map(|from| Span { from, to }));
         }
