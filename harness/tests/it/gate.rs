@@ -187,6 +187,9 @@ fn ends_with(verdict: Verdict) -> FakeSimulator {
 #[test]
 #[ignore = "second tier: slow"]
 fn every_exit_code_has_its_cause() {
+    // The extra seeds of a regression would cross these.
+    const LIMITS: &str = r#""< 100ms", "unavailable.max" = "< 1s""#;
+
     let rows = [
         ExitCase::new(0, good),
         ExitCase::new(1, || ends_with(Verdict::Internal)),
@@ -198,7 +201,7 @@ fn every_exit_code_has_its_cause() {
         ExitCase::policy(5, "budget = \"10m\"", "budget = \"0s\""),
         ExitCase { options: &["--from", "@nowhere"], ..ExitCase::new(5, good) },
         ExitCase::new(5, || FakeSimulator { interrupted: Some(Interrupt::default()), ..good() }),
-        ExitCase { replace: ("< 1s", "< 9s"), ..ExitCase::new(10, || FakeSimulator { slower: 1, ..good() }) },
+        ExitCase { replace: (LIMITS, "'< 9s'"), ..ExitCase::new(10, || FakeSimulator { slower: 1, ..good() }) },
         ExitCase::policy(99, "< 100ms", "< 10ms"),
         ExitCase::new(99, || ends_with(Verdict::Threshold)),
         ExitCase { options: &["--sabotage", "forget-vote"], ..ExitCase::new(100, good) },
