@@ -80,8 +80,8 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
 }
 
-/// Names each of the `booting` nodes that has `rabbitmq-stalled-boot`. If the scenario accepts that bug, removes the node
-/// from `booting`. The checkers then treat it like any node that is down.
+/// Names each of the `booting` nodes that has `rabbitmq-stalled-boot`. If the scenario accepts that bug, removes the
+/// node from `booting`. The checkers then treat it like any node that is down.
 pub fn add_stalled_boots(
     raw: &mut RawRun,
     logs: &BTreeMap<NodeId, NodeLog>,

@@ -54,7 +54,7 @@ fn a_gate_shows_checks_changes_and_a_matrix_for_each_exploration() {
     let failed = explored(&[("cut", Verdict::Violated)], &[0]);
     let point = LinkedRun { record: &sample::violated(1), page: "shop.0/seed-1/report.html" };
     let page = render_gate_html(&[point], &SkippedRuns::default(), &gate(HOSTILE), &[&passed, &failed]);
-    assert!(!page.contains("80 of 120 checks failed"), "the headline names the worst check instead");
+    assert!(!page.contains("80 of 120 checks failed"), "the headline names the damage instead");
     assert_once_in_order(&page, &["75 more failed checks", "40 passing checks"]);
     assert_once_in_order(&page, &["Changes from the baseline", "shop fails at", "Ack last", "shop passes at"]);
     assert_eq!(page.matches("class=\"matrix\"").count(), 2);
