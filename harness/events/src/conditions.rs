@@ -18,7 +18,7 @@ pub struct Conditions {
     pub priorities: Vec<Priorities>,
     /// The reach of each fault that has begun. A fault without an entry has [`Reach::Links`].
     pub reach: BTreeMap<u32, Reach>,
-    /// What each fault that has begun takes out of service. A fault without an entry has [`Impact::Degrades`].
+    /// The impact of each fault that has begun. A fault without an entry has [`Impact::Degrades`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub impacts: BTreeMap<u32, Impact>,
     /// For each operator's step on a single queue: the name of that queue, by fault number.
@@ -105,7 +105,7 @@ pub enum Reach {
     Links,
 }
 
-/// What a fault takes out of service while it lasts. Metrics use it to find the cause of an outage.
+/// The nodes or clients that a fault stops. Metrics use it to find the cause of an outage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Impact {
     /// Nothing. The fault is as mild as an ordinary network, disk or clock.

@@ -1,4 +1,4 @@
-//! What each client of a run wants to do, and when. The metrics measure from these times.
+//! The schedule and the queues of each client of a run. The metrics measure from these times.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -30,7 +30,7 @@ impl Drops {
     pub(super) fn new(queues: &[QueueRules]) -> Self {
         let mut drops = Self::default();
         for (id, rules) in (0..).map(QueueId).zip(queues) {
-            // A dead letter has no TTL of its own.
+            // Dead-lettering removes the per-message TTL.
             drops.longest_ttls.extend(rules.letter_queues().map(|next| (next, u64::MAX)));
 
             let drops_oldest = !rules.refuses && rules.priorities == 0 && rules.letter_queues().next().is_some();

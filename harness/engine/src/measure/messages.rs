@@ -54,7 +54,7 @@ struct MessageCopy {
     displaced: Option<u64>,
 }
 
-/// What one delivery adds to the metrics.
+/// The samples from one delivery.
 #[derive(Default)]
 pub(super) struct Delivered {
     /// The end-to-end latency, if this is the message's first delivery from the queue.

@@ -167,7 +167,7 @@ impl Publishes {
         let publisher = self.publishers.entry(client).or_default();
         let queue = self.queues.entry(pending.queue).or_default();
 
-        // A publish without confirms gets the outcome `Unknown` immediately, and nobody waits for it.
+        // A publish without confirms gets the outcome `Unknown` immediately, and no client waits for it.
         let is_unanswered = outcome == PublishOutcome::Unknown;
         let has_waited =
             publisher.schedule.is_some() || !publisher.is_without_confirms && (!is_unanswered || at > pending.sent);
