@@ -1,8 +1,6 @@
-//! The first lines of a gate's result in every format: what has failed, on which broker, and what was not checked.
+//! The first lines of a gate's result in every format: what has failed, and which known bugs are accepted.
 
-use std::collections::BTreeSet;
-
-use ferret_record::{InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity, WitnessKind};
+use ferret_record::{RunRecord, WitnessKind};
 
 use crate::{GateCheck, GateRecord, Verdict, escape::clip, quantity::list, queue_table::QueueTable};
 
@@ -47,29 +45,6 @@ fn of_run(run: &RunRecord) -> Option<String> {
         Some(fault) => Some(format!("{text}, after the step \"{}\" of {}", fault.description, run.scenario.name)),
         None => Some(format!("{text}, in {}", run.scenario.name)),
     }
-}
-
-/// Names the brokers of the runs, and the invariants that no run could check.
-pub fn gate_scope(runs: &[&RunRecord]) -> Option<String> {
-    let label = |run: &&RunRecord| run.broker_label().unwrap_or_else(|| "Warren, simulated".to_owned());
-    let brokers = Vec::from_iter(runs.iter().map(label).collect::<BTreeSet<_>>());
-    if brokers.is_empty() {
-        return None;
-    }
-
-    let results = || runs.iter().flat_map(|run| &run.invariants);
-    let checked: BTreeSet<&str> =
-        results().filter(|it| it.verdict != InvariantVerdict::Vacuous).map(|it| it.name.as_str()).collect();
-    let vacuous =
-        results().filter(|it| it.verdict == InvariantVerdict::Vacuous && it.finding.severity == Severity::Fail);
-    let expected = vacuous.map(|it| it.name.as_str()).chain(REPLICATION_INVARIANTS);
-    let unchecked = Vec::from_iter(expected.filter(|name| !checked.contains(name)).collect::<BTreeSet<_>>());
-
-    let mut text = format!("Tested on {}.", brokers.join("; "));
-    if !unchecked.is_empty() {
-        text += &format!(" Not checked in any run: {}.", unchecked.join(", "));
-    }
-    Some(text)
 }
 
 /// Returns whether the check passes only because a known bug is accepted.

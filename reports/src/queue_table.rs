@@ -49,6 +49,9 @@ pub struct FailureColumn {
 pub struct QueueRow {
     /// The first one was tested, and stands for the others.
     pub queues: Vec<String>,
+    /// The name of the tested queue in its runs, without the virtual host.
+    #[serde(default)]
+    pub tested: String,
     /// `quorum`, `classic` or `mirrored`.
     pub kind: String,
     pub replicas: u64,
@@ -107,7 +110,8 @@ impl QueueTable {
         let most = seeds().max().unwrap_or(0);
         let bound = if seeds().any(|count| count < most) { "up to " } else { "" };
         format!(
-            "Each figure is the worst of {bound}{} on {}. A time with + lasts as long as the failure.",
+            "Each figure is the worst of {bound}{} on {}. A time with + is a lower bound: it lasts as long as the \
+             failure, and real nodes start more slowly.",
             plural(most, "run"),
             plural(self.nodes as usize, "node")
         )

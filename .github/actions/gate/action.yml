@@ -11,8 +11,17 @@ inputs:
     description: The tarball's checksum. A URL requires it.
     default: ""
   policy:
-    description: The policy file
-    default: gate.toml
+    description: The policy file. The default is gate.toml, or builtin:rabbitmq with `definitions`.
+    default: ""
+  definitions:
+    description: An export of your definitions, for the table of queues and failures
+    default: ""
+  rabbitmq-conf:
+    description: The rabbitmq.conf that belongs to `definitions`
+    default: ""
+  baseline:
+    description: A file from `ferret baseline save`, with which that table is compared
+    default: ""
   artifact:
     description: The name of the report's artifact, which must be unique in a workflow run
     default: ferret-report
@@ -33,6 +42,9 @@ runs:
         FERRET_PACKAGE: ${{ inputs.package }}
         FERRET_SHA256: ${{ inputs.sha256 }}
         FERRET_POLICY: ${{ inputs.policy }}
+        FERRET_DEFINITIONS: ${{ inputs.definitions }}
+        FERRET_RABBITMQ_CONF: ${{ inputs.rabbitmq-conf }}
+        FERRET_BASELINE: ${{ inputs.baseline }}
     - if: ${{ !cancelled() && steps.gate.outputs.folder != '' }}
       uses: actions/upload-artifact@v7
       with:

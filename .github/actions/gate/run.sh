@@ -26,8 +26,13 @@ else
 fi
 echo "$prefix/bin" >>"$GITHUB_PATH"
 
+options=() policy=gate.toml
+[ -z "${FERRET_DEFINITIONS:-}" ] || options+=("--definitions=$FERRET_DEFINITIONS") policy=builtin:rabbitmq
+[ -z "${FERRET_RABBITMQ_CONF:-}" ] || options+=("--rabbitmq-conf=$FERRET_RABBITMQ_CONF")
+[ -z "${FERRET_BASELINE:-}" ] || options+=("--baseline=$FERRET_BASELINE")
+
 code=0 out=$prefix/report
-"$prefix/bin/ferret" gate --annotate github --out "$out" -- "$FERRET_POLICY" || code=$?
+"$prefix/bin/ferret" gate --annotate github --out "$out" "${options[@]}" -- "${FERRET_POLICY:-$policy}" || code=$?
 echo "exit-code=$code" >>"$GITHUB_OUTPUT"
 [ ! -d "$out" ] || echo "folder=$out" >>"$GITHUB_OUTPUT"
 [ ! -f "$out/summary.md" ] || cat "$out/summary.md" >>"$GITHUB_STEP_SUMMARY"

@@ -14,8 +14,9 @@ use super::{
 };
 use crate::{
     ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict,
-    gate_headline::{gate_damage, gate_scope, is_accepted_bug},
+    gate_headline::{gate_damage, is_accepted_bug},
     queue_table::QueueTable,
+    scope::scope,
 };
 
 const CHECKS_SHOWN: usize = 5;
@@ -56,7 +57,7 @@ pub fn render_gate_html(
                     }
                     (overview::totals(&records, &listed)) (overview::skipped(unmade))
                 }
-                @if let Some(scope) = gate_scope(&records) { p.why { (scope) } }
+                @if let Some(scope) = scope(&records) { p.why { (scope) } }
             }
             @if let Some(table) = queues { (queue_table::section(table, runs)) }
             section #policy {

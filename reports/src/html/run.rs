@@ -20,6 +20,7 @@ use crate::{
     events::Packed,
     finding,
     quantity::{count, duration, instant_short, seconds, speed},
+    scope,
 };
 
 /// The run number in element ids, such as `run-1-fault-2`.
@@ -168,11 +169,13 @@ pub(super) fn parameters(run: &RunRecord, replayable: Option<bool>) -> Markup {
             div { dt { "Scenario" } dd { (run.scenario.name) } }
             div { dt { "Seed" } dd { (run.seed) } }
             @if let Some(bug) = &run.sabotage { div.sabotage { dt { "Planted bug" } dd { code { (bug) } } } }
+            @let unchecked = scope::unchecked(&[run]);
+            @if !unchecked.is_empty() { div { dt { "Not checked" } dd { (unchecked.join(", ")) } } }
             @if let Some(broker) = &run.broker {
                 div { dt { "Broker" } dd { (broker) } }
                 div { dt { "Duration" } dd { (seconds(run.wall_seconds)) } }
             } @else {
-                @if let Some(broker) = run.broker_label() { div { dt { "Broker" } dd { (broker) } } }
+                div { dt { "Broker" } dd { (scope::broker(run)) } }
                 div {
                     dt { "Simulated" }
                     dd {

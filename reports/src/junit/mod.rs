@@ -181,7 +181,11 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
             property("virtual_seconds", &format!("{:.3}", duration(run.virtual_seconds).as_secs_f64())),
         ]);
         case.add_properties(run.sabotage.as_ref().map(|bug| property("sabotage", bug)));
-        case.add_properties(run.simulated_rabbitmq().map(|it| property("broker", &format!("{it}, in virtual time"))));
+        case.add_property(property("broker", &crate::scope::broker(run)));
+        let unchecked = crate::scope::unchecked(&[run]);
+        if !unchecked.is_empty() {
+            case.add_property(property("not_checked", &unchecked.join(", ")));
+        }
         add_warnings(&mut case, &[run]);
     }
     case

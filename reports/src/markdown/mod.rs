@@ -14,9 +14,10 @@ use crate::{
     GateRecord, InvariantVerdict, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
     finding,
-    gate_headline::{gate_damage, gate_scope, is_accepted_bug},
+    gate_headline::{gate_damage, is_accepted_bug},
     quantity::{count, instant, seconds},
     queue_table::QueueTable,
+    scope::scope,
     title::Titles,
 };
 
@@ -66,7 +67,7 @@ fn gate_summary(gate: &GateRecord, runs: &[RunRecord], queues: Option<&QueueTabl
     let detail =
         gate_damage(gate, &runs, queues).map_or(format!(" ({tally})"), |damage| format!(": {}", cell(&damage)));
     let mut out = format!("## {} Gate {}: {}{detail}\n\n", symbol(gate.verdict), cell(&gate.name), gate.verdict.word());
-    out.extend(gate_scope(&runs).map(|scope| format!("{}\n\n", text(&scope))));
+    out.extend(scope(&runs).map(|scope| format!("{}\n\n", text(&scope))));
     out.extend(queues.map(queue_table::render));
 
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
@@ -180,16 +181,18 @@ fn render(
     lists_warnings_of: &dyn Fn(&RunRecord) -> bool,
 ) -> String {
     let titles = Titles::new(runs, unmade);
-    let mut out = prefix;
     let all: Vec<&RunRecord> = runs.iter().collect();
+    // A gate or an exploration names its broker in `prefix`.
+    let scope = if prefix.is_empty() { scope(&all) } else { None };
+    let mut out = prefix;
     // A sweep without runs must not get the symbol of a pass.
     let shown = if runs.is_empty() { verdict.max(Verdict::Vacuous) } else { verdict };
     let _ = write!(out, "## {} {}\n\n", symbol(shown), markdown(&finding::overall(&all, unmade, verdict)));
     let (failed, passed): (Vec<&RunRecord>, Vec<&RunRecord>) =
         runs.iter().partition(|run| run.verdict() != Verdict::Pass);
 
-    if let Some(brokers) = finding::simulated_brokers(runs) {
-        let _ = write!(out, "Runs: {}.\n\n", cell(&brokers));
+    if let Some(scope) = scope {
+        let _ = write!(out, "{}\n\n", text(&scope));
     }
     if !runs.is_empty() {
         out.push_str("| | Scenario | Seed | Finding | Messages | Simulated | Wall | Trace |\n");

@@ -67,7 +67,10 @@ pub(crate) mod gate_comparison {
 
     /// Compares the metrics of `records` with the baseline.
     pub fn compare(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
-        crate::internal::compare_with_baseline(baseline, &to_models(records), tolerance)
+        let known = super::KnownTexts::of(baseline);
+        let runs: Vec<_> =
+            to_models(records).iter().map(|record| super::internal::measure_run(&known, record)).collect();
+        crate::gate::comparison::compare_runs(baseline, &runs, tolerance)
     }
 }
 
@@ -325,7 +328,8 @@ impl Size {
 impl Baseline {
     pub fn of(build: &str, records: &[RunRecord]) -> Self {
         // A released record does not show which version has measured it.
-        Self { version: crate::gate::baseline::BASELINE_VERSION, ..internal::baseline_of(build, &to_models(records)) }
+        let results = internal::Results { records: &to_models(records), queues: None };
+        Self { version: crate::gate::baseline::BASELINE_VERSION, ..results.to_baseline(build) }
     }
 
     /// Parses and validates a baseline.
@@ -369,7 +373,7 @@ impl KnownTexts<'_> {
 impl Edits {
     /// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts.
     pub fn resolve(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
-        internal::resolve_edits(baseline, &to_models(records), compare)
+        Self::find(baseline, &to_models(records), compare)
     }
 }
 

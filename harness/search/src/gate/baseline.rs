@@ -5,11 +5,10 @@
 use std::collections::BTreeMap;
 
 use ferret_engine::reading;
-use ferret_model::{Metric, failures};
-use ferret_record::{FormerFigures, Latency, QueueFigures, RunRecord};
+use ferret_model::Metric;
+use ferret_record::{FormerFigures, Latency, RunRecord};
 use serde::{Deserialize, Serialize};
 
-use super::queue_table::is_planned;
 pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
 
@@ -145,27 +144,6 @@ pub(super) fn scenario_hash(text: &str, version: u32) -> String {
 }
 
 impl BaselineRun {
-    /// Measures a run. A run of the table of queues and failures gives one entry for each of its tested queues, so that
-    /// the queue that stops does not hide a change of another.
-    pub(super) fn all_of(record: &RunRecord, version: u32) -> Vec<Self> {
-        if !is_planned(record) {
-            return vec![Self::of(record, version)];
-        }
-
-        let queues = record.figures.iter().flat_map(|figures| &figures.queues);
-        let of_queue = |figures: &QueueFigures| {
-            let delivery = figures.delivery_outage.map(|outage| (Metric::DeliveryOutageMax, outage));
-            let outages = [(Metric::PublishOutageMax, figures.publish_outage?)].into_iter().chain(delivery);
-            Some(Self {
-                scenario: format!("queue {} in {}", figures.queue, record.scenario.name),
-                text_hash: failures::TAG.to_owned(),
-                seed: record.seed,
-                metrics: outages.map(|(metric, outage)| (metric.name().to_owned(), outage.length_ns)).collect(),
-            })
-        };
-        queues.filter_map(of_queue).collect()
-    }
-
     /// Measures a run for a baseline of this `version`.
     pub(super) fn of(record: &RunRecord, version: u32) -> Self {
         Self {

@@ -16,12 +16,14 @@ pub struct Edits {
     are_compared: bool,
     /// Whether the runs have newer definitions of the metrics than the baseline.
     is_baseline_outdated: bool,
+    /// The entries of the queues that were added or removed.
+    pub(super) unpaired_queues: Vec<String>,
 }
 
 impl Edits {
     /// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts. A name
     /// with several unmatched texts is left alone, because it is not known which of them belong together.
-    pub(super) fn find(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
+    pub(crate) fn find(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
         let known = KnownTexts::of(baseline);
         let key = |record: &RunRecord| (name_of(record), known.hash(&record.scenario.name, &record.scenario.text));
         let now: BTreeSet<_> = records.iter().map(key).collect();
@@ -39,12 +41,15 @@ impl Edits {
             }
         }
         let is_baseline_outdated = baseline.version == FORMER_VERSION && records.iter().any(|it| it.figures.is_some());
-        Self { names, are_compared: compare, is_baseline_outdated }
+        Self { names, are_compared: compare, is_baseline_outdated, unpaired_queues: Vec::new() }
     }
 
     /// Describes a comparison like [`Comparison::finding`], and distinguishes edited scenarios from new ones.
     pub fn finding(&self, comparison: &Comparison) -> String {
         let mut finding = self.finding_of_edits(comparison);
+        if let Some(names) = summarize_names(&self.unpaired_queues) {
+            finding += &format!("; {names} was added or removed, and has nothing to compare with");
+        }
         if self.is_baseline_outdated {
             finding += "; the baseline is from an earlier Ferret, so the times were compared by its definitions, which \
                         miss some waits: save it again";

@@ -1,44 +1,53 @@
-//! Makes a baseline from the records of runs, and compares records with a baseline.
+//! Makes a baseline from the records of runs, and prepares records for the comparison with one.
 
 use ferret_record::RunRecord;
+use ferret_reports::internal::QueueTable;
 
 use super::{
-    baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION, Tolerance},
-    comparison::{Comparison, KnownTexts, compare_runs},
+    baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION},
+    comparison::KnownTexts,
     edits::Edits,
+    queue_baseline,
     queue_table::is_planned,
 };
 
-/// Makes a baseline. It has the former version if an earlier Ferret has made any of the runs.
-pub fn baseline_of(build: &str, records: &[RunRecord]) -> Baseline {
-    let version = if records.iter().all(|record| record.figures.is_some()) { BASELINE_VERSION } else { FORMER_VERSION };
-    let mut runs: Vec<BaselineRun> = records.iter().flat_map(|record| BaselineRun::all_of(record, version)).collect();
-    runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
-    Baseline { version, build: build.to_owned(), runs }
+/// The runs of a sweep, and its table of queues and failures if it has one.
+#[derive(Clone, Copy)]
+pub struct Results<'a> {
+    pub records: &'a [RunRecord],
+    pub queues: Option<&'a QueueTable>,
 }
 
-/// Compares the metrics of `records` with the baseline.
-pub fn compare_with_baseline(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
-    let known = KnownTexts::of(baseline);
-    compare_runs(
-        baseline,
-        &records.iter().flat_map(|record| measure_queues(&known, record)).collect::<Vec<_>>(),
-        tolerance,
-    )
+impl Results<'_> {
+    /// Makes a baseline. It has the former version if an earlier Ferret has made any of the runs.
+    pub fn to_baseline(self, build: &str) -> Baseline {
+        let has_figures = self.records.iter().all(|record| record.figures.is_some());
+        let version = if has_figures { BASELINE_VERSION } else { FORMER_VERSION };
+        let mut runs = self.measure(|record| BaselineRun::of(record, version));
+        runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        Baseline { version, build: build.to_owned(), runs }
+    }
+
+    /// Returns the entries to compare with `baseline`, and what has changed since it was saved. With `compare_edited`,
+    /// changes `baseline` so that it applies to the new texts of edited scenarios.
+    pub fn match_with(self, baseline: &mut Baseline, compare_edited: bool) -> (Vec<BaselineRun>, Edits) {
+        let mut edits = Edits::find(baseline, self.records, compare_edited);
+        let known = KnownTexts::of(baseline);
+        let mut runs = self.measure(|record| measure_run(&known, record));
+        edits.unpaired_queues = queue_baseline::pair(&mut baseline.runs, &mut runs);
+        (runs, edits)
+    }
+
+    fn measure(self, of_run: impl Fn(&RunRecord) -> BaselineRun) -> Vec<BaselineRun> {
+        let mut runs = self.queues.map(|table| queue_baseline::measure(table, self.records)).unwrap_or_default();
+        let others = self.records.iter().filter(|record| self.queues.is_none() || !is_planned(record));
+        runs.extend(others.map(of_run));
+        runs
+    }
 }
 
 /// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
 pub fn measure_run(known: &KnownTexts<'_>, record: &RunRecord) -> BaselineRun {
     let text_hash = known.hash(&record.scenario.name, &record.scenario.text);
     BaselineRun { text_hash, ..BaselineRun::of(record, known.version) }
-}
-
-/// Like [`measure_run`], but a run of the table of queues and failures gives one entry for each queue.
-pub fn measure_queues(known: &KnownTexts<'_>, record: &RunRecord) -> Vec<BaselineRun> {
-    if is_planned(record) { BaselineRun::all_of(record, known.version) } else { vec![measure_run(known, record)] }
-}
-
-/// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts.
-pub fn resolve_edits(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Edits {
-    Edits::find(baseline, records, compare)
 }

@@ -217,6 +217,7 @@ fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
 fn row(plan: &FailurePlan, class: &QueueClass, cells: Vec<QueueCell>) -> QueueRow {
     QueueRow {
         queues: class.members.clone(),
+        tested: class.queue.clone(),
         kind: class.kind.name().to_owned(),
         replicas: class.replicas,
         settings: class.settings.clone(),

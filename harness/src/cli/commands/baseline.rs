@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
 use ferret_search::{
-    gate::{Baseline, Tolerance},
-    internal::{baseline_of, compare_with_baseline, parse_percent, resolve_edits},
+    gate::{Baseline, Tolerance, comparison::compare_runs},
+    internal::{Results, parse_percent},
 };
 
 use crate::cli::{
@@ -95,6 +95,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
         }
         writeln!(streams.out, "note: {}", stored_runs::BASELINE_SCOPE)?;
     }
+    let queues = stored_runs::read_queue_table(run)?;
+    let results = Results { records: &records, queues: queues.as_ref() };
     match &args.action {
         Action::Save { file, .. } => {
             if sweep.verdict != Verdict::Pass {
@@ -104,7 +106,7 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
                 return Err(StoredRunsError::StoppedEarly(run.clone()).into());
             }
             check_overwrite(file, "baseline", Baseline::is_baseline)?;
-            let saved = baseline_of(&sweep.build, &records);
+            let saved = results.to_baseline(&sweep.build);
             write_file(file, saved.render())?;
             writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
             Ok(Exit::Pass)
@@ -112,8 +114,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
         Action::Compare { file, tolerance, compare_edited, .. } => {
             let mut saved = read_baseline(file, ErrorOutput::PLAIN, streams)?;
             let tolerance = Tolerance { usual: *tolerance, ..Tolerance::default() };
-            let edits = resolve_edits(&mut saved, &records, *compare_edited);
-            let comparison = compare_with_baseline(&saved, &records, &tolerance);
+            let (runs, edits) = results.match_with(&mut saved, *compare_edited);
+            let comparison = compare_runs(&saved, &runs, &tolerance);
             write!(streams.out, "{}", table::format_changes(&comparison.moves, streams.out_style))?;
             writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), edits.finding(&comparison))?;
             Ok(comparison.verdict().into())

@@ -23,10 +23,13 @@ use ferret_model::Scenario;
 use ferret_record::RunRecord;
 use ferret_reports::{SkippedRuns, Slice, Stopped, SweepRecord, Verdict, internal::GateFile};
 use ferret_search::{
-    gate::{Baseline, Policy, comparison::Comparison, judge::PlantedBugResult},
-    internal::{
-        Evidence, ParsedPolicy, Unit, check_queue_table, compare_with_baseline, queue_table, resolve_edits, seed_range,
+    gate::{
+        Baseline, Policy,
+        baseline::BaselineRun,
+        comparison::{Comparison, compare_runs},
+        judge::PlantedBugResult,
     },
+    internal::{Evidence, ParsedPolicy, Results, Unit, check_queue_table, queue_table, seed_range},
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -385,8 +388,11 @@ fn run_gate<S: Simulate>(
     let is_comparable = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
     let more = (is_comparable && can_change_verdict).then_some(&more);
-    let edits = baseline.as_mut().map(|baseline| resolve_edits(baseline, &sweep_result.records, args.compare_edited));
-    let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
+    let limits: Vec<_> = thresholds.iter().map(|threshold| threshold.what.clone()).collect();
+    let queues = failure_plan.map(|plan| queue_table(&plan, &sweep_result.records, &limits));
+    let results = Results { records: &sweep_result.records, queues: queues.as_ref() };
+    let (runs, edits) = baseline.as_mut().map(|baseline| results.match_with(baseline, args.compare_edited)).unzip();
+    let extended = baseline.zip(runs).map(|(baseline, runs)| compare(&policy, &baseline, runs, more));
     let (comparison, more) = extended.map(|extended| (extended.comparison, extended.extra)).unzip();
     let ExtraRuns { records: more, entries: more_entries } = more.unwrap_or_default();
     let results_hash = whole.results_hash.clone();
@@ -394,8 +400,6 @@ fn run_gate<S: Simulate>(
     let evidence =
         Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
     let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
-    let limits: Vec<_> = thresholds.into_iter().map(|threshold| threshold.what).collect();
-    let queues = failure_plan.map(|plan| queue_table(&plan, &sweep_result.records, &limits));
     if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
         record.verdict = record.verdict.max(check.verdict);
         record.checks.push(check);
@@ -466,16 +470,13 @@ fn combine<'a>(
 fn compare<S: Simulate>(
     policy: &Policy,
     baseline: &Baseline,
-    records: &[RunRecord],
+    runs: Vec<BaselineRun>,
     more: Option<&MoreSeeds<'_, S>>,
 ) -> FinalComparison {
     let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
     match more {
-        Some(more) => more.compare_until_decided(baseline, records, &tolerance),
-        None => FinalComparison {
-            comparison: compare_with_baseline(baseline, records, &tolerance),
-            extra: ExtraRuns::default(),
-        },
+        Some(more) => more.compare_until_decided(baseline, runs, &tolerance),
+        None => FinalComparison { comparison: compare_runs(baseline, &runs, &tolerance), extra: ExtraRuns::default() },
     }
 }
 

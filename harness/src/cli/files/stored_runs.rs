@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_record::RunRecord;
-use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict};
+use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict, internal::QueueTable};
 use ferret_search::internal::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
@@ -84,6 +84,20 @@ pub(crate) fn read(folder: &Path) -> Result<StoredRuns, StoredRunsError> {
 /// report and rewrite some.
 pub(crate) fn read_complete(folder: &Path) -> Result<StoredRuns, StoredRunsError> {
     read_with(folder, check_run_files)
+}
+
+/// Returns the table of queues and failures, if a gate has written one into `folder`.
+pub(crate) fn read_queue_table(folder: &Path) -> Result<Option<QueueTable>, StoredRunsError> {
+    #[derive(serde::Deserialize)]
+    struct GateFile {
+        queues: Option<QueueTable>,
+    }
+
+    let file = folder.join("gate.json");
+    if !file.exists() {
+        return Ok(None);
+    }
+    Ok(read_json::<GateFile>(&file)?.queues)
 }
 
 /// Fails if the runs in `folder` used options that override their scenarios.

@@ -96,11 +96,17 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         }
     }
     let mut groups: BTreeMap<u8, (&str, Vec<String>)> = BTreeMap::new();
+    let mut unchecked = Vec::new();
     for name in order {
         let (weight, result, checked) = worst[name];
+        if weight == VACUOUS_OPTIONAL && Invariant::from_name(name).is_some() {
+            unchecked.push(name);
+        }
         let (_, names) = groups.entry(weight).or_insert_with(|| (result.verdict.word(), Vec::new()));
         names.push(format!("{name} ({} {})", grouped(checked), result.unit));
     }
+    let named = if unchecked.is_empty() { String::new() } else { format!(" ({})", unchecked.join(", ")) };
+
     let mut text = String::new();
     let collapsed_count = |weight: u8| if verbose { None } else { groups.get(&weight).map(|(_, names)| names.len()) };
     if let Some(holding) = collapsed_count(HOLDS) {
@@ -110,8 +116,8 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             }
             None => String::new(),
         };
-        let _ =
-            writeln!(text, "  {holding} {}{vacuous}", if holding == 1 { "invariant holds" } else { "invariants hold" });
+        let verb = if holding == 1 { "invariant holds" } else { "invariants hold" };
+        let _ = writeln!(text, "{}", wrapped("  ", &format!("{holding} {verb}{vacuous}{named}"), style.width));
     }
     for (weight, (label, names)) in groups {
         if !verbose && [HOLDS, VACUOUS_OPTIONAL].contains(&weight) {
@@ -280,7 +286,12 @@ pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style
         (_, 0) => parts.push(format!("{twice} of them run twice without a difference")),
         _ => parts.push(format!("{twice} of them run twice, {differ} with a difference")),
     }
-    let brokers = simulated_brokers(records).map(|brokers| format!("; {brokers}")).unwrap_or_default();
+    let is_warren = !records.is_empty() && records.iter().all(|record| record.broker_label().is_none());
+    let brokers = match simulated_brokers(records) {
+        Some(brokers) => format!("; {brokers}"),
+        None if is_warren => "; on Warren, simulated".to_owned(),
+        None => String::new(),
+    };
     let runs = format!("{planned} {}", if planned == 1 { "run" } else { "runs" });
     format!(
         "{}: {}; {simulated:.0} s simulated in {wall:.1} s of runs ({}), {}{brokers}",
@@ -320,6 +331,9 @@ mod tests {
         for record in &records {
             assert!(run_line(record, 0, Style::PLAIN).ends_with("100 messages, 27 with unknown outcome"));
         }
-        assert!(summary(&records, 2, 0, Style::PLAIN).ends_with("200 messages, 54 with unknown outcome"));
+        assert!(
+            summary(&records, 2, 0, Style::PLAIN)
+                .ends_with("200 messages, 54 with unknown outcome; on Warren, simulated")
+        );
     }
 }

@@ -11,8 +11,11 @@ const SECOND: u64 = 1_000_000_000;
 const DEFINITIONS: &str = r#"{"queues": [{"name": "mail"}, {"name": "orders", "type": "quorum"}]}"#;
 
 fn plan() -> FailurePlan {
+    plan_of(DEFINITIONS)
+}
+
+fn plan_of(definitions: &str) -> FailurePlan {
     let layout = &ClusterLayout::default();
-    let definitions = DEFINITIONS;
     FailurePlan::new(Request { file: "d", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] })
         .unwrap()
 }
@@ -94,4 +97,29 @@ fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
     let mut spread = killed(1);
     spread.faults[0].nodes.push("n2".to_owned());
     assert_eq!([verdict(killed(1)), verdict(spread)], [Verdict::Pass, Verdict::Vacuous]);
+}
+
+#[test]
+fn a_baseline_compares_a_queue_with_itself_after_it_has_moved_to_another_row() {
+    use crate::gate::{Tolerance, comparison::compare_runs, measure::Results};
+
+    // `mail` becomes a quorum queue, for which `orders` stands. `refunds` is new.
+    let quorum = r#"{"queues": [{"name": "orders", "type": "quorum"}, {"name": "refunds", "type": "quorum"}]}"#;
+    let mut after = plan_of(quorum);
+    after.classes[0].members.push("mail".to_owned());
+    let records: Vec<_> = (1..=10).map(killed).collect();
+    let compare = |before: &FailurePlan, now: &FailurePlan| {
+        let tables = [before, now].map(|plan| queue_table(plan, &records, &[]));
+        let [before, now] = [0, 1].map(|side| Results { records: &records, queues: Some(&tables[side]) });
+        let mut baseline = before.to_baseline("");
+        let (runs, edits) = now.match_with(&mut baseline, false);
+        let comparison = compare_runs(&baseline, &runs, &Tolerance::default());
+        (comparison.verdict(), edits.finding(&comparison))
+    };
+
+    let (verdict, finding) = compare(&plan(), &after);
+    assert_eq!(verdict, Verdict::Pass, "{finding}");
+    assert!(finding.contains("publish-outage.max of queue mail in kill, from 17.0s to 5.5s"), "{finding}");
+    assert!(finding.contains("queue refunds in kill was added or removed"), "{finding}");
+    assert_eq!(compare(&after, &plan()).0, Verdict::Regression);
 }

@@ -12,10 +12,10 @@ use ferret_reports::{PlannedRun, SweptRun};
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
-        baseline::name_in_baseline,
+        baseline::{BaselineRun, name_in_baseline},
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    internal::{measure_queues, slim},
+    internal::{measure_run, slim},
 };
 
 use crate::cli::{
@@ -63,17 +63,16 @@ pub(crate) struct MoreSeeds<'a, S> {
 }
 
 impl<S: Simulate> MoreSeeds<'_, S> {
-    /// Compares `records` with the baseline, and runs extra seeds until each suspected regression is confirmed or ruled
-    /// out. The extra seeds follow the highest seed in `records`, so the gate is reproducible.
+    /// Compares `runs` with the baseline, and runs extra seeds until each suspected regression is confirmed or ruled
+    /// out. The extra seeds follow the highest seed in `runs`, so the gate is reproducible.
     pub(crate) fn compare_until_decided(
         &self,
         baseline: &Baseline,
-        records: &[RunRecord],
+        mut runs: Vec<BaselineRun>,
         tolerance: &Tolerance,
     ) -> FinalComparison {
         let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
-        let mut runs: Vec<_> = records.iter().flat_map(|record| measure_queues(&known, record)).collect();
         let mut extra = ExtraRuns::default();
         let mut made: BTreeMap<String, usize> = BTreeMap::new();
         loop {
@@ -104,7 +103,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                 return FinalComparison { comparison, extra };
             }
             for (entry, record) in fresh {
-                runs.extend(measure_queues(&known, &record));
+                runs.push(measure_run(&known, &record));
                 extra.entries.push(entry);
                 extra.records.push(record);
             }

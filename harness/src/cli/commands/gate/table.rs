@@ -5,7 +5,7 @@ use std::fmt::Write;
 use ferret_record::RunRecord;
 use ferret_reports::{
     GateCheck, MetricMove, Verdict,
-    internal::{GateFile, gate_damage, gate_scope, is_accepted_bug},
+    internal::{GateFile, gate_damage, is_accepted_bug, scope},
 };
 use ferret_text::visible::escape_line;
 use warren_types::table::align;
@@ -33,7 +33,7 @@ pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunRecord], style: Style) -> S
         Some(damage) => format!("{headline}: {}\n", escape_line(&damage)),
         None => format!("{headline} ({tally})\n"),
     };
-    text.extend(gate_scope(runs).map(|scope| wrapped("  ", &escape_line(&scope), style.width) + "\n"));
+    text.extend(scope(runs).map(|scope| wrapped("  ", &escape_line(&scope), style.width) + "\n"));
     text.extend(file.queues.map(|table| super::queue_table::format(table, style)));
     text + &format_checks(&record.checks, style) + &format_changes(&record.significant_moves(), style)
 }

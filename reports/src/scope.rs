@@ -1,0 +1,39 @@
+//! What a result covers: its broker, and the invariants that could not be checked there.
+
+use std::collections::BTreeSet;
+
+use ferret_record::{InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity};
+
+/// Returns a name such as `RabbitMQ 4.2.5, in virtual time`. Simulated Warren has the version of Ferret.
+pub(crate) fn broker(run: &RunRecord) -> String {
+    run.broker_label().unwrap_or_else(|| "Warren, simulated".to_owned())
+}
+
+/// Returns the invariants that none of the runs has checked. A finding about an application is not one of them.
+pub(crate) fn unchecked<'a>(runs: &[&'a RunRecord]) -> Vec<&'a str> {
+    let mut names = BTreeSet::from(REPLICATION_INVARIANTS);
+    let mut checked = BTreeSet::new();
+    for result in runs.iter().flat_map(|run| &run.invariants) {
+        if result.verdict != InvariantVerdict::Vacuous {
+            checked.insert(result.name.as_str());
+        } else if result.finding.severity == Severity::Fail && !result.name.starts_with("app-") {
+            names.insert(result.name.as_str());
+        }
+    }
+    names.difference(&checked).copied().collect()
+}
+
+/// Names the brokers of the runs, and the invariants that no run has checked. `None` without runs.
+pub fn scope(runs: &[&RunRecord]) -> Option<String> {
+    let brokers: BTreeSet<String> = runs.iter().map(|run| broker(run)).collect();
+    if brokers.is_empty() {
+        return None;
+    }
+
+    let mut text = format!("Tested on {}.", Vec::from_iter(brokers).join("; "));
+    let unchecked = unchecked(runs);
+    if !unchecked.is_empty() {
+        text += &format!(" Not checked: {}.", unchecked.join(", "));
+    }
+    Some(text)
+}
