@@ -49,5 +49,5 @@ mod triggers;
 mod tutorials;
 mod warnings;
 mod workspace;
-#[path = "../../sim/tests/it/worlds.rs"]
+#[path = "../../simulation/sim/tests/it/worlds.rs"]
 mod worlds;

@@ -87,8 +87,13 @@ fn simulated_code_does_not_use_tokio_randomness() {
     assert!(
         uses_tokio_randomness("select! {\n a = b => c }") && !uses_tokio_randomness("select! {\n biased; a = b => c }")
     );
-    let not_simulated =
-        ["broker/src/process.rs", "broker/src/process", "harness/live", "harness/src/cli", "harness/tests/it/style.rs"];
+    let not_simulated = [
+        "broker/src/process.rs",
+        "broker/src/process",
+        "harness/real-time/live",
+        "harness/src/cli",
+        "harness/tests/it/style.rs",
+    ];
     for (file, text) in files("rs") {
         let is_exempt = not_simulated.iter().any(|path| file.starts_with(path));
         assert!(
@@ -156,7 +161,7 @@ fn each_binding_has_its_own_statement() {
 /// Returns whether a file uses a facade crate although it is neither a test nor part of the released interface.
 fn misuses_facade(path: &Path, text: &str) -> bool {
     let is_facade =
-        ["harness/scenario", "harness/history", "harness/src/lib.rs"].iter().any(|own| path.starts_with(own));
+        ["harness/core/scenario", "harness/core/history", "harness/src/lib.rs"].iter().any(|own| path.starts_with(own));
     let is_wrapper_or_test = path.with_extension("").iter().any(|part| part == "compat" || part == "tests");
     let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut code = before_tests.lines().filter(|line| !line.trim_start().starts_with("//"));
@@ -167,9 +172,9 @@ fn misuses_facade(path: &Path, text: &str) -> bool {
 #[test]
 fn only_the_released_interface_uses_the_facade_crates() {
     let import = "use ferret_history::History;";
-    assert!(misuses_facade(Path::new("harness/check/src/compatible.rs"), import));
-    assert!(!misuses_facade(Path::new("harness/check/src/compat.rs"), import));
-    assert!(!misuses_facade(Path::new("harness/check/src/compatible.rs"), "use ferret_events::History;"));
+    assert!(misuses_facade(Path::new("harness/core/check/src/compatible.rs"), import));
+    assert!(!misuses_facade(Path::new("harness/core/check/src/compat.rs"), import));
+    assert!(!misuses_facade(Path::new("harness/core/check/src/compatible.rs"), "use ferret_events::History;"));
     let wrong: Vec<PathBuf> =
         files("rs").into_iter().filter(|(path, text)| misuses_facade(path, text)).map(|(path, _)| path).collect();
     assert!(wrong.is_empty(), "use `ferret_model` and `ferret_events` in {wrong:?}");

@@ -1,0 +1,160 @@
+//! Generates `docs/ferret/invariants.md` from the descriptors, and tests that the file is current.
+
+use super::{DESCRIPTORS, DataLoss, Descriptor, FromOutside};
+use crate::liveness::checks::{CHECKS, CheckDescriptor};
+
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/ferret/invariants.md");
+
+const INTRODUCTION: &str = "\
+# Invariants
+
+<!-- Generated from harness/core/check/src/invariant. To update: UPDATE_DOCS=1 cargo test -p ferret-check manual -->
+
+An invariant is a guarantee of the broker that Ferret checks on the history of a run. A violation fails the run, unless
+the scenario lists the invariant in `[expect] violated`. An invariant in `[expect] invariants` must also be decided and
+have something to check. The default, `all`, selects those that the scenario exercises.
+
+## Guarantees
+
+On RabbitMQ and on a live cluster of Warren, queues are checked [from the clients' events](#checks-from-client-events).
+The output lists an invariant with a limit in the last column as *partly checked*. One with \"no\" is *vacuous* there, which
+fails the run only if the scenario names it. The column for RabbitMQ describes runs with the scenario's own clients. For
+an application, see [findings](findings.md).
+
+| invariant | guarantee | checked | counts | on RabbitMQ |
+|---|---|---|---|---|
+";
+
+const EXCUSES: &str = "
+`delivery-limit` is another name for `delivery-count`.
+
+## Checks from client events
+
+These checks run on both brokers. A client cannot see when a queue applies an ack, so they rely on these bounds:
+
+| bound | value |
+|---|---|
+| A settle takes effect, and a delivery arrives, if no fault is recent. | 2 s |
+| A fault can still break a connection after its end. A broker detects a client that is gone. | 15 s |
+| RabbitMQ sends a dead letter again that a full queue has refused. Set `[run] liveness` above this to check it. | 370 s |
+| A ready message reaches a consumer with credit, once no fault is active. | `[run] liveness`, at least 5 s |
+
+A queue may take back a delivery from an open channel only if a fault can have disconnected the channel's node. A crash
+or a slow disk can disconnect only its own node. A network fault or a pause can disconnect any node. For a classic
+queue of RabbitMQ, every fault of a node counts. Chaos points, a packet loss above 2%, and a latency or fsync time above
+200 ms in `[run]` count as a network fault that lasts for the whole run.
+
+A delivery to the final drain proves that the message was waiting, so the drain exposes a starved consumer. To expose
+one of several consumers, keep publishing for more than half of the liveness bound after the last fault.
+
+The clients learn RabbitMQ's version in the handshake. On another product, these checks do not run.
+
+## Checks of RabbitMQ's replicas
+
+In virtual time, each node of RabbitMQ 3.13, 4.1 or 4.2 reports the elections, appends, fsyncs, acknowledgements,
+snapshots and applied entries of its quorum queues. On another version, and in a live run, the invariants of Raft are
+vacuous.
+
+- The Raft groups of Khepri and of streams are not checked.
+- `quorum` also requires that a follower has synced each uncommitted entry that it acknowledges. It does not check that
+  voters change one at a time, because no step changes them.
+- `replica-agreement` compares states of up to 2,000 messages. It is vacuous on 3.13, where the state of a correct
+  replica depends on its snapshots.
+
+## Missing messages
+
+A confirmed message that no client has received is lost, unless the clients' events explain its absence. The rules are
+the same on every broker, and they apply to each dead-letter queue on the message's way.
+
+| explanation | evidence |
+|---|---|
+| It expired. | It can have been ready when it reached its TTL. Clock faults add the time by which they moved the clocks. |
+| It met a length limit. | Enough other messages can have been in the queue during its stay. |
+| It met a delivery limit. | Its consumers can have lost that many deliveries, for example with their connections. |
+| It was purged or deleted. | The request overlaps its stay in the queue. |
+
+A stay ends at the latest when the queue is found empty, or delivers a later message of the same priority.
+
+In a simulation of Warren, the queue's log must also have a removal for each such message. The log never excuses one.
+Without a log, a loss within these bounds is not detected. If only several lost deliveries of one message can explain
+its absence, the result is *undecided*. A `dead-letters` queue makes every drop visible.
+
+## Excuses
+
+A harmless fault excuses nothing. That is a simulated fault without effect, or one of these, if no other of its kind is
+active when it begins: `duplicate`, a `latency`, `reorder`, `disk-slow` or `clock-jump` of up to 10 ms, a `loss` of up
+to 0.1%, and a `clock-drift` of up to 1%.
+
+No broker can recover from [some losses of fsynced data](output.md#not-recoverable).
+Where this excuses a later violation, the verdict is *not recoverable* and the run passes. A violation that was visible
+before the loss still fails the run.
+
+| invariant | excused by unrecoverable data loss | other exceptions |
+|---|---|---|
+";
+
+const LIVENESS: &str = r#"
+## Liveness checks
+
+The bound is `[run] liveness`, 15 s by default. All checks share one result, named `liveness`. It reports the first
+check that fails, and its explanation ends with the check's name, such as `[liveness/unsent-delivery]`.
+
+| in `[expect]` | meaning |
+|---|---|
+| `violated = ["liveness"]` | Any check must fail. |
+| `violated = ["liveness/unsent-delivery"]` | This check must be reported. If several are listed, one of them must be. |
+| `invariants = ["liveness/unsent-delivery"]` | The same as `liveness`. All checks run, and they share one count. |
+
+A check that does not apply during faults is skipped if faults leave no majority at the end. If the run ends before the
+bound, unfinished work makes the result *undecided*.
+
+| check | guarantee | during faults | on RabbitMQ |
+|---|---|---|---|
+"#;
+
+#[test]
+fn the_page_is_current() {
+    let mut page = INTRODUCTION.to_owned();
+    page.extend(DESCRIPTORS.iter().map(guarantee_row));
+    page += EXCUSES;
+    page.extend(DESCRIPTORS.iter().map(excuse_row));
+    page += LIVENESS;
+    page.extend(CHECKS.iter().map(check_row));
+    if std::env::var("UPDATE_DOCS").as_deref() == Ok("1") {
+        std::fs::write(PATH, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(PATH).is_ok_and(|stored| stored == page),
+        "docs/ferret/invariants.md is outdated: run `UPDATE_DOCS=1 cargo test -p ferret-check manual`"
+    );
+}
+
+fn guarantee_row(Descriptor { name, guarantee, applies, unit, from_outside, .. }: &Descriptor) -> String {
+    let checked = applies.map_or("always".to_owned(), |(condition, _)| format!("if {condition}"));
+    let rabbitmq = rabbitmq_cell(*from_outside);
+    format!("| `{name}` | {guarantee} | {checked} | {unit} | {rabbitmq} |\n")
+}
+
+fn excuse_row(Descriptor { name, data_loss, excuses, .. }: &Descriptor) -> String {
+    let data_loss = match data_loss {
+        DataLoss::Excuses => "yes",
+        DataLoss::ExcusesAfterAmnesiacElection => "only if a voter could not detect its loss",
+        DataLoss::NeverExcuses => "no",
+    };
+    format!("| `{name}` | {data_loss} | {excuses} |\n")
+}
+
+fn check_row(check: &CheckDescriptor) -> String {
+    let during_faults = if check.during_faults { "yes" } else { "no" };
+    let rabbitmq = rabbitmq_cell(check.from_outside);
+    format!("| `{}` | {} | {during_faults} | {rabbitmq} |\n", check.name, check.guarantee)
+}
+
+fn rabbitmq_cell(from_outside: FromOutside) -> String {
+    match from_outside {
+        FromOutside::Yes => "yes".to_owned(),
+        FromOutside::Partly(limit) => format!("yes, {limit}"),
+        FromOutside::Probe => "yes, [in virtual time](#checks-of-rabbitmqs-replicas)".to_owned(),
+        FromOutside::No(reason) => format!("no: {reason}"),
+    }
+}
