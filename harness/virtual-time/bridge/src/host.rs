@@ -27,7 +27,6 @@ use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
 use ferret_supervisor::internal::{ASSERTION_FILE, Session, Setup};
-use ferret_tls::Tls;
 use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
@@ -38,6 +37,7 @@ use crate::{
     isolation::Announcer,
     programs::{Ports, Programs, Route},
     shortcuts::Shortcuts,
+    tls::Tls,
 };
 
 /// The time for the nodes to start, and for a request to their API.

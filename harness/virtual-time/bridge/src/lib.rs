@@ -1,9 +1,9 @@
 //! Runs a scenario that has real programs in virtual time: its processes, or the nodes of `ferret-rabbitmq-nodes`.
 //!
 //! `ferret-supervisor` controls the processes' clocks and threads. It is stepped by a task of the simulation
-//! (`ferret-driver`). Each process has a machine in the simulated network, on which its proxy runs behind `ferret-tls`.
+//! (`ferret-driver`). Each process has a machine in the simulated network, on which its proxy runs behind `tls`.
 //! `ferret-app` drives and judges the run through the `host`, as it does for a live run. A replay can end early with
-//! the stacks of its processes (`ferret-stacks`). `builtin` runs the built-in clients against RabbitMQ.
+//! the stacks of its processes (`stacks`). `builtin` runs the built-in clients against RabbitMQ.
 
 mod assertions;
 mod builtin;
@@ -20,8 +20,10 @@ mod programs;
 mod reference;
 mod run;
 mod shortcuts;
+mod stacks;
 mod start_seed;
 mod support;
+mod tls;
 mod trial;
 
 pub use self::compat::*;
@@ -31,7 +33,6 @@ pub use self::compat::*;
 pub mod internal {
     pub use ferret_rabbitmq::planted::{PATCHES, Patch};
     pub use ferret_rabbitmq_nodes::{Clusters, InstallationError, PlantError, plant};
-    pub use ferret_stacks::no_stacks_at;
     pub use ferret_supervisor::internal::{Counts, NoLayer, Reuse, Snapshots};
 
     pub use crate::{
@@ -41,6 +42,7 @@ pub mod internal {
         probe::{ProbeError, probe, probe_image, probe_isolation, probe_snapshots},
         reference::References,
         run::{REPLAYABLE, Sharing, mark_unreplayable, run, run_for_stacks},
+        stacks::no_stacks_at,
         support::{SupportError, check_support, installed_rabbitmq, left_out},
     };
 }

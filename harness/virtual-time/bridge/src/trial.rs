@@ -25,7 +25,6 @@ use ferret_rabbitmq_nodes::{
 };
 use ferret_record::{REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
-use ferret_stacks::stacks_at;
 use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
 
 use crate::{
@@ -37,6 +36,7 @@ use crate::{
     isolation::{add_isolation, add_written_files, allowed_servers},
     run::Sharing,
     shortcuts::{Shortcuts, Skipping},
+    stacks::stacks_at,
     start_seed::start_seed,
     support::{SupportError, check_support, rabbitmq_for},
 };

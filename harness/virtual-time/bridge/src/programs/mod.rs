@@ -28,7 +28,6 @@ use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{Program, Session},
 };
-use ferret_tls::Tls;
 use rustix::io::Errno;
 use tokio::io::AsyncReadExt;
 use warren_platform::{NodeId, Platform};
