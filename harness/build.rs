@@ -1,4 +1,5 @@
-//! Finds the commit for `ferret --version`, from `FERRET_COMMIT` or from the folder name of `cargo install --git`.
+//! Passes on the level of optimization, and finds the commit
+//! for `ferret --version`, from `FERRET_COMMIT` or from the folder name of `cargo install --git`.
 //!
 //! A working tree's commit is not used. The tree may differ from it, and every commit, even one to the manual, would
 //! change the executable's hash, which reproducers and sweeps compare.
@@ -8,6 +9,7 @@ use std::{env, path::Path};
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=FERRET_COMMIT");
+    println!("cargo::rustc-env=FERRET_OPT_LEVEL={}", env::var("OPT_LEVEL").unwrap_or_default());
     let folder = env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
     if let Some(commit) = env::var("FERRET_COMMIT").ok().or_else(|| checkout_commit(Path::new(&folder))) {
         println!("cargo::rustc-env=FERRET_COMMIT={commit}");

@@ -46,7 +46,7 @@
 //! # Stability
 //!
 //! The other public items in these modules keep working, but they get no new features. A module named `internal`, an
-//! item that this documentation hides, and a crate that is described as internal to Ferret may change in any release.
+//! item that this documentation hides, and a crate that `.ci/public-api.txt` does not list may change in any release.
 
 pub mod cli;
 mod compat;
@@ -64,43 +64,129 @@ pub mod internal {
     };
 }
 
-/// Re-exports a crate as a module, without the crate's `internal` module.
-macro_rules! reexport {
-    ($(#[$doc:meta] $name:ident = $source:ident;)*) => {$(
-        #[$doc]
-        pub mod $name {
-            #![allow(hidden_glob_reexports, reason = "the private module hides the crate's internal items")]
-            pub use $source::*;
-            mod internal {}
-        }
-    )*};
+/// Runs a user's application, and tracks its messages.
+pub mod app {
+    pub use ferret_app::{
+        AppRun, Attached, Child, Ending, Host, Judged, Launch, Network, Observations, OutputSink, Process, REPEATS,
+        Signal, Stream, UNCONFIRMED, Variables, amqp_variables, check_programs, definitions, find_program,
+        mask_command, mask_passwords, mask_scenario, mask_urls_in, programs_hash, proxy, were,
+    };
 }
 
-reexport! {
-    /// Runs a user's application, and tracks its messages.
-    app = ferret_app;
-    /// Runs a user's application in virtual time.
-    bridge = ferret_bridge;
-    /// Checks the invariants on a history.
-    check = ferret_check;
-    /// Explains a run: the events of a message, and the faults that mattered.
-    explain = ferret_explain;
-    /// The events of a run.
-    history = ferret_history;
-    /// Checks whether a history from any tool is linearizable.
-    judge = ferret_judge;
-    /// Runs a scenario on real processes.
-    live = ferret_live;
-    /// Runs a scenario in the simulation.
-    run = ferret_run;
-    /// Parses and validates scenario files.
-    scenario = ferret_scenario;
-    /// Plans sweeps, shrinks failures, and evaluates gates.
-    search = ferret_search;
-    /// The simulated network, disks and clocks.
-    sim = ferret_sim;
-    /// The built-in publishers and consumers.
-    workload = ferret_workload;
+/// Runs a user's application in virtual time.
+pub mod bridge {
+    pub use ferret_bridge::{check_support, mark_unreplayable, probe, run};
+}
+
+/// Checks the invariants on a history.
+pub mod check {
+    #[doc(hidden)]
+    pub use ferret_check::left_of;
+    pub use ferret_check::{
+        CheckConfig, IncrementalChecker, Invariant, LivenessCheck, applicable_invariants, check, check_drains,
+        check_exercises, check_tenants, evidence, fifo, lock_overlaps, pruned_history, queues, sample,
+    };
+}
+
+/// Explains a run: the events of a message, and the faults that mattered.
+pub mod explain {
+    #[doc(hidden)]
+    pub use ferret_explain::Life;
+    pub use ferret_explain::{Excerpt, Lifecycle, MessageName, Narrator, Replica, Story, export, life, story};
+}
+
+/// The events of a run.
+pub mod history {
+    #[doc(hidden)]
+    pub use ferret_history::Forgotten;
+    pub use ferret_history::{
+        Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, CloseScope, ClusterView, Connection,
+        Delivery, Event, EventKind, ExchangeId, History, MessageId, Nanos, NodeDown, Overview, PrunedEvents,
+        PublishOutcome, Publishing, QueueId, QueueRules, Samples, Settle, Spool, Stored, Stray, ToleratedCounts,
+        Victim, exercise, nanos, recorder, spool, temporary, tenant,
+    };
+}
+
+/// Checks whether a history from any tool is linearizable.
+pub mod judge {
+    pub use ferret_judge::{
+        BUDGET, EdnReader, EdnWrong, Format, History, Judgement, ModelKind, Operation, Options, Outcome, Verb, Verdict,
+        detect, inexact, judge, read,
+    };
+}
+
+/// Runs a scenario on real processes.
+pub mod live {
+    pub use ferret_live::{
+        App, Broker, Cluster, Commands, HttpApi, LiveError, LiveOutput, NodeEndpoint, NodePlan, Program, REPEATS,
+        Runner, UNCONFIRMED, VARIABLES, check_api, describe_unsupported, explain_unsupported, load, mask_passwords,
+        mask_urls_in, now, probe, rabbitmq_installed, refusal, run_node, run_scenario, run_with_ledger, sleep, start,
+        supported_scenario, unsupported, unsupported_steps, unsupported_thresholds, were,
+    };
+    #[doc(hidden)]
+    pub use ferret_live::{Door, Live, impossible, play, playable, refused, unmeasured};
+}
+
+/// Runs a scenario in the simulation.
+pub mod run {
+    pub use ferret_run::{
+        Bare, ClientHost, Measured, NodePlan, RawRun, Release, RunOptions, RunOutput, SimBackend, add_clients, bare,
+        blank_record, client_address, cluster_address, drive, empty_history, engine, evaluate_app_run,
+        evaluate_application, evaluate_history, evaluate_live_run, event_log, faults, measured, metric_time,
+        on_simulation_thread, progress, queue_declaration, rebase_fault_times, register_releases, release_of,
+        replay_command, run, thread_cpu,
+    };
+    #[doc(hidden)]
+    pub use ferret_run::{Played, bring_releases, judged, sample_record};
+}
+
+/// Parses and validates scenario files.
+pub mod scenario {
+    pub use ferret_scenario::{
+        AckMode, AcquireMode, Action, AdminAction, Admins, At, BACKLOG, BODY_BYTES_MIN, Binding, BindingPath,
+        CONSUMER_TIMEOUT, ChannelEnd, ClientFault, ClientKind, Cluster, Comparison, ConsumerBehavior, Consumers,
+        DISK_MIN, DISK_UNLIMITED, DisconnectMode, DiskError, DiskSpeed, DrawnStep, DrawnTarget, Exchange, ExchangeKind,
+        Expect, Field, Getters, Invariant, Limit, LinkFault, Lockers, MachineFault, MessageCounter, Metric,
+        NAME_BYTES_MAX, Name, Net, OnCancel, PANIC, Partition, Placement, Problem, Publishers, Quantile, Queue,
+        QueueKind, Repeat, Repro, Request, Reset, Routing, Run, SECTOR, SPARES_MAX, Scenario, Seeds, Sometimes, Spread,
+        StallScope, Step, Subscribers, Swarm, SwarmKind, TRIGGER_EVENTS, Target, Threshold, Trigger, TriggerEvent,
+        application, binding_matches, budget, duration, expand_definitions, faults, findings, is_policy,
+        is_unrelated_file, limit, line_of, names, parse_size, parse_with_definitions, resolve, scenario_for, schema,
+        shape, skews_clocks,
+    };
+    #[doc(hidden)]
+    pub use ferret_scenario::{
+        BOUNDLESS, ClientTrouble, HAPPENINGS, Habits, Happening, Leave, StallWhat, Take, Tally, Trouble, Way, Weather,
+        is_no_scenario,
+    };
+}
+
+/// Plans sweeps, shrinks failures, and evaluates gates.
+pub mod search {
+    pub use ferret_search::{explore, filter, gate, hunt, parts, plan, regressions, results, shrink, thread_cpu};
+}
+
+/// The simulated network, disks and clocks.
+pub mod sim {
+    pub use ferret_sim::{
+        Bandwidth, BareTraffic, ChaosCount, ClockCounters, ClockRate, DiskCounters, DiskFault, Divergence, FolderCopy,
+        LinkCounters, LocalBoxFuture, LogLine, MachineCounters, MachineId, ObservationSink, Packet, PacketKind,
+        PacketOutcome, PowerLoss, ProcessorCounters, Reorder, SimDisk, SimDiskControl, SimError, SimFile, SimListener,
+        SimPlatform, SimStream, StreamConfig, TraceEvent, TraceKind, TraceMode, World, WorldConfig, capture_logs, disk,
+        entropy, first_difference, net, run_isolated, run_watched, spawn_error, stable_hash, without_watchdog,
+    };
+    #[doc(hidden)]
+    pub use ferret_sim::{Fate, Word, listen};
+}
+
+/// The built-in publishers and consumers.
+pub mod workload {
+    pub use ferret_workload::{
+        ClientConfig, Phase, WorkloadState, admin, body, consumer, dead_letters, drain, getter, lapin, lapin_link,
+        link, lock, model, native, policies, publisher, publisher_faults, subscriber, tenant,
+    };
+    #[doc(hidden)]
+    pub use ferret_workload::{Floor, Role, conduct, letters};
 }
 
 pub use ferret_explain::export;

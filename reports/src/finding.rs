@@ -41,7 +41,7 @@ fn occurrences(run: &RunRecord, what: &str) -> Option<usize> {
 /// not a violation. `None` if it never happened.
 pub fn lock_overlaps(run: &RunRecord) -> Option<String> {
     let overlaps = plural(occurrences(run, "lock-overlap")?, "overlap");
-    let holds = |result: &InvariantResult| result.name == "lock" && result.verdict == InvariantVerdict::Holds;
+    let holds = |result: &InvariantResult| result.name == "lock" && result.verdict() == InvariantVerdict::Holds;
     Some(match run.invariants.iter().any(holds) {
         true => format!("lock holds in the broker's state; {overlaps} at clients"),
         false => format!("lock: {overlaps} at clients"),
@@ -139,9 +139,9 @@ pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
 /// Sorts invariants for display, the most severe result first.
 pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResult> {
     let mut others: Vec<&InvariantResult> =
-        invariants.iter().filter(|invariant| invariant.verdict != InvariantVerdict::Violated).collect();
+        invariants.iter().filter(|invariant| invariant.verdict() != InvariantVerdict::Violated).collect();
     others.sort_by_key(|invariant| {
-        let rank = match invariant.verdict {
+        let rank = match invariant.verdict() {
             InvariantVerdict::Violated | InvariantVerdict::Undecided => 1,
             InvariantVerdict::NotRecoverable => 2,
             InvariantVerdict::Vacuous if invariant.required => 3,
@@ -195,7 +195,7 @@ fn vacuous(run: &RunRecord) -> String {
     let unchecked: Vec<&str> = run
         .invariants
         .iter()
-        .filter(|i| i.required && i.verdict == InvariantVerdict::Vacuous)
+        .filter(|i| i.required && i.verdict() == InvariantVerdict::Vacuous)
         .map(|i| i.name.as_str())
         .collect();
     if !unchecked.is_empty() {
@@ -216,7 +216,7 @@ fn explanation(invariant: &InvariantResult) -> Option<Passage> {
 }
 
 fn names_with(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {
-    by_severity(&run.invariants).into_iter().filter(|i| i.verdict == verdict).map(|i| i.name.as_str()).collect()
+    by_severity(&run.invariants).into_iter().filter(|i| i.verdict() == verdict).map(|i| i.name.as_str()).collect()
 }
 
 fn verb<'a>(n: usize, singular: &'a str, plural: &'a str) -> &'a str {

@@ -22,7 +22,7 @@ pub fn gate_damage(gate: &GateRecord, runs: &[&RunRecord], table: Option<&QueueT
 }
 
 fn of_run(run: &RunRecord) -> Option<String> {
-    let is_reason = |name: &str| run.reasons.iter().any(|reason| reason.reports_violation_of(name));
+    let is_reason = |name: &str| run.reasons().iter().any(|reason| reason.reports_violation_of(name));
     let Some(result) = run.violated().find(|result| is_reason(&result.name)) else {
         return Some(format!("{} in {}", run.first_reason()?, run.scenario.name));
     };

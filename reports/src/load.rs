@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::load::*;
 use crate::{
     Quantiles,
     quantity::{count, duration, size},

@@ -73,10 +73,16 @@ pub struct QueueCell {
     pub seeds: u64,
     /// Confirmed messages that were never delivered.
     pub lost: u64,
+    /// Other confirmed messages that are gone: expired ones, those over a limit, and lost dead letters.
+    #[serde(default)]
+    pub dropped: u64,
     pub repeated: u64,
     pub reordered: u64,
     pub publish_outage: Option<Downtime>,
     pub delivery_outage: Option<Downtime>,
+    /// Whether an outage has lasted at least half as long as the failure.
+    #[serde(default)]
+    pub is_stalled: bool,
     /// What else is wrong, such as a violation other than a loss.
     pub problem: Option<String>,
     pub worst_run: Option<CellRun>,
@@ -162,16 +168,17 @@ impl QueueRow {
 
 impl QueueCell {
     /// The labels of [`Self::figures`].
-    pub const LABELS: [&str; 5] = ["lost", "repeated", "reordered", "no publishing", "no delivery"];
+    pub const LABELS: [&str; 6] = ["lost", "dropped", "repeated", "reordered", "no publishing", "no delivery"];
 
     /// A figure that was not measured is a question mark.
-    pub fn figures(&self) -> [String; 5] {
+    pub fn figures(&self) -> [String; 6] {
         let messages = |number: u64| if self.seeds == 0 { "?".to_owned() } else { count(number) };
         let time = |time: Option<Downtime>| time.map_or("?".to_owned(), |time| time.to_string());
         let is_loss_known =
             self.lost > 0 || matches!(self.verdict, Verdict::Pass | Verdict::Threshold | Verdict::Violated);
         [
             if is_loss_known { messages(self.lost) } else { "?".to_owned() },
+            messages(self.dropped),
             messages(self.repeated),
             messages(self.reordered),
             time(self.publish_outage),
@@ -184,11 +191,18 @@ impl QueueCell {
         match self.verdict {
             Verdict::Pass if self.is_accepted => "accepted",
             Verdict::Pass if self.stops() => "stops",
+            Verdict::Pass if self.is_stalled => "stalls",
+            Verdict::Pass if self.dropped > 0 => "drops",
             Verdict::Pass => "ok",
             Verdict::Violated if self.lost > 0 => "loses",
             Verdict::Threshold => "too slow",
             other => other.name(),
         }
+    }
+
+    /// Whether a cell that passes still needs attention.
+    pub fn has_caveat(&self) -> bool {
+        self.is_accepted || self.stops() || self.is_stalled || self.dropped > 0
     }
 
     /// Whether the queue is without service until the failure is over.

@@ -11,9 +11,9 @@ pub struct RunFailure {
 
 impl RunFailure {
     pub fn of(record: &RunRecord) -> Self {
-        let results = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
+        let results = record.invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated);
         let mut violated: Vec<String> = results.map(|result| result.name.clone()).collect();
-        if let Some(first) = record.reasons.first() {
+        if let Some(first) = record.reasons().first() {
             violated.sort_by_key(|name| !first.reports_violation_of(name));
         }
 

@@ -1,8 +1,8 @@
-//! What a result covers: its broker, and the invariants that could not be checked there.
+//! The scope of a result: its broker, and the invariants that could not be checked there.
 
 use std::collections::BTreeSet;
 
-use ferret_record::{InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity};
+use ferret_record::{FindingName, InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity};
 
 /// Returns a name such as `RabbitMQ 4.2.5, in virtual time`. Simulated Warren has the version of Ferret.
 pub(crate) fn broker(run: &RunRecord) -> String {
@@ -14,13 +14,17 @@ pub(crate) fn unchecked<'a>(runs: &[&'a RunRecord]) -> Vec<&'a str> {
     let mut names = BTreeSet::from(REPLICATION_INVARIANTS);
     let mut checked = BTreeSet::new();
     for result in runs.iter().flat_map(|run| &run.invariants) {
-        if result.verdict != InvariantVerdict::Vacuous {
+        if result.verdict() != InvariantVerdict::Vacuous {
             checked.insert(result.name.as_str());
-        } else if result.finding.severity == Severity::Fail && !result.name.starts_with("app-") {
+        } else if result.severity() != Severity::Off && is_of_broker(result) {
             names.insert(result.name.as_str());
         }
     }
     names.difference(&checked).copied().collect()
+}
+
+fn is_of_broker(result: &InvariantResult) -> bool {
+    result.finding_name().is_none_or(|name| name == FindingName::BrokerCrashes)
 }
 
 /// Names the brokers of the runs, and the invariants that no run has checked. `None` without runs.

@@ -6,8 +6,6 @@ use serde::Deserialize;
 
 use crate::run_failure::RunFailure;
 
-#[doc(hidden)]
-pub use crate::compat::store::*;
 use crate::{GateCheck, InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent};
 
 /// One invocation of `ferret run`, `ferret gate` or `ferret merge`, read from its output folder.

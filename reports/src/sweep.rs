@@ -6,8 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Verdict;
-#[doc(hidden)]
-pub use crate::compat::sweep::*;
 
 /// The format version of [`SweepRecord`]. It increases when a field changes its meaning or is removed.
 pub const SWEEP_VERSION: u32 = 1;

@@ -7,6 +7,7 @@
 //! Internal to Ferret and Warren: this crate is not a stable interface. The stable path is `warren::amqp::codec`.
 
 mod frequent;
+pub mod login;
 mod nesting;
 
 use amq_protocol::{

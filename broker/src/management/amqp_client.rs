@@ -1,12 +1,10 @@
 //! An in-process AMQP client of this node's broker. The HTTP API makes changes through it, so they get the same checks
 //! and errors as any client's requests.
 
-use amq_protocol::protocol::{
-    AMQPClass, basic, channel, confirm,
-    connection::{self, AMQPMethod as Connection},
-};
+use amq_protocol::protocol::{AMQPClass, basic, channel, confirm, connection::AMQPMethod as Connection};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use warren_codec::login::{Login, Tuning};
 
 use crate::amqp::{
     FRAME_MAX_LEAST,
@@ -51,20 +49,13 @@ impl AmqpClient {
         let mut client = Self { stream, buffer: BytesMut::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
         client.reply().await?;
-        let start_ok = connection::StartOk {
-            client_properties: amq_protocol::types::FieldTable::default(),
-            mechanism: "PLAIN".into(),
-            response: format!("\0{user}\0").into(),
-            locale: "en_US".into(),
-        };
-        client.send(0, &AMQPClass::Connection(Connection::StartOk(start_ok))).await?;
-        let AMQPClass::Connection(Connection::Tune(tune)) = client.reply().await? else {
-            return Err(BrokerError::new(0, "unexpected reply from the broker"));
-        };
-        let tune_ok = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
-        client.send(0, &AMQPClass::Connection(Connection::TuneOk(tune_ok))).await?;
-        let open = connection::Open { virtual_host: vhost.into() };
-        client.send(0, &AMQPClass::Connection(Connection::Open(open))).await?;
+        client.send(0, &Login::plain(user, "").start_ok()).await?;
+        let tuning = Tuning::offered_by(&client.reply().await?);
+        for method in
+            tuning.ok_or_else(|| BrokerError::new(0, "unexpected reply from the broker"))?.answer(vhost.into())
+        {
+            client.send(0, &method).await?;
+        }
         client.reply().await?;
         client.call(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}))).await?;
         Ok(client)

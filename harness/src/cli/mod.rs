@@ -10,6 +10,7 @@ pub(crate) mod exit_status;
 mod files;
 mod overview;
 pub(crate) mod runner;
+mod slow_build;
 mod terminal;
 
 use std::{
@@ -56,6 +57,7 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
     };
     terminal::image_progress::show_for_runs(interrupt.clone());
     register_builtin_scenarios(scenarios);
+    slow_build::advise(std::env::args_os().nth(1).as_deref(), print_warning);
     execute(std::env::args_os(), &Simulator::with_warnings(print_warning), &interrupt, &mut streams).into()
 }
 

@@ -26,8 +26,8 @@ use ferret_events::{
 use ferret_model::Scenario;
 use ferret_record::{FaultRecord, InvariantResult, RunRecord};
 use ferret_reports::{
-    InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, ScenarioInfo, SometimesResult, Timeline,
-    Verdict, WitnessEvent, WitnessKind,
+    Latency, MessageCounts, Quantiles, RECORD_VERSION, ScenarioInfo, SometimesResult, Timeline, Verdict, WitnessEvent,
+    WitnessKind,
 };
 use ferret_run::Bare;
 use tempfile::TempDir;
@@ -114,13 +114,10 @@ impl Simulate for FakeSimulator {
             && bad == seed
             && (options.sabotage.is_some() || !self.planted)
         {
-            record.reasons = vec![ferret_record::Reason::Untyped { verdict, text: String::new() }];
             if verdict == Verdict::Violated {
-                violate(&mut record);
-            }
-            if self.broker_panics {
-                let violated = record.invariants.iter_mut().find(|one| one.verdict == InvariantVerdict::Violated);
-                violated.expect("the run is violated").name = ferret_reports::PANIC.to_owned();
+                violate(&mut record, if self.broker_panics { ferret_reports::PANIC } else { "no-confirmed-loss" });
+            } else {
+                record.add_problem(ferret_record::Reason::Untyped { verdict, text: String::new() });
             }
         }
         if self.never {
@@ -130,7 +127,7 @@ impl Simulate for FakeSimulator {
         if let Some(interrupt) = &self.interrupted {
             interrupt.ask();
             assert!(stop.load(Ordering::SeqCst), "the stop flag is set");
-            record.reasons = vec![ferret_record::Reason::Stopped];
+            record.add_problem(ferret_record::Reason::Stopped);
         }
         let mut trace = Vec::new();
         if options.record_trace {
@@ -168,18 +165,18 @@ impl Simulate for FakeSimulator {
 }
 
 fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
-    let invariant = |name: &str, unit: &str, checked| InvariantResult {
-        name: name.to_owned(),
-        promise: "what is written stays".to_owned(),
-        verdict: if checked > 0 { InvariantVerdict::Holds } else { InvariantVerdict::Vacuous },
-        required: checked > 0,
-        checked,
-        unit: unit.to_owned(),
-        lost: None,
-        explanation: None,
-        finding: Default::default(),
-        witness: Vec::new(),
+    let invariant = |name: &str, unit: &str, checked| {
+        let mut result = InvariantResult::holding(name, "what is written stays", checked, unit);
+        result.required = checked > 0;
+        result
     };
+    let mut invariants = ferret_record::Results::default();
+    invariants.extend([
+        invariant("no-confirmed-loss", "confirmed messages", 1200),
+        invariant("no-phantom", "deliveries", 1234),
+        invariant("one-leader-per-term", "terms", 3),
+        invariant("requeue-order", "requeues", 0),
+    ]);
     RunRecord {
         version: RECORD_VERSION,
         scenario: ScenarioInfo {
@@ -197,19 +194,13 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         trace_events: 4,
         replay: format!("ferret run scenario.toml --seed {seed}"),
         selected_rabbitmq: ferret_engine::blank_record(scenario, seed, &Default::default()).selected_rabbitmq,
-        reasons: Vec::new(),
         figures: None,
-        invariants: vec![
-            invariant("no-confirmed-loss", "confirmed messages", 1200),
-            invariant("no-phantom", "deliveries", 1234),
-            invariant("one-leader-per-term", "terms", 3),
-            invariant("requeue-order", "requeues", 0),
-        ],
+        invariants,
         chaos: Vec::new(),
         faults: vec![FaultRecord {
             step: 1,
             line: 7,
-            kind: "partition".to_owned(),
+            kind: "partition".into(),
             description: "isolate n2 for 4 s".to_owned(),
             began_ns: Some(3),
             ended_ns: Some(7),
@@ -229,20 +220,19 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
     }
 }
 
-fn violate(record: &mut RunRecord) {
+fn violate(record: &mut RunRecord, name: &str) {
     let explanation = "message pub-1/417 was confirmed at 14.203 s by n1; n1 lost its unsynced log at 14.210 s; n2 was \
                        elected";
-    let result = &mut record.invariants[0];
-    result.verdict = InvariantVerdict::Violated;
-    result.lost = Some("399 confirmed messages were lost".to_owned());
-    result.explanation = Some(explanation.to_owned());
-    record.reasons = vec![ferret_record::Reason::Violated { invariant: result.name.clone() }];
+    let mut results = std::mem::take(&mut record.invariants).to_vec();
+    let mut result = results.remove(0).violated("399 confirmed messages were lost".to_owned(), explanation.to_owned());
+    name.clone_into(&mut result.name);
     let event =
         |at_ns, who: &str, kind, what: &str| WitnessEvent { at_ns, who: who.to_owned(), kind, what: what.to_owned() };
     result.witness = vec![
         event(14_203_000_000, "pub-1", WitnessKind::Client, "message 417 confirmed"),
         event(14_210_000_000, "n1", WitnessKind::NodeDown, "lost power, and 2,112 unsynced bytes"),
     ];
+    record.invariants.extend([result].into_iter().chain(results));
 }
 
 /// The exit code and output of one command-line invocation.
@@ -257,7 +247,7 @@ pub struct CliOutput {
 
 /// Runs `ferret VERB FOLDER …` on a temporary directory that contains `files`. `run` writes its results to a sibling
 /// directory.
-pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &FakeSimulator) -> CliOutput {
+pub fn run_verb(verb: &str, files: &[(&str, &str)], options: &[&str], script: &FakeSimulator) -> CliOutput {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let scenarios = folder.path().join("scenarios");
     fs::create_dir_all(&scenarios).expect("a folder for the scenarios");
@@ -288,7 +278,7 @@ fn two_scenarios() -> (String, String) {
 fn a_run_prints_one_line_per_seed_then_each_verdict_then_a_summary() {
     let (first, second) = two_scenarios();
     let files = [("a.toml", first.as_str()), ("deep/b.toml", second.as_str()), ("notes.txt", "not a scenario")];
-    let call = ferret("run", &files, &[], &FakeSimulator::default());
+    let call = run_verb("run", &files, &[], &FakeSimulator::default());
     assert_eq!(call.code, 0, "{}", call.err);
     assert_eq!(call.err, "");
     insta::assert_snapshot!(call.out);
@@ -297,14 +287,15 @@ fn a_run_prints_one_line_per_seed_then_each_verdict_then_a_summary() {
 #[test]
 fn a_violation_is_shown_with_its_witness_and_its_replay() {
     let script = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
-    let call = ferret("run", &[("a.toml", &named("first"))], &[], &script);
+    let call = run_verb("run", &[("a.toml", &named("first"))], &[], &script);
     assert_eq!(call.code, 100);
     insta::assert_snapshot!(call.out);
 }
 
 #[test]
 fn json_is_one_object_per_run_and_nothing_else() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--message-format", "json"], &FakeSimulator::default());
+    let call =
+        run_verb("run", &[("a.toml", &named("first"))], &["--message-format", "json"], &FakeSimulator::default());
     assert_eq!((call.code, call.err.as_str()), (0, ""));
     let objects: Vec<serde_json::Value> =
         call.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect();
@@ -314,7 +305,7 @@ fn json_is_one_object_per_run_and_nothing_else() {
 
 #[test]
 fn a_run_leaves_its_record_its_history_and_its_reports() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "9"], &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--seed", "9"], &FakeSimulator::default());
     assert_eq!(call.code, 0);
     let text = |path: &str| fs::read_to_string(call.out_folder.join(path)).expect(path);
     let record: RunRecord = serde_json::from_str(&text("first/seed-9/run.json")).expect("run.json is a record");
@@ -349,21 +340,21 @@ fn the_worst_verdict_decides_the_exit_code() {
         (Verdict::Internal, 1),
     ] {
         let script = FakeSimulator { bad: Some((1, verdict)), ..FakeSimulator::default() };
-        assert_eq!(ferret("run", &[("a.toml", &named("first"))], &[], &script).code, code, "{verdict:?}");
+        assert_eq!(run_verb("run", &[("a.toml", &named("first"))], &[], &script).code, code, "{verdict:?}");
     }
 }
 
 #[test]
 fn two_equal_runs_are_deterministic() {
     let options = ["--verify-determinism", "--seed", "1"];
-    let call = ferret("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
     assert_eq!(call.code, 0, "{}", call.out);
 }
 
 #[test]
 fn the_first_event_that_differs_between_two_runs_is_shown_with_what_came_before() {
     let script = FakeSimulator { nondeterministic: true, ..FakeSimulator::default() };
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--verify-determinism", "--seed", "1"], &script);
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--verify-determinism", "--seed", "1"], &script);
     assert_eq!(call.code, 103);
     insta::assert_snapshot!(call.out);
 }
@@ -371,7 +362,7 @@ fn the_first_event_that_differs_between_two_runs_is_shown_with_what_came_before(
 #[test]
 fn a_sample_of_a_sweep_is_run_twice() {
     let sweep = |seeds: &str, script: &FakeSimulator| {
-        ferret("run", &[("a.toml", &named("first"))], &["--seeds", seeds], script)
+        run_verb("run", &[("a.toml", &named("first"))], &["--seeds", seeds], script)
     };
     let wavers = || FakeSimulator { nondeterministic: true, ..FakeSimulator::default() };
     let equal = sweep("1..60", &FakeSimulator::default());
@@ -388,7 +379,7 @@ fn a_sample_of_a_sweep_is_run_twice() {
 #[test]
 fn the_generated_swarm_scenario_is_saved() {
     let options = ["--swarm", "--seed", "4"];
-    let call = ferret(
+    let call = run_verb(
         "run",
         &[("a.toml", &named("first"))],
         &options,
@@ -397,14 +388,14 @@ fn the_generated_swarm_scenario_is_saved() {
     let drawn = fs::read_to_string(call.out_folder.join("first/seed-4/drawn.toml")).expect("it is beside the record");
     let concrete = Scenario::parse("drawn.toml", &drawn).expect("it is a scenario");
     assert!(!concrete.steps.is_empty() && concrete.swarm.is_none());
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "4"], &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--seed", "4"], &FakeSimulator::default());
     assert!(!call.out_folder.join("first/seed-4/drawn.toml").exists());
 }
 
 #[test]
 fn a_condition_that_no_seed_meets_makes_the_last_run_vacuous() {
     let script = FakeSimulator { never: true, ..FakeSimulator::default() };
-    let call = ferret("run", &[("a.toml", &named("first"))], &[], &script);
+    let call = run_verb("run", &[("a.toml", &named("first"))], &[], &script);
     assert_eq!(call.code, 104);
     assert!(call.out.contains("`leader-changed` should have happened at least once, and did not in 2 seeds"));
     let text = fs::read_to_string(call.out_folder.join("first/seed-2/run.json")).expect("there is a record");
@@ -414,13 +405,13 @@ fn a_condition_that_no_seed_meets_makes_the_last_run_vacuous() {
 #[test]
 fn a_single_seed_need_not_meet_sometimes_conditions() {
     let script = FakeSimulator { never: true, ..FakeSimulator::default() };
-    assert_eq!(ferret("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script).code, 0);
+    assert_eq!(run_verb("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script).code, 0);
 }
 
 #[test]
 fn an_interrupt_starts_no_more_runs_and_prints_partial_results() {
     let script = FakeSimulator { interrupted: Some(Interrupt::default()), ..FakeSimulator::default() };
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--jobs", "1"], &script);
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--jobs", "1"], &script);
     assert_eq!(call.code, exit::INCOMPLETE);
     insta::assert_snapshot!(call.out);
     assert!(call.out_folder.join("summary.md").exists());
@@ -429,7 +420,7 @@ fn an_interrupt_starts_no_more_runs_and_prints_partial_results() {
 #[test]
 fn a_panic_of_the_simulation_is_an_internal_error_of_its_run() {
     let script = FakeSimulator { panics: true, ..FakeSimulator::default() };
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script);
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script);
     assert_eq!(call.code, exit::INTERNAL);
     assert!(call.out.contains("because the simulation panicked: the script panics"), "{}", call.out);
 }
@@ -439,7 +430,7 @@ fn an_invalid_scenario_keeps_all_from_running() {
     let valid = named("first");
     let invalid = named("second").replace("rate = 100", "raet = 100");
     for verb in ["run", "check"] {
-        let call = ferret(verb, &[("a.toml", &valid), ("b.toml", &invalid)], &[], &FakeSimulator::default());
+        let call = run_verb(verb, &[("a.toml", &valid), ("b.toml", &invalid)], &[], &FakeSimulator::default());
         assert_eq!(call.code, exit::INVALID_SCENARIO);
         assert!(call.err.contains("did you mean `rate`?"), "{}", call.err);
         assert!(!call.out_folder.exists(), "nothing was run");
@@ -449,7 +440,7 @@ fn an_invalid_scenario_keeps_all_from_running() {
 #[test]
 fn a_folder_without_scenarios_selects_nothing() {
     for verb in ["run", "check"] {
-        let call = ferret(verb, &[("notes.txt", "")], &[], &FakeSimulator::default());
+        let call = run_verb(verb, &[("notes.txt", "")], &[], &FakeSimulator::default());
         assert_eq!((call.code, call.out.as_str()), (exit::NOTHING_SELECTED, ""));
         assert!(call.err.contains("no scenario found"));
     }
@@ -457,7 +448,7 @@ fn a_folder_without_scenarios_selects_nothing() {
 
 #[test]
 fn a_range_of_seeds_includes_both_ends() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seeds", "3..5"], &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &named("first"))], &["--seeds", "3..5"], &FakeSimulator::default());
     assert_eq!(call.code, 0);
     let lines: Vec<&str> = call.out.lines().filter(|line| line.starts_with("pass")).collect();
     assert_eq!(lines.len(), 3, "{}", call.out);
@@ -472,7 +463,7 @@ fn usage_errors_suggest_a_fix() {
         (["--client", "pika"], "possible values: native, lapin"),
         (["--save-failures", "--swarm"], "'--save-failures' cannot be used with '--swarm'"),
     ] {
-        let call = ferret("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
+        let call = run_verb("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
         assert_eq!(call.code, exit::USAGE);
         assert!(call.err.contains(expected), "{}", call.err);
     }
@@ -482,17 +473,17 @@ fn usage_errors_suggest_a_fix() {
 fn a_client_that_cannot_do_what_a_step_asks_is_refused_before_anything_runs() {
     let step = "\n[timeline]\nsteps = [{ at = \"1s\", ignore-flow = { client = \"pub\" }, for = \"1s\" }]\n";
     let text = format!("{}{step}", named("first"));
-    let call = ferret("run", &[("a.toml", &text)], &["--client", "lapin"], &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &text)], &["--client", "lapin"], &FakeSimulator::default());
     assert_eq!(call.code, exit::USAGE);
     assert!(call.err.contains("only the native client can do `ignore-flow`"), "{}", call.err);
-    let drawn = ferret("run", &[("a.toml", &text)], &["--client", "lapin", "--swarm"], &FakeSimulator::default());
+    let drawn = run_verb("run", &[("a.toml", &text)], &["--client", "lapin", "--swarm"], &FakeSimulator::default());
     assert_eq!(drawn.code, exit::PASS, "the swarm's steps come instead: {}", drawn.err);
 }
 
 #[test]
 fn check_lists_valid_scenarios() {
     let (first, second) = two_scenarios();
-    let call = ferret("check", &[("a.toml", &first), ("b.toml", &second)], &[], &FakeSimulator::default());
+    let call = run_verb("check", &[("a.toml", &first), ("b.toml", &second)], &[], &FakeSimulator::default());
     assert_eq!((call.code, call.err.as_str()), (exit::PASS, ""));
     insta::assert_snapshot!(call.out);
 }
@@ -505,16 +496,16 @@ fn a_non_scenario_file_gets_a_short_error() {
     }
     let manifest = "[package]\nname = \"x\"\nedition = \"2024\"\nauthors = []\nlicense = \"MIT\"\n".to_owned();
     for text in [prose, manifest] {
-        let call = ferret("check", &[("README.toml", &text)], &[], &FakeSimulator::default());
+        let call = run_verb("check", &[("README.toml", &text)], &[], &FakeSimulator::default());
         assert_eq!(call.code, exit::INVALID_SCENARIO);
         assert!(call.err.contains("more are not shown; this does not look like a scenario at all"), "{}", call.err);
         assert!(call.err.lines().count() < 40, "{}", call.err);
     }
-    let call = ferret("check", &[("a.toml", "{\"version\": 1}")], &[], &FakeSimulator::default());
+    let call = run_verb("check", &[("a.toml", "{\"version\": 1}")], &[], &FakeSimulator::default());
     assert!(call.err.contains("1 mistake; this does not look like a scenario at all"), "{}", call.err);
     // A real scenario with many errors is still recognized as a scenario.
     let bad = named("a") + &"[[consumers]]\nnane = 1\n".repeat(9);
-    let call = ferret("check", &[("a.toml", &bad)], &[], &FakeSimulator::default());
+    let call = run_verb("check", &[("a.toml", &bad)], &[], &FakeSimulator::default());
     assert!(call.err.contains("more are not shown") && !call.err.contains("at all"), "{}", call.err);
 }
 

@@ -309,7 +309,7 @@ fn a_read_error_stops_a_starting_node() {
                    { at = "1s", disk-error = { node = "n2", what = "read" }, for = "1s" },
                    { at = "3s", restart = { node = "n2" } }"#;
     let output = TestScenario::with_steps(steps).run();
-    let error = output.record.faults.iter().find(|fault| fault.kind == "disk-error").expect("there is one");
+    let error = output.record.faults.iter().find(|fault| fault.kind.name() == "disk-error").expect("there is one");
     assert!(error.bit && error.effect.starts_with("failed "), "{:?}", output.record.faults);
     assert_eq!(down_intervals(&output, "n2").len(), 2, "it could not read its log, and was started again");
 }

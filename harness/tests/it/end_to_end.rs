@@ -43,13 +43,13 @@ fn assert_bug_detected(name: &str) {
     assert_eq!(output.record.sabotage.as_deref(), Some(name));
     for expected in &bad.expect.violated {
         let result = invariant(&output, expected.name());
-        assert_eq!(result.verdict, InvariantVerdict::Violated);
+        assert_eq!(result.verdict(), InvariantVerdict::Violated);
         assert!(!result.witness.is_empty() && result.explanation.is_some(), "{result:?}");
     }
 
     let good = fixture::run(&Scenario { sabotage: None, ..bad }, 1);
     let violated: Vec<&InvariantResult> =
-        good.record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
+        good.record.invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated).collect();
     assert!(violated.is_empty(), "{violated:?}");
     assert_eq!(good.record.verdict(), Verdict::Vacuous, "the expected violation is reported as missing");
     assert!(good.record.reason_texts().iter().all(|reason| reason.ends_with("should have been violated, and was not")));
@@ -105,7 +105,7 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     let output = fixture::run(&scenario, 1);
     assert_eq!(output.record.verdict().exit_code(), 102, "{:?}", output.record.reason_texts());
     let liveness = invariant(&output, "liveness");
-    assert_eq!(liveness.verdict, InvariantVerdict::Undecided);
+    assert_eq!(liveness.verdict(), InvariantVerdict::Undecided);
     assert!(liveness.explanation.as_deref().is_some_and(|reason| reason.contains("drain")), "{liveness:?}");
 }
 
@@ -157,7 +157,7 @@ fn a_crossed_threshold_fails_the_run_with_its_measure() {
 fn a_required_invariant_with_nothing_to_check_fails_the_run() {
     let play = TestScenario { expect: "invariants = [\"durability\"]", ..TestScenario::default() };
     let output = play.run();
-    assert_eq!(invariant(&output, "durability").verdict, InvariantVerdict::Vacuous);
+    assert_eq!(invariant(&output, "durability").verdict(), InvariantVerdict::Vacuous);
     assert_eq!(output.record.verdict().exit_code(), 104);
     assert_eq!(output.record.reason_texts(), ["durability had nothing to check"]);
 }

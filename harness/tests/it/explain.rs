@@ -378,12 +378,10 @@ fn every_crossed_threshold_is_explained() {
     let runs = SavedRuns::of(vec![delivery()]);
     let file = runs.folder.path().join("run-1/told/seed-1/run.json");
     let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
-    record.reasons = ["confirm.p99 is 2s, not < 1s", "disk.max is 9 MiB, not < 8MiB"]
-        .map(|text| ferret_record::Reason::Untyped {
-            verdict: ferret_record::Verdict::Threshold,
-            text: text.to_owned(),
-        })
-        .into();
+    for text in ["confirm.p99 is 2s, not < 1s", "disk.max is 9 MiB, not < 8MiB"] {
+        let verdict = ferret_record::Verdict::Threshold;
+        record.add_problem(ferret_record::Reason::Untyped { verdict, text: text.to_owned() });
+    }
     fs::write(&file, serde_json::to_vec(&record).expect("it is JSON")).expect("it is written");
     let (_, output) = runs.call("explain", &["run-1"], &[]);
     assert!(output.contains("confirm.p99 is 2s") && output.contains("Also, disk.max is 9 MiB"), "{output}");
@@ -407,8 +405,11 @@ fn a_diff_names_what_only_one_of_two_runs_has() {
     let mut added = record.invariants[0].clone();
     added.name = "newer".to_owned();
     record.invariants.push(added);
-    let liveness = record.invariants.iter_mut().find(|invariant| invariant.name == "liveness").expect("it is judged");
-    liveness.verdict = InvariantVerdict::NotRecoverable;
+    record.invariants.amend(|result| {
+        if result.name == "liveness" {
+            result.excuse(ferret_record::ExcuseKind::Unrecoverable.because(""));
+        }
+    });
     record.sometimes.push(SometimesResult { name: "rarely".to_owned(), required: false, count: 3 });
     let point = "raft.message-lost".to_owned();
     let sentence = "a message is lost".to_owned();
@@ -506,7 +507,7 @@ fn explain_picks_the_worst_run_and_diff_requires_exactly_one() {
         output.starts_with("ferret: DIR/. holds 2 runs; name one of them, such as DIR/./run-1/told/seed-1"),
         "{output}"
     );
-    let violated = |run: &RunRecord| run.invariants.iter().any(|one| one.verdict == InvariantVerdict::Violated);
+    let violated = |run: &RunRecord| run.invariants.iter().any(|one| one.verdict() == InvariantVerdict::Violated);
     let record = fs::read(runs.folder.path().join("run-1/told/seed-1/run.json")).expect("the run left its record");
     assert!(
         !violated(&serde_json::from_slice(&record).expect("it is a record")),

@@ -7,11 +7,12 @@ mod trace;
 
 use std::{fs, path::PathBuf};
 
-use ferret::{cli::exit, internal::Simulator};
+use ferret::cli::exit;
 use ferret_record::RunRecord;
 use tempfile::TempDir;
 
-use crate::in_process::{capture, path_str};
+use crate::in_process::path_str;
+use crate::in_process::{Captured, ferret};
 
 /// A two-second scenario with packet loss, packet duplication, a partition and a kill.
 const FAULTY_SCENARIO: &str = r#"
@@ -41,12 +42,6 @@ steps = [
 ]
 "#;
 
-/// Runs `ferret ARGS` in-process and returns the exit code, stdout and stderr.
-fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
-    let output = capture(args, &Simulator::default());
-    (output.code, output.out, output.err)
-}
-
 /// A temporary directory with a scenario and the results of running it.
 struct RunFixture {
     folder: TempDir,
@@ -60,7 +55,7 @@ impl RunFixture {
         let this = Self { folder };
         let file = this.path("scenario.toml");
         let out = this.path("run");
-        let (_, _, err) = ferret(&[&["run", path_str(&file), "--out", path_str(&out)], options].concat());
+        let Captured { err, .. } = ferret(&[&["run", path_str(&file), "--out", path_str(&out)], options].concat());
         assert!(out.join("sweep.json").is_file(), "{err}");
         this
     }
@@ -83,7 +78,7 @@ impl RunFixture {
         let run = self.path("run");
         let out = self.path("out");
         let args = [&["export", path_str(&run), "--format", format, "--out", path_str(&out)], options].concat();
-        let (code, _, err) = ferret(&args);
+        let Captured { code, err, .. } = ferret(&args);
         assert_eq!(code, exit::PASS, "{err}");
         assert!(err.starts_with("wrote "), "{err}");
         fs::read(out).expect("it is written")

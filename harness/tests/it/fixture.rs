@@ -143,5 +143,5 @@ pub fn down_intervals<'a>(output: &'a RunOutput, node: &str) -> Vec<(u64, u64, &
 
 #[track_caller]
 pub fn assert_passed(output: &RunOutput) {
-    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
+    assert_eq!(output.record.verdict(), Verdict::Pass, "{:?} {:?}", output.record.reasons(), output.record.faults);
 }

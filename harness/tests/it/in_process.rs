@@ -4,7 +4,7 @@ use std::{ffi::OsString, iter, path::Path};
 
 use ferret::{
     cli::{Interrupt, Streams, Style},
-    internal::{Simulate, execute},
+    internal::{Simulate, Simulator, execute},
 };
 
 pub struct Captured {
@@ -18,6 +18,16 @@ impl Captured {
     pub fn out_text(&self) -> String {
         String::from_utf8(self.out.clone()).expect("output is text")
     }
+
+    /// Returns the exit code, and both streams as one text.
+    pub fn printed(self) -> (u8, String) {
+        (self.code, self.out_text() + &self.err)
+    }
+}
+
+/// Runs `ferret ARGS` with the real simulation.
+pub fn ferret(args: &[&str]) -> Captured {
+    capture(args, &Simulator::default())
 }
 
 /// Runs `ferret ARGS`.

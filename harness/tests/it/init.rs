@@ -3,10 +3,9 @@
 use std::{
     fs,
     os::unix::fs::{PermissionsExt, symlink},
-    process::Command,
 };
 
-use crate::workspace::{CommandOutput, Workspace};
+use crate::workspace::Workspace;
 
 const COMPOSE: &str = "
 name: shop
@@ -36,21 +35,10 @@ fn project() -> Workspace {
     ])
 }
 
-/// Runs the program in the workspace, which an in-process call cannot do.
-fn ferret(workspace: &Workspace, args: &[&str]) -> CommandOutput {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-    command.envs(workspace.image_settings());
-    command.args(args).current_dir(workspace.path("")).env_remove("COMPOSE_FILE").env_remove("COMPOSE_PROFILES");
-    let output = command.output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("output is text");
-    let code = output.status.code().and_then(|code| code.try_into().ok()).expect("it exits");
-    CommandOutput { code, out: text(output.stdout), err: text(output.stderr) }
-}
-
 #[test]
 fn the_result_is_valid_with_its_examples_and_only_a_private_file_has_secrets() {
     let workspace = project();
-    let output = ferret(&workspace, &["init", "--host"]);
+    let output = workspace.spawn(&["init", "--host"]);
     assert_eq!(output.code, 0, "{}", output.err);
     assert!(output.out.starts_with("wrote ferret.toml from compose.yaml\n"), "{}", output.out);
     assert!(
@@ -62,10 +50,10 @@ fn the_result_is_valid_with_its_examples_and_only_a_private_file_has_secrets() {
     assert!(!scenario.contains("s3cret") && !output.out.contains("s3cret"));
     assert!(workspace.read("ferret.env").contains("s3cret-of-mq"));
     assert_eq!(fs::metadata(workspace.path("ferret.env")).unwrap().permissions().mode() & 0o777, 0o600);
-    assert_eq!(ferret(&workspace, &["check"]).code, 0);
+    assert_eq!(workspace.spawn(&["check"]).code, 0);
 
     workspace.write("ferret.toml", &with_examples(&scenario));
-    let checked = ferret(&workspace, &["check"]);
+    let checked = workspace.spawn(&["check"]);
     assert!(checked.code == 0 && checked.out.contains("1 check"), "{}{}", checked.out, checked.err);
 }
 
@@ -77,7 +65,7 @@ services: { api: { entrypoint: [], user: '5', working_dir: /app, volumes: ['.:/a
 configs: { c: { content: 'password: s3cret-of-file' } }";
     workspace.write("compose.override.yaml", mounts);
 
-    let output = ferret(&workspace, &["init", "--images"]);
+    let output = workspace.spawn(&["init", "--images"]);
     assert_eq!(output.code, 0, "{}", output.err);
     assert!(output.out.contains("images     db, migrate, api, payments\n"), "{}", output.out);
     assert!(output.out.contains("docker compose build"), "{}", output.out);
@@ -99,10 +87,10 @@ fn a_procfile_gives_a_valid_scenario_in_another_folder() {
         ("shop/Procfile", "release: python3 migrate.py\nweb: gunicorn -b :$PORT shop\nworker: celery -A shop worker"),
         ("shop/.env", "DATABASE_URL=postgres://shop:pw@localhost/shop\nCLOUDAMQP_URL=amqps://u:pw@mq.example.com/u"),
     ]);
-    let output = ferret(&workspace, &["init", "shop", "--out", "tests/shop"]);
+    let output = workspace.spawn(&["init", "shop", "--out", "tests/shop"]);
     assert!(output.out.ends_with("then: ferret explore tests/shop.toml\n"), "{}{}", output.out, output.err);
     assert!(workspace.read("tests/shop.toml").contains(r#"variables = ["../shop/.env", "shop.env"]"#));
-    assert_eq!(ferret(&workspace, &["check", "tests/shop.toml"]).code, 0);
+    assert_eq!(workspace.spawn(&["check", "tests/shop.toml"]).code, 0);
 }
 
 #[test]
@@ -115,7 +103,7 @@ fn nothing_is_written_if_one_name_is_taken() {
             } else {
                 workspace.write(taken, "mine")
             }
-            let output = ferret(&workspace, &["init"]);
+            let output = workspace.spawn(&["init"]);
             assert!(output.code == 2 && output.err.contains(&format!("{taken} already exists")), "{}", output.err);
             assert!(is_link || workspace.read(taken) == "mine");
             assert!(!workspace.path(other).exists());
@@ -127,9 +115,9 @@ fn nothing_is_written_if_one_name_is_taken() {
 #[test]
 fn it_runs_again_beside_its_own_secrets() {
     let workspace = project();
-    assert_eq!(ferret(&workspace, &["init"]).code, 0);
+    assert_eq!(workspace.spawn(&["init"]).code, 0);
     fs::remove_file(workspace.path("ferret.toml")).unwrap();
-    assert_eq!(ferret(&workspace, &["init"]).code, 0);
+    assert_eq!(workspace.spawn(&["init"]).code, 0);
 }
 
 #[test]
@@ -139,17 +127,17 @@ fn definitions_that_cannot_be_imported_are_left_out() {
         [(r#"{"queues": [{"name": "orders", "vhost": "/", "durable": true}]}"#, true), ("{", false)]
     {
         let workspace = Workspace::new(&[("compose.yaml", compose), ("queues.json", json)]);
-        let output = ferret(&workspace, &["init"]);
+        let output = workspace.spawn(&["init"]);
         assert_eq!(output.out.contains("queues.json cannot be imported"), !is_imported, "{}{}", output.out, output.err);
         assert_eq!(workspace.read("ferret.toml").contains("\ndefinitions = \"queues.json\""), is_imported);
-        assert_eq!(ferret(&workspace, &["check"]).code, 0);
+        assert_eq!(workspace.spawn(&["check"]).code, 0);
     }
 }
 
 #[test]
 fn an_invalid_project_exits_with_3() {
     let workspace = Workspace::new(&[("compose.yaml", "services:\n  api: [")]);
-    let output = ferret(&workspace, &["init"]);
+    let output = workspace.spawn(&["init"]);
     assert!(output.code == 3 && output.err.contains("compose.yaml:2: this is not valid YAML"), "{}", output.err);
     assert!(!workspace.path("ferret.toml").exists());
 }
@@ -159,12 +147,12 @@ fn commands_need_a_path_unless_the_default_scenario_exists() {
     let workspace = Workspace::new(&[]);
     let verbs = ["run", "explore", "check", "shrink", "live"];
     for verb in verbs {
-        let output = ferret(&workspace, &[verb]);
+        let output = workspace.spawn(&[verb]);
         assert!(output.code == 2 && output.err.contains("required arguments"), "{verb}: {}", output.err);
     }
     workspace.write("ferret.toml", "version = 1\n[run]\nunknown = 1");
     for verb in verbs {
-        let output = ferret(&workspace, &[verb]);
+        let output = workspace.spawn(&[verb]);
         assert!(output.code == 3 && output.err.contains("ferret.toml"), "{verb}: {}", output.err);
     }
 }

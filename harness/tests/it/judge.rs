@@ -46,11 +46,11 @@ fn run_cli(arguments: &[OsString]) -> (u8, String, String) {
 
 /// Runs `ferret judge` on `history`. Returns the exit code, stdout and stderr, with the temporary directory removed
 /// from paths.
-fn ferret(history: &str, arguments: &[&str]) -> (u8, String, String) {
-    ferret_bytes(history.as_bytes(), arguments)
+fn judge_text(history: &str, arguments: &[&str]) -> (u8, String, String) {
+    judge_bytes(history.as_bytes(), arguments)
 }
 
-fn ferret_bytes(history: &[u8], arguments: &[&str]) -> (u8, String, String) {
+fn judge_bytes(history: &[u8], arguments: &[&str]) -> (u8, String, String) {
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().join("history");
     fs::write(&path, history).expect("a history file");
@@ -92,7 +92,7 @@ const STALE_READ: &str = r#"{"process": 0, "kind": "register", "operation": "wri
 
 #[test]
 fn a_stale_read_is_shown_with_what_came_before() {
-    let (code, out, err) = ferret(STALE_READ, &[]);
+    let (code, out, err) = judge_text(STALE_READ, &[]);
     assert_eq!((code, err.as_str()), (100, ""));
     insta::assert_snapshot!(out);
     // If the read starts slightly earlier, it overlaps the second write and may precede it.
@@ -101,7 +101,7 @@ fn a_stale_read_is_shown_with_what_came_before() {
 
 #[test]
 fn json_is_one_object_and_nothing_else() {
-    let (code, out, _) = ferret(STALE_READ, &["--message-format", "json"]);
+    let (code, out, _) = judge_text(STALE_READ, &["--message-format", "json"]);
     let message: Value = serde_json::from_str(&out).expect("one object");
     assert_eq!(code, 100);
     insta::assert_snapshot!(serde_json::to_string_pretty(&message).expect("JSON"));
@@ -109,15 +109,15 @@ fn json_is_one_object_and_nothing_else() {
 
 #[test]
 fn a_history_that_holds_exits_with_0() {
-    let (code, out, _) = ferret(&STALE_READ.replace(r#""start": 21"#, r#""start": 20"#), &[]);
+    let (code, out, _) = judge_text(&STALE_READ.replace(r#""start": 21"#, r#""start": 20"#), &[]);
     assert_eq!(code, 0, "{out}");
     assert!(out.starts_with("holds  history  register: 3 operations, 0 of unknown outcome (jsonl)\n"), "{out}");
 }
 
 #[test]
 fn nothing_to_check_is_vacuous() {
-    assert_eq!(ferret("", &[]).0, 104);
-    assert_eq!(ferret(&STALE_READ.replace("\"ok\"", "\"fail\""), &[]).0, 104);
+    assert_eq!(judge_text("", &[]).0, 104);
+    assert_eq!(judge_text(&STALE_READ.replace("\"ok\"", "\"fail\""), &[]).0, 104);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn registers_with_different_keys_are_independent() {
     assert_eq!(default_verdict(&(written.clone() + &seen("b", json!(1)))), Verdict::Violated);
     let others = of("a", line(2, "txn", json!([["w", "y", 1]]), 0, Some(1))) + &seen("b", Value::Null);
     let (_, out, _) =
-        ferret(&(written + &others + &seen("a", json!(2)).replace("\"process\":1", "\"process\":3")), &[]);
+        judge_text(&(written + &others + &seen("a", json!(2)).replace("\"process\":1", "\"process\":3")), &[]);
     assert!(out.contains("3 keys") && out.contains("violated: a x\n"), "{out}");
 }
 
@@ -203,7 +203,7 @@ fn each_key_of_a_store_is_judged_apart() {
     let get = |key: &str, value: u32, at: u64| put(key, value, at).replace("put", "get");
     let good = put("x", 1, 0) + &put("y", 2, 2) + &get("x", 1, 4) + &get("y", 2, 6);
     assert_eq!(default_verdict(&good), Verdict::Holds);
-    let (code, out, _) = ferret(&(good + &get("x", 2, 8)), &[]);
+    let (code, out, _) = judge_text(&(good + &get("x", 2, 8)), &[]);
     assert_eq!(code, 100);
     assert!(out.contains("violated: x\n") && out.contains("on x:"), "{out}");
 }
@@ -215,7 +215,7 @@ fn an_unremoved_enqueue_followed_by_an_empty_dequeue_is_rejected() {
     assert_eq!(default_verdict(&history(3)), Verdict::Holds);
     // A dequeue with an unknown outcome may have removed the value.
     assert_eq!(default_verdict(&(history(2) + &line(2, "dequeue", Value::Null, 1, None))), Verdict::Holds);
-    insta::assert_snapshot!(ferret(&history(2), &[]).1);
+    insta::assert_snapshot!(judge_text(&history(2), &[]).1);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn reordered_queue_values_are_shown_with_their_operations() {
     let history = line(0, "enqueue", json!(1), 0, Some(1))
         + &line(0, "enqueue", json!(2), 2, Some(3))
         + &line(1, "dequeue", json!(2), 4, Some(5));
-    insta::assert_snapshot!(ferret(&history, &[]).1);
+    insta::assert_snapshot!(judge_text(&history, &[]).1);
 }
 
 /// Returns a history that enqueues 1 and then 2, followed by a drain that returns `values`.
@@ -239,12 +239,12 @@ fn a_drain_takes_everything_in_order() {
     for wrong in ["[2, 1]", "[1]", "[2]", "[]", "[1, 2, 3]", "[1, 1, 2]"] {
         assert_eq!(default_verdict(&drain(wrong)), Verdict::Violated, "{wrong}");
     }
-    insta::assert_snapshot!(ferret(&drain("[2, 1]"), &[]).1 + &ferret(&drain("[1]"), &[]).1);
+    insta::assert_snapshot!(judge_text(&drain("[2, 1]"), &[]).1 + &judge_text(&drain("[1]"), &[]).1);
     // Duplicate values make the checker fall back to the general search.
     let twice = |values: &str| drain(values).replacen("\"value\":2", "\"value\":1", 1);
     assert_eq!(default_verdict(&twice("[1, 1]")), Verdict::Holds);
     assert_eq!(default_verdict(&twice("[1]")), Verdict::Violated);
-    insta::assert_snapshot!("a_drain_that_a_search_refutes", ferret(&twice("[1]"), &[]).1);
+    insta::assert_snapshot!("a_drain_that_a_search_refutes", judge_text(&twice("[1]"), &[]).1);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn a_spent_budget_is_undecided_and_never_a_pass() {
         history += &line(100, "read", json!(0), 905 + 10 * turn, Some(906 + 10 * turn));
     }
     let judged = |history: &str| {
-        let (code, out, _) = ferret(history, &["--model", "cas-register", "--initial", "0", "--budget", "10"]);
+        let (code, out, _) = judge_text(history, &["--model", "cas-register", "--initial", "0", "--budget", "10"]);
         (code, out)
     };
     let (code, out) = judged(&history);
@@ -354,7 +354,7 @@ INFO  jepsen.util - 3\t:fail\t:cas\t[2 1]
 #[test]
 fn a_compare_and_set_that_fails_in_a_log_has_found_another_value() {
     assert_eq!(ferret_judge::detect(LOG), Format::Porcupine);
-    let (code, out, _) = ferret(LOG, &[]);
+    let (code, out, _) = judge_text(LOG, &[]);
     assert_eq!(code, 100);
     insta::assert_snapshot!(out);
     assert_eq!(default_verdict(&LOG.replace(":cas\t[2 1]", ":cas\t[4 1]")), Verdict::Holds);
@@ -391,16 +391,16 @@ fn porcupine_map_values_start_as_empty_strings() {
 #[test]
 fn a_history_of_two_kinds_can_be_judged_as_one_of_them() {
     let mixed = STALE_READ.replacen("\"register\"", "\"cas-register\"", 1);
-    let (code, _, err) = ferret(&mixed, &[]);
+    let (code, _, err) = judge_text(&mixed, &[]);
     assert_eq!(code, 3);
     assert!(err.contains("--model"), "{err}");
-    let (code, out, _) = ferret(&mixed, &["--model", "cas-register"]);
+    let (code, out, _) = judge_text(&mixed, &["--model", "cas-register"]);
     assert_eq!(code, 100, "{out}");
 }
 
 #[test]
 fn a_missing_file_and_a_wrong_option_have_their_exit_codes() {
-    let (code, _, err) = ferret("", &["--model", "stack"]);
+    let (code, _, err) = judge_text("", &["--model", "stack"]);
     assert_eq!(code, 2);
     assert!(err.contains("multi-register"), "{err}");
     let mut streams = Streams {

@@ -98,7 +98,7 @@ fn a_stale_isolated_holder_is_not_a_violation() {
         .find(|output| result_of(output, "lock").explanation.is_some());
     let output = holds.expect("the lock is with the node that is cut off now and then");
     let lock = result_of(&output, "lock");
-    assert_eq!(lock.verdict, InvariantVerdict::Holds);
+    assert_eq!(lock.verdict(), InvariantVerdict::Holds);
     assert!(lock.explanation.as_deref().is_some_and(|remark| remark.contains("another still believed")), "{lock:?}");
     let overlap = output.record.sometimes.iter().find(|result| result.name == "lock-overlap");
     assert!(overlap.is_some_and(|result| result.count > 0));
@@ -110,8 +110,8 @@ fn a_split_brain_grants_the_lock_twice() {
     let alone = Scenario { sabotage: Some(Sabotage::CommitAlone), ..with_isolated_leader(GETTERS) };
     // Try several seeds, because the isolated side must have had the lock.
     let violated = (1..=8).map(|seed| result_of(&fixture::run(&alone, seed), "lock")).find(|lock| {
-        assert_ne!(lock.verdict, InvariantVerdict::Vacuous);
-        lock.verdict == InvariantVerdict::Violated
+        assert_ne!(lock.verdict(), InvariantVerdict::Vacuous);
+        lock.verdict() == InvariantVerdict::Violated
     });
     let sentence = violated.and_then(|lock| lock.explanation).expect("with some seed both sides have it");
     assert!(sentence.contains("which had applied other entries"), "{sentence}");

@@ -12,7 +12,7 @@ use ferret_reports::{InvariantVerdict, Verdict};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
-use crate::{fixture, fixture::SECOND, reproducer::ferret};
+use crate::{fixture, fixture::SECOND, in_process::ferret};
 
 const HOLD: usize = 5_000;
 
@@ -56,12 +56,12 @@ fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> RunOutp
 }
 
 fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<&str>)> {
-    results.iter().map(|result| (&*result.name, result.verdict, result.explanation.as_deref())).collect()
+    results.iter().map(|result| (&*result.name, result.verdict(), result.explanation.as_deref())).collect()
 }
 
 fn violated(history: &History) -> Vec<String> {
     let results = ferret_check::internal::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
-    results.filter(|result| result.verdict == InvariantVerdict::Violated).map(|result| result.name).collect()
+    results.filter(|result| result.verdict() == InvariantVerdict::Violated).map(|result| result.name).collect()
 }
 
 #[test]
@@ -107,10 +107,13 @@ fn assert_found_after_pruning(history: &History, name: Invariant) {
     assert!(violated(history).contains(&name.name().to_owned()));
     let left = ferret_check::internal::pruned_history(history, &CheckConfig::default(), HOLD);
     let result = ferret_check::internal::check(&left, &CheckConfig::default(), &[name]).remove(0);
-    let printed = result.explanation.unwrap_or_default();
-    assert!(result.verdict == InvariantVerdict::Violated && printed.contains("settled before"), "{name:?}: {printed}");
+    let printed = result.explanation.clone().unwrap_or_default();
+    assert!(
+        result.verdict() == InvariantVerdict::Violated && printed.contains("settled before"),
+        "{name:?}: {printed}"
+    );
     let count = ferret_check::internal::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
-    assert_eq!(count.verdict, InvariantVerdict::Undecided, "the earlier requeue count was pruned");
+    assert_eq!(count.verdict(), InvariantVerdict::Undecided, "the earlier requeue count was pruned");
 }
 
 #[test]
@@ -176,14 +179,15 @@ fn a_pruned_run_saves_every_event_and_explains_any_message() {
     let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
     fs::write(path("long.toml"), scenario_text(60)).expect("the scenario is written");
     let leave = |hold: &str| {
-        let (code, printed) = ferret(&["run", &path("long.toml"), "--seed", "1", "--hold", hold, "--out", &path(hold)]);
+        let (code, printed) =
+            ferret(&["run", &path("long.toml"), "--seed", "1", "--hold", hold, "--out", &path(hold)]).printed();
         assert_eq!(code, exit::PASS, "{printed}");
         let run = path(&format!("{hold}/long/seed-1"));
         let mut lines = String::new();
         let file = fs::File::open(format!("{run}/history.jsonl.gz")).expect("the history is there");
         MultiGzDecoder::new(file).read_to_string(&mut lines).expect("it is text");
         let page = fs::read_to_string(format!("{run}/report.html")).expect("the page is there");
-        (lines, page, ferret(&["explain", &run, "--message", "pub-1/70", "--hold", hold]))
+        (lines, page, ferret(&["explain", &run, "--message", "pub-1/70", "--hold", hold]).printed())
     };
     let (all, whole_page, whole_story) = leave("all");
     let (lines, page, story) = leave("5000");
@@ -198,6 +202,6 @@ fn a_pruned_run_saves_every_event_and_explains_any_message() {
     for id in ["silences", "recoveries", "losses"] {
         assert_eq!(section(&page, id), section(&whole_page, id));
     }
-    let (code, printed) = ferret(&["run", &path("long.toml"), "--hold", "10"]);
+    let (code, printed) = ferret(&["run", &path("long.toml"), "--hold", "10"]).printed();
     assert!(code == exit::USAGE && printed.contains("from 1000 on, or `all`"), "{printed}");
 }

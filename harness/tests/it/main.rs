@@ -26,6 +26,7 @@ mod init;
 mod installed;
 mod judge;
 mod lapin_lockstep;
+mod layers;
 mod library;
 mod live;
 mod locks;

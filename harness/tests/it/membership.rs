@@ -51,7 +51,7 @@ fn play(size: u64, steps: &str) -> RunOutput {
 
 /// Returns the first fault of `kind`, asserting that it had an effect whose description starts with `effect`.
 fn assert_effect<'a>(output: &'a RunOutput, kind: &str, effect: &str) -> &'a FaultRecord {
-    let fault = output.record.faults.iter().find(|fault| fault.kind == kind).expect("there is such a step");
+    let fault = output.record.faults.iter().find(|fault| fault.kind.name() == kind).expect("there is such a step");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
     fault
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Runs `ferret ARGS` in-process and returns the exit code and stderr.
-fn ferret(args: &[&str], script: &FakeSimulator) -> (u8, String) {
+fn errors_of(args: &[&str], script: &FakeSimulator) -> (u8, String) {
     let output = capture_until(args, script, &script.interrupted.clone().unwrap_or_default());
     (output.code, output.err)
 }
@@ -30,12 +30,12 @@ fn an_empty_input_folder_is_reported_and_nothing_runs() {
         vec!["run", path_str(&file), path_str(&empty), "--out", path_str(&out)],
         vec!["check", path_str(&empty), path_str(&file)],
     ] {
-        let (code, err) = ferret(&args, &FakeSimulator::default());
+        let (code, err) = errors_of(&args, &FakeSimulator::default());
         assert_eq!(code, exit::INVALID_SCENARIO, "{err}");
         assert!(err.contains(&format!("empty  {}: there is no scenario in this folder", path_str(&empty))), "{err}");
     }
     assert!(!out.exists());
-    let (code, err) = ferret(&["check", path_str(&file), path_str(folder.path())], &FakeSimulator::default());
+    let (code, err) = errors_of(&["check", path_str(&file), path_str(folder.path())], &FakeSimulator::default());
     assert_eq!(code, exit::PASS, "a folder whose files were all named before is not empty: {err}");
 }
 
@@ -48,7 +48,7 @@ fn old_runs_are_removed_and_unrelated_files_are_kept() {
     fs::write(&second, named("second")).expect("a scenario is written");
     let out = folder.path().join("out");
     let run = |scenario: &Path, seeds: &str| {
-        ferret(&["run", path_str(scenario), "--seeds", seeds, "--out", path_str(&out)], &FakeSimulator::default())
+        errors_of(&["run", path_str(scenario), "--seeds", seeds, "--out", path_str(&out)], &FakeSimulator::default())
     };
     assert_eq!(run(&first, "1..3"), (exit::PASS, String::new()));
     fs::write(out.join("notes.txt"), "mine").expect("a note is written");
@@ -65,13 +65,13 @@ fn a_command_does_not_overwrite_its_input() {
     fs::write(&file, named("first")).expect("a scenario is written");
     let out = folder.path().join("out");
     let draws = FakeSimulator { draws: true, ..FakeSimulator::default() };
-    let (code, err) = ferret(&["run", path_str(&file), "--swarm", "--seed", "4", "--out", path_str(&out)], &draws);
+    let (code, err) = errors_of(&["run", path_str(&file), "--swarm", "--seed", "4", "--out", path_str(&out)], &draws);
     assert_eq!((code, err.as_str()), (exit::PASS, ""));
     let drawn = out.join("first/seed-4/drawn.toml");
     for args in
         [vec!["run", path_str(&drawn), "--out", path_str(&out)], vec!["merge", path_str(&out), "--out", path_str(&out)]]
     {
-        let (code, err) = ferret(&args, &FakeSimulator::default());
+        let (code, err) = errors_of(&args, &FakeSimulator::default());
         assert_eq!(code, exit::USAGE, "{err}");
         assert!(err.contains("is still needed, and --out ") && err.contains("name another folder"), "{err}");
         assert!(drawn.exists());
@@ -88,7 +88,7 @@ fn skipped_runs_are_listed_with_seed_and_reason() {
     let out = folder.path().join("out");
     let run = |script: &FakeSimulator, more: &[&str]| {
         let args = ["run", path_str(&first), path_str(&second), "--jobs", "1", "--out", path_str(&out)];
-        let (code, _) = ferret(&[&args[..], more].concat(), script);
+        let (code, _) = errors_of(&[&args[..], more].concat(), script);
         let left = |name: &str| fs::read_to_string(out.join(name)).expect(name);
         (code, left("junit.xml"), left("summary.md"))
     };

@@ -4,7 +4,7 @@ use ferret::cli::{Interrupt, exit};
 use ferret_reports::Verdict;
 
 use super::{
-    cli::{FakeSimulator, ferret, named},
+    cli::{FakeSimulator, named, run_verb},
     workspace::Workspace,
 };
 
@@ -19,10 +19,10 @@ fn a_run_with_each_scenarios_own_bug_must_catch_them_all() {
     let caught = FakeSimulator { bad: Some((1, Verdict::Violated)), planted: true, ..FakeSimulator::default() };
     let files = [("a.toml", with_matching("first", "forget-vote")), ("b.toml", with_matching("second", "no-resend"))];
     let files: Vec<(&str, &str)> = files.iter().map(|(file, text)| (*file, text.as_str())).collect();
-    let call = ferret("run", &files, &[&MATCHING[..], &["--seed", "1"]].concat(), &caught);
+    let call = run_verb("run", &files, &[&MATCHING[..], &["--seed", "1"]].concat(), &caught);
     assert_eq!((call.code, call.err.as_str()), (100, ""));
     // Only one of the two seeds detects the bug.
-    let call = ferret("run", &files, &[&MATCHING[..], &["--seeds", "1..2"]].concat(), &caught);
+    let call = run_verb("run", &files, &[&MATCHING[..], &["--seeds", "1..2"]].concat(), &caught);
     assert_eq!(call.code, 104, "{}", call.out);
     for expected in [
         "  because the planted bug forget-vote was not detected\n",
@@ -39,7 +39,7 @@ fn an_undetected_matching_bug_fails_the_run() {
         (FakeSimulator { bad: Some((1, Verdict::Vacuous)), ..FakeSimulator::default() }, 104),
         (FakeSimulator { bad: Some((1, Verdict::Threshold)), ..FakeSimulator::default() }, 99),
     ] {
-        let call = ferret("run", &[("a.toml", &with_matching("first", "forget-vote"))], &MATCHING, &script);
+        let call = run_verb("run", &[("a.toml", &with_matching("first", "forget-vote"))], &MATCHING, &script);
         assert_eq!(call.code, code, "{}", call.out);
         assert!(call.out.contains("  because the planted bug forget-vote was not detected\n"), "{}", call.out);
     }
@@ -49,7 +49,7 @@ fn an_undetected_matching_bug_fails_the_run() {
 fn an_undetected_named_bug_makes_the_last_run_vacuous() {
     let run = |options: &[&str], script: FakeSimulator| {
         let options = [&["--sabotage", "forget-vote", "--jobs", "1"], options].concat();
-        ferret("run", &[("a.toml", &named("first"))], &options, &script)
+        run_verb("run", &[("a.toml", &named("first"))], &options, &script)
     };
     let expected = "  because the planted bug forget-vote was not detected: nothing is violated in 2 runs; ";
     let call = run(&[], FakeSimulator::default());
@@ -76,7 +76,7 @@ fn an_undetected_named_bug_makes_the_last_run_vacuous() {
 
 #[test]
 fn sabotage_matching_requires_a_matching_bug() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &MATCHING, &FakeSimulator::default());
+    let call = run_verb("run", &[("a.toml", &named("first"))], &MATCHING, &FakeSimulator::default());
     assert_eq!(call.code, 2);
     assert!(call.err.contains("no `matching-sabotage` in "), "{}", call.err);
 }
@@ -84,7 +84,7 @@ fn sabotage_matching_requires_a_matching_bug() {
 const HUNT: [&str; 8] = ["--only", "forget-vote", "--seeds", "3", "--jobs", "1", "--message-format", "json"];
 
 fn hunt(script: &FakeSimulator) -> (u8, Vec<serde_json::Value>) {
-    let call = ferret("hunt", &[("a.toml", &named("first"))], &HUNT, script);
+    let call = run_verb("hunt", &[("a.toml", &named("first"))], &HUNT, script);
     (call.code, call.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect())
 }
 
@@ -126,7 +126,7 @@ fn only_a_complete_hunt_updates_the_table() {
 fn a_miss_suggests_a_checker_gap_only_after_many_seeds() {
     let hunt = |options: &[&str]| {
         let all = [&["--only", "forget-vote", "--jobs", "1"], options].concat();
-        ferret("hunt", &[("a.toml", &named("first"))], &all, &FakeSimulator::default()).out
+        run_verb("hunt", &[("a.toml", &named("first"))], &all, &FakeSimulator::default()).out
     };
     let few = hunt(&["--seeds", "3", "--no-control"]);
     assert!(few.contains("control: skipped"), "{few}");
@@ -140,7 +140,7 @@ fn a_determinism_bug_is_caught_by_running_each_seed_twice() {
     let hunt = |wavers| {
         let script = FakeSimulator { nondeterministic: wavers, ..FakeSimulator::default() };
         let options = ["--only", "unseeded-election", "--seeds", "3", "--message-format", "json", "--no-control"];
-        let call = ferret("hunt", &[("a.toml", &named("first"))], &options, &script);
+        let call = run_verb("hunt", &[("a.toml", &named("first"))], &options, &script);
         let seeds = script.ran.into_inner().expect("no thread panicked");
         let report = call.out.lines().next().expect("the bug is reported");
         (call.code, serde_json::from_str::<serde_json::Value>(report).expect("it is an object"), seeds)

@@ -36,7 +36,7 @@ fn with_bug(scenario: Scenario, bug: Sabotage) -> Scenario {
 
 fn verdict(output: &RunOutput, invariant: Invariant) -> InvariantVerdict {
     let mut results = output.record.invariants.iter();
-    results.find(|result| result.name == invariant.name()).expect("each invariant has a result").verdict
+    results.find(|result| result.name == invariant.name()).expect("each invariant has a result").verdict()
 }
 
 #[test]

@@ -2,13 +2,14 @@
 
 use std::{fs, path::PathBuf, sync::atomic::AtomicBool};
 
-use ferret::{cli::exit, internal::Simulator};
+use ferret::cli::exit;
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
 use tempfile::TempDir;
 
-use crate::in_process::{capture, path_str};
+use crate::in_process::ferret;
+use crate::in_process::path_str;
 
 const SCENARIO: &str = r#"
 version = 1
@@ -42,12 +43,6 @@ invariants = ["prefetch"]
 /// A step that kills the leader, so that an election appears in the trace.
 const KILL_LEADER: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" },"#;
 
-/// Runs `ferret ARGS` in-process and returns the exit code and the combined stdout and stderr.
-pub fn ferret(args: &[&str]) -> (u8, String) {
-    let output = capture(args, &Simulator::default());
-    (output.code, output.out_text() + &output.err)
-}
-
 struct Folder {
     folder: TempDir,
 }
@@ -80,7 +75,7 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     let file = folder.path("greedy.toml");
     let repro = folder.path("small.repro.toml");
     let shrink = ["shrink", path_str(&file), "--seed", "2", "--sabotage", "prefetch-plus-one", "--budget", "40s"];
-    let (code, printed) = ferret(&[&shrink[..], &["--out", path_str(&repro)]].concat());
+    let (code, printed) = ferret(&[&shrink[..], &["--out", path_str(&repro)]].concat()).printed();
     assert_eq!(code, 100, "{printed}");
     assert!(printed.contains("2 faults → 0, "), "{printed}");
 
@@ -92,28 +87,29 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     assert_eq!(repro_of.violates, "prefetch");
     assert!(repro_of.found_by.ends_with("greedy.toml --seed 2 --sabotage prefetch-plus-one"), "{written}");
 
-    let (code, printed) = ferret(&["replay", path_str(&repro)]);
+    let (code, printed) = ferret(&["replay", path_str(&repro)]).printed();
     assert_eq!(code, 100, "{printed}");
     assert!(printed.contains("reproduced to the byte: prefetch is violated again"), "{printed}");
     assert!(printed.contains(&repro_of.trace) && !printed.contains("not deterministic"), "{printed}");
 
     folder.edited("small.repro.toml", "text-hash =", "");
     let (code, printed) =
-        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
+        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]).printed();
     assert_eq!(code, 103, "the same build and another trace: {printed}");
     assert!(printed.contains("not deterministic, or the file was edited"), "{printed}");
 
     folder.edited("small.repro.toml", "text-hash =", "");
     folder.edited("edited.repro.toml", "build =", "build = \"before\"");
     let (code, printed) =
-        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
+        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]).printed();
     assert_eq!(code, 100, "{printed}");
     assert!(printed.contains("the code has changed since") && printed.contains("still violated"), "{printed}");
-    let (code, printed) = ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "sabotage =", ""))]);
+    let (code, printed) =
+        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "sabotage =", ""))]).printed();
     assert_eq!(code, exit::PASS, "without its bug: {printed}");
     assert!(printed.contains("prefetch is not violated any more"), "{printed}");
 
-    let (_, printed) = ferret(&["replay", path_str(&repro), "--node", "n1", "--log", "--until", "500ms"]);
+    let (_, printed) = ferret(&["replay", path_str(&repro), "--node", "n1", "--log", "--until", "500ms"]).printed();
     assert!(printed.contains("n1        is running as incarnation "), "{printed}");
     assert!(printed.contains("INFO  clients are accepted once this node has caught up"), "{printed}");
     assert!(!printed.lines().any(|line| line.contains(" s  n2 ")), "only the node that was named: {printed}");
@@ -126,13 +122,13 @@ fn a_seed_that_does_not_fail_leaves_nothing_to_shrink_and_no_file() {
     let folder = Folder::new();
     let file = folder.path("greedy.toml");
     let repro = folder.path("small.repro.toml");
-    let (code, printed) = ferret(&["shrink", path_str(&file), "--seed", "2", "--out", path_str(&repro)]);
+    let (code, printed) = ferret(&["shrink", path_str(&file), "--seed", "2", "--out", path_str(&repro)]).printed();
     assert_eq!(
         (code, printed.as_str()),
         (exit::PASS, "greedy with seed 2: nothing is violated, there is nothing to shrink\n")
     );
     assert!(!repro.exists());
-    let (code, printed) = ferret(&["replay", path_str(&file)]);
+    let (code, printed) = ferret(&["replay", path_str(&file)]).printed();
     assert_eq!(code, exit::USAGE);
     assert!(printed.contains("is not a reproducer (it has no [repro])"), "{printed}");
 }
@@ -189,7 +185,7 @@ fn system_entropy_in_the_broker_is_reported_as_nondeterminism() {
     let options = options.map(str::to_owned);
     let twice = |more: &[&str]| {
         let all: Vec<&str> = options.iter().map(String::as_str).chain(["--verify-determinism"]).collect();
-        ferret(&[&all[..], more].concat())
+        ferret(&[&all[..], more].concat()).printed()
     };
     let (code, printed) = twice(&[]);
     assert_eq!(code, exit::PASS, "{printed}");

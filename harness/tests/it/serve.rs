@@ -49,10 +49,6 @@ fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], scrip
     }
     args.extend(["--out".into(), out.into()]);
     args.extend(options.iter().map(OsString::from));
-    ferret(args, script);
-}
-
-fn ferret(args: Vec<OsString>, script: &FakeSimulator) {
     capture(&args[1..], script);
 }
 
@@ -223,7 +219,7 @@ fn scenarios_with_the_same_name_are_paired_correctly() {
     for call in ["before", "after"] {
         let mut args: Vec<OsString> = vec!["ferret".into(), "run".into(), "--out".into(), root.join(call).into()];
         args.extend(twins.iter().map(OsString::from));
-        ferret(args, &FakeSimulator::default());
+        capture(&args[1..], &FakeSimulator::default());
     }
     let page = Server::of(folder).get("/compare?a=before&b=after").body;
     assert!(page.contains("4 runs in both"), "two scenarios, two seeds each: {page}");

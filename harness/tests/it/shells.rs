@@ -6,13 +6,13 @@ use std::{
     process::{Command, Output},
 };
 
-use ferret::{cli, internal::Simulator};
+use ferret::cli;
 
-use crate::in_process::capture;
+use crate::in_process::ferret;
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
-fn ferret(args: &[&str]) -> String {
-    let output = capture(args, &Simulator::default());
+fn output_of(args: &[&str]) -> String {
+    let output = ferret(args);
     assert_eq!((output.code, output.err.as_str()), (0, ""));
     output.out_text()
 }
@@ -37,7 +37,7 @@ fn assert_silent(output: &Output) {
 #[test]
 fn completions_include_commands_options_and_values() {
     for (shell, mark) in [("bash", "complete -F _ferret"), ("zsh", "#compdef ferret"), ("fish", "complete -c ferret")] {
-        let script = ferret(&["completions", shell]);
+        let script = output_of(&["completions", shell]);
         assert!(script.contains(mark), "{shell}");
         for part in ["explain", "serve", "max-fail", "confirm-before-sync"] {
             assert!(script.contains(part), "{shell}: {part}");
@@ -50,7 +50,7 @@ fn shells_accept_their_completions() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     for shell in ["bash", "zsh", "fish"] {
         let file = folder.path().join(shell);
-        fs::write(&file, ferret(&["completions", shell])).expect("it can be written");
+        fs::write(&file, output_of(&["completions", shell])).expect("it can be written");
         if let Some(checked) = run_if_installed(Command::new(shell).arg("-n").arg(&file)) {
             assert_silent(&checked);
         }
@@ -67,7 +67,7 @@ fn shells_accept_their_completions() {
 fn every_command_has_a_valid_man_page() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let pages = folder.path().join("pages");
-    let printed = ferret(&["man", pages.to_str().expect("a plain name")]);
+    let printed = output_of(&["man", pages.to_str().expect("a plain name")]);
     let names: Vec<String> = fs::read_dir(&pages)
         .expect("the folder is there")
         .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())

@@ -191,7 +191,7 @@ fn every_admin_action_is_generated_and_often_has_an_effect() {
         let verdict = output.record.verdict();
         assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reason_texts());
         for fault in &output.record.faults {
-            let (bit, all) = effective.entry(fault.kind.clone()).or_default();
+            let (bit, all) = effective.entry(fault.kind.to_string()).or_default();
             *bit += u32::from(fault.bit);
             *all += 1;
         }

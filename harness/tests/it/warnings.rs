@@ -9,7 +9,7 @@ use ferret_record::RunRecord;
 use ferret_reports::Verdict;
 use ferret_run::internal::run;
 
-use crate::cli::{FakeSimulator, ferret};
+use crate::cli::{FakeSimulator, run_verb};
 
 const HEAD: &str = "version = 1\nname = 's'\nrun = { duration = '2s', liveness = '2s' }\ncluster.nodes = 1\n";
 
@@ -55,7 +55,7 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
         let failed = simulate(&format!("{text}findings.{name} = 'fail'"), Some(20));
         assert_eq!((failed.verdict(), &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
         assert_eq!(failed.violated().next().unwrap().explanation, warning.explanation);
-        let checked = ferret("check", &[("s.toml", &text)], &[], &FakeSimulator::default());
+        let checked = run_verb("check", &[("s.toml", &text)], &[], &FakeSimulator::default());
         assert!(checked.code == exit::PASS && checked.out.contains(&format!("warning: {name}")), "{}", checked.out);
     }
 }
@@ -99,7 +99,7 @@ fn the_terminal_shows_a_warning_once_for_all_seeds() {
 fn check_fails_for_a_finding_that_would_fail_every_run() {
     let code = |queue| {
         let text = scenario(queue, "", None) + "findings = { app-durability = 'fail', app-drops = 'fail' }";
-        ferret("check", &[("s.toml", &text)], &[], &FakeSimulator::default()).code
+        run_verb("check", &[("s.toml", &text)], &[], &FakeSimulator::default()).code
     };
     assert_eq!((code("type = 'classic'"), code("ttl = '1s'")), (Verdict::Violated.exit_code(), exit::PASS));
 }
@@ -108,7 +108,7 @@ fn check_fails_for_a_finding_that_would_fail_every_run() {
 fn check_accepts_a_scenario_that_needs_an_application_and_run_refuses_it() {
     let standstill = scenario("", "", None) + "thresholds.'standstill.max' = '< 5s'";
     for text in [format!("{HEAD}queues = [{{ name = 'q' }}]"), standstill] {
-        let call = |verb| ferret(verb, &[("s.toml", &text)], &[], &FakeSimulator::default());
+        let call = |verb| run_verb(verb, &[("s.toml", &text)], &[], &FakeSimulator::default());
         let checked = call("check");
         assert!(checked.code == exit::PASS && checked.out.contains("needs an application"), "{}", checked.err);
         assert_eq!(call("run").code, exit::INVALID_SCENARIO);

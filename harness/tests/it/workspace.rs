@@ -1,9 +1,10 @@
 //! A temporary directory of scenarios in which a test can run several commands.
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use tempfile::TempDir;
@@ -17,6 +18,13 @@ pub struct CommandOutput {
     pub code: u8,
     pub out: String,
     pub err: String,
+}
+
+impl CommandOutput {
+    /// Returns the exit code, and both streams as one line.
+    pub fn unwrapped(&self) -> (u8, String) {
+        (self.code, Vec::from_iter(self.out.split_whitespace().chain(self.err.split_whitespace())).join(" "))
+    }
 }
 
 impl Workspace {
@@ -59,6 +67,22 @@ impl Workspace {
         };
         let args: Vec<OsString> = std::iter::once("ferret".into()).chain(args.iter().map(argument)).collect();
         run_in(self.0.path(), args, script)
+    }
+
+    /// Like [`Self::ferret`], for arguments that are separated by spaces.
+    pub fn ferret_line(&self, line: &str, script: &FakeSimulator) -> CommandOutput {
+        self.ferret(&Vec::from_iter(line.split(' ')), script)
+    }
+
+    /// Runs the program as a child process in the workspace.
+    pub fn spawn(&self, args: impl IntoIterator<Item: AsRef<OsStr>>) -> CommandOutput {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+        command.args(args).envs(self.image_settings()).current_dir(self.0.path());
+        let output = command.env_remove("COMPOSE_FILE").env_remove("COMPOSE_PROFILES").output().expect("it runs");
+
+        let text = |bytes| String::from_utf8(bytes).expect("output is text");
+        let code = output.status.code().and_then(|code| code.try_into().ok()).expect("it exits");
+        CommandOutput { code, out: text(output.stdout), err: text(output.stderr) }
     }
 }
 

@@ -10,8 +10,7 @@ pub struct FaultRecord {
     pub step: u32,
     /// The 1-based line of the step in the scenario file; 0 if the fault was requested during the run.
     pub line: u32,
-    /// The action's name, such as `partition`.
-    pub kind: String,
+    pub kind: crate::RecordedKind,
     /// The step in words, with targets resolved: "isolate n2 (leader of orders) from n1, n3 for 6s".
     pub description: String,
     pub began_ns: Option<u64>,

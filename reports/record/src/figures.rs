@@ -51,6 +51,10 @@ pub struct QueueFigures {
     pub repeated: u64,
     /// First deliveries of a message after a later message of its publisher.
     pub reordered: u64,
+    /// Confirmed messages that no queue has delivered, also if a TTL or a limit explains that.
+    pub undelivered: u64,
+    /// Rejected messages that never arrived in a dead-letter queue.
+    pub missing_dead_letters: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -13,7 +13,6 @@ pub struct Finding {
     pub source: Source,
     /// Distinguishes the ways in which one invariant can fail, such as `liveness/leaderless`. Empty if it has only one.
     pub kind: String,
-    pub severity: Severity,
     /// The number of occurrences, or 0 if they were not counted.
     pub cases: u64,
     /// The lost messages of each queue. Only `no-confirmed-loss` counts them.

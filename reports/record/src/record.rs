@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{FaultRecord, Figures, InvariantResult, Latency, Reason, Timeline, violated};
+use crate::{FaultRecord, Figures, InvariantResult, Latency, Results, Timeline, violated};
 
 /// The format version of [`RunRecord`]. It increases when a field changes its meaning or is removed.
 pub const RECORD_VERSION: u32 = 1;
@@ -33,9 +33,8 @@ pub struct RunRecord {
     pub trace_events: u64,
     /// The command that repeats this run.
     pub replay: String,
-    /// They decide the [verdict](Self::verdict). The most important one is first.
-    pub reasons: Vec<Reason>,
-    pub invariants: Vec<InvariantResult>,
+    /// They decide the [reasons](Self::reasons) and the [verdict](Self::verdict).
+    pub invariants: Results,
     pub faults: Vec<FaultRecord>,
     /// Every chaos point of the broker; empty for a run without chaos.
     pub chaos: Vec<ChaosRecord>,

@@ -2,7 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use crate::{FaultRecord, InvariantResult, LostWrites, QuotedOutput, Reason, RunRecord, grouped};
+use crate::{
+    ExcuseEffect, FaultRecord, InvariantResult, InvariantVerdict, LostWrites, QuotedOutput, Reason, RunRecord,
+    Severity, WitnessEvent, grouped,
+};
 
 pub(crate) const OUTPUT_LINE_PREFIX: &str = "\n  | ";
 pub(crate) const WHOLE_OUTPUT: &str = ". Its output:";
@@ -58,7 +61,7 @@ impl fmt::Display for Passage {
 impl RunRecord {
     /// Describes the reasons for the verdict.
     pub fn reason_passages(&self) -> Vec<Passage> {
-        self.reasons.iter().map(|reason| self.describe(reason)).filter(|passage| !passage.prose.is_empty()).collect()
+        self.reasons().iter().map(|reason| self.describe(reason)).filter(|passage| !passage.prose.is_empty()).collect()
     }
 
     pub fn reason_texts(&self) -> Vec<String> {
@@ -149,9 +152,40 @@ fn unfinished_step(fault: &FaultRecord) -> String {
 }
 
 impl InvariantResult {
+    /// Returns why nothing of this result counts, if the scenario or an excuse says so.
+    fn why_unchecked(&self) -> Option<&str> {
+        if self.severity() == Severity::Off {
+            return Some("the scenario switches this finding off");
+        }
+        self.excuses().iter().find(|it| it.kind.effect() == ExcuseEffect::Unchecked).map(|it| it.evidence.as_str())
+    }
+
+    /// Whether it counts as unchecked or not recoverable, whatever was found. Only the list of excuses shows that.
+    pub fn is_withdrawn(&self) -> bool {
+        self.why_unchecked().is_some() || self.verdict() == InvariantVerdict::NotRecoverable
+    }
+
+    pub fn shown_witness(&self) -> &[WitnessEvent] {
+        if self.is_withdrawn() { &[] } else { &self.witness }
+    }
+
+    /// Returns the number of checked items that count.
+    pub fn shown_checked(&self) -> u64 {
+        if self.why_unchecked().is_some() { 0 } else { self.checked }
+    }
+
     /// Returns the explanation, the circumstances and the output.
     pub fn evidence(&self) -> Option<Passage> {
-        let mut prose = self.explanation.clone()?;
+        if let Some(why) = self.why_unchecked() {
+            return Some(why.to_owned().into());
+        }
+
+        let damage = self.excuses().iter().find(|it| it.kind.effect() == ExcuseEffect::NotRecoverable);
+        let mut prose = match (self.explanation.clone()?, damage) {
+            (explanation, None) => explanation,
+            (explanation, Some(damage)) if explanation == damage.evidence => explanation,
+            (explanation, Some(damage)) => format!("{explanation}; but {}", damage.evidence),
+        };
         for circumstance in &self.finding.circumstances {
             prose += &format!(". {circumstance}");
         }
@@ -161,7 +195,7 @@ impl InvariantResult {
     /// Returns the evidence and the remedy.
     pub fn details(&self) -> Option<Passage> {
         let mut details = self.evidence()?;
-        if let Some(advice) = &self.finding.advice {
+        if let Some(advice) = self.finding.advice.as_ref().filter(|_| self.why_unchecked().is_none()) {
             details.prose += &format!(". {advice}");
         }
         Some(details)
@@ -207,7 +241,7 @@ impl InvariantResult {
         } else if self.is_note() {
             "note"
         } else {
-            self.verdict.word()
+            self.verdict().word()
         }
     }
 }

@@ -8,24 +8,10 @@ mod stored_run;
 pub(crate) mod root {
     #[deprecated = "renamed"]
     pub use crate::{
-        AvailabilityByQueue as Service, AvailabilityTracker as ServiceWatch, OutageSpan as Silence,
-        PrunedSummary as Gaps,
+        AvailabilityByQueue as Service, AvailabilityTracker as ServiceWatch, Divergence as Parting,
+        LoadMetric as LoadFigure, LoadRound as LoadTurn, OutageSpan as Silence, PrunedSummary as Gaps,
+        SkippedRun as UnmadeRun, SkippedRuns as Unmade, StoredInvocation as StoredCall, load_comparison as compared,
     };
-}
-
-pub(crate) mod load {
-    #[deprecated = "renamed"]
-    pub use crate::load::{LoadMetric as LoadFigure, LoadRound as LoadTurn, load_comparison as compared};
-}
-
-pub(crate) mod store {
-    #[deprecated = "renamed"]
-    pub use crate::store::{Divergence as Parting, StoredInvocation as StoredCall};
-}
-
-pub(crate) mod sweep {
-    #[deprecated = "renamed"]
-    pub use crate::sweep::{SkippedRun as UnmadeRun, SkippedRuns as Unmade};
 }
 
 /// Returns the name of an arrow's request or message. An arrow that an earlier version stored has only its label.

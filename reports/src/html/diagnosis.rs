@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The invariant that a process violates when it fails.
-const PROCESS_FAILURE: &str = "app-command";
+const PROCESS_FAILURE: &str = ferret_record::FindingName::Command.name();
 /// The fault table has the other faults.
 const FAULTS_MAX: usize = 4;
 /// Further findings share one folded section.
@@ -80,7 +80,7 @@ fn other_reasons(run: &RunRecord, findings: &[Finding<'_>]) -> Vec<Passage> {
     if run.reason_passages().is_empty() {
         return if run.violated().next().is_none() { finding::reasons(run) } else { Vec::new() };
     }
-    let others = run.reasons.iter().filter(|reason| !findings.iter().any(|finding| finding.explains(reason)));
+    let others = run.reasons().iter().filter(|reason| !findings.iter().any(|finding| finding.explains(reason)));
     others.map(|reason| run.describe(reason)).collect()
 }
 
@@ -88,7 +88,7 @@ fn other_reasons(run: &RunRecord, findings: &[Finding<'_>]) -> Vec<Passage> {
 fn main_finding(run: &RunRecord, findings: &[Finding<'_>]) -> Option<usize> {
     // An expected violation is not among the reasons.
     let is_cause =
-        |it: &Finding<'_>| run.verdict() == Verdict::Violated && run.reasons.iter().any(|reason| it.explains(reason));
+        |it: &Finding<'_>| run.verdict() == Verdict::Violated && run.reasons().iter().any(|reason| it.explains(reason));
     let process = findings.iter().position(|it| is_cause(it) && it.result.name == PROCESS_FAILURE);
     process.filter(|_| findings.iter().any(|it| it.check.is_some())).or_else(|| findings.iter().position(is_cause))
 }
@@ -148,7 +148,7 @@ impl<'a> FailurePoint<'a> {
             let Some((_, fault)) = self.named.iter().find(|(index, _)| *index == began) else {
                 return !self.is_narrowed;
             };
-            event.what.clone_from(&fault.kind);
+            event.what = fault.kind.to_string();
             true
         });
         events
@@ -165,7 +165,7 @@ fn usual_fix(remedies: &[&str]) -> Markup {
 struct Finding<'a> {
     result: &'a InvariantResult,
     check: Option<Check<'a>>,
-    consequence: &'a str,
+    consequence: String,
     evidence: String,
     output: Vec<String>,
     events: &'a [WitnessEvent],
@@ -177,14 +177,16 @@ struct Finding<'a> {
 
 impl<'a> Finding<'a> {
     fn new(result: &'a InvariantResult, application: &'a ApplicationRecord) -> Self {
-        let (events, other_cases) = match &result.witness[..] {
+        let (events, other_cases) = match result.shown_witness() {
             [_, others @ ..] if result.finding.lists_cases => (&[][..], others),
             events => (events, &[][..]),
         };
 
-        let consequence = result.impact();
         let mut passage = result.evidence().unwrap_or_default();
-        if result.lost.is_none() {
+        let consequence = if result.is_withdrawn() { passage.prose.clone() } else { result.impact().to_owned() };
+        if result.is_withdrawn() {
+            passage.prose.clear();
+        } else if result.lost.is_none() {
             passage.prose = result.finding.circumstances.join(". ");
         }
         // The consequence of a failed check is its last line.
@@ -222,7 +224,7 @@ impl<'a> Finding<'a> {
     /// Renders a form of the consequence, which is a sentence of Ferret or a line that the check printed.
     fn render_consequence(&self, text: &str) -> Markup {
         let output = self.check.map_or(&[][..], |check| &check.record.output);
-        if output.iter().any(|line| line.contains(self.consequence)) {
+        if output.iter().any(|line| line.contains(&self.consequence)) {
             return self.linked(text);
         }
         prose_with(text, |part| self.linked(part))
@@ -230,7 +232,7 @@ impl<'a> Finding<'a> {
 
     /// Only Ferret's own words are capitalized: a check's output and a process's name stay as they are.
     fn heading(&self) -> Markup {
-        let text = clip(self.consequence, HEADING_CHARACTERS_MAX);
+        let text = clip(&self.consequence, HEADING_CHARACTERS_MAX);
         self.render_consequence(&if self.check.is_none() && self.result.lost.is_some() {
             sentence_case(&text)
         } else {
@@ -245,7 +247,7 @@ impl<'a> Finding<'a> {
     fn section(&self, run: &RunRecord, is_open: bool) -> Markup {
         html! {
             details.witness.(result_tone(self.result)) id=(witness::anchor(self.result, NUMBER)) open[is_open] {
-                summary { h3 { (self.title()) } p { (self.render_consequence(self.consequence)) } }
+                summary { h3 { (self.title()) } p { (self.render_consequence(&self.consequence)) } }
                 dl.facts { (self.evidence(run, self.events, false)) (usual_fix(&self.remedies())) }
             }
         }
@@ -295,7 +297,7 @@ impl<'a> Finding<'a> {
     fn evidence(&self, run: &RunRecord, events: &[WitnessEvent], is_main: bool) -> Markup {
         let evidence = html! {
             @if is_main && self.consequence.chars().count() > HEADING_CHARACTERS_MAX {
-                p { (self.render_consequence(self.consequence)) }
+                p { (self.render_consequence(&self.consequence)) }
             }
             @if !self.evidence.is_empty() { p.case { (prose(&sentence(&self.capitalized_evidence()))) } }
             (output_block(self.output.iter().map(|line| self.linked(line))))

@@ -79,6 +79,9 @@ pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
         Kind::Gate => (GATE_STYLE, ""),
         Kind::History => ("", ""),
     };
+    let lines = SCRIPT.split_inclusive('\n').chain(script.split_inclusive('\n'));
+    let script: String = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+
     let page = html! {
         // `is_history_html` matches the doctype in lower case, and `maud::DOCTYPE` is in upper case.
         (PreEscaped("<!doctype html>\n"))
@@ -93,7 +96,7 @@ pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
             }
             body {
                 (PreEscaped(show_controls(&body.into_string())))
-                script { (PreEscaped(format!("\n\"use strict\";\n(() => {{\n{SCRIPT}{script}}})();\n"))) }
+                script { (PreEscaped(format!("\n\"use strict\";\n(() => {{\n{script}}})();\n"))) }
             }
         }
         "\n"

@@ -31,7 +31,7 @@ pub(super) fn map(run: &RunRecord, log: &EventLog) -> Markup {
     let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| is_confirmed(*row) && !received[*row]).collect();
     let caveat = " The final drain did not finish: some may still be in their queue.";
     let is_loss =
-        |result: &InvariantResult| result.name == "no-confirmed-loss" && result.verdict == InvariantVerdict::Violated;
+        |result: &InvariantResult| result.name == "no-confirmed-loss" && result.verdict() == InvariantVerdict::Violated;
     html! {
         section #losses {
             @if lost.is_empty() && run.invariants.iter().any(is_loss) {

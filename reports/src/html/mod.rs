@@ -135,7 +135,7 @@ fn result_icon(result: &InvariantResult) -> Markup {
 }
 
 fn result_tone(result: &InvariantResult) -> &'static str {
-    if result.is_warning() { "warn" } else { invariant_tone(result.verdict) }
+    if result.is_warning() { "warn" } else { invariant_tone(result.verdict()) }
 }
 
 fn invariant_tone(verdict: InvariantVerdict) -> &'static str {

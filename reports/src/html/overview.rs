@@ -181,7 +181,7 @@ fn cause(run: &RunRecord) -> String {
     if let Some(first) = run.violated().next() {
         return format!("{:?} {}", run.verdict(), first.name);
     }
-    format!("{:?} {}", run.verdict(), run.reasons.first().map(Reason::key).unwrap_or_default())
+    format!("{:?} {}", run.verdict(), run.reasons().first().map(Reason::key).unwrap_or_default())
 }
 
 /// The invariants that were violated besides the first, each with its number of runs.

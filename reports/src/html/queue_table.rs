@@ -51,7 +51,7 @@ fn row(row: &QueueRow, failures: &[FailureColumn], runs: &[LinkedRun<'_>]) -> Ma
 
 fn cell(cell: &QueueCell, failure: &FailureColumn, runs: &[LinkedRun<'_>]) -> Markup {
     let (tone, shape) = match cell.verdict {
-        Verdict::Pass if cell.is_accepted || cell.stops() => ("warn", "over"),
+        Verdict::Pass if cell.has_caveat() => ("warn", "over"),
         Verdict::Threshold => ("bad", "over"),
         other => (tone(other), tone(other)),
     };

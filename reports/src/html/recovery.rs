@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use ferret_record::{FaultRecord, FaultRecovery, OUTAGE_MIN_NS, Outage, RunRecord, Service};
+use ferret_record::{FaultRecord, FaultRecovery, FindingName, OUTAGE_MIN_NS, Outage, RunRecord, Service};
 use maud::{Markup, html};
 
 use super::{column, fault_id, join, number_column, time_link};
@@ -65,7 +65,9 @@ fn outage_table(run: &RunRecord, outages: &[&Outage], number: usize) -> Markup {
         @if let Some(queue) = unwatched { p.caption { "Not measured for " (queue) ": no client waits for its replies." } }
     };
     if outages.is_empty() {
-        if let Some(stall) = run.invariants.iter().find(|result| result.name == "app-stalls" && result.lost.is_some()) {
+        if let Some(stall) =
+            run.invariants.iter().find(|result| result.name == FindingName::Stalls && result.has_occurred())
+        {
             return html! { h3 { "Unavailable to a stalled client" } p.caption { (stall.warning_text()) "." } };
         }
         let slowest =

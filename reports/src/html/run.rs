@@ -207,6 +207,27 @@ fn invariants(run: &RunRecord) -> Markup {
                 h3 { (invariants_title(run)) }
                 ul.invariants { @for result in finding::by_severity(&run.invariants) { (invariant(result)) } }
             }
+            (excuses(run))
+        }
+    }
+}
+
+/// Lists everything that was found and did not count.
+fn excuses(run: &RunRecord) -> Markup {
+    let results = run.invariants.iter().chain(run.invariants.set_aside());
+    let used: Vec<_> = results.flat_map(|result| result.excuses().iter().map(move |excuse| (result, excuse))).collect();
+    html! {
+        @if !used.is_empty() {
+            h3 #excuses { "Excuses" }
+            ul.excuses {
+                @for (result, excuse) in used {
+                    li {
+                        b { (result.name) } ": " (prose(result.impact())) " — " code { (excuse.kind.name()) }
+                        " (" (excuse.kind.effect().word()) "). " (prose(excuse.kind.rule().1))
+                        " Evidence: " (prose(&excuse.evidence))
+                    }
+                }
+            }
         }
     }
 }
@@ -224,11 +245,11 @@ fn invariant(result: &InvariantResult) -> Markup {
                 // Records of earlier versions have no description.
                 @if !result.promise.is_empty() { p { (prose(&sentence_case(&result.promise))) } }
                 p.checked {
-                    @if result.verdict == InvariantVerdict::Vacuous { "nothing to check" }
+                    @if result.verdict() == InvariantVerdict::Vacuous { "nothing to check" }
                     @else { b { (count(result.checked)) } " " (result.unit) }
                     @if !result.required { " · not required" }
                 }
-                @if !has_section && !result.witness.is_empty() {
+                @if !has_section && !result.shown_witness().is_empty() {
                     p.checked { (join(result.witness.iter().map(|event| prose(&event.what)), "; ")) }
                 }
             }
@@ -237,7 +258,7 @@ fn invariant(result: &InvariantResult) -> Markup {
 }
 
 fn invariants_title(run: &RunRecord) -> String {
-    let of = |verdict| run.invariants.iter().filter(|i| i.verdict == verdict && !i.is_warning()).count();
+    let of = |verdict| run.invariants.iter().filter(|i| i.verdict() == verdict && !i.is_warning()).count();
     let parts: Vec<String> = [
         (of(InvariantVerdict::Violated), "violated"),
         (of(InvariantVerdict::Undecided), "undecided"),
@@ -285,7 +306,7 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
         "down": timeline.down.iter().map(|d| json!([d.node, d.how, d.from_ns, d.to_ns])).collect::<Vec<_>>(),
         "faults": run.faults.iter().map(|fault| json!({
             "step": fault.step,
-            "kind": fault.kind,
+            "kind": fault.kind.name(),
             "what": plain(&fault.description),
             "effect": plain(&fault.effect_text()),
             "from": fault.began_ns,

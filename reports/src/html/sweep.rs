@@ -119,7 +119,7 @@ fn invariants(runs: &[LinkedRun<'_>]) -> Markup {
     let mut groups = BTreeMap::new();
     for run in runs {
         for result in &run.record.invariants {
-            let key = (result.verdict != InvariantVerdict::Violated, result.word(), &result.name);
+            let key = (result.verdict() != InvariantVerdict::Violated, result.word(), &result.name);
             groups.entry(key).or_insert(InvariantRuns { result, runs: Vec::new() }).runs.push(*run);
         }
     }
@@ -140,11 +140,11 @@ fn invariants(runs: &[LinkedRun<'_>]) -> Markup {
                     }
                     (seed_grid(runs))
                 }
-                @for alike in ordinary.chunk_by(|one, next| one.result.verdict == next.result.verdict) {
+                @for alike in ordinary.chunk_by(|one, next| one.result.verdict() == next.result.verdict()) {
                     @let result = alike[0].result;
                     h4 {
                         span.state.(result_tone(result)) { (result_icon(result)) }
-                        @if result.verdict == InvariantVerdict::Holds { "Holds" } @else { "Nothing to check" }
+                        @if result.verdict() == InvariantVerdict::Holds { "Holds" } @else { "Nothing to check" }
                     }
                     p.times { (join(alike.iter().map(counted), ", ")) }
                 }

@@ -21,7 +21,7 @@ const EVENTS_MAX: usize = 200;
 
 /// Whether the page has a witness section for this result.
 pub(super) fn has_section(invariant: &InvariantResult) -> bool {
-    let passed = matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous);
+    let passed = matches!(invariant.verdict(), InvariantVerdict::Holds | InvariantVerdict::Vacuous);
     invariant.is_warning()
         || invariant.is_note()
         || !passed && (invariant.explanation.is_some() || !invariant.witness.is_empty())

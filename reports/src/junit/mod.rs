@@ -202,14 +202,14 @@ fn run_status(run: &RunRecord) -> TestCaseStatus {
 fn details(run: &RunRecord) -> String {
     let mut out = finding::brief_reasons(run).join("\n");
     for invariant in finding::by_severity(&run.invariants) {
-        if matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
+        if matches!(invariant.verdict(), InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
             continue;
         }
-        let _ = write!(out, "\n\n{}: {}", invariant.name, invariant.verdict.word());
+        let _ = write!(out, "\n\n{}: {}", invariant.name, invariant.verdict().word());
         if let Some(explanation) = &invariant.details() {
             let _ = write!(out, "\n{explanation}");
         }
-        for event in &invariant.witness {
+        for event in invariant.shown_witness() {
             let _ = write!(out, "\n  {:>9.3} s  {:<8} {}", event.at_ns as f64 / 1e9, event.who, event.what);
         }
     }

@@ -264,15 +264,15 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
     let _ =
         write!(out, "\n{}:\n\n{}", run.replay_label(), markdown_code_block(&clip(&run.replay, TEXT_CHARACTERS_MAX)));
     for invariant in finding::by_severity(&run.invariants).into_iter().take(30) {
-        if matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
+        if matches!(invariant.verdict(), InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
             continue;
         }
-        let _ = write!(out, "\n**{}** {}", text(&invariant.name), invariant.verdict.word());
+        let _ = write!(out, "\n**{}** {}", text(&invariant.name), invariant.verdict().word());
         if let Some(explanation) = &invariant.details() {
             let _ = write!(out, ": {}", explained(explanation));
         }
         out.push('\n');
-        if invariant.witness.is_empty() {
+        if invariant.shown_witness().is_empty() {
             continue;
         }
         out.push_str("\n| At | Who | What |\n|--:|---|---|\n");

@@ -44,7 +44,7 @@ pub(super) fn render(table: &QueueTable) -> String {
 
 /// Omits the counts that are zero.
 fn figures(of: &QueueCell) -> String {
-    let has_caveat = of.verdict == Verdict::Pass && (of.is_accepted || of.stops());
+    let has_caveat = of.verdict == Verdict::Pass && of.has_caveat();
     let mut lines = vec![format!("{} **{}**", if has_caveat { "⚠️" } else { symbol(of.verdict) }, of.word())];
     let figures = QueueCell::LABELS.into_iter().zip(of.figures()).filter(|(_, figure)| figure != "0");
     lines.extend(figures.map(|(label, figure)| format!("{label}: {figure}")));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_ledger::{Evidence, Ledger, Loss, Outcome, message::Properties};
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{
     Case,
@@ -19,16 +19,16 @@ pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>) -> [InvariantR
     let deliveries = recording.consumed().count();
     let publishes = ledger.accounts.len();
     let acks = holds(
-        "app-acks",
+        FindingName::Acks,
         "the broker keeps a message until its consumer has finished it",
         automatic,
         "deliveries with automatic acks",
     );
     let poison =
-        holds("app-poison", "a message that always fails ends in a dead-letter queue", deliveries, "deliveries");
-    let drops = holds("app-drops", "queues discard no message", publishes, "publishes");
-    let unacked = holds("app-unacked", "a consumer acks or rejects every delivery", manual, "deliveries");
-    let unconsumed = holds("app-unconsumed", "consumers empty their queues", publishes, "publishes");
+        holds(FindingName::Poison, "a message that always fails ends in a dead-letter queue", deliveries, "deliveries");
+    let drops = holds(FindingName::Drops, "queues discard no message", publishes, "publishes");
+    let unacked = holds(FindingName::Unacked, "a consumer acks or rejects every delivery", manual, "deliveries");
+    let unconsumed = holds(FindingName::Unconsumed, "consumers empty their queues", publishes, "publishes");
     [
         verdicts.report(Finding::Acks, acks),
         order(ledger.evidence),
@@ -69,7 +69,7 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
     }
     violated_by(
         holds(
-            "app-order",
+            FindingName::Order,
             "a single active consumer finishes messages in the order of their publishes",
             finished.len(),
             "acks of single active consumers",

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::ChannelId;
 use ferret_model::{fates::ExpectedFates, findings::Severity};
 use ferret_record::{
-    Advice, InvariantResult, InvariantVerdict, MessageReference, Remedy, WitnessEvent, WitnessKind, grouped,
+    Advice, FindingName, InvariantResult, MessageReference, Remedy, WitnessEvent, WitnessKind, grouped,
 };
 
 use self::fates::{Copies, Verdicts};
@@ -38,11 +38,6 @@ use ferret_ledger::{
     recording::{ExitCause, MILLISECOND, Recording, SECOND, Time},
 };
 
-/// The finding that counts messages which arrived twice.
-pub const REPEATS: &str = "app-repeats";
-/// The finding about publishes without confirms.
-pub const UNCONFIRMED: &str = "app-confirms";
-pub const UNRETRIED: &str = "app-retries";
 /// A witness shows at most this many events.
 const SHOWN: usize = 5;
 
@@ -75,7 +70,7 @@ pub struct Conclusion {
     /// Facts about the wait that are not part of the verdict.
     pub notes: Vec<String>,
     pub expected: ExpectedFates,
-    pub severities: BTreeMap<String, Severity>,
+    pub severities: BTreeMap<FindingName, Severity>,
 }
 
 /// How long Ferret waited for the application.
@@ -145,7 +140,7 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
 }
 
 /// A result that holds, or is vacuous if nothing was checked.
-pub fn holds(name: &str, promise: &str, checked: usize, unit: &str) -> InvariantResult {
+pub fn holds(name: impl AsRef<str>, promise: &str, checked: usize, unit: &str) -> InvariantResult {
     InvariantResult::holding(name, promise, checked as u64, unit)
 }
 
@@ -183,7 +178,7 @@ impl Case {
 
 /// Makes `result` a violation if there are `cases`. `summary` gets their number.
 fn violated_by(
-    mut result: InvariantResult,
+    result: InvariantResult,
     recording: &Recording,
     cases: impl IntoIterator<Item = Case, IntoIter: ExactSizeIterator>,
     summary: impl FnOnce(usize) -> String,
@@ -194,9 +189,8 @@ fn violated_by(
     let shown = cases.take(SHOWN).collect::<Vec<_>>();
     let Some(Case { at, channel, text, .. }) = shown.first() else { return result };
 
-    result.verdict = InvariantVerdict::Violated;
-    result.lost = Some(summary(count));
-    result.explanation = Some(format!("at {}, {} {text}", seconds(*at), recording.owner(*channel)));
+    let mut result =
+        result.violated(summary(count), format!("at {}, {} {text}", seconds(*at), recording.owner(*channel)));
     result.finding.subjects.references = shown.iter().filter_map(|case| case.message(recording)).collect();
     result.witness = shown.into_iter().map(|case| case.event(recording)).collect();
 

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
+use ferret_catalog::celery;
 use ferret_events::QueueId;
 use ferret_ledger::{
     Account, Entry, Ledger, Outcome,
@@ -13,11 +14,8 @@ use ferret_ledger::{
     message::Properties,
     recording::{NEVER, Recording, Time},
 };
-use ferret_model::{
-    Scenario,
-    findings::{POISON, Severity},
-};
-use ferret_record::{FaultRecord, InvariantResult, InvariantVerdict, Remedy, Source};
+use ferret_model::Scenario;
+use ferret_record::{ExcuseKind, FaultRecord, FindingName, InvariantResult, InvariantVerdict, Remedy, Source};
 
 use super::{Case, counted, duration, quoted, violated_by};
 
@@ -30,7 +28,7 @@ pub fn revise(
 ) -> Option<String> {
     let mut parked = Vec::new();
     for outage in faults.iter().filter_map(|fault| Outage::of(fault, scenario)) {
-        if let Some(poison) = results.iter_mut().find(|result| result.name == POISON) {
+        if let Some(poison) = results.iter_mut().find(|result| result.name == FindingName::Poison) {
             outage.warn_of_delivery_limit(poison, ledger);
         }
         parked.extend(outage.parked(ledger));
@@ -46,8 +44,8 @@ pub fn revise(
     // A check that names another message has found something else.
     let is_parked = |id: &String| parked.iter().any(|message| message.id.as_ref() == Some(id));
     for check in results.iter_mut().filter(|result| result.finding.source == Source::Check) {
-        if check.verdict == InvariantVerdict::Violated && check.finding.subjects.messages.iter().all(is_parked) {
-            check.set_severity(Severity::Warn);
+        if check.verdict() == InvariantVerdict::Violated && check.finding.subjects.messages.iter().all(is_parked) {
+            check.excuse(ExcuseKind::ParkedWork.because(&sentence));
             check.finding.circumstances.push(sentence.clone());
         }
     }
@@ -75,7 +73,7 @@ impl Outage {
     /// The outage has ended before the delivery limit, but a longer one would have lost the message.
     fn warn_of_delivery_limit(&self, poison: &mut InvariantResult, ledger: &Ledger<'_>) {
         let cases: Vec<Case> = ledger.entries().filter_map(|(it, entry)| self.near_limit(ledger, it, entry)).collect();
-        if cases.is_empty() || poison.has_occurred() || poison.verdict == InvariantVerdict::Undecided {
+        if cases.is_empty() || poison.has_problem() {
             return;
         }
 
@@ -83,7 +81,7 @@ impl Outage {
             format!("a longer outage would drop {} at the delivery limit", counted(count, "message", "messages"))
         };
         *poison = violated_by(poison.clone(), ledger.evidence.recording, cases, summary, Some(Remedy::KeepDeadLetters));
-        poison.set_severity(Severity::Warn);
+        poison.excuse(ExcuseKind::RiskyFate.because("the outage ended before the delivery limit"));
     }
 
     fn near_limit(&self, ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<Case> {
@@ -170,9 +168,8 @@ impl Retries {
         for delivery in &recording.deliveries[self.examined..] {
             let Some(index) = delivery.publish else { continue };
 
-            // Celery keeps the id of a task in a header.
             let Properties { message_id, headers, .. } = Properties::decode(&recording.publishes[index].properties);
-            let task_id = headers.get("task").and(headers.get("id")).map(ToString::to_string);
+            let task_id = headers.get(celery::TASK_HEADER).and(headers.get(celery::ID_HEADER)).map(ToString::to_string);
             let identity = task_id.or(message_id).map_or(Identity::Publish(index), Identity::Id);
 
             let count = self.by_message.entry((delivery.queue, identity)).and_modify(|count| *count += 1).or_default();

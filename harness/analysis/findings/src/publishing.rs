@@ -6,10 +6,10 @@ use ferret_ledger::{
     Account, Entry, Ledger,
     recording::{Answer, Delivery},
 };
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{
-    Case, REPEATS, UNCONFIRMED, UNRETRIED,
+    Case,
     fates::{Copies, Finding, LaterCopy, Verdicts},
     holds, quoted, violated_by, were,
 };
@@ -19,21 +19,22 @@ pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>, copies: &Copie
     let with_confirms = ledger.accounts.iter().filter(|account| account.publish.confirms).count();
     let confirmed = ledger.accounts.iter().filter(|account| account.publish.confirmed().is_some()).count();
     let confirms = holds(
-        UNCONFIRMED,
+        FindingName::Confirms,
         "each message arrives, or its publisher learns that it may not have",
         publishes - with_confirms,
         "publishes without confirms",
     );
     let retries = holds(
-        UNRETRIED,
+        FindingName::Retries,
         "a message that is not confirmed is published again",
         with_confirms,
         "publishes with confirms",
     );
-    let routing = holds("app-routing", "each message reaches a queue, or is published again", publishes, "publishes");
-    let subscribers = holds("app-subscribers", "each message has a subscriber", publishes, "publishes");
+    let routing =
+        holds(FindingName::Routing, "each message reaches a queue, or is published again", publishes, "publishes");
+    let subscribers = holds(FindingName::Subscribers, "each message has a subscriber", publishes, "publishes");
     let transient = holds(
-        "app-transient",
+        FindingName::Transient,
         "no confirmed message is lost because it was kept only in memory",
         confirmed,
         "confirmed messages",
@@ -79,7 +80,7 @@ fn durability(ledger: &Ledger<'_>) -> InvariantResult {
     };
     violated_by(
         holds(
-            "app-durability",
+            FindingName::Durability,
             "confirmed messages survive the failure of a node",
             confirmed().count(),
             "confirmed messages",
@@ -108,7 +109,8 @@ fn repeats(ledger: &Ledger<'_>, copies: &Copies<'_>) -> InvariantResult {
         Some(Case { at: delivery.at, channel: delivery.channel, publish: Some(account.index), text })
     };
     let cases: Vec<Case> = ledger.accounts.iter().filter_map(case).collect();
-    let result = holds(REPEATS, "work that is done twice does no harm", cases.len(), "messages that came twice");
+    let result =
+        holds(FindingName::Repeats, "work that is done twice does no harm", cases.len(), "messages that came twice");
     violated_by(result, recording, cases, |count| format!("{} delivered twice", were(count)), None)
 }
 

@@ -11,7 +11,7 @@ use ferret_ledger::{
     intervals::TRANSIT_TIME_MAX,
     recording::{Address, Connection, EndCause, ExitCause, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
 };
-use ferret_record::{InvariantResult, InvariantVerdict, Remedy, WitnessEvent, WitnessKind};
+use ferret_record::{FindingName, InvariantResult, Remedy, WitnessEvent, WitnessKind};
 
 use super::{
     Case, Conclusion,
@@ -209,7 +209,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let results = [
         violated_by(
             holds(
-                "app-returns",
+                FindingName::Returns,
                 "a working client reconnects after it has lost its connection",
                 lost,
                 "lost connections",
@@ -221,7 +221,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
         ),
         violated_by(
             holds(
-                "app-resumes",
+                FindingName::Resumes,
                 "a consumer subscribes again after an interruption",
                 interrupted_consumers,
                 "interrupted consumers",
@@ -233,7 +233,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
         ),
         violated_by(
             holds(
-                "app-publishes",
+                FindingName::Publishes,
                 "a publisher resumes after an interruption",
                 interrupted_publishers,
                 "interrupted publishers",
@@ -245,7 +245,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
         ),
         violated_by(
             holds(
-                "app-channels",
+                FindingName::Channels,
                 "a channel that the broker closes is replaced",
                 closed,
                 "channels closed by the broker",
@@ -432,7 +432,7 @@ fn backoff(recording: &Recording) -> InvariantResult {
         changes.iter().fold((0, 0), |(open, peak), (_, change)| (open + change, isize::max(peak, open + change)));
     let limit = DIALS_MAX + DIALS_PER_CONNECTION * peak as usize;
     let mut result = holds(
-        "app-patience",
+        FindingName::Patience,
         "clients wait between attempts to connect",
         recording.dials as usize,
         "attempts to connect",
@@ -443,8 +443,7 @@ fn backoff(recording: &Recording) -> InvariantResult {
     starts.sort_unstable();
     if let Some(burst) = starts.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
         let what = format!("failed to connect more than {limit} times within a second");
-        result.verdict = InvariantVerdict::Violated;
-        result.explanation = Some(format!("the application {what}"));
+        result = result.violated(None, format!("the application {what}"));
         result.finding.advice = Some(Remedy::BackOff.into());
         result.witness = vec![WitnessEvent { at_ns: burst[0], who: "app".to_owned(), what, kind: WitnessKind::Client }];
     }

@@ -11,7 +11,7 @@ use ferret_ledger::{
     intervals::{Outage, TRANSIT_TIME_MAX},
     recording::{Consumer, EndCause, ExitCause, NEVER, Process, SECOND, Time},
 };
-use ferret_record::{InvariantResult, Remedy, Service};
+use ferret_record::{FindingName, InvariantResult, Remedy, Service};
 
 use super::{Case, Unserved, counted, duration, holds, violated_by};
 
@@ -114,7 +114,7 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
     let checked = blocks + evidence.disturbances.outages.len() + lost;
     violated_by(
         holds(
-            "app-stalls",
+            FindingName::Stalls,
             "clients keep working while the cluster can serve them",
             checked,
             "alarms and interruptions",

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::ChannelId;
 use ferret_ledger::recording::{Delivery, EndCause, Process, Recording, Time};
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{Case, counted, holds, quoted, violated_by};
 
@@ -60,7 +60,12 @@ pub(super) fn check(recording: &Recording) -> InvariantResult {
     });
     let checked = orphans.deliveries.values().map(Vec::len).sum();
     violated_by(
-        holds("app-tags", "a delivery tag is used only on its own channel", checked, "deliveries on lost channels"),
+        holds(
+            FindingName::Tags,
+            "a delivery tag is used only on its own channel",
+            checked,
+            "deliveries on lost channels",
+        ),
         recording,
         cases.collect::<Vec<_>>(),
         |count| format!("{} on a later channel", counted(count, "delivery tag was used", "delivery tags were used")),

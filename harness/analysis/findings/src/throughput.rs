@@ -7,7 +7,7 @@ use ferret_ledger::{
     Evidence,
     recording::{Consumer, Delivery, EndCause, Recording, SECOND, Time},
 };
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{Case, counted, holds, seconds, violated_by};
 
@@ -50,7 +50,12 @@ pub(super) fn check(evidence: &Evidence<'_>, ended: Time) -> InvariantResult {
     }
     let cases = queues.values().filter_map(|traffic| slowdown(recording, traffic, faults?, ended));
     violated_by(
-        holds("app-throughput", "consumers return to their rate after a fault", queues.len(), "queues with consumers"),
+        holds(
+            FindingName::Throughput,
+            "consumers return to their rate after a fault",
+            queues.len(),
+            "queues with consumers",
+        ),
         recording,
         cases.collect::<Vec<_>>(),
         |count| format!("the consumers of {} stayed slow after the faults", counted(count, "queue", "queues")),

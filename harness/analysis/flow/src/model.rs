@@ -209,7 +209,7 @@ impl Call {
 
     /// Returns whether the call reads or stores a task's state in Celery's result backend.
     pub fn is_bookkeeping(&self) -> bool {
-        self.request.object().is_some_and(|name| name.starts_with("celery-task-meta-") || name == "celery_taskmeta")
+        self.request.object().is_some_and(ferret_catalog::celery::is_task_state)
     }
 
     /// Returns whether the call belongs to the connection and not to any work, as a login or a health check does.

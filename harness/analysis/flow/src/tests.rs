@@ -294,7 +294,7 @@ fn arrows_of(mut flow: Flow, operation: ArrowOperation) -> Vec<Arrow> {
     let faults = &[FaultRecord {
         step: 1,
         line: 1,
-        kind: String::new(),
+        kind: Default::default(),
         description: String::new(),
         began_ns: Some(0),
         ended_ns: Some(0),

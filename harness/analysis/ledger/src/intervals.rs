@@ -1,7 +1,7 @@
 //! Sets of time intervals, and the times at which faults disturbed the cluster.
 
 use ferret_events::{EventKind, History};
-use ferret_record::FaultRecord;
+use ferret_record::{FaultEffect, FaultRecord};
 use warren_platform::NodeId;
 
 use crate::recording::{Connection, NEVER, SECOND, Time};
@@ -114,8 +114,8 @@ impl Disturbances {
                 node_failures.push(NodeFailure { node, at: event.at.0, until });
             }
         }
-        let has_unknown_clock_fault =
-            history.conditions.clock_faults.is_none() && faults.iter().any(|fault| fault.kind.starts_with("clock-"));
+        let has_unknown_clock_fault = history.conditions.clock_faults.is_none()
+            && faults.iter().any(|fault| fault.kind.effect() == FaultEffect::SkewsClock);
         Self {
             of_cluster: of_cluster.into_iter().map(|(from, to)| (from, to + RECOVERY_TIME)).collect(),
             outages: outages(faults, &history.nodes),
@@ -153,10 +153,13 @@ fn interval(fault: &FaultRecord) -> Option<(Time, Time)> {
 }
 
 fn outages(faults: &[FaultRecord], nodes: &[NodeId]) -> Vec<Outage> {
-    const KINDS: [&str; 6] = ["kill", "stop", "power-loss", "pause", "drain", "partition"];
+    use FaultEffect::*;
     let mut outages = Vec::new();
     let survives_one_failure = nodes.len() >= 3;
-    let takes_node_out = |fault: &FaultRecord| fault.bit && KINDS.contains(&&*fault.kind);
+    let takes_node_out = |fault: &FaultRecord| match fault.kind.effect() {
+        Stops | Drains | Pauses | Partitions => fault.bit,
+        CutsLinks | DelaysWrites | SkewsClock | BlocksConnecting | Other => false,
+    };
     for fault in faults.iter().filter(|fault| survives_one_failure && takes_node_out(fault)) {
         let [name] = &fault.nodes[..] else { continue };
         let Some(&node) = nodes.iter().find(|node| node.to_string() == *name) else { continue };
@@ -164,7 +167,7 @@ fn outages(faults: &[FaultRecord], nodes: &[NodeId]) -> Vec<Outage> {
         // A fault of an instant, such as a reset, does not keep a client from moving to another node.
         let others = faults.iter().filter(|other| !std::ptr::eq(*other, fault)).filter_map(interval);
         let others: Intervals = others.filter(|(from, to)| to.saturating_sub(*from) > TRANSIT_TIME_MAX).collect();
-        let is_partition = fault.kind == "partition";
+        let is_partition = fault.kind.effect() == Partitions;
         outages.extend(others.gaps(from, to).map(|(from, to)| Outage { node, from, to, is_partition }));
     }
     outages

@@ -319,8 +319,7 @@ pub struct Publish {
 impl Publish {
     /// Returns whether Celery sent this message to coordinate or monitor its workers.
     pub fn is_control_traffic(&self) -> bool {
-        let exchange = &self.address.exchange.name;
-        exchange.ends_with(".pidbox") || &**exchange == "celeryev"
+        ferret_catalog::celery::is_control_exchange(&self.address.exchange.name)
     }
 
     /// Returns whether the application received a `basic.return` for this publish.

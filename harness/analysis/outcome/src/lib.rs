@@ -27,6 +27,6 @@ pub use self::{
     difference::{Difference, Kind},
     judge::{Inputs, Judgement, Runs, Variant, is_shutdown_harmless, judge},
     outcome::{Outcome, TableId},
-    rules::{Rules, is_table_of_celery},
+    rules::Rules,
     table::{Gap, OTHER_ROWS, Part, Row, Table, TableKind},
 };

@@ -5,9 +5,10 @@ use std::{
     fmt, mem,
 };
 
+use ferret_text::internal::wildcard::matches;
 use serde_json::Value;
 
-use crate::{Gap, OTHER_ROWS, Part, Row, Table, TableKind, rules::matches};
+use crate::{Gap, OTHER_ROWS, Part, Row, Table, TableKind};
 
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {

@@ -2,24 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ferret_catalog::celery;
+use ferret_text::internal::wildcard::matches;
+
 use crate::{
     Difference, Kind, Outcome, Row, TableId, TableKind,
     times::without_times,
     variation::{columns_of, replace_words},
 };
 
-/// The results and the coordination of Celery.
-const CELERY_TABLES: [&str; 9] = [
-    "*celery_taskmeta",
-    "*celery_tasksetmeta",
-    "*celery_groupmeta",
-    "*django_celery_*",
-    "*celery-task-meta-*",
-    "*celery-taskset-meta-*",
-    "*chord-unlock-*",
-    "_kombu.*",
-    "redbeat:*",
-];
 /// A column with one of these words in its name describes the handling of the work, and not its result.
 const BOOKKEEPING_WORDS: &str = "attempt attempts retry retries tries redelivered elapsed latency took pid hostname";
 const BOOKKEEPING_COLUMNS: &str = "last_error delivery_count delivery_tag consumer_tag duration_ms worker worker_id \
@@ -45,7 +36,7 @@ pub struct Rules {
 
 impl Rules {
     pub(crate) fn ignores_table(&self, id: &TableId) -> bool {
-        is_table_of_celery(&id.name) || names(&self.ignored, id, None)
+        celery::is_table(&id.name) || names(&self.ignored, id, None)
     }
 
     pub(crate) fn ignores_column(&self, id: &TableId, column: &str) -> bool {
@@ -75,10 +66,6 @@ impl Rules {
         }
         replace_words(&text, |word| self.processes.contains(word).then_some("a process"))
     }
-}
-
-pub fn is_table_of_celery(name: &str) -> bool {
-    CELERY_TABLES.iter().any(|pattern| matches(pattern, name))
 }
 
 pub(crate) fn is_bookkeeping(column: &str) -> bool {
@@ -140,15 +127,4 @@ fn names(patterns: &[String], id: &TableId, column: Option<&str>) -> bool {
         }
         is_named
     })
-}
-
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else { return false };
-    let Some(last) = parts.next_back() else { return rest.is_empty() };
-    for part in parts {
-        let Some((_, after)) = rest.split_once(part) else { return false };
-        rest = after;
-    }
-    rest.ends_with(last)
 }

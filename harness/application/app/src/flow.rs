@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ferret_catalog::{celery, dramatiq, spring_amqp};
 use ferret_events::{ChannelId, EventKind, Settle};
 use ferret_findings::quoted;
 use ferret_flow::{Answer, Flow, Instant, Message, Origin, Peer, ProcessChange, Transit, Word, Work};
@@ -17,8 +18,8 @@ use crate::processes::instance::Instance;
 
 const WORDS_MAX: usize = 96;
 const NAME_BYTES_MAX: usize = 80;
-/// The headers in which Celery and Spring AMQP name a message.
-const NAME_HEADERS: [&str; 2] = ["task", "__TypeId__"];
+/// The headers in which frameworks name a message.
+const NAME_HEADERS: [&str; 2] = [celery::TASK_HEADER, spring_amqp::TYPE_HEADER];
 
 /// Returns a flow that is not yet analysed.
 pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flow {
@@ -162,16 +163,9 @@ fn message(recording: &Recording, index: usize, published: Instant, transit: Tra
 pub(crate) fn name(publish: &Publish, properties: &Properties) -> Option<String> {
     let in_header = NAME_HEADERS.iter().find_map(|header| properties.headers.get(*header)?.as_str());
     let in_header = in_header.and_then(|name| name.rsplit('.').next());
-    let name = in_header.or(properties.kind.as_deref()).or_else(|| dramatiq_actor(&publish.body.head))?;
+    let name = in_header.or(properties.kind.as_deref()).or_else(|| dramatiq::actor(&publish.body.head))?;
     let is_name = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
     is_name.then(|| name_pattern(name))
-}
-
-/// The body may be cut off, so it is not parsed as JSON.
-fn dramatiq_actor(body: &[u8]) -> Option<&str> {
-    let text = body.utf8_chunks().next()?.valid();
-    let (_, rest) = text.split_once("\"actor_name\":")?;
-    Some(rest.trim_start().strip_prefix('"')?.split_once('"')?.0)
 }
 
 /// Returns the restarts, and the exits that are not the normal end of a process.

@@ -31,7 +31,7 @@ pub use ferret_environment::{
     Variables,
     passwords::{mask_command, mask_passwords, mask_urls_in},
 };
-pub use ferret_findings::{Ending, REPEATS, UNCONFIRMED, were};
+pub use ferret_findings::{Ending, were};
 pub use ferret_ledger::recording::Process;
 pub use ferret_proxy::machine::{Child, Network, Signal, Stream};
 
@@ -46,3 +46,8 @@ pub use crate::{
 pub mod proxy {
     pub use ferret_proxy::proxy::Proxy;
 }
+
+/// The finding that counts messages which arrived twice.
+pub const REPEATS: &str = ferret_record::FindingName::Repeats.name();
+/// The finding about publishes without confirms.
+pub const UNCONFIRMED: &str = ferret_record::FindingName::Confirms.name();

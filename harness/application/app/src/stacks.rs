@@ -1,25 +1,23 @@
 //! The instants of a simulated run at which a replay can take the stacks of its processes.
 
 use ferret_model::Scenario;
-use ferret_record::{FaultRecord, InvariantResult, InvariantVerdict, RunRecord, Verdict};
+use ferret_record::{FaultRecord, FindingName, InvariantResult, InvariantVerdict, RunRecord, Verdict};
 
 /// Each instant costs one replay, so only this many faults get stacks.
 const FAULTS_MAX: usize = 3;
 const PROCESSES_MAX: usize = 8;
 
-/// The findings that a stuck process can cause.
-const OF_STUCK_PROCESS: [&str; 10] = [
-    "app-channels",
-    "app-finishes",
-    "app-publishes",
-    "app-resumes",
-    "app-retries",
-    "app-returns",
-    "app-stalls",
-    "app-throughput",
-    "app-unacked",
-    "app-unconsumed",
-];
+/// Returns whether a stuck process can cause the finding.
+fn may_be_of_stuck_process(finding: FindingName) -> bool {
+    use ferret_record::FindingName::*;
+    match finding {
+        Channels | Finishes | Publishes | Resumes | Retries | Returns | Stalls | Throughput | Unacked | Unconsumed => {
+            true
+        }
+        Acks | Command | Confirms | Crashes | Deprecated | Differences | Drops | Durability | Effects | Order => false,
+        Patience | Poison | Repeats | Routing | Subscribers | Tags | Transient | BrokerCrashes | LimitReversed => false,
+    }
+}
 
 /// An instant of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,13 +80,14 @@ fn processes_of_fault(scenario: &Scenario, fault: &FaultRecord, trigger: Option<
 
 fn suggests_stuck_process(scenario: &Scenario, result: &InvariantResult) -> bool {
     let is_check = scenario.application.checks.iter().any(|check| check.name == result.name);
-    let has_failed = matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided);
-    (has_failed || result.is_warning()) && (is_check || OF_STUCK_PROCESS.contains(&result.name.as_str()))
+    let has_failed = matches!(result.verdict(), InvariantVerdict::Violated | InvariantVerdict::Undecided);
+    (has_failed || result.is_warning()) && (is_check || result.finding_name().is_some_and(may_be_of_stuck_process))
 }
 
 /// The witness of a check also has the processes that handled a message correctly, so it does not count.
 fn names_process(finding: &InvariantResult, process: &str) -> bool {
-    OF_STUCK_PROCESS.contains(&finding.name.as_str()) && finding.witness.iter().any(|event| event.who == process)
+    finding.finding_name().is_some_and(may_be_of_stuck_process)
+        && finding.witness.iter().any(|event| event.who == process)
 }
 
 /// Keeps the running processes among `names`, in that order.

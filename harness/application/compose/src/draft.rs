@@ -161,14 +161,8 @@ impl Draft {
         format!("{}:{}", self.path(&place.path), place.line)
     }
 
-    /// Leaves out the broker's definitions, which the scenario model has refused for `reason`. Returns `false` if
-    /// there are none.
-    pub fn leave_out_definitions(&mut self, reason: &str) -> bool {
-        self.leave_out_file("definitions", reason)
-    }
-
-    /// Like [`Self::leave_out_definitions`], for the file of any `key` of `[cluster]`.
-    #[doc(hidden)]
+    /// Leaves out the file of a `key` of `[cluster]`, which the scenario model has refused for `reason`. Returns
+    /// `false` if there is none.
     pub fn leave_out_file(&mut self, key: &str, reason: &str) -> bool {
         let named = match key {
             "definitions" => self.cluster.definitions.take(),

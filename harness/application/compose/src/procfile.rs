@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use ferret_catalog::Store;
+
 use ferret_text::internal::variables::Template;
 use indexmap::IndexMap;
 use percent_encoding::percent_decode_str;
@@ -157,7 +159,8 @@ fn add_servers(values: &Values, names: &mut Names, draft: &mut Draft) -> Env {
             || draft.hosts.get(&endpoint.host).is_some_and(|targets| targets[0] != target);
         let has_other_port = is_broker && ![5671, 5672].contains(&endpoint.port);
         // For MySQL's clients, `localhost` means the Unix socket of the machine's server.
-        let is_socket = endpoint.host.is_empty() || endpoint.kind == ServerKind::MySql && endpoint.host == "localhost";
+        let is_socket = endpoint.host.is_empty()
+            || endpoint.kind == ServerKind::Store(Store::Mysql) && endpoint.host == "localhost";
         if has_other_port || is_socket || !is_local && (is_address || is_ambiguous) {
             let end = url.port.filter(|_| has_other_port).map_or(url.host.end, |port| port.end);
             let replaced = format!("{}{own_host}{}", &value[..url.host.start], &value[end..]);
@@ -192,7 +195,7 @@ fn add_broker(endpoint: &Endpoint, variable: &str, draft: &mut Draft) {
 }
 
 fn add_server(name: &str, endpoint: &Endpoint, variable: &str, draft: &mut Draft) {
-    let is_database = endpoint.kind.has_sql() || endpoint.kind == ServerKind::MongoDb;
+    let is_database = endpoint.kind.accepts("database");
     let server = Server {
         port: Some(endpoint.port).filter(|port| *port != endpoint.kind.usual_port()),
         user: endpoint.user.clone().filter(|_| is_database),

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use ferret_catalog::{Descriptor, Store};
+
 /// The positions of a URL's parts in the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
@@ -20,11 +22,7 @@ pub(crate) struct Url {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerKind {
     RabbitMq,
-    Postgres,
-    MySql,
-    Redis,
-    Valkey,
-    MongoDb,
+    Store(Store),
 }
 
 impl ServerKind {
@@ -32,49 +30,38 @@ impl ServerKind {
         // SQLAlchemy appends the driver, and Celery puts `db+` in front.
         scheme.split('+').find_map(|part| match part {
             "amqp" | "amqps" | "pyamqp" | "librabbitmq" => Some(Self::RabbitMq),
-            "postgres" | "postgresql" | "postgis" | "psql" => Some(Self::Postgres),
-            "mysql" | "mysql2" | "mariadb" | "trilogy" => Some(Self::MySql),
-            "redis" | "rediss" => Some(Self::Redis),
-            "valkey" | "valkeys" => Some(Self::Valkey),
-            "mongodb" => Some(Self::MongoDb),
-            _ => None,
+            _ => Store::with(|store| store.schemes, part).map(Self::Store),
         })
     }
 
+    pub(crate) fn store(self) -> Option<&'static Descriptor> {
+        if let Self::Store(store) = self { Some(store.descriptor()) } else { None }
+    }
+
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::RabbitMq => "rabbitmq",
-            Self::Postgres => "postgres",
-            Self::MySql => "mysql",
-            Self::Redis => "redis",
-            Self::Valkey => "valkey",
-            Self::MongoDb => "mongodb",
-        }
+        self.store().map_or("rabbitmq", |store| store.name)
     }
 
     pub(crate) fn usual_port(self) -> u16 {
-        match self {
-            Self::RabbitMq => 5672,
-            Self::Postgres => 5432,
-            Self::MySql => 3306,
-            Self::Redis | Self::Valkey => 6379,
-            Self::MongoDb => 27_017,
-        }
+        self.store().map_or(5672, |store| store.port)
     }
 
     /// Returns the beginnings of the names of the variables that the server's images read.
-    pub(crate) fn variable_prefixes(self) -> &'static [&'static str] {
-        match self {
-            Self::RabbitMq => &["RABBITMQ_"],
-            Self::Postgres => &["POSTGRES", "PG"],
-            Self::MySql => &["MYSQL_", "MARIADB_"],
-            Self::Redis | Self::Valkey => &["REDIS", "VALKEY_"],
-            Self::MongoDb => &["MONGO"],
-        }
+    pub(crate) fn variable_prefixes(self) -> Vec<&'static str> {
+        self.store().map_or("RABBITMQ_", |store| store.variable_prefixes).split_whitespace().collect()
+    }
+
+    pub(crate) fn port_variables(self) -> Vec<&'static str> {
+        self.store().map_or("", |store| store.port_variables).split_whitespace().collect()
+    }
+
+    /// Returns whether `[services]` accepts the key for this server.
+    pub(crate) fn accepts(self, key: &str) -> bool {
+        self.store().is_some_and(|store| store.keys.split_whitespace().any(|own| own == key))
     }
 
     pub(crate) fn has_sql(self) -> bool {
-        matches!(self, Self::Postgres | Self::MySql)
+        self.accepts("init")
     }
 }
 

@@ -59,23 +59,18 @@ impl Client {
         login: &Login,
         name: &str,
     ) -> Result<Self, ClientError> {
-        use connection::AMQPMethod::{Open, StartOk, Tune, TuneOk};
         let mut client = Self { stream, network, buffer: BytesMut::new(), received: VecDeque::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
         client.reply().await?;
-        let mut client_properties = FieldTable::default();
-        client_properties.insert("connection_name".into(), AMQPValue::LongString(name.into()));
+        let mut properties = FieldTable::default();
+        properties.insert("connection_name".into(), AMQPValue::LongString(name.into()));
         let mechanism = login.mechanism.as_str().into();
-        let response = login.response.clone().into();
-        let start = connection::StartOk { client_properties, mechanism, response, locale: "en_US".into() };
-        let AMQPClass::Connection(Tune(tune)) = client.call(AMQPClass::Connection(StartOk(start))).await? else {
-            return Err(ClientError::Challenge);
-        };
-        let tuned = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
-        client.send(AMQPClass::Connection(TuneOk(tuned))).await?;
-        client
-            .call(AMQPClass::Connection(Open(connection::Open { virtual_host: login.vhost.as_str().into() })))
-            .await?;
+        let start_ok = codec::login::Login { properties, mechanism, response: login.response.clone() }.start_ok();
+        let tuning = codec::login::Tuning::offered_by(&client.call(start_ok).await?).ok_or(ClientError::Challenge)?;
+        for method in tuning.answer(login.vhost.as_str().into()) {
+            client.send(method).await?;
+        }
+        client.reply().await?;
         client.call(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}))).await?;
         Ok(client)
     }

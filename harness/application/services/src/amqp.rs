@@ -8,10 +8,11 @@ use std::{
 
 use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, channel, connection},
-    types::{FieldTable, ShortString},
+    types::ShortString,
     uri::AMQPUri,
 };
 use bytes::BytesMut;
+use warren_codec::login::{Login, Tuning};
 use warren_codec::{self as codec, Frame};
 
 use crate::tcp::{connect, describe_io};
@@ -38,26 +39,19 @@ pub(crate) enum ConnectionError {
 
 impl Connection {
     pub fn open(node: &AMQPUri) -> Result<Self, ConnectionError> {
-        use connection::AMQPMethod::{Open, StartOk, Tune, TuneOk};
         let stream = connect((node.authority.host.as_str(), node.authority.port), TIMEOUT)?;
         let mut this = Self { stream, input: BytesMut::new(), frame_max: 0 };
         this.stream.write_all(&codec::PROTOCOL_HEADER)?;
         this.reply()?;
         let login = &node.authority.userinfo;
-        let start = connection::StartOk {
-            client_properties: FieldTable::default(),
-            mechanism: "PLAIN".into(),
-            response: format!("\0{}\0{}", login.username, login.password).into(),
-            locale: "en_US".into(),
-        };
-        let AMQPClass::Connection(Tune(tune)) = this.call(AMQPClass::Connection(StartOk(start)))? else {
-            return Err(io::Error::other("the broker did not accept the login").into());
-        };
-        this.frame_max = tune.frame_max;
-        let tuned = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
-        this.send(&AMQPClass::Connection(TuneOk(tuned)))?;
-        let virtual_host = ShortString::try_new(node.vhost.clone()).map_err(io::Error::other)?;
-        this.call(AMQPClass::Connection(Open(connection::Open { virtual_host })))?;
+        let reply = this.call(Login::plain(&login.username, &login.password).start_ok())?;
+        let tuning =
+            Tuning::offered_by(&reply).ok_or_else(|| io::Error::other("the broker did not accept the login"))?;
+        this.frame_max = tuning.0.frame_max;
+        for method in tuning.answer(ShortString::try_new(node.vhost.clone()).map_err(io::Error::other)?) {
+            this.send(&method)?;
+        }
+        this.reply()?;
         this.call(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})))?;
         Ok(this)
     }

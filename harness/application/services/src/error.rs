@@ -2,7 +2,9 @@
 
 use std::{fmt::Display, io, path::PathBuf, process::ExitStatus};
 
-use crate::{Kind, NotInstalled, ScriptError};
+use ferret_catalog::Store;
+
+use crate::{NotInstalled, ScriptError};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -26,7 +28,7 @@ pub(crate) enum Error {
     NoPreload,
     #[error(
         "MySQL cannot run in virtual time. Use `ferret live`, or install MariaDB to stand in for it: {}",
-        Kind::Mariadb.install_command()
+        crate::install_command(Store::Mariadb)
     )]
     NeedsMariadb,
     #[error("the path {} is too long for a server's socket. Shorten TMPDIR or the service's name", .0.display())]

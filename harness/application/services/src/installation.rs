@@ -5,120 +5,58 @@ use std::{
     env, fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    str::FromStr,
 };
 
-/// A server that Ferret can start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Kind {
-    Postgres,
-    Mysql,
-    Mariadb,
-    Redis,
-    Valkey,
-    Mongodb,
-}
+use ferret_catalog::{Engine, Store};
 
 /// The programs of a server.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Installation {
     /// The server that was found. MySQL and MariaDB stand in for each other, and so do Redis and Valkey.
-    pub kind: Kind,
+    pub kind: Store,
     pub server: PathBuf,
     /// The folders in which the server's other programs are searched, in order.
     folders: Vec<PathBuf>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("there is no program `{program}` of {}. Install it: {}", kind.title(), kind.install_command())]
+#[error("there is no program `{program}` of {}. Install it: {}", kind.descriptor().title, install_command(*kind))]
 #[non_exhaustive]
 pub struct NotInstalled {
-    pub kind: Kind,
+    pub kind: Store,
     pub program: &'static str,
 }
 
-impl FromStr for Kind {
-    type Err = ();
+/// Returns the command that installs a server, or its stand-in, on this machine's distribution.
+pub fn install_command(store: Store) -> &'static str {
+    install_command_for(store, &fs::read_to_string("/etc/os-release").unwrap_or_default())
+}
 
-    fn from_str(name: &str) -> Result<Self, ()> {
-        Ok(match name {
-            "postgres" => Self::Postgres,
-            "mysql" => Self::Mysql,
-            "mariadb" => Self::Mariadb,
-            "redis" => Self::Redis,
-            "valkey" => Self::Valkey,
-            "mongodb" => Self::Mongodb,
-            _ => return Err(()),
-        })
+fn install_command_for(store: Store, os_release: &str) -> &'static str {
+    let values = os_release.lines().filter_map(|line| line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE=")));
+    let mut names = values.flat_map(|value| value.split([' ', '"', '\'']));
+    let [postgres, mysql, redis] = names.find_map(install_commands).unwrap_or([
+        "conda install -c conda-forge postgresql",
+        "install MariaDB's server and client from your distribution",
+        "conda install -c conda-forge redis-server",
+    ]);
+    match store.descriptor().engine {
+        Engine::Postgres => postgres,
+        Engine::Mysql => mysql,
+        Engine::Redis => redis,
+        // The distributions have no package of MongoDB.
+        Engine::Mongodb => "conda install -c conda-forge mongodb",
     }
 }
 
-impl Kind {
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::Postgres => "PostgreSQL",
-            Self::Mysql => "MySQL",
-            Self::Mariadb => "MariaDB",
-            Self::Redis => "Redis",
-            Self::Valkey => "Valkey",
-            Self::Mongodb => "MongoDB",
-        }
-    }
-
-    /// Returns the command that installs this server, or its stand-in, on this machine's distribution.
-    pub fn install_command(self) -> &'static str {
-        self.install_command_for(&fs::read_to_string("/etc/os-release").unwrap_or_default())
-    }
-
-    fn install_command_for(self, os_release: &str) -> &'static str {
-        let values = os_release.lines().filter_map(|line| line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE=")));
-        let mut names = values.flat_map(|value| value.split([' ', '"', '\'']));
-        let [postgres, mysql, redis] = names.find_map(install_commands).unwrap_or([
-            "conda install -c conda-forge postgresql",
-            "install MariaDB's server and client from your distribution",
-            "conda install -c conda-forge redis-server",
-        ]);
-        match self {
-            Self::Postgres => postgres,
-            Self::Mysql | Self::Mariadb => mysql,
-            Self::Redis | Self::Valkey => redis,
-            // The distributions have no package of MongoDB.
-            Self::Mongodb => "conda install -c conda-forge mongodb",
-        }
-    }
-
-    fn stand_in(self) -> Self {
-        match self {
-            Self::Postgres => Self::Postgres,
-            Self::Mysql => Self::Mariadb,
-            Self::Mariadb => Self::Mysql,
-            Self::Redis => Self::Valkey,
-            Self::Valkey => Self::Redis,
-            Self::Mongodb => Self::Mongodb,
-        }
-    }
-
-    fn server_name(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres",
-            Self::Mysql => "mysqld",
-            Self::Mariadb => "mariadbd",
-            Self::Redis => "redis-server",
-            Self::Valkey => "valkey-server",
-            Self::Mongodb => "mongod",
-        }
-    }
-
-    /// Returns the server in `folder`. A fork also installs itself under the name of its original, which is skipped.
-    fn server_in(self, folder: &Path) -> Option<PathBuf> {
-        let server = Some(folder.join(self.server_name())).filter(|file| is_executable(file))?;
-        let fork = folder.join(self.stand_in().server_name());
-        let is_fork =
-            matches!(self, Self::Mysql | Self::Redis) && fork.canonicalize().ok() == server.canonicalize().ok();
-        (!is_fork).then_some(server)
-    }
+/// Returns the server in `folder`. A fork also installs itself under the name of its original, which is skipped.
+fn server_in(store: Store, folder: &Path) -> Option<PathBuf> {
+    let server = Some(folder.join(store.descriptor().server)).filter(|file| is_executable(file))?;
+    let fork = folder.join(store.descriptor().stand_in.descriptor().server);
+    let is_fork =
+        matches!(store, Store::Mysql | Store::Redis) && fork.canonicalize().ok() == server.canonicalize().ok();
+    (!is_fork).then_some(server)
 }
 
 fn install_commands(distribution: &str) -> Option<[&'static str; 3]> {
@@ -138,25 +76,19 @@ impl Installation {
     ///
     /// # Errors
     /// If the server or one of the programs that initialize it is missing.
-    pub fn find(wanted: Kind) -> Result<Self, NotInstalled> {
+    pub fn find(wanted: Store) -> Result<Self, NotInstalled> {
         Self::find_in(wanted, search_path())
     }
 
-    fn find_in(wanted: Kind, mut folders: Vec<PathBuf>) -> Result<Self, NotInstalled> {
-        let find = |kind: Kind| folders.iter().find_map(|folder| Some((kind, kind.server_in(folder)?)));
-        let found = find(wanted).or_else(|| find(wanted.stand_in()));
-        let (kind, server) = found.ok_or(NotInstalled { kind: wanted, program: wanted.server_name() })?;
+    fn find_in(wanted: Store, mut folders: Vec<PathBuf>) -> Result<Self, NotInstalled> {
+        let find = |kind: Store| folders.iter().find_map(|folder| Some((kind, server_in(kind, folder)?)));
+        let found = find(wanted).or_else(|| find(wanted.descriptor().stand_in));
+        let (kind, server) = found.ok_or(NotInstalled { kind: wanted, program: wanted.descriptor().server })?;
         let real = server.canonicalize().unwrap_or_else(|_| server.clone());
         let prefix = real.ancestors().nth(2).unwrap_or(&real);
         folders.splice(..0, [real.with_file_name(""), prefix.join("bin"), prefix.join("scripts")]);
         let installation = Self { kind, server, folders };
-        let needed: &[&str] = match kind {
-            Kind::Postgres => &["initdb", "psql"],
-            Kind::Mysql => &["mysql"],
-            Kind::Mariadb => &["mariadb-install-db", "mariadb"],
-            Kind::Redis | Kind::Valkey | Kind::Mongodb => &[],
-        };
-        needed.iter().try_for_each(|name| installation.program(name).map(drop))?;
+        kind.descriptor().tools.split_whitespace().try_for_each(|name| installation.program(name).map(drop))?;
         Ok(installation)
     }
 
@@ -214,16 +146,16 @@ mod tests {
         install(root, &["a/sbin/mariadbd", "a/bin/mariadb", "a/bin/mariadb-install-db", "b/bin/mysqld", "b/bin/mysql"]);
         symlink("mariadbd", root.join("a/sbin/mysqld")).unwrap();
         let find = |folders: &[&str]| {
-            Installation::find_in(Kind::Mysql, folders.iter().map(|folder| root.join(folder)).collect()).unwrap().kind
+            Installation::find_in(Store::Mysql, folders.iter().map(|folder| root.join(folder)).collect()).unwrap().kind
         };
-        assert_eq!([find(&["a/sbin"]), find(&["a/sbin", "b/bin"])], [Kind::Mariadb, Kind::Mysql]);
+        assert_eq!([find(&["a/sbin"]), find(&["a/sbin", "b/bin"])], [Store::Mariadb, Store::Mysql]);
     }
 
     #[test]
     fn the_newest_version_is_used_and_a_missing_program_is_named() {
         let root = tempfile::tempdir().unwrap();
         install(root.path(), &["9.6/bin/postgres", "15/bin/postgres", "15/bin/initdb", "16/bin/psql"]);
-        let find = || Installation::find_in(Kind::Postgres, versions(root.path(), ""));
+        let find = || Installation::find_in(Store::Postgres, versions(root.path(), ""));
         assert_eq!(find().unwrap().server, root.path().join("15/bin/postgres"));
         fs::remove_file(root.path().join("15/bin/initdb")).unwrap();
         assert_eq!(find().unwrap_err().program, "initdb");
@@ -231,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_install_command_follows_the_distribution() {
-        let command = |os_release| Kind::Postgres.install_command_for(os_release);
+        let command = |os_release| install_command_for(Store::Postgres, os_release);
         assert_eq!(command("VERSION_ID=\"12\"\nID=debian\n"), "apt-get install postgresql");
         assert_eq!(command("ID=\"rocky\"\nID_LIKE=\"rhel centos\"\n"), "dnf install postgresql-server");
         assert!(command("").starts_with("conda "));

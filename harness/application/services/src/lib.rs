@@ -41,7 +41,7 @@ use std::{env, ffi::OsString, process::ExitCode, sync::OnceLock};
 
 pub use self::{
     dump::{is_store_program, rows_of_text},
-    installation::{Installation, Kind, NotInstalled},
+    installation::{Installation, NotInstalled, install_command},
     load::Receipt,
     server::scripts::{ScriptError, find_scripts},
 };

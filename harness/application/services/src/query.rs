@@ -10,8 +10,10 @@ use std::{
     time::Duration,
 };
 
+use ferret_catalog::Store;
+
 use crate::{
-    Error, Kind,
+    Error,
     options::{Options, variable},
     server::{Service, mysql, postgres},
 };
@@ -48,7 +50,7 @@ pub(crate) fn check(options: &Options) -> Result<ExitCode, Error> {
     let mut attempts = 0;
     let rows = loop {
         attempts += 1;
-        let is_postgres = service.installation.kind == Kind::Postgres;
+        let is_postgres = service.installation.kind == Store::Postgres;
         let mut client = if is_postgres { postgres_client(&service, sql)? } else { mysql_client(&service, sql)? };
         let (rows, output) = client.run().map_err(Error::io("run the database's client"))?;
         let message = String::from_utf8_lossy(&output.stderr);

@@ -336,23 +336,16 @@ fn format_result(result: &InvariantResult) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ferret_record::{InvariantVerdict, WitnessEvent, WitnessKind};
+    use ferret_record::{WitnessEvent, WitnessKind};
 
     use super::*;
 
     fn violated(name: &str, at_ns: u64) -> InvariantResult {
-        InvariantResult {
-            name: name.to_owned(),
-            promise: String::new(),
-            verdict: InvariantVerdict::Violated,
-            required: true,
-            checked: 1,
-            unit: String::new(),
-            lost: None,
-            explanation: None,
-            finding: Default::default(),
-            witness: vec![WitnessEvent { at_ns, who: "n1".to_owned(), what: String::new(), kind: WitnessKind::Node }],
-        }
+        let mut result = InvariantResult::holding(name, "", 1, "").violated(None, String::new());
+        result.required = true;
+        result.witness =
+            vec![WitnessEvent { at_ns, who: "n1".to_owned(), what: String::new(), kind: WitnessKind::Node }];
+        result
     }
 
     #[test]

@@ -12,6 +12,7 @@
 use std::ops::Range;
 
 use ferret_model::Scenario;
+use ferret_text::internal::wildcard::matches_glob;
 use ferret_text::problem::{Problem, Problems, suggestion};
 
 #[doc(hidden)]
@@ -115,45 +116,17 @@ impl Pattern {
 
     fn equals(&self, value: &str) -> bool {
         match self {
-            Self::Glob(glob) => glob_matches(glob, value),
+            Self::Glob(glob) => matches_glob(glob, value),
             Self::Text(text) => text == value,
         }
     }
 
     fn is_in(&self, value: &str) -> bool {
         match self {
-            Self::Glob(glob) => glob_matches(glob, value),
+            Self::Glob(glob) => matches_glob(glob, value),
             Self::Text(text) => value.contains(text.as_str()),
         }
     }
-}
-
-/// Returns whether `glob` matches all of `value`. Takes at most O(glob length × value length) time, because it
-/// backtracks only to the last `*`.
-fn glob_matches(glob: &str, value: &str) -> bool {
-    let glob: Vec<char> = glob.chars().collect();
-    let value: Vec<char> = value.chars().collect();
-    let mut g = 0;
-    let mut v = 0;
-    let mut star: Option<(usize, usize)> = None;
-    while v < value.len() {
-        match glob.get(g) {
-            Some('*') => {
-                star = Some((g + 1, v));
-                g += 1;
-            }
-            Some(c) if *c == '?' || *c == value[v] => (g, v) = (g + 1, v + 1),
-            _ => match star {
-                Some((after, from)) => {
-                    star = Some((after, from + 1));
-                    g = after;
-                    v = from + 1;
-                }
-                None => return false,
-            },
-        }
-    }
-    glob[g..].iter().all(|c| *c == '*')
 }
 
 const KINDS: [&str; 3] = ["tag", "name", "path"];
@@ -366,10 +339,5 @@ mod tests {
     fn deep_nesting_does_not_overflow_the_stack() {
         assert!(Filter::parse(&"!".repeat(100_000)).is_err());
         assert!(Filter::parse(&"(".repeat(100_000)).is_err());
-    }
-
-    #[test]
-    fn a_glob_with_many_stars_is_fast() {
-        assert!(!glob_matches(&"a*".repeat(2_000), &("a".repeat(1_999) + "b")));
     }
 }

@@ -27,8 +27,9 @@ pub fn seed_to_store(record: &RunRecord) -> Option<StoredSeed> {
     }
     let reason = &record.first_reason().unwrap_or_default();
     // Prefer the violation named in the failure reason, because the scenario may expect other violations.
-    let named =
-        record.violated().find(|result| record.reasons.first().is_some_and(|it| it.reports_violation_of(&result.name)));
+    let named = record
+        .violated()
+        .find(|result| record.reasons().first().is_some_and(|it| it.reports_violation_of(&result.name)));
     let invariant = match (named.or(record.violated().next()), record.verdict()) {
         (Some(result), Verdict::Violated) => result.name.clone(),
         (_, verdict) => verdict.name().to_owned(),

@@ -209,7 +209,7 @@ fn seen_by_clients(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) -
 
     // These two clients judge the broker's replies themselves.
     let of_clients = [Invariant::AmqpModel.name(), Invariant::TenantIsolation.name()];
-    results.extend(output.record.invariants.into_iter().filter(|result| of_clients.contains(&&*result.name)));
+    results.extend(output.record.invariants.iter().filter(|result| of_clients.contains(&&*result.name)).cloned());
     violated(&results).map(|result| result.name.clone()).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::History;
-use ferret_record::InvariantResult;
+use ferret_record::{ExcuseKind, InvariantResult};
 
 use crate::{
     analysis::{
@@ -67,7 +67,9 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
             if name == Invariant::CommittedStays
                 && let Some(violated) = raft::rebootstrap::find_rebootstrap(&ledger)
             {
-                return InvariantResult { unit: "elections".to_owned(), ..violated.into_result(name, &ledger) };
+                let mut result = violated.into_result(name, &ledger);
+                "elections".clone_into(&mut result.unit);
+                return result;
             }
         }
         let mut judgement = run_checker(&ledger, config, name);
@@ -79,11 +81,11 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
             judgement = judgement.downgrade_to_undecided(reason);
         }
         let stays_undecided = was_undecided && judgement.is_undecided();
-        let judgement = match &data_loss {
-            Some(data_loss) if excused && !stays_undecided => judgement.into_not_recoverable(&data_loss.reason),
-            _ => judgement,
-        };
-        judgement.into_result(name, &ledger)
+        let mut result = judgement.into_result(name, &ledger);
+        if let Some(data_loss) = data_loss.as_ref().filter(|_| excused && !stays_undecided) {
+            result.excuse(ExcuseKind::Unrecoverable.because(&data_loss.reason));
+        }
+        result
     };
     names.iter().map(judge).collect()
 }

@@ -24,5 +24,7 @@ pub fn check_exercises(Exercises { passed, excused, first_failure }: Exercises) 
     };
     let event = |at_ns, what| WitnessEvent { at_ns, who: "model".to_owned(), what, kind: WitnessKind::Client };
     let witness = requests.into_iter().map(|(at, what)| event(at.0, what)).collect();
-    InvariantResult { witness, ..judgement.into_result(Invariant::AmqpModel, &Ledger::new(&History::default())) }
+    let mut result = judgement.into_result(Invariant::AmqpModel, &Ledger::new(&History::default()));
+    result.witness = witness;
+    result
 }

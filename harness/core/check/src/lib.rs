@@ -45,7 +45,6 @@ pub mod internal {
         exercises::check_exercises,
         incremental::{IncrementalChecker, pruned_history},
         invariant::{limit_without_internal_events, needs_only_client_events},
-        liveness::checks::violated_check,
         queues::{
             confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
         },

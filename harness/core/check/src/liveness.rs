@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use consumer_timeout::consumer_timeout_ns;
 use ferret_events::nanos;
+use ferret_record::ExcuseKind;
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId};
 
@@ -70,7 +71,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let running = ledger.running();
     let Some(healed) = ledger.healed else {
         return match unrecoverable_reason(ledger, &running, &BTreeMap::new()) {
-            Some(reason) => Judgement::not_recoverable(0, reason),
+            Some(reason) => Judgement::not_recoverable(0, ExcuseKind::Unrecoverable.because(reason)),
             None => Judgement::undecided(0, "the history ends before the faults were healed".to_owned()),
         };
     };
@@ -81,7 +82,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     }
     let exits = unexplained_exits(ledger, &running, healed);
     if let Some(reason) = unrecoverable_reason(ledger, &running, &exits) {
-        return Judgement::not_recoverable(checked, reason);
+        return Judgement::not_recoverable(checked, ExcuseKind::Unrecoverable.because(reason));
     }
     let revoked = check_revoked_consumers(ledger, healed, bound);
     let checked = checked + revoked.checked;

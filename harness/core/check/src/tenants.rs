@@ -48,7 +48,9 @@ pub fn check_tenants(calls: &[Call], may_lose_data: bool) -> InvariantResult {
         kind: WitnessKind::Client,
     };
     let witness = shown.into_iter().map(|index| event(calls[index])).collect();
-    InvariantResult { witness, ..judgement.into_result(Invariant::TenantIsolation, &Ledger::new(&History::default())) }
+    let mut result = judgement.into_result(Invariant::TenantIsolation, &Ledger::new(&History::default()));
+    result.witness = witness;
+    result
 }
 
 /// Returns a clause about the first wrong reply, and the calls that show it. The last one has that reply.

@@ -28,7 +28,7 @@ pub use self::{
     clients::WorkloadState,
     evaluate::{
         BUILTIN_CLIENTS, Clients, Evaluation, Stall, evaluate, evaluate_measured,
-        findings::apply_severities,
+        findings::severity_rules,
         record::{blank_record, replay_command, replay_command_with, sample_record},
         thresholds::{Measured, measured, measured_for_policy, reading, unwatched_queue},
     },
@@ -36,7 +36,7 @@ pub use self::{
     initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},
     measure::{Demand, Meter, RunMetrics},
     options::RunOptions,
-    output::{ClientRole, Excuse, RawRun, RunOutput, rebase_fault_times},
+    output::{ClientRole, DestroyedData, RawRun, RunOutput, rebase_fault_times},
     phases::{Backend, Faults, Halt, PhaseResult, Workload, completed, run_phases},
     scheduler::{
         BegunStep, DueStep, Leaders, Roster, Scheduler,

@@ -8,7 +8,7 @@ use ferret_events::{
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
 use ferret_model::KnownBug;
-use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
+use ferret_record::{ChaosRecord, ExcuseKind, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
 
 /// The raw results of a run, before the invariants are checked.
 #[derive(Default)]
@@ -40,7 +40,9 @@ pub struct RawRun {
     pub has_supervised_nodes: bool,
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
-    pub excuses: Vec<Excuse>,
+    pub destroyed: Vec<DestroyedData>,
+    /// Whether a process of the application could not start.
+    pub has_failed_to_start: bool,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
@@ -57,7 +59,7 @@ impl RawRun {
 }
 
 /// An accepted bug has destroyed data of a queue. That queue's invariants can fail from then on.
-pub struct Excuse {
+pub struct DestroyedData {
     pub bug: KnownBug,
     pub queue: String,
     pub from: Nanos,
@@ -65,14 +67,15 @@ pub struct Excuse {
     pub covers_loss: bool,
 }
 
-impl Excuse {
+impl DestroyedData {
     pub(crate) fn apply(&self, result: &mut InvariantResult) {
         let Some(invariant) = Invariant::from_name(&result.name) else { return };
         let is_loss = matches!(invariant, Invariant::NoConfirmedLoss | Invariant::DeadLetter);
         let queues = &result.finding.subjects.queues;
         let is_of_queue = queues.len() == 1 && queues.contains(&self.queue);
         if is_of_queue && result.broken_ns() >= self.from.0 && (self.covers_loss || !is_loss) {
-            self.bug.excuse(result);
+            let evidence = format!("that follows from the accepted bug {}", self.bug.name());
+            result.excuse(ExcuseKind::AfterAcceptedBug.because(evidence));
         }
     }
 }
@@ -122,14 +125,14 @@ mod tests {
 
     /// Returns whether destroyed data of `orders` at 5 ns excuses this violation.
     fn is_excused(invariant: Invariant, queue: &str, at_ns: u64, covers_loss: bool) -> bool {
-        let mut result = InvariantResult::holding(invariant.name(), "", 1, "entries");
-        result.verdict = InvariantVerdict::Violated;
+        let mut result = InvariantResult::holding(invariant.name(), "", 1, "entries").violated(None, String::new());
         result.finding.subjects.queues.insert(queue.to_owned());
         result.witness.push(WitnessEvent { at_ns, who: "n1".into(), kind: WitnessKind::Node, what: String::new() });
 
-        let excuse = Excuse { bug: KnownBug::StaleWrittenIndex, queue: "orders".into(), from: Nanos(5), covers_loss };
+        let excuse =
+            DestroyedData { bug: KnownBug::StaleWrittenIndex, queue: "orders".into(), from: Nanos(5), covers_loss };
         excuse.apply(&mut result);
-        result.verdict == InvariantVerdict::NotRecoverable
+        result.verdict() == InvariantVerdict::NotRecoverable
     }
 
     #[test]

@@ -26,6 +26,7 @@ use ferret_model::{
     faults::{ResolvedTargets, format_duration, format_nodes},
     resolve,
 };
+use ferret_record::RecordedKind::Known;
 use ferret_record::{FaultRecord, FaultTarget, LostWrites};
 use warren_platform::NodeId;
 
@@ -252,8 +253,10 @@ impl Scheduler {
     /// Records what the fault that begins now can excuse.
     fn describe_to_checkers(&self, fault: u32, action: &Action<ResolvedTargets>, conditions: &mut Conditions) {
         // Faults of one kind add up, so only one of them at a time is known to be harmless.
-        let adds_up =
-            self.active.keys().any(|other| *other != fault && self.fault_record(*other).kind == action.kind());
+        let adds_up = self
+            .active
+            .keys()
+            .any(|other| *other != fault && self.fault_record(*other).kind == Known(action.descriptor().kind));
         let reach = if victims::is_mild(action) && !adds_up { Reach::Harmless } else { victims::reach(action) };
         conditions.reach.insert(fault, reach);
 
@@ -406,12 +409,12 @@ impl Scheduler {
         assert!(step.step < self.scenario.steps.len(), "step {} was drawn from another scenario", step.step);
         let fault = self.records.len() as u32;
         let written = &self.scenario.steps[step.step];
-        let kind = step.action.kind();
+        let kind = step.action.descriptor().kind;
         self.records.push(FaultRecord {
             step: written.number,
             line: written.line,
-            kind: kind.into(),
-            description: kind.into(),
+            kind: Known(kind),
+            description: kind.to_string(),
             may_miss: written.may_miss,
             planned_ns: step.lasts.map(nanos),
             ..FaultRecord::default()

@@ -316,7 +316,7 @@ impl<N> Action<N> {
 
     /// Returns the action's key in scenario files.
     pub fn kind(&self) -> &'static str {
-        self.descriptor().key
+        self.descriptor().key()
     }
 
     /// Returns the descriptor of this kind of action.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use crate::findings::FindingName;
 use crate::{
     AckMode, Action, Admins, BACKLOG, ClientKind, ConsumerBehavior, Consumers, DISK_UNLIMITED, DisconnectMode,
     Placement, Publishers, SECTOR, Scenario, Step, Target, Threshold,
     check::{COMPACT_AFTER, DISK_SYNC, IN_FLIGHT, NET_LATENCY, PREFETCH},
     faults::format_duration,
-    findings::{LIMIT_REVERSED, Severity},
+    findings::Severity,
 };
 
 /// Where a scenario runs.
@@ -65,7 +66,7 @@ impl Scenario {
 
     /// Returns a sentence for each threshold that points the wrong way, unless the scenario turns that finding off.
     pub fn reversed_limits(&self) -> Vec<String> {
-        if self.expect.severities.get(LIMIT_REVERSED) == Some(&Severity::Off) {
+        if self.expect.severities.get(&FindingName::LimitReversed) == Some(&Severity::Off) {
             return Vec::new();
         }
         self.expect.thresholds.iter().filter_map(Threshold::reversal).collect()
@@ -258,6 +259,7 @@ impl Scenario {
 
 impl Consumers {
     /// Returns whether the group has an option that only Ferret's own client supports.
+    #[doc(hidden)]
     pub fn needs_native_client(&self) -> bool {
         self.habits != ConsumerBehavior::default() || self.channels > 1 || !self.also.is_empty()
     }

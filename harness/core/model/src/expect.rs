@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::{Invariant, LivenessCheck};
 
-use crate::{KnownBug, Threshold, fates::ExpectedFates, findings::Severity};
+use crate::{
+    KnownBug, Threshold,
+    fates::ExpectedFates,
+    findings::{FindingName, Severity},
+};
 
 /// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,8 +29,8 @@ pub struct Expect {
     pub thresholds: Vec<Threshold>,
     /// The thresholds that the command line has added, each as an argument of `--threshold`.
     pub added_thresholds: Vec<String>,
-    /// The severities that the file sets, by the name of the finding.
-    pub severities: BTreeMap<String, Severity>,
+    /// The severities that the file sets.
+    pub severities: BTreeMap<FindingName, Severity>,
     pub fates: ExpectedFates,
     /// The known bugs that give a warning in place of a failure.
     pub accepted: BTreeSet<KnownBug>,

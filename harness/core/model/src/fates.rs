@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ferret_text::internal::wildcard::matches;
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 use crate::write::quoted;
@@ -27,13 +28,6 @@ impl ExpectedFates {
         };
         self.0.iter().map(entry).collect()
     }
-}
-
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(between) = name.strip_prefix(prefix).and_then(|name| name.strip_suffix(suffix)) else { return false };
-    middle.split('*').try_fold(between, |left, part| Some(left.split_once(part)?.1)).is_some()
 }
 
 pub(crate) fn schema(_: &mut SchemaGenerator) -> Schema {

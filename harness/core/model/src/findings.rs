@@ -1,64 +1,14 @@
 //! The names of findings, and their severities.
 
-pub use ferret_record::Severity;
+pub use ferret_record::{FindingName, Severity};
 use schemars::{Schema, SchemaGenerator, json_schema};
-
-pub const ACKS: &str = "app-acks";
-/// An Erlang process of a RabbitMQ node crashed.
-pub const BROKER_CRASHES: &str = "broker-crashes";
-pub const DEPRECATED: &str = "app-deprecated";
-pub const DIFFERENCES: &str = "app-differences";
-pub const DROPS: &str = "app-drops";
-pub const DURABILITY: &str = "app-durability";
-pub const EFFECTS: &str = "app-effects";
-/// A threshold accepts bad values and rejects good ones.
-pub const LIMIT_REVERSED: &str = "limit-reversed";
-pub const POISON: &str = "app-poison";
 
 /// The threshold on the longest standstill of an application's client.
 pub const STANDSTILL_MAX: &str = "standstill.max";
 
-/// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 29] = [
-    (ACKS, Severity::Fail),
-    ("app-channels", Severity::Fail),
-    ("app-command", Severity::Fail),
-    ("app-confirms", Severity::Fail),
-    ("app-crashes", Severity::Warn),
-    (DEPRECATED, Severity::Warn),
-    (DIFFERENCES, Severity::Warn),
-    (DROPS, Severity::Warn),
-    (DURABILITY, Severity::Warn),
-    (EFFECTS, Severity::Warn),
-    ("app-finishes", Severity::Warn),
-    ("app-order", Severity::Fail),
-    ("app-patience", Severity::Fail),
-    (POISON, Severity::Fail),
-    ("app-publishes", Severity::Fail),
-    ("app-repeats", Severity::Note),
-    ("app-resumes", Severity::Fail),
-    ("app-retries", Severity::Fail),
-    ("app-returns", Severity::Fail),
-    ("app-routing", Severity::Fail),
-    ("app-stalls", Severity::Warn),
-    ("app-subscribers", Severity::Warn),
-    ("app-tags", Severity::Warn),
-    ("app-throughput", Severity::Fail),
-    ("app-transient", Severity::Fail),
-    ("app-unacked", Severity::Fail),
-    ("app-unconsumed", Severity::Fail),
-    (BROKER_CRASHES, Severity::Warn),
-    (LIMIT_REVERSED, Severity::Warn),
-];
-
-/// The default for an application. `None` if `name` is not a finding.
-pub fn default_severity(name: &str) -> Option<Severity> {
-    FINDINGS.iter().find(|(known, _)| *known == name).map(|(_, severity)| *severity)
-}
-
 /// Whether a result of this name has a severity, as opposed to an invariant of the broker.
 pub fn is_finding(name: &str) -> bool {
-    default_severity(name).is_some()
+    FindingName::from_name(name).is_some()
 }
 
 /// The schema of `[expect] findings`.
@@ -66,7 +16,7 @@ pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
     let names = Severity::ALL.map(Severity::name);
     let severity = serde_json::json!({ "type": "string", "title": "severity", "enum": names });
     let properties: serde_json::Map<_, _> =
-        FINDINGS.iter().map(|(name, _)| ((*name).to_owned(), severity.clone())).collect();
+        FindingName::ALL.iter().map(|name| (name.to_string(), severity.clone())).collect();
     json_schema!({ "type": "object", "properties": properties, "additionalProperties": false })
 }
 
@@ -88,7 +38,7 @@ mod tests {
 
     #[test]
     fn severities_survive_the_swarm_and_rewriting() {
-        let expected = BTreeMap::from([(DROPS.to_owned(), Severity::Fail), (POISON.to_owned(), Severity::Warn)]);
+        let expected = BTreeMap::from([(FindingName::Drops, Severity::Fail), (FindingName::Poison, Severity::Warn)]);
         for swarm in ["", "[swarm]", "[swarm]\ncombinations = true"] {
             let text = text(&format!("findings = {{ app-poison = 'warn', app-drops = 'fail' }}\n{swarm}"));
             let drawn = Scenario::parse("s", &text).unwrap().drawn_by_swarm(1);
@@ -128,7 +78,8 @@ mod tests {
     fn the_manual_lists_every_finding_with_its_default() {
         let page =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/ferret/findings.md")).unwrap();
-        for (name, severity) in FINDINGS {
+        for name in FindingName::ALL {
+            let severity = name.default_severity();
             assert!(page.contains(&format!("| `{name}` | {} |", severity.name())), "{name}");
         }
     }

@@ -1,7 +1,5 @@
 //! The bugs of RabbitMQ that Ferret recognizes, and that `[expect] accept` can name.
 
-use ferret_record::{InvariantResult, InvariantVerdict};
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum KnownBug {
@@ -131,17 +129,5 @@ impl KnownBug {
             | Self::ReelectedLeader
             | Self::UnsentAcks => false,
         }
-    }
-
-    /// Attributes a violated or undecided result to this bug, so that it does not fail the run.
-    pub fn excuse(self, result: &mut InvariantResult) {
-        if !matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided) {
-            return;
-        }
-        result.verdict = InvariantVerdict::NotRecoverable;
-        result.lost = None;
-        result.witness.clear();
-        let explanation = result.explanation.get_or_insert_default();
-        explanation.push_str(&format!("; but that follows from the accepted bug {}", self.name()));
     }
 }

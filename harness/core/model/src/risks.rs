@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    AckMode, QueueKind, Scenario,
-    findings::{ACKS, DROPS, DURABILITY, POISON},
-};
+use super::{AckMode, QueueKind, Scenario, findings::FindingName};
 
 /// One setting that loses messages.
 pub struct Risk {
@@ -78,7 +75,7 @@ impl Scenario {
                 self.queues[queue].name,
                 self.queues[queue].kind.name()
             );
-            Some(Risk { finding: DURABILITY, explanation, is_certain })
+            Some(Risk { finding: FindingName::Durability.name(), explanation, is_certain })
         };
         queues.into_iter().filter_map(risk).collect()
     }
@@ -92,7 +89,7 @@ impl Scenario {
                  client crash or a broken connection loses every message not yet processed. Use `ack = \"manual\"`.",
                 self.queues[queue].name
             );
-            Risk { finding: ACKS, explanation, is_certain: true }
+            Risk { finding: FindingName::Acks.name(), explanation, is_certain: true }
         })
     }
 
@@ -113,10 +110,15 @@ impl Scenario {
             let expires = is_first && rules.ttl_ms.is_some() || expiring.contains(&index);
             let overflows = is_first && !rules.refuses && rules.length_max.or(rules.bytes_max).is_some();
             for (applies, finding, messages, is_rejected) in [
-                (consumers().any(|it| it.poison > 0.0), POISON, "messages over the delivery limit", false),
-                (consumers().any(|it| it.reject > 0.0), DROPS, "rejected messages", true),
-                (expires, DROPS, "expired messages", false),
-                (overflows, DROPS, "messages over the length limit", false),
+                (
+                    consumers().any(|it| it.poison > 0.0),
+                    FindingName::Poison.name(),
+                    "messages over the delivery limit",
+                    false,
+                ),
+                (consumers().any(|it| it.reject > 0.0), FindingName::Drops.name(), "rejected messages", true),
+                (expires, FindingName::Drops.name(), "expired messages", false),
+                (overflows, FindingName::Drops.name(), "messages over the length limit", false),
             ] {
                 if applies && let Some(why) = self.dead_end(index, is_rejected) {
                     let explanation = format!("`{name}` can drop {messages}. {why}.");

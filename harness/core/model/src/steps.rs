@@ -113,7 +113,7 @@ impl StepChecker<'_> {
     fn action(&mut self, at: &At<StepTable>) -> Option<Action<Vec<Target>>> {
         let actions = at.value.actions();
         let process_keys = at.value.process_keys();
-        let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault.key, span?))).collect();
+        let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault.key(), span?))).collect();
         given.extend(
             process_keys.iter().filter(|key| key.is_only_for_processes()).map(|key| (key.fault.key(), key.span)),
         );
@@ -134,8 +134,8 @@ impl StepChecker<'_> {
             // A misspelled or invalid action may have been reported already.
             [] if self.problems.any_within(&at.span) => {}
             [] => {
-                let mut keys: Vec<&str> = actions.iter().map(|(fault, _)| fault.key).collect();
-                let is_new = |key: &&str| actions.iter().all(|(fault, _)| fault.key != *key);
+                let mut keys: Vec<&str> = actions.iter().map(|(fault, _)| fault.key()).collect();
+                let is_new = |key: &&str| actions.iter().all(|(fault, _)| fault.key() != *key);
                 keys.extend(ProcessFault::with_links().map(ProcessFault::key).filter(is_new));
                 let help = format!("add one of {}", keys.join(", "));
                 self.problems.add(&at.span, "this step does nothing", "no action here", Some(help));

@@ -280,7 +280,7 @@ pub mod names {
         StallName, "kind of stall", vec!["sync", "all"];
         RestartName, "restart policy", vec!["never", "on-failure", "always"];
         RoleName, "role", vec!["service", "load", "helper", "job"];
-        ServiceKindName, "kind of service", vec!["postgres", "mysql", "mariadb", "redis", "valkey", "mongodb", "http"];
+        ServiceKindName, "kind of service", [&ferret_catalog::Store::ALL.map(|it| it.descriptor().name)[..], &["http"]].concat();
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
         SituationName, "situation", crate::application::Situation::accepted_names();
         SideName, "side", vec!["both", "client"];

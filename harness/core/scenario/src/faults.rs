@@ -66,7 +66,8 @@ impl Fault {
             Some(option) => Some(FaultOption { text: option.text, is_set: has_option, needs: option.needs }),
             None => None,
         };
-        let model::Fault { key, examples, notes, needs, accepts_for, hit_label, no_effect, .. } = *fault;
+        let key = fault.key();
+        let model::Fault { examples, notes, needs, accepts_for, hit_label, no_effect, .. } = *fault;
         Self { key, examples, notes, needs, option, accepts_for, hit_label, no_effect }
     }
 }

@@ -41,7 +41,13 @@ pub use self::{
 
 /// The names of findings, and their severities.
 pub mod findings {
-    pub use ferret_model::findings::{ACKS, DROPS, DURABILITY, POISON, STANDSTILL_MAX, is_finding};
+    use ferret_model::findings::FindingName;
+    pub use ferret_model::findings::{STANDSTILL_MAX, is_finding};
+
+    pub const ACKS: &str = FindingName::Acks.name();
+    pub const DROPS: &str = FindingName::Drops.name();
+    pub const DURABILITY: &str = FindingName::Durability.name();
+    pub const POISON: &str = FindingName::Poison.name();
 
     /// Whether a finding fails the run. The later severities `note` and `off` appear as `Warn`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
@@ -54,7 +60,7 @@ pub mod findings {
     impl Severity {
         /// The default for an application. `None` if `name` is not a finding.
         pub fn default_of(name: &str) -> Option<Self> {
-            ferret_model::findings::default_severity(name).map(Self::from_model)
+            FindingName::from_name(name).map(|name| Self::from_model(name.default_severity()))
         }
 
         pub(crate) fn from_model(severity: ferret_model::findings::Severity) -> Self {

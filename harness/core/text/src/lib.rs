@@ -5,12 +5,18 @@ mod secret_names;
 mod toml_writer;
 mod variables;
 pub mod visible;
+mod wildcard;
 mod workflow;
 
 /// Items that only Ferret's own crates use. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::workflow::{CommandFilter, WithoutCommands, write_own_commands};
+
+    /// Patterns with `*`.
+    pub mod wildcard {
+        pub use crate::wildcard::{matches, matches_glob};
+    }
 
     /// The names under which secrets appear.
     pub mod secret_names {

@@ -47,7 +47,7 @@ pub async fn execute(
     let RunOutput { mut record, history, .. } =
         evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
     for (node, lasted) in booting {
-        record.reasons.push(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
+        record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
     }
     if let Some(text) = ferret_rabbitmq::policies::default_limit_note(scenario, &history) {
         note(&text);

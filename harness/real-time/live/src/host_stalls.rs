@@ -55,7 +55,7 @@ impl HostStalls {
         if let Some((lasted, at_ns)) = during.max_by_key(|(lasted, _)| **lasted)
             && record.verdict() == Verdict::Threshold
         {
-            record.reasons.push(Reason::HostStalled { at_ns, lasted_ns: ferret_events::nanos(*lasted) });
+            record.add_problem(Reason::HostStalled { at_ns, lasted_ns: ferret_events::nanos(*lasted) });
         }
     }
 }
@@ -73,15 +73,16 @@ mod tests {
         let found = [(seconds(1), 4000), (seconds(5), 300), (seconds(8), 1600), (seconds(9), 200)];
         let found = found.map(|(at, millis)| (at, Duration::from_millis(millis)));
         let stalls = HostStalls(Rc::new(RefCell::new(found.to_vec())));
-        record.reasons = vec![Reason::Violated { invariant: "liveness".to_owned() }];
+        record.add_problem(Reason::Violated { invariant: "liveness".to_owned() });
         stalls.explain(&mut record, seconds(2));
-        assert_eq!(record.reasons.len(), 1, "a stall does not explain a violation");
-        record.reasons = vec![Reason::Threshold { metric: "confirm.p99".to_owned() }];
+        assert_eq!(record.reasons().len(), 1, "a stall does not explain a violation");
+        let mut record = sample_record();
+        record.add_problem(Reason::Threshold { metric: "confirm.p99".to_owned() });
         HostStalls::default().explain(&mut record, seconds(2));
-        assert_eq!(record.reasons.len(), 1, "there was no stall");
+        assert_eq!(record.reasons().len(), 1, "there was no stall");
         stalls.explain(&mut record, seconds(2));
         assert!(
-            record.state(&record.reasons[1]).starts_with("the host machine stalled for 1.6 s at 6.0 s"),
+            record.state(&record.reasons()[1]).starts_with("the host machine stalled for 1.6 s at 6.0 s"),
             "{record:?}"
         );
     }

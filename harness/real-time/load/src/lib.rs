@@ -1,6 +1,6 @@
 //! The publishers and consumers of `ferret load`, and their statistics.
 //!
-//! They must be faster than the broker, so a release build optimizes this crate, unlike `ferret-live`. It is internal
+//! They must be faster than the broker. It is internal
 //! to Ferret, and any release may change it.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark runs in real time")]

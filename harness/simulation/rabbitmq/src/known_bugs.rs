@@ -1,7 +1,7 @@
 //! Names a known bug of RabbitMQ in the results of a run.
 
 use ferret_model::KnownBug;
-use ferret_record::InvariantResult;
+use ferret_record::{ExcuseKind, InvariantResult};
 
 /// Adds the bug and its link to the explanation of a result.
 pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
@@ -12,7 +12,14 @@ pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
 /// Returns the warning about a bug that has occurred.
 pub fn warning(bug: KnownBug, evidence: &str, is_accepted: bool) -> InvariantResult {
     let explanation = format!("{evidence}. {}", describe(bug, is_accepted));
-    InvariantResult::warning(bug.name(), "a known bug of RabbitMQ does not occur", bug.effect().to_owned(), explanation)
+    let result = InvariantResult::holding(bug.name(), "a known bug of RabbitMQ does not occur", 1, "run");
+    if !is_accepted {
+        return result.at_risk(bug.effect().to_owned(), explanation);
+    }
+
+    let mut result = result.violated(bug.effect().to_owned(), explanation);
+    result.excuse(ExcuseKind::AcceptedBug.because(evidence));
+    result
 }
 
 fn describe(bug: KnownBug, is_accepted: bool) -> String {

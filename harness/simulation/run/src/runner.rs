@@ -38,7 +38,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     // again, so stored seeds keep their steps.
     let record = &output.record;
     let has_no_effect = record.faults.iter().all(|fault| !fault.bit);
-    let lacks_evidence = record.reasons.iter().any(|reason| matches!(reason, Reason::NothingToCheck { .. }));
+    let lacks_evidence = record.reasons().iter().any(|reason| matches!(reason, Reason::NothingToCheck { .. }));
     let has_tested_nothing = record.verdict() == Verdict::Vacuous && (has_no_effect || lacks_evidence);
     if has_tested_nothing && let Some(scenario) = scenario.with_certain_faults() {
         return run_once(&scenario, seed, options, stop, progress);

@@ -99,7 +99,9 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
     let results = Results { records: &records, queues: queues.as_ref() };
     match &args.action {
         Action::Save { file, .. } => {
-            if sweep.verdict != Verdict::Pass {
+            // The table of a configuration that loses messages is what a change is compared with.
+            let is_failed_table = queues.is_some() && matches!(sweep.verdict, Verdict::Violated | Verdict::Threshold);
+            if sweep.verdict != Verdict::Pass && !is_failed_table {
                 return Err(CommandError::FailedBaselineRun { run: run.clone(), verdict: sweep.verdict });
             }
             if sweep.runs.len() < sweep.plan.len() {

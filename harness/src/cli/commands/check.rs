@@ -212,7 +212,8 @@ fn describe_risks(scenario: &Scenario, width: usize) -> Risks {
     let mut text = String::new();
     let mut any_fails = false;
     for risk in scenario.risks() {
-        let is_strict = severities.get(risk.finding) == Some(&Severity::Fail);
+        let is_strict =
+            severities.iter().any(|(name, severity)| name.name() == risk.finding && *severity == Severity::Fail);
         let fails = is_strict && risk.is_certain;
         any_fails |= fails;
         let outlook = if is_strict && !fails { " A run in which this happens fails." } else { "" };

@@ -224,7 +224,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
 fn union_of_names<'a, T: 'a>(
     first: &'a RunRecord,
     second: &'a RunRecord,
-    of: fn(&RunRecord) -> &Vec<T>,
+    of: fn(&RunRecord) -> &[T],
     name: fn(&T) -> &String,
 ) -> Vec<&'a str> {
     let mut names: Vec<&str> = Vec::new();

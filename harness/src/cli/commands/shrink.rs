@@ -13,9 +13,9 @@ use clap::Args;
 use ferret_app::internal::ASSERTION_PREFIX;
 use ferret_model::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds,
-    findings::{BROKER_CRASHES, Severity, is_finding},
+    findings::{Severity, is_finding},
 };
-use ferret_record::RunRecord;
+use ferret_record::{FindingName, RunRecord};
 use ferret_reports::Verdict;
 use ferret_search::{
     internal::{Reproduction, explain_goal, goals_of, shrink_hints},
@@ -127,7 +127,7 @@ pub(crate) struct ShrinkArgs {
 fn check_goal(name: &str, scenario: &Scenario) -> Result<(), UsageError> {
     let checks = &scenario.application.checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
-    known.extend(scenario.uses_rabbitmq().then_some(BROKER_CRASHES));
+    known.extend(scenario.uses_rabbitmq().then_some(FindingName::BrokerCrashes.name()));
     known.extend(checks.iter().map(|check| check.name.as_str()));
     let is_application_finding = scenario.has_processes() && (is_finding(name) || name.starts_with(ASSERTION_PREFIX));
     let is_known = known.contains(&name) || Goal::from_name(name).is_some() || is_application_finding;
@@ -230,8 +230,8 @@ impl Search<'_> {
         let _silence = PanicSilencer::install();
         let mut scenario = self.scenario.clone();
         // The search for an application keeps the file's text, so its file must set the severity.
-        if self.goal == Some(BROKER_CRASHES) && !scenario.has_processes() {
-            scenario.expect.severities.insert(BROKER_CRASHES.to_owned(), Severity::Fail);
+        if self.goal == Some(FindingName::BrokerCrashes.name()) && !scenario.has_processes() {
+            scenario.expect.severities.insert(FindingName::BrokerCrashes, Severity::Fail);
         }
         let first = simulate_on_new_thread(simulate, RunRequest::new(&scenario, self.seed), interrupt);
         if interrupt.asked() {
@@ -372,7 +372,8 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
 
 /// Findings are shrunk only on RabbitMQ and for an application, whose runs are those with `app-command`.
 pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
-    let has_application = record.invariants.iter().any(|result| result.name == "app-command" && result.checked > 0);
+    let has_application =
+        record.invariants.iter().any(|result| result.name == FindingName::Command && result.shown_checked() > 0);
     let shrinks_findings = || has_application || record.simulated_rabbitmq().is_some();
     (record.violated().next().is_some() && shrinks_findings()) || !goals_of(record).is_empty()
 }

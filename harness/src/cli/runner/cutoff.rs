@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_record::{Reason, RunRecord, Verdict};
+use ferret_record::{ExcuseKind, Reason, RunRecord, Verdict};
 
 use crate::cli::runner::{interrupt::Interrupt, ticker::now};
 
@@ -52,13 +52,12 @@ impl Cutoff {
 /// cause a violation and hide one. A run that had already ended with a failure keeps it.
 pub(crate) fn mark_interrupted(record: &mut RunRecord) {
     let has_failed = matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::NotDeterministic);
-    if has_failed && !record.reasons.contains(&Reason::Stopped) {
+    if has_failed && !record.reasons().contains(&Reason::Stopped) {
         return;
     }
 
-    record.invariants.clear();
     record.thresholds.clear();
-    record.reasons = vec![Reason::Stopped];
+    record.set_aside(&ExcuseKind::Interrupted.because("the run was in progress at the stop"), vec![Reason::Stopped]);
 }
 
 #[cfg(test)]
@@ -71,7 +70,8 @@ mod tests {
     fn verdict_after_stop(reasons: &[Reason]) -> Verdict {
         let text = include_str!("../../../scenarios/services/demo/shop.toml");
         let scenario = Scenario::parse("shop.toml", text).expect("the scenario is valid");
-        let mut record = RunRecord { reasons: reasons.to_vec(), ..blank_record(&scenario, 1, &RunOptions::default()) };
+        let mut record = blank_record(&scenario, 1, &RunOptions::default());
+        reasons.iter().for_each(|reason| record.add_problem(reason.clone()));
         mark_interrupted(&mut record);
         record.verdict()
     }

@@ -37,7 +37,7 @@ impl ExpectedDetection {
         let has_missed_bug = !detected_bug(record) && record.verdict() != Verdict::Incomplete;
         if self == Self::EveryRun && has_missed_bug {
             let bug = record.sabotage.as_deref().unwrap_or("that the scenario names");
-            record.reasons.push(Reason::BugNotDetected { bug: bug.to_owned(), runs: None });
+            record.add_problem(Reason::BugNotDetected { bug: bug.to_owned(), runs: None });
         }
     }
 
@@ -51,7 +51,7 @@ impl ExpectedDetection {
         }
         let runs = Some(records.len());
         let Some(last) = records.last_mut() else { return false };
-        last.reasons.push(Reason::BugNotDetected { bug: bug.name().to_owned(), runs });
+        last.add_problem(Reason::BugNotDetected { bug: bug.name().to_owned(), runs });
         true
     }
 

@@ -135,7 +135,7 @@ pub(crate) fn compare<S: Simulate>(
     let RunRequest { scenario, seed, options, .. } = request;
     let replay = replay_command_with(scenario, seed, options.sabotage, options.client, &["--verify-determinism"]);
     first.record.replay = ferret_app::mask_command(&replay);
-    first.record.reasons.insert(0, Reason::RunsDiffer { difference: reason });
+    first.record.add_problem(Reason::RunsDiffer { difference: reason });
 }
 
 /// Describes the first difference between two histories. History events contain full details, where the trace has only

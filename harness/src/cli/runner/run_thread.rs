@@ -92,9 +92,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRecord {
     let RunRequest { scenario, seed, options, .. } = request;
     let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
-    RunRecord {
-        trace_hash: "0".repeat(16),
-        reasons: vec![Reason::Internal { error: error.to_string() }],
-        ..ferret_engine::blank_record(&scenario, seed, &options)
-    }
+    let mut record = RunRecord { trace_hash: "0".repeat(16), ..ferret_engine::blank_record(&scenario, seed, &options) };
+    record.add_problem(Reason::Internal { error: error.to_string() });
+    record
 }

@@ -52,8 +52,11 @@ pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     }
     let last = seeds.last_mut().expect("there is a last one, see above");
     // Avoid duplicate reasons, because these seeds may have been checked before.
-    let fresh: Vec<Reason> = missed.into_iter().filter(|reason| !last.reasons.contains(reason)).collect();
-    last.reasons.extend(fresh);
+    for reason in missed {
+        if !last.reasons().contains(&reason) {
+            last.add_problem(reason);
+        }
+    }
     true
 }
 

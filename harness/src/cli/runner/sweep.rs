@@ -223,16 +223,16 @@ impl Sweep<'_> {
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {
         let Some(last) = records.len().checked_sub(1) else { return Ok(()) };
-        let before: Vec<usize> = records.iter().map(|record| record.reasons.len()).collect();
+        let before: Vec<usize> = records.iter().map(|record| record.reasons().len()).collect();
         if self.open && self.sometimes {
             sometimes::judge_all(planned, records, folders, artifacts);
         }
         self.expected_detection.judge_all_and_save(records, &folders[planned[last].scenario as usize], artifacts);
-        for (record, before) in records.iter().zip(before).filter(|(record, before)| record.reasons.len() > *before) {
+        for (record, before) in records.iter().zip(before).filter(|(record, before)| record.reasons().len() > *before) {
             // In JSON mode, standard output must contain only one object per run.
             let Streams { out, err, .. } = streams;
             let stream: &mut dyn io::Write = if format == MessageFormat::Json { *err } else { *out };
-            for reason in &record.reasons[before..] {
+            for reason in &record.reasons()[before..] {
                 let lead = format!(
                     "{}, after all: {} seed {}: ",
                     verdict_name(record.verdict()),

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use ferret_app::internal::Observations;
-use ferret_live::{UNCONFIRMED, were};
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_live::were;
+use ferret_record::{FindingName, InvariantResult, RunRecord};
 use ferret_reports::{Fate, InvariantVerdict, MessageLedger, grouped, took};
 use ferret_text::visible::escape_line;
 
@@ -30,7 +30,7 @@ pub(crate) fn application_summary(
         add_line(&format!("longest standstill of a client: {lasted} ({}, from {from:.1} s{rest})", longest.client));
     }
     let held = |result: &&InvariantResult| {
-        result.name == UNCONFIRMED && result.verdict == InvariantVerdict::Holds && !result.is_warning()
+        result.name == FindingName::Confirms && result.verdict() == InvariantVerdict::Holds && !result.is_warning()
     };
     if let Some(unconfirmed) = record.invariants.iter().find(held) {
         let published = were(unconfirmed.checked as usize);

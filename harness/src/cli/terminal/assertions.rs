@@ -32,7 +32,7 @@ pub(crate) fn untested(runs: &[&RunRecord]) -> Vec<String> {
     let mut unreached = BTreeMap::<&str, Option<&str>>::new();
     for result in runs.iter().flat_map(|run| &run.invariants).filter(|it| it.name.starts_with(ASSERTION_PREFIX)) {
         let subject = unreached.entry(&result.name).or_insert(result.explanation.as_deref());
-        subject.take_if(|_| result.verdict != InvariantVerdict::Vacuous);
+        subject.take_if(|_| result.verdict() != InvariantVerdict::Vacuous);
     }
     let conditions = runs_by_condition(runs).into_iter().filter(|(_, count)| *count == 0);
     let conditions = conditions.map(|(name, _)| format!("no run reached the situation {name}"));

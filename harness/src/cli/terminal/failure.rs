@@ -18,7 +18,7 @@ pub(crate) fn failure(record: &RunRecord, stacks: &str, verbose: bool, style: St
     }
 
     let mut text = String::new();
-    for reason in &record.reasons {
+    for reason in record.reasons() {
         let has_room = verbose || text.lines().count() < REASON_LINES_MAX;
         let mut passage = describe(record, reason, has_room);
         if !verbose {
@@ -28,7 +28,7 @@ pub(crate) fn failure(record: &RunRecord, stacks: &str, verbose: bool, style: St
     }
 
     let failed: Vec<&InvariantResult> =
-        record.reasons.iter().filter_map(|reason| record.result(reason.explained_result()?)).collect();
+        record.reasons().iter().filter_map(|reason| record.result(reason.explained_result()?)).collect();
     if verbose {
         for result in failed.iter().filter(|result| !result.witness.is_empty()) {
             text += &format!("  the witness of {}:\n{}", result.name, witness(&result.witness, style));

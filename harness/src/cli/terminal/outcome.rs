@@ -8,8 +8,8 @@ use std::{
 
 use ferret_bridge::internal::REPLAYABLE;
 use ferret_check::{Invariant, internal::limit_without_internal_events};
-use ferret_model::findings::BROKER_CRASHES;
-use ferret_record::{InvariantResult, RunRecord, ScenarioWarning};
+
+use ferret_record::{FindingName, InvariantResult, RunRecord, ScenarioWarning};
 use ferret_reports::{
     InvariantVerdict, Verdict, grouped,
     internal::{remarks, simulated_brokers},
@@ -66,12 +66,17 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
         Invariant::ReplicaAgreement,
     ]
     .map(Invariant::name);
-    let passed =
-        record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
+    let passed = record
+        .invariants
+        .iter()
+        .filter(|it| matches!(it.verdict(), InvariantVerdict::Holds | InvariantVerdict::Vacuous));
     passed
         .filter(|it| !it.is_warning() || it.name != Invariant::DeadLetter.name())
-        .filter(move |it| counting.contains(&&*it.name) || ["app-patience", BROKER_CRASHES].contains(&&*it.name))
-        .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
+        .filter(move |it| {
+            counting.contains(&&*it.name)
+                || matches!(it.finding_name(), Some(FindingName::Patience | FindingName::BrokerCrashes))
+        })
+        .filter_map(|it| Some(format!("{}: {}", it.name, it.evidence()?.prose)))
 }
 
 /// Formats the worst verdict of each invariant over a scenario's seeds, grouped by verdict and followed by the
@@ -81,7 +86,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
     let mut order = Vec::new();
     let warned: BTreeSet<&String> = records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect();
     for result in records.iter().flat_map(|record| &record.invariants) {
-        if result.verdict == InvariantVerdict::Holds && warned.contains(&result.name) {
+        if result.verdict() == InvariantVerdict::Holds && warned.contains(&result.name) {
             continue;
         }
         let weight = severity_rank(result);
@@ -89,7 +94,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             order.push(result.name.as_str());
             (weight, result, 0)
         });
-        entry.2 += result.checked;
+        entry.2 += result.shown_checked();
         if weight > entry.0 {
             entry.0 = weight;
             entry.1 = result;
@@ -102,7 +107,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         if weight == VACUOUS_OPTIONAL && Invariant::from_name(name).is_some() {
             unchecked.push(name);
         }
-        let (_, names) = groups.entry(weight).or_insert_with(|| (result.verdict.word(), Vec::new()));
+        let (_, names) = groups.entry(weight).or_insert_with(|| (result.verdict().word(), Vec::new()));
         names.push(format!("{name} ({} {})", grouped(checked), result.unit));
     }
     let named = if unchecked.is_empty() { String::new() } else { format!(" ({})", unchecked.join(", ")) };
@@ -127,9 +132,9 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         let _ = writeln!(text, "{}", if weight >= 4 { style.bad(&block) } else { block });
         if weight == NOT_RECOVERABLE {
             let excused = worst.values().filter(|(weight, ..)| *weight == NOT_RECOVERABLE);
-            let why: BTreeSet<&str> = excused.filter_map(|(_, result, _)| result.explanation.as_deref()).collect();
+            let why: BTreeSet<String> = excused.filter_map(|(_, result, _)| Some(result.evidence()?.prose)).collect();
             for why in why {
-                let _ = writeln!(text, "{}", wrapped("    because       ", why, style.width));
+                let _ = writeln!(text, "{}", wrapped("    because       ", &why, style.width));
             }
         }
     }
@@ -146,7 +151,7 @@ fn partly_checked(records: &[&RunRecord], verbose: bool, style: Style) -> String
         .iter()
         .filter(|record| record.broker.is_some() || record.simulated_rabbitmq().is_some())
         .flat_map(|record| &record.invariants)
-        .filter(|result| result.verdict == InvariantVerdict::Holds && result.explanation.is_some())
+        .filter(|result| result.verdict() == InvariantVerdict::Holds && result.explanation.is_some())
         .filter_map(|result| Some((&*result.name, limit_without_internal_events(Invariant::from_name(&result.name)?)?)))
         .collect();
     if limits.is_empty() {
@@ -248,7 +253,7 @@ const NOT_RECOVERABLE: u8 = 3;
 
 /// Ranks an invariant's result by severity. Higher is worse.
 fn severity_rank(result: &InvariantResult) -> u8 {
-    match result.verdict {
+    match result.verdict() {
         InvariantVerdict::Holds => HOLDS,
         InvariantVerdict::Vacuous if !result.required => VACUOUS_OPTIONAL,
         InvariantVerdict::Vacuous => 2,
@@ -331,9 +336,6 @@ mod tests {
         for record in &records {
             assert!(run_line(record, 0, Style::PLAIN).ends_with("100 messages, 27 with unknown outcome"));
         }
-        assert!(
-            summary(&records, 2, 0, Style::PLAIN)
-                .ends_with("200 messages, 54 with unknown outcome; on Warren, simulated")
-        );
+        assert!(summary(&records, 2, 0, Style::PLAIN).ends_with("200 messages, 54 with unknown outcome"));
     }
 }

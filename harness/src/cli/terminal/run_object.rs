@@ -8,7 +8,7 @@ use serde_json::json;
 /// Builds the JSON summary of a run. `report` is the path of its HTML report.
 pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value {
     let invariants: serde_json::Map<String, serde_json::Value> =
-        record.invariants.iter().map(|result| (result.name.clone(), json!(result.verdict))).collect();
+        record.invariants.iter().map(|result| (result.name.clone(), json!(result.verdict()))).collect();
     let mut faults = serde_json::Map::new();
     for fault in &record.faults {
         let step = fault.step.to_string();

@@ -69,15 +69,15 @@ fn cases() -> Vec<Case> {
 
         // These two keys aim at an application.
         for key in
-            keys_of(&["timeline", "steps", fault.key]).into_iter().filter(|key| key != "process" && key != "side")
+            keys_of(&["timeline", "steps", fault.key()]).into_iter().filter(|key| key != "process" && key != "side")
         {
-            let name = format!("{}.{key}", fault.key);
-            let value = values.get(fault.key).and_then(|own| own.get(&key)).or(values.get(&key));
+            let name = format!("{}.{key}", fault.key());
+            let value = values.get(fault.key()).and_then(|own| own.get(&key)).or(values.get(&key));
             let value = value.unwrap_or_else(|| panic!("`VALUES` lacks {name}"));
 
-            let step = examples.iter().find(|step| step[fault.key].get(&key).is_some()).unwrap_or(&examples[0]);
+            let step = examples.iter().find(|step| step[fault.key()].get(&key).is_some()).unwrap_or(&examples[0]);
             let mut changed = step.clone();
-            changed[fault.key].as_table_mut().unwrap().insert(key, value.clone());
+            changed[fault.key()].as_table_mut().unwrap().insert(key, value.clone());
             cases.push(Case { name, step: step.clone(), changed });
         }
     }

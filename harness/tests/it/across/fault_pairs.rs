@@ -116,7 +116,7 @@ const CASES: &[Case] = &[
 
 impl Case {
     fn fault(&self) -> &'static Fault {
-        all_faults().find(|fault| fault.key == self.key).expect("the case is of a fault")
+        all_faults().find(|fault| fault.key() == self.key).expect("the case is of a fault")
     }
 
     fn step(&self, table: &str, at: &str, lasts: &str) -> String {
@@ -149,7 +149,7 @@ fn strong_record(run: &RunOutput) -> &FaultRecord {
 #[test]
 fn every_fault_has_a_case() {
     let keys: Vec<&str> = CASES.iter().map(|case| case.key).collect();
-    assert_eq!(keys, all_faults().map(|fault| fault.key).collect::<Vec<_>>());
+    assert_eq!(keys, all_faults().map(|fault| fault.key()).collect::<Vec<_>>());
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn shortfalls(alone: &FaultRecord, together: &FaultRecord, adds_up: bool) -> Vec
     }
 
     // This fault waits for a file operation, which a stopped node does not make. The record must then say so.
-    if together.kind == "aimed-power-loss" && !together.bit {
+    if together.kind.name() == "aimed-power-loss" && !together.bit {
         return problems;
     }
 

@@ -145,7 +145,7 @@ fn every_key_has_a_case() {
     }
 
     let of_processes = ProcessFault::with_links().map(ProcessFault::key);
-    let actions = all_faults().map(|fault| fault.key).chain(of_processes);
+    let actions = all_faults().map(|fault| fault.key()).chain(of_processes);
     let mut covered: BTreeSet<String> = actions.map(|key| format!("timeline.steps.{key}")).collect();
     covered.extend(cases().iter().map(|case| case.key.to_owned()));
     covered.extend([TABLES, OUTSIDE_THE_HISTORY, OF_OTHER_PROGRAMS].join(" ").split_whitespace().map(str::to_owned));

@@ -108,7 +108,7 @@ fn every_limit_and_every_fault_has_a_case() {
     assert_eq!(keys, &keys_of(&["queues"]) | &keys_of(&["publishers"]));
 
     let faults = names(HARMLESS.iter().map(|(key, _)| *key).collect(), NEVER_HARMLESS);
-    assert_eq!(faults, all_faults().map(|fault| fault.key.to_owned()).collect());
+    assert_eq!(faults, all_faults().map(|fault| fault.key().to_owned()).collect());
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Told {
         let story = Story::explain(&Narrator::new(history), record, None);
         Self {
             messages: story.lives.iter().map(|life| life.name.to_string()).collect(),
-            faults: story.faults.into_iter().map(|fault| fault.kind).collect(),
+            faults: story.faults.into_iter().map(|fault| fault.kind.to_string()).collect(),
             prose: story.prose,
         }
     }
@@ -80,16 +80,18 @@ fn miscounted() -> History {
 /// Returns a record with only the violations that the histories above are made for.
 fn record_of(history: &History) -> RunRecord {
     let mut record = build_record(&Scenario::parse("told.toml", SCENARIO).expect("it is valid"), 1, history);
-    record.invariants.retain(|result| ["no-confirmed-loss", "delivery-count"].contains(&result.name.as_str()));
+    let all = std::mem::take(&mut record.invariants);
+    let is_kept = |name: &str| ["no-confirmed-loss", "delivery-count"].contains(&name);
+    record.invariants.extend(all.iter().filter(|result| is_kept(&result.name)).cloned());
     record
 }
 
 fn reword(record: &mut RunRecord) {
-    for result in &mut record.invariants {
+    record.invariants.amend(|result| {
         for text in result.explanation.iter_mut().chain(result.witness.iter_mut().map(|event| &mut event.what)) {
             *text = "n3 has other words for message 9 of meta".to_owned();
         }
-    }
+    });
 }
 
 fn stored(record: &impl serde::Serialize) -> RunRecord {

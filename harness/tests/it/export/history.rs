@@ -6,7 +6,7 @@ use ferret_record::RunRecord;
 use ferret_reports::{InvariantVerdict, Verdict};
 use serde_json::Value;
 
-use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
+use super::{Captured, FAULTY_SCENARIO, RunFixture, ferret, path_str};
 
 /// Runs `ferret judge` on the exported history and returns its exit code and output.
 fn judge_export(run: &RunFixture) -> (u8, String) {
@@ -16,7 +16,7 @@ fn judge_export(run: &RunFixture) -> (u8, String) {
 }
 
 fn judge(history: &Path, out: &Path) -> (u8, String) {
-    let (code, output, err) = ferret(&["judge", path_str(history), "--out", path_str(out)]);
+    let Captured { code, out: output, err } = ferret(&["judge", path_str(history), "--out", path_str(out)]);
     (code, String::from_utf8_lossy(&output).into_owned() + &err)
 }
 
@@ -64,7 +64,7 @@ fn an_exported_history_is_rejected_exactly_when_the_run_lost_messages() {
         let lost = record
             .invariants
             .iter()
-            .any(|it| it.name == "no-confirmed-loss" && it.verdict == InvariantVerdict::Violated);
+            .any(|it| it.name == "no-confirmed-loss" && it.verdict() == InvariantVerdict::Violated);
         let (code, output) = judge_export(&run);
         assert_eq!(code, if lost { 100 } else { 0 }, "seed {seed}: {output}");
         seen.insert(lost);

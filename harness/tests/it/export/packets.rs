@@ -8,7 +8,7 @@ use ferret_model::Scenario;
 use ferret_reports::Verdict;
 use ferret_sim::{PacketOutcome, TraceKind};
 
-use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
+use super::{Captured, FAULTY_SCENARIO, RunFixture, ferret, path_str};
 
 type Address = [u8; 4];
 
@@ -235,7 +235,8 @@ fn a_run_that_does_not_reproduce_is_not_exported() {
     fs::write(run.record_path(), [&record[..begin], "0123456789abcdef", &record[begin + 16..]].concat())
         .expect("written");
     let out = run.path("none.pcapng");
-    let (code, _, err) = ferret(&["export", path_str(&run.record_path()), "--format", "pcap", "--out", path_str(&out)]);
+    let Captured { code, err, .. } =
+        ferret(&["export", path_str(&run.record_path()), "--format", "pcap", "--out", path_str(&out)]);
     assert_eq!(code, 103, "{err}");
     assert!(err.contains("this build does not reproduce the recorded run") && err.contains("ferret run "), "{err}");
     assert!(!out.exists());
@@ -251,17 +252,17 @@ fn a_run_that_kept_only_its_record_is_simulated_again_on_demand() {
     assert!(!reassemble(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
     assert!(run.export("events", &[]) == whole.export("events", &[]));
     assert!(String::from_utf8_lossy(&run.export("report", &[])).contains(&run.read_record().trace_hash));
-    let (_, out, err) = ferret(&["diff", path_str(&run.path("run")), path_str(&whole.path("run"))]);
+    let Captured { out, err, .. } = ferret(&["diff", path_str(&run.path("run")), path_str(&whole.path("run"))]);
     let out = String::from_utf8_lossy(&out);
     assert!(out.contains("the histories are equal"), "{out}{err}");
-    assert_eq!(ferret(&["merge", path_str(&run.path("run")), "--out", path_str(&run.path("merged"))]).0, exit::PASS);
+    assert_eq!(ferret(&["merge", path_str(&run.path("run")), "--out", path_str(&run.path("merged"))]).code, exit::PASS);
 }
 
 #[test]
 #[ignore = "second tier: slow"]
 fn a_scenario_file_is_run_and_explained() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
-    let (code, out, err) = ferret(&["explain", &run.read_record().scenario.path]);
+    let Captured { code, out, err } = ferret(&["explain", &run.read_record().scenario.path]);
     let out = String::from_utf8_lossy(&out);
     assert!(code == exit::PASS && out.contains("rough seed 1 passed"), "{out}{err}");
 }
@@ -292,7 +293,7 @@ fn the_client_is_recognized_with_verify_determinism() {
 fn a_scenario_is_run_and_exported_to_standard_output() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--seed", "4"]);
     let scenario = run.path("scenario.toml");
-    let (code, out, err) = ferret(&["export", path_str(&scenario), "--format", "pcap", "--seed", "4"]);
+    let Captured { code, out, err } = ferret(&["export", path_str(&scenario), "--format", "pcap", "--seed", "4"]);
     assert_eq!(code, 0, "{err}");
     assert_eq!(out, run.export("pcap", &[]), "the run of the same seed, to the byte");
 }

@@ -137,7 +137,8 @@ impl Naive {
     /// Returns the periods in which the client runs and works, given the end of its work.
     fn lives(&self, run: &Run, client: u32, until: u64) -> Vec<Span> {
         let name = &run.record.timeline.clients[client as usize].name;
-        let crash = run.record.faults.iter().find(|fault| fault.kind == "client-crash" && name.starts_with("p-"));
+        let crash =
+            run.record.faults.iter().find(|fault| fault.kind.name() == "client-crash" && name.starts_with("p-"));
         match crash.and_then(|crash| crash.began_ns.zip(crash.ended_ns)) {
             Some((began, ended)) if ended < until => vec![Span { from: 0, to: began }, Span { from: ended, to: until }],
             Some((began, _)) => vec![Span { from: 0, to: began.min(until) }],

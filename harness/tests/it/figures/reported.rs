@@ -83,12 +83,6 @@ const OUTAGE: &str = "version = 1\nname = 'outage'\nrun.duration = '4s'\ncluster
                       publishers = [{ name = 'p', queue = 'q', rate = 2 }]\n\
                       timeline.steps = [{ at = '250ms', for = '2s', kill = { node = 'n1' } }]\n";
 
-fn ferret(workspace: &Workspace, args: &str) -> (Option<i32>, String) {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ferret"));
-    let output = command.args(args.split(' ')).current_dir(workspace.path("")).output().unwrap();
-    (output.status.code(), String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" "))
-}
-
 #[test]
 #[ignore = "second tier: slow"]
 fn a_released_baseline_is_compared_by_its_own_definitions() {
@@ -96,13 +90,13 @@ fn a_released_baseline_is_compared_by_its_own_definitions() {
     let slower = format!("{OUTAGE}run.disk.sync = '30ms'\n");
     let workspace = Workspace::new(&[("a.toml", OUTAGE), ("slower.toml", &slower), ("base.json", baseline)]);
 
-    ferret(&workspace, "run a.toml --seeds 1..10 --out same");
-    let (code, text) = ferret(&workspace, "baseline compare same base.json");
-    assert_eq!(code, Some(0), "{text}");
+    workspace.spawn("run a.toml --seeds 1..10 --out same".split(' ')).unwrapped();
+    let (code, text) = workspace.spawn("baseline compare same base.json".split(' ')).unwrapped();
+    assert_eq!(code, 0, "{text}");
     assert!(text.contains("the baseline is from an earlier Ferret"), "{text}");
 
-    ferret(&workspace, "run slower.toml --seeds 1..10 --out slower");
-    assert_eq!(ferret(&workspace, "baseline compare slower base.json --compare-edited").0, Some(10));
+    workspace.spawn("run slower.toml --seeds 1..10 --out slower".split(' ')).unwrapped();
+    assert_eq!(workspace.spawn("baseline compare slower base.json --compare-edited".split(' ')).unwrapped().0, 10);
 }
 
 #[test]
@@ -113,8 +107,11 @@ fn the_explanation_has_the_entry_that_was_confirmed_and_overwritten() {
                     consumers = [{ name = 'c', queue = 'q', count = 2 }]\n\
                     timeline.steps = [{ at = '1s', for = '3s', partition = { isolate = 'leader:q' } }]\n";
     let workspace = Workspace::new(&[("a.toml", scenario)]);
-    assert_eq!(ferret(&workspace, "run a.toml --sabotage confirm-before-majority --out out").0, Some(100));
-    let (_, text) = ferret(&workspace, "explain out");
+    assert_eq!(
+        workspace.spawn("run a.toml --sabotage confirm-before-majority --out out".split(' ')).unwrapped().0,
+        100
+    );
+    let (_, text) = workspace.spawn("explain out".split(' ')).unwrapped();
     assert!(text.contains("1 of 3 nodes had that entry"), "{text}");
     assert!(text.contains("That entry was overwritten: at 4."), "{text}");
 }

@@ -1,7 +1,5 @@
 //! Tests gates and runs with the user's definitions and `rabbitmq.conf`.
 
-use std::process::Command;
-
 use ferret::cli::exit;
 use serde_json::{Value, json};
 
@@ -23,17 +21,9 @@ fn workspace(queues: &[Value]) -> Workspace {
     Workspace::new(&[("s.toml", SCENARIO), ("definitions.json", &json!({ "queues": queues }).to_string())])
 }
 
-/// Runs the real program in the workspace. Returns its exit code and both of its streams, without line breaks.
-fn ferret(workspace: &Workspace, args: &[&str]) -> (u8, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-    let output = command.args(args).envs(workspace.image_settings()).current_dir(workspace.path("")).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.code().unwrap() as u8, Vec::from_iter(text.split_whitespace()).join(" "))
-}
-
 #[track_caller]
 fn assert_ends(workspace: &Workspace, args: &[&str], code: u8, text: &str) -> String {
-    let output = ferret(workspace, args);
+    let output = workspace.spawn(args).unwrapped();
     assert!(output.0 == code && output.1.contains(text), "{output:?}");
     output.1
 }
@@ -99,7 +89,7 @@ fn a_tolerated_violation_is_a_warning_and_any_other_fails() {
              consumers = [{{ name = 'c', queue = 'q', requeue = 0.5 }}]\nexpect.tolerate = [{tolerated}]\n"
         );
         workspace.write("s.toml", &text);
-        ferret(&workspace, &["run", "s.toml"])
+        workspace.spawn(&["run", "s.toml"]).unwrapped()
     };
     assert_eq!(run("'no-confirmed-loss'").0, 100);
     let (_, output) = run("'no-fresh-duplicate'");

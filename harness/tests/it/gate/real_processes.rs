@@ -9,7 +9,7 @@ use super::{
 
 /// Runs `ferret` in the workspace, checks its exit code, and returns its output.
 #[track_caller]
-fn ferret_with(workspace: &Workspace, args: &str, mistake: Option<&str>, code: i32) -> String {
+fn expect_exit_with(workspace: &Workspace, args: &str, mistake: Option<&str>, code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
     command.args(args.split(' ')).envs(mistake.map(|name| ("MISTAKE", name))).current_dir(workspace.path(""));
     let output = command.output().expect("ferret starts");
@@ -19,8 +19,8 @@ fn ferret_with(workspace: &Workspace, args: &str, mistake: Option<&str>, code: i
 }
 
 #[track_caller]
-fn ferret(workspace: &Workspace, args: &str, code: i32) -> String {
-    ferret_with(workspace, args, None, code)
+fn expect_exit(workspace: &Workspace, args: &str, code: i32) -> String {
+    expect_exit_with(workspace, args, None, code)
 }
 
 fn shop(keys: &str) -> Workspace {
@@ -34,23 +34,23 @@ fn sharded_live_runs_pass_only_if_all_are_present_and_current() {
     let policy =
         format!("{HEAD}scenarios = ['a.toml']\nseeds = '1..1'\n[[live]]\nscenarios = ['a.toml']\nrepeat = 2\n");
     let here = &Workspace::new(&[("a.toml", CLIENTS), ("gate.toml", &policy)]);
-    ferret(here, "gate --partition slice:1/2 --out 1", 0);
-    let lines = ferret(here, "gate --partition slice:2/2 --out 2 --message-format json", 0);
+    expect_exit(here, "gate --partition slice:1/2 --out 1", 0);
+    let lines = expect_exit(here, "gate --partition slice:2/2 --out 2 --message-format json", 0);
     assert_eq!(lines.matches(r#""scenario":"plain.warren""#).count(), 1, "{lines}");
-    assert!(ferret(here, "merge 1", 5).contains("plain.warren seed 1; there is no slice:2/2"));
-    assert!(ferret(here, "merge 1 2 2", 5).contains("both hold plain.warren seed 1"));
-    assert!(ferret(here, "gate --from 1", 5).contains("1 of 2 live runs pass, 1 not made"));
-    ferret(here, "merge 2 1 --out whole", 0);
-    assert!(ferret(here, "gate --from whole --out out", 0).contains("2 of 2 live runs pass"));
+    assert!(expect_exit(here, "merge 1", 5).contains("plain.warren seed 1; there is no slice:2/2"));
+    assert!(expect_exit(here, "merge 1 2 2", 5).contains("both hold plain.warren seed 1"));
+    assert!(expect_exit(here, "gate --from 1", 5).contains("1 of 2 live runs pass, 1 not made"));
+    expect_exit(here, "merge 2 1 --out whole", 0);
+    assert!(expect_exit(here, "gate --from whole --out out", 0).contains("2 of 2 live runs pass"));
     assert!(here.read("out/junit.xml").contains("<testsuite name=\"plain.warren\" tests=\"2\""));
-    assert!(ferret(here, "baseline save out base.json", 0).contains("thresholds`\n1 run, "));
+    assert!(expect_exit(here, "baseline save out base.json", 0).contains("thresholds`\n1 run, "));
 
     here.write("gate.toml", &format!("{policy}[expect]\nthresholds.'confirm.p99' = '> 100s'"));
-    assert!(ferret(here, "gate --from whole", 99).contains("crossed in 3 of 3 runs"));
+    assert!(expect_exit(here, "gate --from whole", 99).contains("crossed in 3 of 3 runs"));
     here.write("gate.toml", &format!("{policy}command = ['true']"));
-    assert!(ferret(here, "gate --from whole", 5).contains("edited"));
+    assert!(expect_exit(here, "gate --from whole", 5).contains("edited"));
     here.write("2/sweep.json", &here.read("2/sweep.json").replace("\"missing\"", "\"ran\""));
-    assert!(ferret(here, "merge 1 2", 5).contains("modified"));
+    assert!(expect_exit(here, "merge 1 2", 5).contains("modified"));
 }
 
 #[test]
@@ -60,24 +60,19 @@ fn results_are_not_reused_after_the_code_of_the_application_has_changed() {
     let policy = format!("{HEAD}scenarios = ['a.toml']\nseeds = '1..1'\n[[live]]\nscenarios = ['a.toml']\n");
     let files = [("a.toml", &*scenario), ("gate.toml", &policy), ("app.sh", "true"), ("lib/part.sh", "old")];
     let here = &Workspace::new(&files);
-    let ferret = |args: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-        let output = command.args(args.split(' ')).current_dir(here.path("")).output().expect("ferret starts");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        text.split_whitespace().collect::<Vec<_>>().join(" ")
-    };
-    ferret("gate --partition slice:1/2 --out 1");
-    ferret("gate --partition slice:2/2 --out 2");
-    ferret("merge 1 2 --out whole");
-    let judged = ferret("gate --from whole");
+    let run = |args: &str| here.spawn(args.split(' ')).unwrapped().1;
+    run("gate --partition slice:1/2 --out 1");
+    run("gate --partition slice:2/2 --out 2");
+    run("merge 1 2 --out whole");
+    let judged = run("gate --from whole");
     assert!(judged.contains("of 1 live runs") && !judged.contains("edited"), "{judged}");
 
     here.write("lib/part.sh", "new");
-    let judged = ferret("gate --from whole");
+    let judged = run("gate --from whole");
     assert!(judged.contains("gate main: incomplete"), "{judged}");
     assert!(judged.contains("application of a.toml was edited") && judged.contains("its application was edited"));
-    ferret("gate --partition slice:2/2 --out 2");
-    assert!(ferret("merge 1 2").contains("not merged: in 2, the source code of plain differs"));
+    run("gate --partition slice:2/2 --out 2");
+    assert!(run("merge 1 2").contains("not merged: in 2, the source code of plain differs"));
 }
 
 #[test]
@@ -86,10 +81,10 @@ fn a_live_scenario_must_meet_its_conditions_and_its_command_must_succeed() {
     let policy = format!("{HEAD}[[live]]\nscenarios = ['a.toml']\n");
     let scenario = format!("{CLIENTS}expect.sometimes = ['redelivered']");
     let here = &Workspace::new(&[("a.toml", &scenario), ("gate.toml", &policy)]);
-    assert!(ferret(here, "gate --out out", 104).contains("`redelivered`"));
-    assert!(ferret(here, "baseline save out base.json", 5).contains("no simulated sweep"));
+    assert!(expect_exit(here, "gate --out out", 104).contains("`redelivered`"));
+    assert!(expect_exit(here, "baseline save out base.json", 5).contains("no simulated sweep"));
     here.write("gate.toml", &format!("{policy}command = ['false', 'amqp://me:hunter2@localhost']"));
-    let output = ferret(here, "gate --out out", 100) + &here.read("out/sweep.json");
+    let output = expect_exit(here, "gate --out out", 100) + &here.read("out/sweep.json");
     assert!(output.contains("ferret live a.toml --seed 1 -- false") && !output.contains("hunter2"), "{output}");
 }
 
@@ -97,11 +92,11 @@ fn a_live_scenario_must_meet_its_conditions_and_its_command_must_succeed() {
 #[ignore = "second tier: real processes"]
 fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced() {
     let here = &shop("");
-    let with_mistake = |args: &str, code| ferret_with(here, args, Some("ack-early"), code);
+    let with_mistake = |args: &str, code| expect_exit_with(here, args, Some("ack-early"), code);
     let part = with_mistake("gate --partition slice:1/2 --out parts/1 --annotate github", 100);
     with_mistake("gate --partition slice:2/2 --out parts/2", 0);
-    ferret(here, "merge parts/2", 5);
-    ferret(here, "merge parts/1 parts/2 --out whole", 100);
+    expect_exit(here, "merge parts/2", 5);
+    expect_exit(here, "merge parts/1 parts/2 --out whole", 100);
     fs::remove_dir_all(here.path("parts")).unwrap();
     let judged = with_mistake("gate --from whole --out out --annotate github", 100);
     let record: GateRecord = serde_json::from_str(&here.read("out/gate.json")).unwrap();
@@ -118,10 +113,10 @@ fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced()
 #[ignore = "second tier: real processes"]
 fn an_exploration_that_exceeds_its_budget_never_passes() {
     let here = &shop("budget = '100ms'\nlive = true");
-    ferret(here, "gate --out out", 5);
+    expect_exit(here, "gate --out out", 5);
     assert!(here.read("out/gate.json").contains("the run without faults was interrupted"));
-    ferret(here, "merge out --out whole", 5);
-    ferret(here, "gate --from whole", 5);
+    expect_exit(here, "merge out --out whole", 5);
+    expect_exit(here, "gate --from whole", 5);
 }
 
 #[test]
@@ -133,14 +128,14 @@ fn results_are_not_reused_after_a_file_or_a_variable_that_the_runs_read_has_chan
     let here =
         &Workspace::new(&[("a.toml", &scenario), ("gate.toml", &policy), ("app.sh", script), ("rates.csv", "1\n")]);
     // The script never connects, so the runs fail. Stale runs give 5 instead.
-    ferret(here, "gate --out runs", 100);
+    expect_exit(here, "gate --out runs", 100);
 
     here.write("unread.csv", "2\n");
-    assert!(!ferret(here, "gate --from runs", 100).contains("edited"));
-    assert!(ferret_with(here, "gate --from runs", Some("new"), 5).contains("the variable MISTAKE"));
+    assert!(!expect_exit(here, "gate --from runs", 100).contains("edited"));
+    assert!(expect_exit_with(here, "gate --from runs", Some("new"), 5).contains("the variable MISTAKE"));
 
     here.write("rates.csv", "2\n");
-    let judged = ferret(here, "gate --from runs", 5);
+    let judged = expect_exit(here, "gate --from runs", 5);
     assert!(judged.contains("rates.csv)"), "the sweep: {judged}");
     assert!(judged.contains("note: the file rates.csv"), "the exploration: {judged}");
 }

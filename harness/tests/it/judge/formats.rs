@@ -19,7 +19,7 @@ fn sequential(operations: &[(u32, &str, &str, &str)]) -> String {
 }
 
 fn model(history: &str) -> String {
-    let (_, out, err) = ferret(history, &["--message-format", "json"]);
+    let (_, out, err) = judge_text(history, &["--message-format", "json"]);
     let message: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{err}"));
     message["model"].as_str().expect("a model").to_owned()
 }
@@ -39,7 +39,7 @@ fn micro_operations_are_no_values_of_a_register() {
     };
     assert_eq!((default_verdict(&line(1)), default_verdict(&line(2))), (Verdict::Holds, Verdict::Violated));
     // A history that mixes micro-operations and plain values fits neither model.
-    let (code, _, err) = ferret(&(history("1") + &sequential(&[(2, "write", "5", "5")])), &[]);
+    let (code, _, err) = judge_text(&(history("1") + &sequential(&[(2, "write", "5", "5")])), &[]);
     assert!(code == 3 && err.contains("`write` belongs to --model register"), "{err}");
 }
 
@@ -53,18 +53,18 @@ fn a_jepsen_lock_has_no_owner() {
     assert_eq!(default_verdict(&renumbered("acquire")), Verdict::Holds);
     assert_eq!(default_verdict(&renumbered("release")), Verdict::Violated);
     let by_another = line(1, "acquire", Value::Null, 0, Some(1)) + &line(2, "release", Value::Null, 2, Some(3));
-    let (code, out, _) = ferret(&by_another, &[]);
+    let (code, out, _) = judge_text(&by_another, &[]);
     assert_eq!(code, 100);
     assert!(out.replace("\n          ", " ").contains("with --model unowned-mutex the history holds"), "{out}");
-    assert_eq!(ferret(&by_another, &["--model", "unowned-mutex"]).0, 0);
+    assert_eq!(judge_text(&by_another, &["--model", "unowned-mutex"]).0, 0);
 }
 
 #[test]
 fn a_read_of_nil_says_nothing_unless_nil_is_a_value() {
     let history = sequential(&[(0, "write", "1", "1"), (1, "read", "nil", "nil")]);
-    let (code, out, _) = ferret(&history, &[]);
+    let (code, out, _) = judge_text(&history, &[]);
     assert!(code == 104 && out.contains("1 read of nil that says nothing"), "{out}");
-    assert_eq!(ferret(&history, &["--initial", "null"]).0, 100);
+    assert_eq!(judge_text(&history, &["--initial", "null"]).0, 100);
     assert_eq!(default_verdict(&sequential(&[(0, "write", "1", "1"), (1, "read", "nil", "2")])), Verdict::Violated);
 }
 
@@ -101,7 +101,7 @@ fn jepsen_json_events_are_read_like_edn() {
         (array.replace(']', ""), "this is never closed"),
         (lines.replace("\"value\":1", "\"value\":18446744073709551617"), "as text"),
     ] {
-        let (code, _, err) = ferret(&wrong, &[]);
+        let (code, _, err) = judge_text(&wrong, &[]);
         assert!(code == 3 && err.contains(message), "{message}: {err}");
     }
 }
@@ -116,7 +116,7 @@ fn jepsen_text_histories_are_read() {
     };
     assert_eq!(ferret_judge::detect(&history(1)), Format::JepsenText);
     assert_eq!((default_verdict(&history(1)), default_verdict(&history(2))), (Verdict::Holds, Verdict::Violated));
-    let (code, _, err) = ferret(&(history(1) + "and so on\n"), &[]);
+    let (code, _, err) = judge_text(&(history(1) + "and so on\n"), &[]);
     assert!(code == 3 && err.contains("this line is not an event"), "{err}");
 }
 
@@ -125,14 +125,14 @@ fn operations_that_a_checker_prints_again_are_not_read_twice() {
     // A checker's report in the log repeats invocations with their results.
     let report =
         "Everything else was fine, but:\n0\t:invoke\t:read\tnil\n2\t:invoke\t:cas\t[4 2]\n2\t:ok\t:cas\t[4 2]\n";
-    let (code, out, err) = ferret(&format!("{LOG}{report}"), &[]);
+    let (code, out, err) = judge_text(&format!("{LOG}{report}"), &[]);
     assert_eq!(code, 100, "{err}");
     assert!(out.contains("6 skipped"), "{out}");
-    let (code, _, err) = ferret(&format!("{LOG}{report}2\t:ok\t:cas\t[4 3]\n"), &[]);
+    let (code, _, err) = judge_text(&format!("{LOG}{report}2\t:ok\t:cas\t[4 3]\n"), &[]);
     assert!(code == 3 && err.contains("this looks like an operation"), "{err}");
     let knossos =
         "\nNot linearizable. Linearizable prefix was:\n7\t:invoke\t:read\t3\nFollowed by:\n7\t:ok\t:read\t3\n";
-    assert_eq!(ferret(&format!("{LOG}{knossos}"), &[]).0, 100);
+    assert_eq!(judge_text(&format!("{LOG}{knossos}"), &[]).0, 100);
     assert_eq!(default_verdict(&LOG.replace("jepsen.util", "jepsen.print")), Verdict::Violated);
 }
 
@@ -145,7 +145,7 @@ fn counters_and_sets_are_distinguished_by_their_reads() {
         (Verdict::Holds, Verdict::Violated)
     );
     assert_eq!((model(&counter("5")), model(&counter("#{2 3}"))), ("counter".to_owned(), "set".to_owned()));
-    let (_, out, _) = ferret(&counter("[3]"), &[]);
+    let (_, out, _) = judge_text(&counter("[3]"), &[]);
     assert!(out.replace("\n          ", " ").contains("of which this read lacks 2"), "{out}");
     // An add with an unknown outcome may or may not have taken effect.
     let unknown = |seen: &str| counter(seen).replacen(":type :ok, :f :add", ":type :info, :f :add", 1);
@@ -188,7 +188,7 @@ fn lists_that_transactions_append_to_are_judged() {
     for wrong in ["[[:r 5 [2 1]] [:r 6 [1]]]", "[[:r 5 [1 2]] [:r 6 nil]]", "[[:r 5 [1 2 7]] [:r 6 [1]]]"] {
         assert_eq!(default_verdict(&both(wrong)), Verdict::Violated, "{wrong}");
     }
-    let (_, out, _) = ferret(&both("[[:r 5 [1]] [:r 6 [1]]]"), &[]);
+    let (_, out, _) = judge_text(&both("[[:r 5 [1]] [:r 6 [1]]]"), &[]);
     insta::assert_snapshot!(out);
     // If a value is appended twice, a read cannot be attributed to either append.
     let twice =
@@ -250,9 +250,9 @@ fn a_violation_suggests_an_initial_value_that_explains_it() {
             (0, "read", "nil", "5"),
         ])
     };
-    let output = |history: &str| ferret(history, &[]).1.replace("\n          ", " ");
+    let output = |history: &str| judge_text(history, &[]).1.replace("\n          ", " ");
     assert!(output(&history(0)).contains("with --initial 0 the history holds"), "{}", output(&history(0)));
-    assert_eq!(ferret(&history(0), &["--initial", "0"]).0, 0);
+    assert_eq!(judge_text(&history(0), &["--initial", "0"]).0, 0);
     assert!(!output(&history(1)).contains("--initial"), "{}", output(&history(1)));
     let text = sequential(&[(0, "read", "nil", "\"a b\"")]);
     assert!(output(&text).contains(r#"with --initial '"a b"' the history holds"#), "{}", output(&text));
@@ -268,7 +268,7 @@ fn a_key_before_the_two_values_of_a_compare_and_set_is_a_key() {
         ])
     };
     assert_eq!((default_verdict(&history("2")), default_verdict(&history("1"))), (Verdict::Holds, Verdict::Violated));
-    let (_, _, err) = ferret(&sequential(&[(0, "cas", "[7 1 2]", "[7 1 2]"), (0, "read", "nil", "2")]), &[]);
+    let (_, _, err) = judge_text(&sequential(&[(0, "cas", "[7 1 2]", "[7 1 2]"), (0, "read", "nil", "2")]), &[]);
     assert!(err.contains("[key, [from, to]]"), "{err}");
 }
 
@@ -277,11 +277,11 @@ fn an_error_in_a_long_line_is_truncated() {
     let long = json!((0..50_000).collect::<Vec<_>>());
     let line = |outcome: &str| self::line(0, "write", long.clone(), 0, Some(1)).replace("\"ok\"", outcome);
     for wrong in [line("\"okay\""), line("ok"), line("\"ok\"").replace("write", &"x".repeat(100_000))] {
-        let (code, _, err) = ferret(&wrong, &[]);
+        let (code, _, err) = judge_text(&wrong, &[]);
         assert!(code == 3 && err.len() < 2000, "{} bytes", err.len());
     }
     let stale = self::line(1, "read", json!((1..50_000).collect::<Vec<_>>()), 2, Some(3));
-    let (code, out, err) = ferret(&(line("\"ok\"") + &stale), &[]);
+    let (code, out, err) = judge_text(&(line("\"ok\"") + &stale), &[]);
     assert!(code == 100 && out.len() < 2500, "{} bytes: {err}", out.len());
 }
 
@@ -289,15 +289,13 @@ fn an_error_in_a_long_line_is_truncated() {
 fn utf16_and_crlf_histories_are_read() {
     let wide = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
     for history in [STALE_READ.to_owned(), events(2), JEPSEN.replace(":process 3}]", ":process 3}]\n")] {
-        let (code, out, _) = ferret(&history, &[]);
+        let (code, out, _) = judge_text(&history, &[]);
         let windows = history.replace('\n', "\r\n");
         for text in [windows.clone(), format!("\u{feff}{windows}")] {
-            assert_eq!(ferret_bytes(&wide(&text), &[]), (code, out.clone(), String::new()));
+            assert_eq!(judge_bytes(&wide(&text), &[]), (code, out.clone(), String::new()));
         }
     }
-    let (code, _, err) = ferret_bytes(
-        &STALE_READ.replace("register", "r\u{e9}gister").chars().map(|c| c as u8).collect::<Vec<_>>(),
-        &[],
-    );
+    let (code, _, err) =
+        judge_bytes(&STALE_READ.replace("register", "r\u{e9}gister").chars().map(|c| c as u8).collect::<Vec<_>>(), &[]);
     assert!(code == 3 && err.contains("iconv -f WINDOWS-1252 -t UTF-8"), "{err}");
 }

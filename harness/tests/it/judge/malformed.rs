@@ -4,7 +4,7 @@ use super::*;
 
 /// Asserts that `history` is malformed and returns the error output.
 fn mistakes(history: &str, arguments: &[&str]) -> String {
-    let (code, out, err) = ferret(history, arguments);
+    let (code, out, err) = judge_text(history, arguments);
     assert_eq!((code, out.as_str()), (3, ""), "{err}");
     err
 }
@@ -44,7 +44,7 @@ mistakes! {
 fn unreadable_and_malformed_histories_are_reported_as_json() {
     let json = ["--message-format", "json"];
     let json_error = |history: &str| {
-        let (code, out, err) = ferret(history, &json);
+        let (code, out, err) = judge_text(history, &json);
         assert!(code == 3 && !err.is_empty() && out.lines().count() == 1, "{out}");
         serde_json::from_str::<Value>(&out).expect("an object")
     };
@@ -52,7 +52,7 @@ fn unreadable_and_malformed_histories_are_reported_as_json() {
     assert_eq!(malformed["verdict"], "malformed");
     assert!(malformed["problems"][0]["line"].as_u64() > Some(0), "{malformed}");
     assert!(malformed["problems"][0]["message"].as_str().is_some_and(|text| text.contains("okay")), "{malformed}");
-    let (code, out, err) = ferret_bytes(&[0x1f, 0x8b, 8, 0, 1, 2, 3], &json);
+    let (code, out, err) = judge_bytes(&[0x1f, 0x8b, 8, 0, 1, 2, 3], &json);
     assert_eq!(code, 3);
     assert!(err.contains("it is compressed; write `gunzip -c | ferret judge -`"), "{err}");
     assert_eq!(serde_json::from_str::<Value>(&out).expect("an object")["verdict"], "unreadable");
@@ -60,8 +60,8 @@ fn unreadable_and_malformed_histories_are_reported_as_json() {
 
 #[test]
 fn a_byte_order_mark_is_skipped() {
-    let (code, plain, _) = ferret(STALE_READ, &[]);
-    assert_eq!(ferret(&format!("\u{feff}{STALE_READ}"), &[]), (code, plain, String::new()));
+    let (code, plain, _) = judge_text(STALE_READ, &[]);
+    assert_eq!(judge_text(&format!("\u{feff}{STALE_READ}"), &[]), (code, plain, String::new()));
 }
 
 /// Returns a register history and a queue history that each store `written` and read back `seen`. `42` is a placeholder
@@ -107,7 +107,7 @@ fn numbers_that_would_lose_precision_are_refused() {
     // The `note` field is not an operation's value, so its precision does not matter.
     let noted = STALE_READ.replace("\"kind\"", "\"note\": 18446744073709551616, \"kind\"");
     assert_eq!(default_verdict(&noted), Verdict::Violated);
-    assert_eq!(ferret(STALE_READ, &["--initial", "18446744073709551616"]).0, 2);
+    assert_eq!(judge_text(STALE_READ, &["--initial", "18446744073709551616"]).0, 2);
     let edn = |seen: &str| {
         format!(
             "{{:type :invoke :f :write :value 0.1 :process 0}} {{:type :ok :f :write :value 0.1 :process 0}}
@@ -156,10 +156,10 @@ fn a_malformed_operation_in_a_log_is_never_skipped() {
     }
     let result = " {:type :ok, :f :read}";
     let others = format!("{LOG}garbage\n\n{result}\n");
-    let (code, out, _) = ferret(&others, &[]);
+    let (code, out, _) = judge_text(&others, &[]);
     assert_eq!(code, 100);
     assert!(out.contains("1 of unknown outcome, 4 skipped as not a client's (porcupine)"), "{out}");
-    let (_, out, _) = ferret(&others, &["--message-format", "json"]);
+    let (_, out, _) = judge_text(&others, &["--message-format", "json"]);
     let message: Value = serde_json::from_str(&out).expect("one object");
     assert_eq!(message["skipped"], json!(4));
 }
@@ -170,7 +170,7 @@ fn an_event_is_skipped_only_if_its_process_is_a_keyword() {
         let strange = JEPSEN.replace(":process 3", &format!(":process {process}"));
         assert!(mistakes(&strange, &[]).contains("the :process of an event is not a number"));
     }
-    let (_, out, _) = ferret(JEPSEN, &[]);
+    let (_, out, _) = judge_text(JEPSEN, &[]);
     assert!(out.contains(", 1 skipped"), "{out}");
 }
 
@@ -186,13 +186,13 @@ fn a_missing_value_is_not_treated_as_null() {
     for (verb, outcome) in
         [("acquire", "ok"), ("delete", "ok"), ("read", "info"), ("write", "fail"), ("dequeue", "info")]
     {
-        assert_eq!(ferret(&without(verb, outcome), &[]).2, "", "{verb} {outcome}");
+        assert_eq!(judge_text(&without(verb, outcome), &[]).2, "", "{verb} {outcome}");
     }
     let edn = |value: &str| JEPSEN.replace(":f :read, :value 3, :process 3", &format!(":f :read, {value}:process 3"));
     let shown = mistakes(&edn(""), &[]);
     assert!(shown.contains(":value nil"), "{shown}");
     assert_eq!(default_verdict(&edn(":value nil, ")), Verdict::Holds);
-    assert_eq!(ferret(&edn(":value nil, "), &["--initial", "null"]).0, 100);
+    assert_eq!(judge_text(&edn(":value nil, "), &["--initial", "null"]).0, 100);
     assert_eq!(
         default_verdict(&without("read", "ok").replace("\"start\"", "\"value\":null,\"start\"")),
         Verdict::Holds
@@ -217,12 +217,12 @@ fn a_line_without_a_key_among_others_that_have_one_is_refused() {
 fn a_model_without_an_initial_value_refuses_one() {
     let queue = line(0, "enqueue", json!(5), 0, Some(1));
     for arguments in [&["--initial", "5"][..], &["--initial", "5", "--model", "queue"]] {
-        let (code, _, err) = ferret(&queue, arguments);
+        let (code, _, err) = judge_text(&queue, arguments);
         assert_eq!((code, err.as_str()), (2, "ferret: a queue has no initial value: leave --initial out\n"));
     }
-    assert_eq!(ferret(&lock_history(2, "ok"), &["--initial", "null"]).0, 2);
-    assert_eq!(ferret(&queue, &[]).0, 0);
-    assert_eq!(ferret(STALE_READ, &["--initial", "5"]).0, 100);
+    assert_eq!(judge_text(&lock_history(2, "ok"), &["--initial", "null"]).0, 2);
+    assert_eq!(judge_text(&queue, &[]).0, 0);
+    assert_eq!(judge_text(STALE_READ, &["--initial", "5"]).0, 100);
 }
 
 #[test]

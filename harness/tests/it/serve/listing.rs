@@ -94,8 +94,8 @@ fn a_failed_gate_whose_runs_pass_never_appears_to_pass() {
     let out = folder.path().join("store/gated");
     let text = "version = 1\nname = 'main'\nscenarios = ['calm.toml']\nseeds = '1..1'\nexpect.sometimes = ['returned']";
     fs::write(&policy, text).expect("it is written");
-    let args = vec!["ferret".into(), "gate".into(), policy.into(), "--out".into(), out.clone().into()];
-    ferret(args, &FakeSimulator::default());
+    let args: Vec<OsString> = vec!["ferret".into(), "gate".into(), policy.into(), "--out".into(), out.clone().into()];
+    capture(&args[1..], &FakeSimulator::default());
     let server = Server::of(folder);
     assert_has(&server.get("/?verdict=vacuous").body, &["sometimes returned", "never happened in 1 run<"]);
     assert_has(&server.get("/files/gated/report.html").body, &["Vacuous</span> Gate main: 1 of 2 checks failed"]);

@@ -47,8 +47,10 @@ fn a_missing_key_is_one_cause_and_the_answer_is_short() {
 struct Reworded(Simulator);
 
 fn reword(record: &mut RunRecord) {
-    let mut texts = Vec::new();
-    for result in &mut record.invariants {
+    // Each run gets other words, so that equal sentences cannot group runs either.
+    let word: String = record.trace_hash.bytes().map(|byte| char::from(b'a' + byte % 26)).collect();
+    record.invariants.amend(|result| {
+        let mut texts = Vec::new();
         if result.finding.source == Source::Ferret {
             texts.extend(&mut result.lost);
         }
@@ -57,11 +59,15 @@ fn reword(record: &mut RunRecord) {
         texts.extend(&mut result.finding.circumstances);
         texts.extend(result.finding.advice.iter_mut().flat_map(|advice| &mut advice.evidence));
         texts.extend(result.witness.iter_mut().map(|event| &mut event.what));
-    }
-    texts.extend(record.faults.iter_mut().flat_map(|fault| [&mut fault.description, &mut fault.effect]));
+        replace_all(texts, &word);
+    });
+    replace_all(
+        record.faults.iter_mut().flat_map(|fault| [&mut fault.description, &mut fault.effect]).collect(),
+        &word,
+    );
+}
 
-    // Each run gets other words, so that equal sentences cannot group runs either.
-    let word: String = record.trace_hash.bytes().map(|byte| char::from(b'a' + byte % 26)).collect();
+fn replace_all(texts: Vec<&mut String>, word: &str) {
     for text in texts {
         *text = format!("Other words. Evidence: {word}");
     }

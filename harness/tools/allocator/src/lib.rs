@@ -1,6 +1,6 @@
 //! Sets the global allocator of the program that links this crate.
 //!
-//! The allocator's entry points are compiled where it is declared, and a release build does not optimize `ferret`.
+//! This package is released under its name, and has no public items.
 
 /// A simulation makes millions of small allocations, which mimalloc serves faster than the C library.
 ///

@@ -137,7 +137,7 @@ fn execute(
     output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
     if is_complete {
         for (node, lasted) in booting {
-            output.record.reasons.push(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
+            output.record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
         }
     }
     let record = &mut output.record;

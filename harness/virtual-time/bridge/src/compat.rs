@@ -30,7 +30,7 @@ pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations
     let mut marked = record.to_model();
     internal::mark_unreplayable(&mut marked, &mut converted, why);
 
-    let added = marked.invariants.into_iter().skip(record.invariants.len());
+    let added = marked.invariants.iter().skip(record.invariants.len()).cloned();
     record.invariants.extend(added.map(Into::into));
     *observations = converted.into();
 }

@@ -64,7 +64,7 @@ impl Repetition {
             return symptoms;
         }
 
-        let undecided = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Undecided);
+        let undecided = record.invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Undecided);
         symptoms.extend(undecided.chain(record.warnings()).map(of_result));
         let difference = judged.observations.application.data.as_ref().and_then(|data| data.differences.first());
         symptoms.extend(difference.map(|it| symptom("", &it.kind, vec![it.table.clone()])));

@@ -15,13 +15,10 @@ use ferret_engine::{
     progress::{Phase, Progress},
 };
 use ferret_flow::Flow;
-use ferret_model::{
-    Scenario,
-    findings::{EFFECTS, Severity},
-};
+use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Kind, Outcome, Runs, Variant};
 use ferret_rabbitmq_nodes::Clusters;
-use ferret_record::{InvariantResult, Reason, RunRecord, Source, Verdict};
+use ferret_record::{FindingName, InvariantResult, Reason, RunRecord, Source, Verdict};
 use ferret_supervisor::internal::{Reuse, Snapshots};
 
 use crate::{
@@ -155,17 +152,18 @@ impl RunMaker<'_> {
             flow: &variants.reference.flow,
             data: variants.reference.data.as_ref().map(|data| (data, variants as &dyn Runs)),
         });
-        let uncompared = (record.invariants.clone(), record.reasons.clone());
-        compare_runs(record, observations, scenario, baseline);
+        let mut compared = record.clone();
+        compare_runs(&mut compared, observations, scenario, baseline);
         observations.late_flow = variants.and_then(|variants| variants.late_flow.take());
 
-        // An interrupted reference might have explained a difference.
-        if self.is_stopped() {
-            (record.invariants, record.reasons) = uncompared;
+        // An interrupted reference might have explained a difference, so that comparison does not count.
+        if !self.is_stopped() {
+            *record = compared;
+        } else {
             observations.application.data = None;
             // A finished run keeps a failure that needs no comparison.
             if !matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::Incomplete) {
-                record.reasons.push(Reason::Stopped);
+                record.add_problem(Reason::Stopped);
             }
         }
     }
@@ -305,7 +303,7 @@ impl Runs for Variants<'_> {
 fn can_data_decide(record: &RunRecord, scenario: &Scenario) -> bool {
     record.verdict() != Verdict::Pass
         || scenario.application.checks.is_empty()
-        || scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail)
+        || scenario.expect.severities.get(&FindingName::Effects) == Some(&Severity::Fail)
 }
 
 /// Returns whether the findings of a run may come from its skipped shutdown. The checks run before that, and a shutdown

@@ -23,7 +23,7 @@ use ferret_outcome::Variant;
 use ferret_rabbitmq_nodes::{
     BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_findings, forgotten_replica_note,
 };
-use ferret_record::{REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
+use ferret_record::{ExcuseKind, REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
 use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
 
@@ -242,7 +242,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         Ok(_) | Err(Error::Simulation(_)) => {}
         // The faults may have caused this, so the results so far stay valid.
         Err(error @ Error::RabbitMq(NodeError::NodeFailed { .. })) => {
-            output.record.reasons.push(Reason::Abandoned { error: error.to_string() });
+            output.record.add_problem(Reason::Abandoned { error: error.to_string() });
         }
         Err(error) => abandon(&mut output.record, error),
     }
@@ -345,16 +345,16 @@ pub(crate) fn report_late_wakeups(record: &mut RunRecord, late_wakeups: Vec<Stri
     if record.verdict() == Verdict::Pass || reasons.is_empty() {
         return reasons;
     }
-    record.invariants.clear();
-    record.reasons = reasons.into_iter().map(|error| Reason::Internal { error }).collect();
+    let excuse = ExcuseKind::LateWakeup.because(&reasons[0]);
+    record.set_aside(&excuse, reasons.into_iter().map(|error| Reason::Internal { error }).collect());
     Vec::new()
 }
 
 /// Replaces the verdict of a run that ended for a reason other than its faults.
 pub(crate) fn abandon(record: &mut RunRecord, error: Error) {
-    record.invariants.clear();
-    record.reasons = vec![match error {
+    let reason = match error {
         Error::Simulation(_) => Reason::Internal { error: error.to_string() },
         _ => Reason::Abandoned { error: error.to_string() },
-    }];
+    };
+    record.set_aside(&ExcuseKind::Abandoned.because(error.to_string()), vec![reason]);
 }

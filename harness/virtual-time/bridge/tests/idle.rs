@@ -23,7 +23,7 @@ fn a_retry_after_an_hour_comes_on_time_and_takes_few_ticks() {
     );
 
     let record = judged.output.record;
-    assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons);
+    assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons());
     let events = judged.observations.events;
     let waited_ms = (events.last().unwrap().at_ns - events[0].at_ns) / 1_000_000;
     assert!((3_600_000..3_600_200).contains(&waited_ms), "the job was acked after {waited_ms} ms");

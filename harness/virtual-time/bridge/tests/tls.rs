@@ -48,7 +48,7 @@ fn a_run_with_tls_has_the_same_trace_with_and_without_a_snapshot() {
         let [shared, alone] = [&sharing, &Sharing::nothing()].map(|sharing| run(&text, 2, sharing));
 
         let record = shared.output.record;
-        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons());
         assert_eq!(record.messages.confirmed, 5);
         assert_eq!(record.trace_hash, alone.output.record.trace_hash);
         assert!(sharing.snapshots.counts().copies > 0, "{:?}", sharing.snapshots.take_reasons());
@@ -61,7 +61,7 @@ fn a_run_with_tls_has_the_same_trace_with_and_without_a_snapshot() {
 fn a_crash_comes_exactly_before_or_after_its_ack() {
     for (moment, redelivered) in [("before", 1), ("after", 0)] {
         let record = run(&shop("", moment), 1, &Sharing::nothing()).output.record;
-        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons);
+        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons());
         assert_eq!(record.messages.redelivered, redelivered, "{moment}");
     }
 }

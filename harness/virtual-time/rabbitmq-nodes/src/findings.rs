@@ -5,18 +5,18 @@ use std::{
     time::Duration,
 };
 
-use ferret_engine::{Excuse, RawRun, queue_id};
+use ferret_engine::{DestroyedData, RawRun, queue_id};
 use ferret_events::{
     EventKind, Nanos,
     conditions::{BugEffect, Harm},
 };
-use ferret_model::{KnownBug, Scenario, findings::BROKER_CRASHES};
+use ferret_model::{KnownBug, Scenario};
 use ferret_rabbitmq::{
     known_bugs,
     log::{Crash, recognized_crashes},
     ra::{Occurrence, Replicas},
 };
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{FindingName, InvariantResult};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
 
@@ -107,7 +107,7 @@ fn accept(raw: &mut RawRun, occurrence: Occurrence, scenario: &Scenario) {
 
     if harm == Harm::LostMessages {
         let may_lose = bug.loses_messages() && !scenario.expect.only_tolerates;
-        raw.excuses.push(Excuse { bug, queue, from, covers_loss: may_lose && scenario.has_processes() });
+        raw.destroyed.push(DestroyedData { bug, queue, from, covers_loss: may_lose && scenario.has_processes() });
         if !may_lose {
             return;
         }
@@ -203,23 +203,19 @@ fn crash_finding(logs: &BTreeMap<NodeId, NodeLog>, found: Vec<NodeCrash>) -> Inv
             kinds.push(crash);
         }
     }
+
+    let gap = logs.iter().find_map(|(node, log)| why_incomplete(*node, &log.lines)).filter(|_| count == 0);
+    let checked = if gap.is_some() { 0 } else { logs.len() as u64 };
     let mut result =
-        InvariantResult::holding(BROKER_CRASHES, "no Erlang process of a node crashes", logs.len() as u64, "logs");
-    if count > 0 {
-        result.finding.subjects.nodes = kinds.iter().map(|crash| crash.node.to_string()).collect();
-        return InvariantResult {
-            verdict: InvariantVerdict::Violated,
-            lost: Some(format!("{count} Erlang {} crashed", if count == 1 { "process" } else { "processes" })),
-            explanation: Some(kinds.iter().map(NodeCrash::describe).collect::<Vec<_>>().join(" ")),
-            ..result
-        };
+        InvariantResult::holding(FindingName::BrokerCrashes, "no Erlang process of a node crashes", checked, "logs");
+    result.explanation = gap;
+    if count == 0 {
+        return result;
     }
-    match logs.iter().find_map(|(node, log)| why_incomplete(*node, &log.lines)) {
-        Some(why) => {
-            InvariantResult { verdict: InvariantVerdict::Vacuous, checked: 0, explanation: Some(why), ..result }
-        }
-        None => result,
-    }
+
+    result.finding.subjects.nodes = kinds.iter().map(|crash| crash.node.to_string()).collect();
+    let lost = format!("{count} Erlang {} crashed", if count == 1 { "process" } else { "processes" });
+    result.violated(lost, kinds.iter().map(NodeCrash::describe).collect::<Vec<_>>().join(" "))
 }
 
 /// Returns why a crash could be missing from the log.
@@ -234,6 +230,7 @@ fn why_incomplete(node: NodeId, log: &[LogLine]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use ferret_record::InvariantVerdict;
     use ferret_sim::MachineId;
 
     use super::*;
@@ -263,7 +260,7 @@ mod tests {
         let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: badkey in exec_read"];
         let found = crash_findings(&logs(&crash, Vec::new()), &Replicas::default(), Nanos(0), &KnownBug::ALL.into());
         assert_eq!(found.len(), 1);
-        assert_eq!(found[0].verdict, InvariantVerdict::Violated);
+        assert_eq!(found[0].verdict(), InvariantVerdict::Violated);
     }
 
     #[test]
@@ -315,14 +312,14 @@ mod tests {
     }
 
     fn verdict(texts: &[&str]) -> InvariantVerdict {
-        findings(texts, &KnownBug::ALL)[0].verdict
+        findings(texts, &KnownBug::ALL)[0].verdict()
     }
 
     #[test]
     fn a_known_crash_is_named_and_counts_unless_it_is_accepted() {
         let crash = ["<0.9.0> crasher:", "<0.9.0> initial call: m:f/1", "<0.9.0> exception exit: badkey in exec_read"];
         let strict = findings(&crash, &[]);
-        assert_eq!(strict[0].verdict, InvariantVerdict::Violated);
+        assert_eq!(strict[0].verdict(), InvariantVerdict::Violated);
         assert_eq!(strict[1].name, "rabbitmq-12635");
         assert_eq!(verdict(&crash), InvariantVerdict::Holds);
     }
@@ -332,7 +329,7 @@ mod tests {
         let exit = Crash { line: 0, initial_call: "beam.smp".to_owned(), reason: "signal: 11".to_owned() };
         let found =
             crash_findings(&logs(&["<0.9.0> started"], vec![exit]), &Replicas::default(), Nanos(0), &BTreeSet::new());
-        assert_eq!(found[0].verdict, InvariantVerdict::Violated);
+        assert_eq!(found[0].verdict(), InvariantVerdict::Violated);
     }
 
     #[test]

@@ -4,14 +4,16 @@ use super::{
     FaultRecord, InvariantResult, RunRecord, is_reason, parse_passage,
     sentences::{liveness_check, split_first_case},
 };
-use crate::{self as model, Finding, Reason, Remedy, Severity, Source, Verdict, sentences::NO_EFFECT};
+use crate::{
+    self as model, Finding, Reason, Remedy, Results, Severity, Source, Verdict, sentences::NO_EFFECT, verdict::Standing,
+};
 
 impl From<model::RunRecord> for RunRecord {
     fn from(record: model::RunRecord) -> Self {
         Self {
             verdict: record.verdict(),
             reasons: record.reason_texts(),
-            invariants: record.invariants.into_iter().map(Into::into).collect(),
+            invariants: record.invariants.iter().cloned().map(Into::into).collect(),
             faults: record.faults.into_iter().map(Into::into).collect(),
             version: record.version,
             scenario: record.scenario,
@@ -37,11 +39,12 @@ impl From<model::RunRecord> for RunRecord {
 
 impl From<RunRecord> for model::RunRecord {
     fn from(record: RunRecord) -> Self {
+        let selected_rabbitmq = record.selected_rabbitmq();
+        let results: Vec<_> = record.invariants.into_iter().map(Into::into).collect();
         let mut converted = Self {
-            selected_rabbitmq: record.selected_rabbitmq(),
-            reasons: Vec::new(),
+            selected_rabbitmq,
             figures: None,
-            invariants: record.invariants.into_iter().map(Into::into).collect(),
+            invariants: Results::stored(results.clone(), Vec::new(), Vec::new()),
             faults: record.faults.into_iter().map(Into::into).collect(),
             version: record.version,
             scenario: record.scenario,
@@ -64,10 +67,11 @@ impl From<RunRecord> for model::RunRecord {
         };
 
         let verdict = record.verdict;
-        converted.reasons = record.reasons.into_iter().map(|text| reason(text, verdict, &converted)).collect();
-        if converted.verdict() != verdict {
-            converted.reasons.push(Reason::Untyped { verdict, text: String::new() });
+        let mut reasons: Vec<_> = record.reasons.into_iter().map(|text| reason(text, verdict, &converted)).collect();
+        if Verdict::of(&reasons) != verdict {
+            reasons.push(Reason::Untyped { verdict, text: String::new() });
         }
+        converted.invariants = Results::stored(results, reasons, Vec::new());
         converted
     }
 }
@@ -100,10 +104,14 @@ impl Reason {
 impl From<model::InvariantResult> for InvariantResult {
     fn from(result: model::InvariantResult) -> Self {
         let explanation = result.details().map(|details| details.to_string());
-        // A result that holds and has this field is a warning.
+        let verdict = result.verdict();
+        let checked = result.shown_checked();
+
+        // A reader of these fields takes a result that holds and has `lost` for a warning.
+        let is_excused = result.is_withdrawn() && !result.excuses().is_empty();
         let lost = if result.is_warning() {
             Some(result.lost.unwrap_or_default())
-        } else if result.is_note() {
+        } else if result.is_note() || is_excused {
             None
         } else {
             result.lost
@@ -111,13 +119,13 @@ impl From<model::InvariantResult> for InvariantResult {
         Self {
             explanation,
             lost,
+            verdict,
+            checked,
             name: result.name,
             promise: result.promise,
-            verdict: result.verdict,
             required: result.required,
-            checked: result.checked,
             unit: result.unit,
-            witness: result.witness,
+            witness: if is_excused { Vec::new() } else { result.witness },
         }
     }
 }
@@ -125,9 +133,7 @@ impl From<model::InvariantResult> for InvariantResult {
 impl From<InvariantResult> for model::InvariantResult {
     fn from(result: InvariantResult) -> Self {
         let mut finding = Finding::default();
-        if result.is_warning() {
-            finding.severity = Severity::Warn;
-        }
+        let severity = if result.is_warning() { Severity::Warn } else { Severity::Fail };
         if result.unit == "run of the check" {
             finding.source = Source::Check;
         }
@@ -147,19 +153,14 @@ impl From<InvariantResult> for model::InvariantResult {
             });
         }
 
-        let lost = result.lost.filter(|lost| !lost.is_empty());
-        Self {
-            explanation,
-            lost,
-            finding,
-            name: result.name,
-            promise: result.promise,
-            verdict: result.verdict,
-            required: result.required,
-            checked: result.checked,
-            unit: result.unit,
-            witness: result.witness,
-        }
+        let mut converted = Self::holding(&result.name, &result.promise, result.checked, &result.unit);
+        converted.restore(Standing::stored(result.verdict, severity));
+        converted.required = result.required;
+        converted.lost = result.lost.filter(|lost| !lost.is_empty());
+        converted.explanation = explanation;
+        converted.witness = result.witness;
+        converted.finding = finding;
+        converted
     }
 }
 
@@ -169,7 +170,7 @@ impl From<model::FaultRecord> for FaultRecord {
             effect: fault.effect_text(),
             step: fault.step,
             line: fault.line,
-            kind: fault.kind,
+            kind: fault.kind.to_string(),
             description: fault.description,
             began_ns: fault.began_ns,
             ended_ns: fault.ended_ns,
@@ -186,7 +187,7 @@ impl From<FaultRecord> for model::FaultRecord {
             effect: fault.effect.strip_prefix(NO_EFFECT).unwrap_or(&fault.effect).to_owned(),
             step: fault.step,
             line: fault.line,
-            kind: fault.kind,
+            kind: fault.kind.as_str().into(),
             description: fault.description,
             began_ns: fault.began_ns,
             ended_ns: fault.ended_ns,

@@ -7,7 +7,7 @@ mod released;
 mod sentences;
 mod stored;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use self::sentences::without_numbers;
 pub use self::{

@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{FaultTarget, Figures, Finding, LostWrites, Reason, RunRecord, Verdict};
+use crate::{
+    FaultTarget, Figures, Finding, InvariantResult, LostWrites, Reason, Results, RunRecord, Severity, Verdict,
+    verdict::Standing,
+};
 
 /// The result of running one scenario with one seed.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -20,6 +23,9 @@ struct Details {
     reasons: Vec<Reason>,
     /// One for each of `invariants` that has something to report.
     findings: Vec<FindingDetails>,
+    /// The violated and undecided results of a run that could not be judged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    set_aside: Vec<FindingDetails>,
     /// One for each of `faults`.
     faults: Vec<FaultDetails>,
     /// The metrics of each queue, the outages and the recoveries.
@@ -32,8 +38,35 @@ struct FindingDetails {
     name: String,
     impact: Option<String>,
     evidence: Option<String>,
+    #[serde(default)]
+    severity: Severity,
+    /// The observed verdict and its excuses. Absent in records of earlier versions.
+    #[serde(default)]
+    standing: Option<Standing>,
     #[serde(flatten)]
     finding: Finding,
+}
+
+impl FindingDetails {
+    fn of(result: &InvariantResult) -> Self {
+        Self {
+            name: result.name.clone(),
+            impact: result.lost.clone(),
+            evidence: result.explanation.clone(),
+            severity: result.severity(),
+            standing: Some(result.standing().clone()),
+            finding: result.finding.clone(),
+        }
+    }
+
+    fn add_to(self, result: &mut InvariantResult) {
+        // A program that knows only the released fields may have changed the verdict.
+        let standing = self.standing.filter(|standing| standing.weigh().0 == result.verdict());
+        result.restore(standing.unwrap_or_else(|| Standing::stored(result.verdict(), self.severity)));
+        result.lost = self.impact;
+        result.explanation = self.evidence;
+        result.finding = self.finding;
+    }
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -59,17 +92,11 @@ impl From<RunRecord> for StoredRecord {
     fn from(mut record: RunRecord) -> Self {
         let figures = record.figures.take();
 
-        let mut findings = Vec::new();
-        for result in &record.invariants {
-            if result.explanation.is_some() || result.finding != Finding::default() {
-                findings.push(FindingDetails {
-                    name: result.name.clone(),
-                    impact: result.lost.clone(),
-                    evidence: result.explanation.clone(),
-                    finding: result.finding.clone(),
-                });
-            }
-        }
+        let has_details = |result: &&InvariantResult| {
+            result.explanation.is_some() || result.finding != Finding::default() || result.severity() != Severity::Fail
+        };
+        let findings = record.invariants.iter().filter(has_details).map(FindingDetails::of).collect();
+        let set_aside = record.invariants.set_aside().iter().map(FindingDetails::of).collect();
 
         let faults = record.faults.iter().map(|fault| FaultDetails {
             processes: fault.processes.clone(),
@@ -79,7 +106,8 @@ impl From<RunRecord> for StoredRecord {
             unfinished: fault.unfinished.clone(),
             targets: fault.targets.clone(),
         });
-        let details = Details { reasons: record.reasons.clone(), findings, faults: faults.collect(), figures };
+        let details =
+            Details { reasons: record.reasons().to_vec(), findings, set_aside, faults: faults.collect(), figures };
         Self { released: record.into(), details: Some(details) }
     }
 }
@@ -90,20 +118,25 @@ impl From<StoredRecord> for RunRecord {
         let Some(details) = stored.details else { return record };
         record.figures = details.figures;
 
-        // A program that knows only the released fields may have changed the verdict.
-        if Verdict::of(&details.reasons) == record.verdict() {
-            record.reasons = details.reasons;
-        }
+        let is_unchanged = Verdict::of(&details.reasons) == record.verdict();
+        let reasons = if is_unchanged { details.reasons } else { record.reasons().to_vec() };
 
         // Both lists have the same order. A known bug can have several results of one name.
-        let mut results = record.invariants.iter_mut();
-        for FindingDetails { name, impact, evidence, finding } in details.findings {
-            if let Some(result) = results.find(|result| result.name == name) {
-                result.lost = impact;
-                result.explanation = evidence;
-                result.finding = finding;
+        let mut results = record.invariants.to_vec();
+        let mut remaining = results.iter_mut();
+        for details in details.findings {
+            if let Some(result) = remaining.find(|result| result.name == details.name) {
+                details.add_to(result);
             }
         }
+
+        let mut set_aside = Vec::new();
+        for details in details.set_aside {
+            let mut result = InvariantResult::holding(&details.name, "", 0, "");
+            details.add_to(&mut result);
+            set_aside.push(result);
+        }
+        record.invariants = Results::stored(results, reasons, set_aside);
 
         for (fault, details) in record.faults.iter_mut().zip(details.faults) {
             fault.processes = details.processes;

@@ -4,29 +4,29 @@ use serde_json::{Value, json};
 
 use crate::*;
 
-fn record() -> RunRecord {
-    let mut lost = InvariantResult::holding("app-retries", "", 3, "publishes");
-    lost.set_severity(Severity::Fail);
-    lost.lost = Some("1 message was lost".to_owned());
-    lost.explanation = Some("at 1 s, api published m-1".to_owned());
-    lost.finding.advice = Some(Remedy::Outbox.into());
-    lost.finding.output.lines.push("Error: closed".to_owned());
-
-    let mut note = InvariantResult::warning("app-repeats", "", "1 came twice".to_owned(), "it came again".to_owned());
-    note.set_severity(Severity::Note);
-
-    let empty = json!({
+pub(crate) fn empty_record() -> RunRecord {
+    read(json!({
         "version": 1, "seed": 1, "trace_hash": "", "trace_events": 0, "replay": "", "verdict": "pass", "reasons": [],
         "scenario": { "name": "s", "description": "", "path": "s.toml", "text": "", "tags": [] },
         "invariants": [], "faults": [], "sometimes": [], "thresholds": [], "virtual_seconds": 0, "wall_seconds": 0,
         "messages": MessageCounts::default(), "timeline": Timeline::default(), "latency": Latency::default(),
-    });
-    RunRecord {
-        reasons: vec![Reason::Violated { invariant: lost.name.clone() }, Reason::NoEffect { fault: 0 }],
-        invariants: vec![lost, note],
-        faults: vec![FaultRecord { began_ns: Some(1), effect: "n1 was down".to_owned(), ..FaultRecord::default() }],
-        ..serde_json::from_value(empty).unwrap()
-    }
+    }))
+}
+
+fn record() -> RunRecord {
+    let mut lost = InvariantResult::holding("app-retries", "", 3, "publishes")
+        .violated("1 message was lost".to_owned(), "at 1 s, api published m-1".to_owned());
+    lost.finding.advice = Some(Remedy::Outbox.into());
+    lost.finding.output.lines.push("Error: closed".to_owned());
+
+    let mut note = InvariantResult::holding("app-repeats", "", 1, "messages")
+        .violated("1 came twice".to_owned(), "it came again".to_owned());
+    note.excuse(ExcuseKind::CorrectFate.because("redelivered"));
+
+    let mut record = empty_record();
+    record.faults = vec![FaultRecord { began_ns: Some(1), effect: "n1 was down".to_owned(), ..FaultRecord::default() }];
+    record.judge(vec![lost, note], Circumstances::default());
+    record
 }
 
 fn read(file: Value) -> RunRecord {
@@ -46,7 +46,7 @@ fn the_facts_of_a_file_do_not_depend_on_the_words_of_its_reasons_and_remedies() 
 fn a_file_without_details_keeps_its_verdict_and_its_sentences() {
     let released = compat::RunRecord::from(record());
     let opened = read(json!(released));
-    assert_eq!(opened.reasons[0], record().reasons[0]);
+    assert_eq!(opened.reasons()[0], record().reasons()[0]);
     assert_eq!(compat::RunRecord::from(opened), released);
 }
 
@@ -58,7 +58,7 @@ fn a_note_is_no_warning_for_an_older_reader() {
 
 #[test]
 fn a_stored_verdict_counts_although_no_reason_states_it() {
-    let mut file = json!(RunRecord { reasons: Vec::new(), ..record() });
+    let mut file = json!(empty_record());
     file["verdict"] = json!("undecided");
     assert_eq!(read(file).verdict(), Verdict::Undecided);
 }

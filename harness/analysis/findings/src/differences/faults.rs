@@ -9,7 +9,7 @@ use ferret_ledger::{
     recording::{DIRECT_REPLY, NEVER, SECOND, Time},
     topology::Window,
 };
-use ferret_record::FaultRecord;
+use ferret_record::{FaultEffect::*, FaultRecord};
 use warren_platform::NodeId;
 
 use super::{
@@ -68,11 +68,12 @@ pub(super) fn of_nodes(evidence: &Evidence<'_>, records: &[FaultRecord]) -> Vec<
         .map(|it| NodeFault { node: it.node, window: Window::new(it.at, it.until), effect: Effect::Down })
         .collect();
     for record in records.iter().filter(|record| record.bit) {
-        let effect = match &*record.kind {
-            "pause" => Effect::Paused,
-            "partition" | "one-way" | "flap" => Effect::CutOff,
-            "disk-slow" | "disk-stall" | "disk-error" | "disk-fill" => Effect::SlowDisk,
-            _ => continue,
+        let effect = match record.kind.effect() {
+            Pauses => Effect::Paused,
+            Partitions | CutsLinks => Effect::CutOff,
+            DelaysWrites => Effect::SlowDisk,
+            // A node that is down is in `failures`.
+            Stops | Drains | SkewsClock | BlocksConnecting | Other => continue,
         };
         let Some(began) = record.began_ns else { continue };
         let window = Window::new(began, record.ended_ns.unwrap_or(NEVER));

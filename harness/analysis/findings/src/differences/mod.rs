@@ -10,8 +10,8 @@ mod redeliveries;
 use std::collections::BTreeMap;
 
 use ferret_ledger::{Ledger, recording::Time};
-use ferret_model::findings::{self, Severity};
-use ferret_record::{FaultRecord, InvariantResult, InvariantVerdict};
+use ferret_model::findings::Severity;
+use ferret_record::{FaultRecord, FindingName, InvariantResult};
 
 use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
@@ -111,7 +111,7 @@ const DIFFERENCES: [Difference; 14] = [
 ];
 
 const DEPRECATED: Finding = Finding {
-    name: findings::DEPRECATED,
+    name: FindingName::Deprecated,
     promise: "the application uses only features that RabbitMQ 4.3 permits by default",
     summary: "by default, RabbitMQ 4.3 does not permit",
     next_step: None,
@@ -119,7 +119,7 @@ const DEPRECATED: Finding = Finding {
 };
 
 const OF_WARREN: Finding = Finding {
-    name: findings::DIFFERENCES,
+    name: FindingName::Differences,
     promise: "the run depends on no known difference between Warren and RabbitMQ",
     summary: "the result may not hold on RabbitMQ, which differs from Warren in",
     next_step: Some("To decide, run the scenario with `--broker rabbitmq`"),
@@ -137,7 +137,7 @@ struct Difference {
 
 #[derive(Clone, Copy)]
 struct Finding {
-    name: &'static str,
+    name: FindingName,
     promise: &'static str,
     summary: &'static str,
     next_step: Option<&'static str>,
@@ -157,7 +157,7 @@ pub fn check(
     ledger: &Ledger<'_>,
     faults: &[FaultRecord],
     ended: Time,
-    severities: &BTreeMap<String, Severity>,
+    severities: &BTreeMap<FindingName, Severity>,
 ) -> Vec<InvariantResult> {
     let run = Run {
         ledger,
@@ -167,7 +167,7 @@ pub fn check(
     };
     let applies = |finding: &Finding| ledger.evidence.recording.is_on_warren || !finding.applies_only_to_warren;
     let results = [DEPRECATED, OF_WARREN].into_iter().filter(applies).map(|finding| judge(finding, &run));
-    results.filter(|it| it.verdict == InvariantVerdict::Violated || severities.contains_key(&it.name)).collect()
+    results.filter(|it| it.is_violated() || severities.keys().any(|name| it.name == *name)).collect()
 }
 
 /// The explanation has one example of each difference. The summary has no count, so that an exploration reports a
@@ -197,9 +197,7 @@ fn judge(finding: Finding, run: &Run<'_>) -> InvariantResult {
     if !topics.is_empty() {
         sentences.extend(finding.next_step.map(str::to_owned));
         witness.sort_by_key(|event| event.at_ns);
-        result.verdict = InvariantVerdict::Violated;
-        result.lost = Some(format!("{} {}", finding.summary, topics.join(" and ")));
-        result.explanation = Some(sentences.join(". "));
+        result = result.violated(format!("{} {}", finding.summary, topics.join(" and ")), sentences.join(". "));
         result.witness = witness;
         result.finding.kind = topics.join(", ");
     }

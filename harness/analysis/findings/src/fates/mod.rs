@@ -16,7 +16,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use ferret_events::QueueId;
 use ferret_model::findings::Severity;
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{ExcuseKind, FindingName, InvariantResult};
 
 pub(super) use self::{
     automatic::automatic_deliveries,
@@ -121,7 +121,7 @@ impl<'a> Verdicts<'a> {
 
     /// Adds the messages of `finding` to `result`, which holds. It describes the most serious ones.
     pub fn report(&self, finding: Finding, result: InvariantResult) -> InvariantResult {
-        let similar = self.most_serious(finding, &result.name);
+        let similar = self.most_serious(finding, result.finding_name());
         let Some(&&Judged { subject, situation, level, .. }) = similar.first() else { return result };
         let kind = Kind::of(situation);
         let subjects: Vec<Subject<'_>> = similar.iter().map(|judged| judged.subject).collect();
@@ -133,6 +133,7 @@ impl<'a> Verdicts<'a> {
         let recording = self.situations.ledger.evidence.recording;
         let summary = |count| wording::summary(situation, count);
 
+        let holding = result.clone();
         let mut result = violated_by(result, recording, cases, summary, remedies::remedy(situation, facts));
         result.finding.kind = kind.name();
         for remark in wording.remarks(subject, situation, facts) {
@@ -142,17 +143,16 @@ impl<'a> Verdicts<'a> {
 
         match level {
             Level::Fail => {}
-            Level::Warning => result.set_severity(Severity::Warn),
-            Level::Note => result.set_severity(Severity::Note),
+            Level::Warning => result.excuse(ExcuseKind::RiskyFate.because(kind.name())),
+            Level::Note => result.excuse(ExcuseKind::CorrectFate.because(kind.name())),
             Level::Undecided => {
                 let first_case = result.explanation.unwrap_or_default();
-                result.explanation = Some(match kind {
+                let finding = result.finding;
+                result = holding.undecided(match kind {
                     Kind::Unchecked => wording::unchecked(subjects.into_iter()),
                     _ => format!("{} {}: {first_case}", were(similar.len()), kind.predicate()),
                 });
-                result.verdict = InvariantVerdict::Undecided;
-                result.lost = None;
-                result.witness.clear();
+                result.finding = finding;
                 result.finding.lists_cases = false;
             }
         }
@@ -160,9 +160,9 @@ impl<'a> Verdicts<'a> {
     }
 
     /// Returns the most serious message of a finding, followed by the others of its kind.
-    fn most_serious(&self, finding: Finding, name: &str) -> Vec<&Judged<'a>> {
+    fn most_serious(&self, finding: Finding, name: Option<FindingName>) -> Vec<&Judged<'a>> {
         // The scenario's severity decides whether a case outranks an undecided one.
-        let severity = self.situations.conclusion.severities.get(name);
+        let severity = name.and_then(|name| self.situations.conclusion.severities.get(&name));
         let effective_level = |judged: &Judged<'_>| match (judged.level, severity) {
             (level @ Level::Undecided, _) | (level, None) => level,
             (_, Some(Severity::Fail)) => Level::Fail,

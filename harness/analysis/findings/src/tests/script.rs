@@ -8,7 +8,7 @@ use amq_protocol::protocol::{
     channel, connection, queue,
 };
 use ferret_events::QueueId;
-use ferret_record::{Fate, InvariantResult, InvariantVerdict};
+use ferret_record::{ClientOrigin, Fate, InvariantResult, InvariantVerdict, SeverityRules};
 use serde_json::{Value, json};
 use warren_codec as codec;
 use warren_platform::NodeId;
@@ -320,13 +320,14 @@ impl Script {
         let mut results = self.judge(|ledger| findings(ledger, &conclusion).results);
 
         // In a run, the evaluation applies the scenario's severities.
-        for result in results.iter_mut().filter(|result| result.has_occurred()) {
-            if let Some(severity) = conclusion.severities.get(&result.name) {
-                result.set_severity(*severity);
-            }
+        let rules = SeverityRules { configured: &conclusion.severities, clients: ClientOrigin::Application };
+        for result in
+            results.iter_mut().filter(|it| it.has_occurred() && rules.configured.keys().any(|name| it.name == *name))
+        {
+            result.apply(rules);
         }
 
-        results.retain(|result| result.has_occurred() || result.verdict == InvariantVerdict::Undecided);
+        results.retain(|result| result.has_occurred() || result.verdict() == InvariantVerdict::Undecided);
         results
     }
 
@@ -334,7 +335,7 @@ impl Script {
     /// fates.
     pub fn found(&self) -> String {
         let name = |result: InvariantResult| {
-            let mark = match result.verdict {
+            let mark = match result.verdict() {
                 InvariantVerdict::Undecided => "?",
                 _ if result.is_warning() => "~",
                 _ if result.is_note() => " (note)",

@@ -8,7 +8,7 @@ use amq_protocol::protocol::{
 };
 use ferret_ledger::recording::ExitCause;
 use ferret_model::{Scenario, findings::Severity};
-use ferret_record::Fate;
+use ferret_record::{Fate, FindingName};
 use serde_json::{Value, json};
 
 use super::script::{Script, ack, declare_queue};
@@ -82,7 +82,7 @@ fn a_severity_changes_failures_and_warnings_but_not_what_is_undecided() {
     let run = |wait, severity| {
         let change = move |it: &mut Conclusion| {
             it.wait = wait;
-            it.severities.insert("app-unconsumed".to_owned(), severity);
+            it.severities.insert(FindingName::Unconsumed, severity);
         };
         with_messages(1).consume("q", false).end(change).drain([0]).found()
     };

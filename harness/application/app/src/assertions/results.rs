@@ -8,9 +8,7 @@ use std::{
 use ferret_environment::passwords::{Secrets, mask_preview};
 use ferret_findings::{counted, holds, seconds};
 use ferret_model::application::MASK;
-use ferret_record::{
-    Finding, InvariantResult, InvariantVerdict, Severity, SometimesResult, Source, WitnessEvent, WitnessKind,
-};
+use ferret_record::{InvariantResult, InvariantVerdict, SometimesResult, Source, WitnessEvent, WitnessKind};
 use ferret_text::{internal::secret_names::takes_secret, visible::escape_line};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
@@ -102,8 +100,10 @@ impl<'a> Tally<'a> {
         }
         let subject = format!("{quoted}{}", self.place(&assertion.location));
         let mut result = self.invariants.remove(&name).unwrap_or_else(|| declared(&name, &subject, assertion.kind));
-        result.checked += u64::from(assertion.condition.is_some());
-        if has_failed && result.verdict != InvariantVerdict::Violated {
+        if assertion.condition.is_some() {
+            result.count_check();
+        }
+        if has_failed && result.verdict() != InvariantVerdict::Violated {
             result = self.violated(result, &subject, assertion, line);
         }
         self.invariants.insert(name, result);
@@ -131,13 +131,9 @@ impl<'a> Tally<'a> {
         }
         let who = line.process.to_owned();
         let what = format!("{action} {subject}");
-        InvariantResult {
-            verdict: InvariantVerdict::Violated,
-            lost: Some(lost),
-            explanation: Some(explanation),
-            witness: vec![WitnessEvent { at_ns: line.at, who, what, kind: WitnessKind::Client }],
-            ..result
-        }
+        let mut result = result.violated(lost, explanation);
+        result.witness = vec![WitnessEvent { at_ns: line.at, who, what, kind: WitnessKind::Client }];
+        result
     }
 
     fn add_bad_line(&mut self, error: &LineError, line: &Line<'_>) {
@@ -187,13 +183,13 @@ impl<'a> Tally<'a> {
         if sentences.is_empty() {
             return None;
         }
-        Some(InvariantResult {
-            verdict: if is_undecided { InvariantVerdict::Undecided } else { InvariantVerdict::Holds },
-            lost: (!is_undecided).then(|| "some assertions were not read".to_owned()),
-            explanation: Some(sentences.join("; also, ")),
-            finding: Finding { severity: Severity::Warn, ..Finding::default() },
-            ..holds(READABLE, "Ferret can read every assertion", self.lines.max(1), "lines")
-        })
+
+        let result = holds(READABLE, "Ferret can read every assertion", self.lines.max(1), "lines");
+        let explanation = sentences.join("; also, ");
+        if is_undecided {
+            return Some(result.undecided(explanation));
+        }
+        Some(result.at_risk("some assertions were not read".to_owned(), explanation))
     }
 
     /// Returns " at worker.py:12", or nothing.
@@ -239,25 +235,24 @@ fn declared(name: &str, subject: &str, kind: Kind) -> InvariantResult {
     let promise = format!("{subject} is {}", if kind == Kind::Unreachable { "never reached" } else { "always true" });
     let mut result = holds(name, &promise, 0, "lines");
     result.finding.source = Source::Assertion;
-    match kind {
-        Kind::Always => InvariantResult { explanation: Some(subject.to_owned()), ..result },
-        _ => InvariantResult { verdict: InvariantVerdict::Holds, ..result },
+    if kind == Kind::Always {
+        result.explanation = Some(subject.to_owned());
+    } else {
+        // It holds although it is never evaluated.
+        result.count_check();
+        result.checked = 0;
     }
+    result
 }
 
 /// An `always` that was never reached stays vacuous. It is not required, because another run may reach it.
-fn concluded(result: InvariantResult) -> InvariantResult {
-    match result.verdict {
-        InvariantVerdict::Vacuous if result.checked == 0 => result,
-        InvariantVerdict::Violated => InvariantResult { required: true, ..result },
-        _ => InvariantResult {
-            verdict: InvariantVerdict::Holds,
-            required: true,
-            checked: result.checked.max(1),
-            explanation: None,
-            ..result
-        },
+fn concluded(mut result: InvariantResult) -> InvariantResult {
+    result.required = result.verdict() != InvariantVerdict::Vacuous;
+    if result.verdict() == InvariantVerdict::Holds {
+        result.checked = result.checked.max(1);
+        result.explanation = None;
     }
+    result
 }
 
 /// Returns a name that needs no quotes in a shell. A hash distinguishes `x > 0` from `x < 0`.

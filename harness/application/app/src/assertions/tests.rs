@@ -62,7 +62,7 @@ fn each_kind_of_assertion_has_its_verdict() {
             "location": null, "details": null,
         }));
         let results = judge(&text);
-        assert_eq!(results.invariants.first().map(|result| result.verdict), verdict, "{text}");
+        assert_eq!(results.invariants.first().map(|result| result.verdict()), verdict, "{text}");
         assert_eq!(results.sometimes.first().map(|result| result.count), reached, "{text}");
     }
 }
@@ -106,7 +106,7 @@ fn a_line_that_cannot_be_read_is_undecided() {
         (line(json!({ "assert_type": "reachability", "message": "m" })), "`must_hit`"),
     ] {
         let result = only(judge(&text));
-        assert_eq!(result.verdict, Undecided, "{text}");
+        assert_eq!(result.verdict(), Undecided, "{text}");
         assert!(result.explanation.as_ref().unwrap().contains(why), "{result:?}");
     }
 }
@@ -116,9 +116,9 @@ fn a_torn_line_is_a_warning_and_spoils_no_other_writer() {
     let failure = always("m", false);
     let (start, end) = failure.split_at(30);
     assert!(only(judge(start)).is_warning());
-    assert_eq!(only(judge(failure.trim_end())).verdict, Violated);
+    assert_eq!(only(judge(failure.trim_end())).verdict(), Violated);
     let interleaved = vec![written(1, start), written(2, &always("m", true)), written(1, end)];
-    assert_eq!(only(judge_with("", interleaved)).verdict, Violated);
+    assert_eq!(only(judge_with("", interleaved)).verdict(), Violated);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_failure_counts_after_a_flood_of_different_messages() {
     let flood: String = (0..2_000).map(|order| always(&format!("order {order}"), true)).collect();
     let results = judge(&(flood + &always("last", false))).invariants;
     assert_eq!(results.len(), 502);
-    assert!(results.iter().any(|result| result.verdict == Violated) && results[501].is_warning());
+    assert!(results.iter().any(|result| result.verdict() == Violated) && results[501].is_warning());
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn every_start_of_a_process_counts_but_only_the_last_run_of_a_check() {
             fs::write(&assertions.prepare_start(name)[FILE_VARIABLE], always("m", condition)).unwrap();
             assertions.poll(0);
         }
-        assert_eq!(only(assertions.results(&Secrets::default(), Path::new("."), true)).verdict, verdict);
+        assert_eq!(only(assertions.results(&Secrets::default(), Path::new("."), true)).verdict(), verdict);
     }
 }
 
@@ -165,7 +165,7 @@ fn a_live_run_follows_appended_lines_and_detects_an_overwritten_file() {
     let verdicts = |assertions: &mut Assertions| {
         assertions.poll(0);
         let results = assertions.results(&Secrets::default(), Path::new("."), false);
-        results.invariants.iter().map(|result| result.verdict).collect::<Vec<_>>()
+        results.invariants.iter().map(|result| result.verdict()).collect::<Vec<_>>()
     };
     let mut appended = fs::File::create(Path::new(&variables[FOLDER_VARIABLE]).join(APPENDED_FILE)).unwrap();
     let failure = always("a", false);

@@ -2,12 +2,9 @@
 
 use ferret_findings::{counted, holds};
 use ferret_flow::{Flow, advice::Runs, effects};
-use ferret_model::{
-    Scenario,
-    findings::{EFFECTS, Severity},
-};
+use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Gap, Judgement, Kind};
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{ExcuseKind, FindingName, InvariantResult};
 use ferret_wire::Protocol;
 
 use super::{
@@ -29,32 +26,31 @@ impl DataFinding<'_> {
     /// Returns `None` if the system has no data.
     pub fn result(&self) -> Option<InvariantResult> {
         let Judgement { rows, differences, undecided, of_repeated_input, damaged, .. } = self.judgement;
-        let mut result = holds(EFFECTS, PROMISE, *rows, "rows");
+        let mut result = holds(FindingName::Effects, PROMISE, *rows, "rows");
 
         if let Some(gap) = damaged.first() {
-            result.verdict = InvariantVerdict::Violated;
-            result.lost = Some(format!("{} is damaged", gap.store));
-            result.explanation = Some(format!("It cannot be read, because {}", gap.reason));
+            let explanation = format!("It cannot be read, because {}", gap.reason);
+            result = result.violated(format!("{} is damaged", gap.store), explanation);
             result.finding.kind = format!("damaged/{}", gap.store);
         } else if !differences.is_empty() {
-            self.describe(&mut result, differences, None);
+            result = self.violated(result, differences, None);
         } else if let Some(gap) = self.judgement.gaps.iter().find(|gap| self.is_own_dump(gap)) {
-            result.verdict = InvariantVerdict::Undecided;
-            result.explanation = Some(format!("the data of {} was not read, because {}", gap.store, gap.reason));
+            result = result.undecided(format!("the data of {} was not read, because {}", gap.store, gap.reason));
         } else if !undecided.is_empty() {
             let doubt = "Another order of the inputs may explain this, and Ferret could not try every order. It can \
                          if the inputs come from `[[load]]` tables, and number at most 4";
-            self.describe(&mut result, undecided, Some(doubt));
-            if self.scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail) {
-                result.verdict = InvariantVerdict::Undecided;
-                result.explanation = result.lost.take().zip(result.explanation).map(|(it, why)| format!("{it}. {why}"));
+            let found = self.violated(result.clone(), undecided, Some(doubt));
+            if self.scenario.expect.severities.get(&FindingName::Effects) != Some(&Severity::Fail) {
+                return Some(found);
             }
+            result = result.undecided(format!("{}. {}", found.lost?, found.explanation?));
+            result.finding = found.finding;
         } else if !of_repeated_input.is_empty() {
             let reason = "The load repeated a request that had failed, and both attempts took effect. To require one \
                           effect, give the `[[load]]` an `Idempotency-Key` header";
-            self.describe(&mut result, of_repeated_input, Some(reason));
+            result = self.violated(result, of_repeated_input, Some(reason));
             result.finding.kind = "repeated-request".to_owned();
-            result.set_severity(Severity::Warn);
+            result.excuse(ExcuseKind::RepeatedRequest.because("the data equals that of a run with the request twice"));
         } else if *rows == 0 {
             return None;
         }
@@ -66,7 +62,7 @@ impl DataFinding<'_> {
     }
 
     /// `cause` is a reason for the differences that need not be a mistake.
-    fn describe(&self, result: &mut InvariantResult, differences: &[Difference], cause: Option<&str>) {
+    fn violated(&self, result: InvariantResult, differences: &[Difference], cause: Option<&str>) -> InvariantResult {
         let first = &differences[0];
         let write = if cause.is_none() { self.explaining_write(differences) } else { None };
 
@@ -83,9 +79,7 @@ impl DataFinding<'_> {
             sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
         }
 
-        result.verdict = InvariantVerdict::Violated;
-        result.lost = Some(first.describe());
-        result.explanation = Some(sentences.join(". "));
+        let mut result = result.violated(first.describe(), sentences.join(". "));
         let acceptance = format!("If this is intended, write `{}` under `[application]`", accepting_line(differences));
         result.finding.circumstances.push(acceptance);
         if let patterns @ [_, ..] = &self.judgement.unused_patterns[..] {
@@ -102,6 +96,7 @@ impl DataFinding<'_> {
         } else if cause.is_none() && !self.flow.calls.is_empty() {
             result.finding.advice = self.runs.and_then(Runs::advice_without_difference);
         }
+        result
     }
 
     fn explaining_write(&self, differences: &[Difference]) -> Option<&effects::Difference> {

@@ -1,15 +1,13 @@
 //! A lost publish is no failure if its work was done after all: by a retry under a new id, by a repeated request, or by
 //! a sweep of a table. The wire cannot show that, and equal data can.
 
-use ferret_findings::{UNCONFIRMED, UNRETRIED};
 use ferret_flow::{Flow, Origin, Outcome};
-use ferret_model::findings::Severity;
-use ferret_record::{InvariantResult, InvariantVerdict, Reason, RunRecord};
+use ferret_record::{ExcuseKind, FindingName, InvariantResult, RunRecord};
 
 use super::{Baseline, Comparison};
 
 pub(super) fn is_about_lost_publish(result: &InvariantResult) -> bool {
-    [UNCONFIRMED, UNRETRIED].contains(&result.name.as_str())
+    matches!(result.finding_name(), Some(FindingName::Confirms | FindingName::Retries))
 }
 
 impl Comparison<'_> {
@@ -32,25 +30,28 @@ impl Comparison<'_> {
             }
         }
 
-        for result in &mut record.invariants {
-            let is_configured = self.scenario.expect.severities.contains_key(&result.name);
-            if !is_about_lost_publish(result) || result.verdict != InvariantVerdict::Violated || is_configured {
-                continue;
+        record.invariants.amend(|result| {
+            let is_configured = self.scenario.expect.severities.keys().any(|name| result.name == *name);
+            if !is_about_lost_publish(result) || !result.is_violated() || is_configured {
+                return;
             }
 
-            // Without confirms, the publisher may only have been lucky.
-            result.set_severity(if result.name == UNCONFIRMED { Severity::Warn } else { Severity::Note });
+            let kind = if result.name == FindingName::Confirms {
+                ExcuseKind::DoneUnconfirmed
+            } else {
+                ExcuseKind::DoneAfterAll
+            };
             let circumstance = "The data is the same as without faults, so the work was done after all";
+            result.excuse(kind.because(circumstance));
             result.finding.circumstances.push(circumstance.to_owned());
-            record.reasons.retain(|it| !matches!(it, Reason::Violated { invariant } if *invariant == result.name));
-        }
+        });
     }
 }
 
 fn is_each_message_written(name: &str, flow: &Flow) -> bool {
     let is_stored = |index: &usize| {
         let call = &flow.calls[*index];
-        let is_result_of_celery = call.request.object().is_some_and(ferret_outcome::is_table_of_celery);
+        let is_result_of_celery = call.request.object().is_some_and(ferret_catalog::celery::is_table);
         call.is_write() && call.outcome == Outcome::Committed && !is_result_of_celery
     };
 

@@ -10,18 +10,14 @@ mod lost_publishes;
 mod requests;
 mod rows;
 
-use std::slice;
-
-use ferret_engine::apply_severities;
+use ferret_engine::severity_rules;
 use ferret_findings::holds;
 use ferret_flow::{Call, Flow, advice::Runs, effects, story::Evidence};
-use ferret_model::{
-    Scenario,
-    application::Role,
-    findings::{EFFECTS, Severity},
-};
+use ferret_model::{Scenario, application::Role, findings::Severity};
 use ferret_outcome::Judgement;
-use ferret_record::{DataComparison, InvariantResult, InvariantVerdict, Reason, RunRecord, Source, Verdict};
+use ferret_record::{
+    Advice, DataComparison, FindingName, InvariantResult, InvariantVerdict, RunRecord, Source, Verdict,
+};
 
 use self::{finding::DataFinding, requests::blocked_until};
 use crate::run::{NotCompared, Observations, RunData};
@@ -39,7 +35,7 @@ pub struct Baseline<'a> {
 
 /// Returns whether the runs of a scenario need their data. A command after `--` is usually a test with its own checks.
 pub fn compares_data(scenario: &Scenario) -> bool {
-    match scenario.expect.severities.get(EFFECTS) {
+    match scenario.expect.severities.get(&FindingName::Effects) {
         Some(severity) => *severity != Severity::Off,
         None => scenario.has_processes() && !scenario.application.has_command_line,
     }
@@ -78,7 +74,7 @@ pub fn compare_runs(
         comparison.judge(record);
     } else if has_calls {
         let runs = Runs::new(&observations.flow, &observations.flow);
-        failed_checks(record).for_each(|check| check.finding.advice = runs.advice_without_faults());
+        advise_failed_checks(record, |_| runs.advice_without_faults());
     }
 
     let Comparison { writes, data, .. } = comparison;
@@ -138,11 +134,11 @@ impl<'a> Comparison<'a> {
         let of_requests =
             compared_messages.zip(runs.as_ref()).map(|(count, runs)| requests::result(count, &decisive, runs, flow));
 
-        let has_damage = of_data.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
+        let has_damage = of_data.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
         if !has_damage && !decisive.is_empty() {
             of_data = None;
         }
-        if !has_damage && failed_checks(record).next().is_none() {
+        if !has_damage && !record.invariants.iter().any(is_failed_check) {
             self.writes = decisive;
         }
 
@@ -167,7 +163,7 @@ impl<'a> Comparison<'a> {
         rows::mask_secrets(&mut judgement);
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
-        if unread.is_empty() && judgement.explains_compared_data() && failed_checks(record).next().is_none() {
+        if unread.is_empty() && judgement.explains_compared_data() && !record.invariants.iter().any(is_failed_check) {
             self.lower_lost_publishes(record, !judgement.proves_equality());
         }
 
@@ -216,26 +212,17 @@ impl<'a> Comparison<'a> {
             None => "there is no run without faults to compare with. In real time, only an exploration has one",
         };
         self.data = None;
-        self.remark(EFFECTS, format!("{EFFECTS} was not checked, because {why}"));
+        self.remark(FindingName::Effects.name(), format!("{} was not checked, because {why}", FindingName::Effects));
 
-        (self.severity() == Some(Severity::Fail)).then(|| InvariantResult {
-            verdict: InvariantVerdict::Undecided,
-            explanation: Some(format!("{why}. To run without this check, remove it from `[expect]`")),
-            ..holds(EFFECTS, requests::PROMISE, 0, "messages")
-        })
+        let why = format!("{why}. To run without this check, remove it from `[expect]`");
+        (self.severity() == Some(Severity::Fail))
+            .then(|| holds(FindingName::Effects, requests::PROMISE, 0, "messages").undecided(why))
     }
 
     fn add_result(&self, record: &mut RunRecord, mut result: InvariantResult) {
-        let is_lowered = result.finding.severity < Severity::Fail;
-        if !is_lowered && !self.has_lost_unsynced_data(record) {
-            apply_severities(self.scenario, true, slice::from_mut(&mut result));
-        }
-
-        let invariant = result.name.clone();
-        match result.verdict {
-            InvariantVerdict::Violated => record.reasons.push(Reason::Violated { invariant }),
-            InvariantVerdict::Undecided => record.reasons.push(Reason::Undecided { invariant }),
-            _ => {}
+        let is_final = result.is_warning() || result.is_violated() && self.has_lost_unsynced_data(record);
+        if !is_final {
+            result.apply(severity_rules(self.scenario, true));
         }
         record.invariants.push(result);
     }
@@ -281,7 +268,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn severity(&self) -> Option<Severity> {
-        self.scenario.expect.severities.get(EFFECTS).copied()
+        self.scenario.expect.severities.get(&FindingName::Effects).copied()
     }
 
     fn remark(&mut self, subject: &str, text: String) {
@@ -298,7 +285,14 @@ fn is_decided(record: &RunRecord) -> bool {
     record.violated().any(|it| it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it))
 }
 
-fn failed_checks(record: &mut RunRecord) -> impl Iterator<Item = &mut InvariantResult> {
-    let violated = record.invariants.iter_mut().filter(|result| result.verdict == InvariantVerdict::Violated);
-    violated.filter(|result| result.finding.source != Source::Ferret)
+fn is_failed_check(result: &InvariantResult) -> bool {
+    result.is_violated() && result.finding.source != Source::Ferret
+}
+
+fn advise_failed_checks(record: &mut RunRecord, advice: impl Fn(&InvariantResult) -> Option<Advice>) {
+    record.invariants.amend(|result| {
+        if is_failed_check(result) {
+            result.finding.advice = advice(result);
+        }
+    });
 }

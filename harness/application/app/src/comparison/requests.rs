@@ -2,13 +2,9 @@
 
 use ferret_findings::{counted, holds};
 use ferret_flow::{Flow, advice::Runs, effects::Difference};
-use ferret_model::{
-    application::{LinkFault, ProcessFault},
-    findings::EFFECTS,
-};
-use ferret_record::{Finding, InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind};
+use ferret_record::{FaultEffect, Finding, FindingName, InvariantResult, RunRecord, WitnessEvent, WitnessKind};
 
-use super::{SHOWN, failed_checks};
+use super::SHOWN;
 
 pub(super) const PROMISE: &str = "handling a message makes each of its writes once";
 /// The remedy for a check is chosen from at most this many differences.
@@ -16,14 +12,14 @@ const ADVISED_MAX: usize = 20;
 
 /// Returns the end of the last fault that could keep a process from connecting to a running server.
 pub(super) fn blocked_until(record: &RunRecord) -> Option<u64> {
-    let kinds = [ProcessFault::FailDns, ProcessFault::ChangeDns, ProcessFault::Link(LinkFault::Partition)];
-    let blocking = record.faults.iter().filter(|fault| fault.bit && kinds.iter().any(|kind| kind.key() == fault.kind));
+    let blocking =
+        record.faults.iter().filter(|fault| fault.bit && fault.kind.effect() == FaultEffect::BlocksConnecting);
     blocking.map(|fault| fault.ended_ns.unwrap_or(u64::MAX)).max()
 }
 
 /// Gives each failed check the remedy that fits all differences in the handling of its messages.
 pub(super) fn advise_failed_checks(record: &mut RunRecord, differences: &[Difference], runs: &Runs<'_>, flow: &Flow) {
-    for result in failed_checks(record) {
+    super::advise_failed_checks(record, |result| {
         // A check that names no message may be about any.
         let named = &result.finding.subjects.messages;
         let is_concerned = |difference: &&Difference| {
@@ -32,17 +28,16 @@ pub(super) fn advise_failed_checks(record: &mut RunRecord, differences: &[Differ
         };
         let differences: Vec<_> = differences.iter().filter(is_concerned).take(ADVISED_MAX).collect();
         if differences.is_empty() {
-            result.finding.advice = runs.advice_without_difference();
-            continue;
+            return runs.advice_without_difference();
         }
 
         let mut advice = differences.iter().filter_map(|difference| runs.advice_for(difference));
-        result.finding.advice = advice.next().filter(|first| advice.all(|it| it.remedy.is_related_to(&first.remedy)));
-    }
+        advice.next().filter(|first| advice.all(|it| it.remedy.is_related_to(&first.remedy)))
+    });
 }
 
 pub(super) fn result(compared: usize, differences: &[Difference], runs: &Runs<'_>, flow: &Flow) -> InvariantResult {
-    let result = holds(EFFECTS, PROMISE, compared, "messages");
+    let result = holds(FindingName::Effects, PROMISE, compared, "messages");
     let Some(first) = differences.first() else { return result };
     let message = |difference: &Difference| flow.message_of(&flow.works[difference.works[0]]).map(|it| &it.description);
     let mut sentences = vec![format!(
@@ -57,14 +52,11 @@ pub(super) fn result(compared: usize, differences: &[Difference], runs: &Runs<'_
     let mut finding = Finding { cases: differences.len() as u64, advice: runs.advice_for(first), ..Finding::default() };
     finding.kind = format!("{}/{}", if first.calls.is_empty() { "omitted" } else { "repeated" }, first.statement.name);
     finding.subjects.clients.insert(flow.works[first.works[0]].peer.process.clone());
-    InvariantResult {
-        verdict: InvariantVerdict::Violated,
-        lost: Some(first.describe(flow)),
-        explanation: Some(sentences.join(". ")),
-        witness: witness(first, flow),
-        finding,
-        ..result
-    }
+
+    let mut result = result.violated(first.describe(flow), sentences.join(". "));
+    result.witness = witness(first, flow);
+    result.finding = finding;
+    result
 }
 
 /// Returns the deliveries of the message, and the calls that made its write.

@@ -141,12 +141,8 @@ fn default_port(scheme: &str) -> Option<u16> {
     Some(match scheme.split('+').next()? {
         "amqp" | "pyamqp" => AMQP_PORTS[0],
         "amqps" => AMQP_PORTS[1],
-        "postgres" | "postgresql" => 5432,
-        "mysql" | "mysql2" | "mariadb" => 3306,
-        "redis" | "valkey" => 6379,
-        "mongodb" => 27_017,
         "http" => 80,
-        _ => return None,
+        other => ferret_catalog::Store::with(|store| store.schemes, other)?.descriptor().port,
     })
 }
 

@@ -10,9 +10,7 @@ use ferret_ledger::{
     recording::{Answer, Recording, Seen, Settlement},
 };
 use ferret_model::application::Check;
-use ferret_record::{
-    CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, Source, WitnessEvent, WitnessKind,
-};
+use ferret_record::{CheckRecord, FaultRecord, InvariantResult, LinkedMessage, Source, WitnessEvent, WitnessKind};
 
 use super::quiet::Activity;
 use crate::processes::launcher::{SharedOutput, SpawnError, describe_exit};
@@ -86,21 +84,23 @@ impl CheckRun {
         let mut record = CheckRecord::new(name.clone(), outcome, lines, messages);
 
         let promise = description.as_deref().unwrap_or("the check exits with status 0");
-        let mut result = InvariantResult { required: true, ..holds(name, promise, 1, "run of the check") };
+        let mut result = holds(name, promise, 1, "run of the check");
         result.finding.source = Source::Check;
         if self.holds() {
             return (result, record);
         }
 
-        result.verdict = InvariantVerdict::Undecided;
         result.finding.output = self.output.borrow().tail();
         match (&self.status, &self.activity) {
-            (Err(why), _) => result.explanation = Some(why.to_string()),
+            (Err(why), _) => result = result.undecided(why.to_string()),
             (Ok(_), activity @ Activity::Endless(_)) => {
                 let why = activity.explanation().unwrap_or_default();
-                result.explanation = Some(format!("the check {}, but it ran too early. {why}", record.outcome));
+                result = result.undecided(format!("the check {}, but it ran too early. {why}", record.outcome));
             }
-            (Ok(_), _) => self.describe_failure(&mut result, &mut record, ledger, faults),
+            (Ok(_), _) => {
+                result = result.violated(None, format!("the check {}", record.outcome));
+                self.describe_failure(&mut result, &mut record, ledger, faults);
+            }
         }
         (result, record)
     }
@@ -113,8 +113,6 @@ impl CheckRun {
         faults: &[FaultRecord],
     ) {
         let named = record.messages.first();
-        result.verdict = InvariantVerdict::Violated;
-        result.explanation = Some(format!("the check {}", record.outcome));
         result.witness = witness(named.map_or(&[], |message| &message.events), faults);
         result.finding.subjects.messages = record.messages.iter().map(|message| message.id.clone()).collect();
 

@@ -18,7 +18,7 @@ use ferret_model::{
     Scenario,
     application::{FrameEvent, ProtocolEvent},
 };
-use ferret_record::{ApplicationRecord, FaultRecord, InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_record::{ApplicationRecord, FaultRecord, InvariantVerdict, MessageLedger};
 
 use super::{
     AppRun,
@@ -111,7 +111,7 @@ impl AppRun<'_> {
         let has_failed_check = self.checks.iter().any(CheckRun::has_failed);
         application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
-        let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
+        let has_failed = command.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
         let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty()).then(|| {
             [
                 self.crashes_result(&evidence, &conclusion),
@@ -123,23 +123,26 @@ impl AppRun<'_> {
         raw.found.extend(command);
         raw.found.extend(of_processes.into_iter().flatten());
         for check in &self.checks {
-            let (result, record) = check.judge(&ledger, &raw.faults);
+            let (mut result, record) = check.judge(&ledger, &raw.faults);
             // Required results are listed first, and a process that has failed explains the checks that fail after it.
-            raw.found.push(InvariantResult { required: !has_failed, ..result });
+            result.required = !has_failed;
+            raw.found.push(result);
             application.checks.push(record);
         }
         let parked = outages::revise(&mut raw.found, &ledger, &self.scenario, &raw.faults);
         application.notes.extend(parked.clone());
         let assertions = self.assertion_results(&raw.faults, interim.is_none());
-        let unless_failed =
-            |result: InvariantResult| InvariantResult { required: result.required && !has_failed, ..result };
-        raw.found.extend(assertions.invariants.into_iter().map(unless_failed));
+        for mut result in assertions.invariants {
+            result.required &= !has_failed;
+            raw.found.push(result);
+        }
 
         let History { clients, queues, mut events, .. } = history(&ledger);
         events.append(&mut raw.history.events);
         events.sort_by_key(|event| event.at);
         raw.history = History { clients, queues, events, ..raw.history };
         raw.stopped |= !self.is_complete;
+        raw.has_failed_to_start = self.services.start_failure.is_some();
         let standstills = standstills(recording, Nanos(conclusion.ending.at));
         let stalls = findings.unserved.iter().map(|it| Stall {
             queue: recording.queue(it.queue).to_string(),
@@ -150,12 +153,6 @@ impl AppRun<'_> {
         let clients = Clients::Application { standstills, stalls: stalls.collect() };
         let mut output = evaluate(Evaluation { scenario: &self.scenario, seed, options, raw, clients });
         output.record.sometimes.extend(assertions.sometimes);
-        if self.services.start_failure.is_some() {
-            // The other reasons only say that nothing happened.
-            let verdict = output.record.verdict();
-            output.record.reasons.retain(|reason| reason.verdict() == verdict);
-            output.record.reasons.truncate(1);
-        }
         output.record.replay = ferret_environment::passwords::mask_command(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.scenario.application);
         let mut judged = Judged {
@@ -193,7 +190,7 @@ impl AppRun<'_> {
         let Launcher { assertions, secrets, folder, .. } = &self.services.launcher;
         assertions.borrow_mut().poll(self.recorder.now());
         let mut results = assertions.borrow().results(secrets, folder, is_over);
-        for result in results.invariants.iter_mut().filter(|result| result.verdict == InvariantVerdict::Violated) {
+        for result in results.invariants.iter_mut().filter(|result| result.verdict() == InvariantVerdict::Violated) {
             let failed_at = result.broken_ns();
             result.witness = witness(&result.witness, faults);
             result.witness.retain(|event| event.at_ns <= failed_at);

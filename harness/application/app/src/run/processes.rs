@@ -2,22 +2,18 @@
 
 use ferret_findings::{Cause, Conclusion, Scope, causes, causes_in_connections, counted, crash_loop, holds, seconds};
 use ferret_ledger::{Evidence, recording::ExitCause};
-use ferret_model::{
-    application::Role,
-    findings::{Severity, default_severity},
-};
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_model::{application::Role, findings::Severity};
+use ferret_record::{ExcuseKind, FindingName, InvariantResult, InvariantVerdict};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
 use crate::processes::instance::Instance;
-
-const COMMAND: &str = "app-command";
 
 impl AppRun<'_> {
     /// Reports the exits that no step caused. A restart policy would hide them.
     pub(super) fn crashes_result(&self, evidence: &Evidence<'_>, conclusion: &Conclusion) -> InvariantResult {
         let instances = &self.services.instances;
-        let result = holds("app-crashes", "no process exits unless a step ends it", instances.len(), "processes");
+        let result =
+            holds(FindingName::Crashes, "no process exits unless a step ends it", instances.len(), "processes");
         let reported = self.failed_instance().map(|instance| &instance.owner.name);
         let others = instances.iter().filter(|instance| Some(&instance.owner.name) != reported);
         let mut crashed: Vec<_> = others.filter_map(|it| Some((it, it.first_crash.as_ref()?))).collect();
@@ -36,7 +32,7 @@ impl AppRun<'_> {
         let follows_fault = evidence.disturbances.active.overlapping(0, crash.at).next().is_some();
         let summary = format!("{exits} {} a fault", if follows_fault { "after" } else { "without" });
 
-        let mut result = violated(result, &summary, sentences.join(". "));
+        let mut result = result.violated(summary, sentences.join(". "));
         let scope_of = |instance: &Instance| Scope::of_process(evidence.recording, &instance.owner.process());
         result.finding.kind = if follows_fault { "after-fault" } else { "without-fault" }.to_owned();
         result.finding.cases = count as u64;
@@ -51,7 +47,7 @@ impl AppRun<'_> {
             has_restarted && !is_down && crash_loop(evidence, &scope_of(instance)).is_none()
         };
         if follows_fault && crashed.iter().all(|(instance, _)| has_recovered(instance)) {
-            result.set_severity(Severity::Note);
+            result.excuse(ExcuseKind::Restarted.because("each process ran again at the end, without a crash loop"));
         }
         result
     }
@@ -63,41 +59,38 @@ impl AppRun<'_> {
         findings: &[InvariantResult],
         conclusion: &Conclusion,
     ) -> InvariantResult {
-        let result = holds("app-finishes", "the application finishes its work", 1, "run");
+        let checked = usize::from(self.services.start_failure.is_none());
+        let result = holds(FindingName::Finishes, "the application finishes its work", checked, "run");
         if self.services.start_failure.is_some() {
             // `app-command` fails the run, unless the scenario lowers its severity.
             let is_unreported =
-                conclusion.severities.get(COMMAND).is_some_and(|it| *it != Severity::Fail) && self.checks.is_empty();
-            return InvariantResult {
-                verdict: if is_unreported { InvariantVerdict::Undecided } else { InvariantVerdict::Vacuous },
-                explanation: is_unreported.then(|| "the application did not start, so it was not tested".to_owned()),
-                checked: 0,
-                ..result
-            };
+                conclusion.severities.get(&FindingName::Command).is_some_and(|it| *it != Severity::Fail)
+                    && self.checks.is_empty();
+            if is_unreported {
+                return result.undecided("the application did not start, so it was not tested".to_owned());
+            }
+            return result;
         }
         let explains = |finding: &InvariantResult| {
-            let severity = conclusion.severities.get(&finding.name).copied().or(default_severity(&finding.name));
+            let severity = finding
+                .finding_name()
+                .map(|name| conclusion.severities.get(&name).copied().unwrap_or(name.default_severity()));
             let fails_run =
-                finding.verdict == InvariantVerdict::Violated && severity.is_none_or(|it| it == Severity::Fail);
-            fails_run || (finding.verdict == InvariantVerdict::Undecided && severity != Some(Severity::Off))
+                finding.verdict() == InvariantVerdict::Violated && severity.is_none_or(|it| it == Severity::Fail);
+            fails_run || (finding.verdict() == InvariantVerdict::Undecided && severity != Some(Severity::Off))
         };
         let checks_ran_too_early = matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty();
         let is_reported =
             self.checks.iter().any(CheckRun::has_failed) || checks_ran_too_early || findings.iter().any(explains);
-        match conclusion.unfinished.clone().filter(|_| !is_reported) {
-            Some(why) => {
-                let mut result = violated(result, "the application was judged before it had finished", why);
-                Cause::add_all(causes(evidence, &Scope::of_all_work(evidence.recording)), &mut result);
-                // A source may be meant to run forever. Work that keeps causing more work is not.
-                match self.final_activity {
-                    Activity::Endless(Endless::Chain(_) | Endless::Work) => {
-                        InvariantResult { verdict: InvariantVerdict::Undecided, lost: None, ..result }
-                    }
-                    _ => result,
-                }
-            }
-            None => result,
-        }
+        let Some(why) = conclusion.unfinished.clone().filter(|_| !is_reported) else { return result };
+
+        // A source may be meant to run forever. Work that keeps causing more work is not.
+        let mut result = match self.final_activity {
+            Activity::Endless(Endless::Chain(_) | Endless::Work) => result.undecided(why),
+            _ => result.violated("the application was judged before it had finished".to_owned(), why),
+        };
+        Cause::add_all(causes(evidence, &Scope::of_all_work(evidence.recording)), &mut result);
+        result
     }
 
     /// Returns the process that `app-command` reports.
@@ -110,7 +103,7 @@ impl AppRun<'_> {
         let recording = evidence.recording;
         let instances = &self.services.instances;
         let unit = if instances.len() > 1 { "commands" } else { "command" };
-        let mut result = holds(COMMAND, "the command exits successfully", instances.len().max(1), unit);
+        let mut result = holds(FindingName::Command, "the command exits successfully", instances.len().max(1), unit);
 
         let mut failure = None;
         if let Some(error) = &self.services.start_failure {
@@ -132,33 +125,21 @@ impl AppRun<'_> {
             true => recording.dials > 0,
             false => self.attached.is_some() || instances.iter().any(has_connected),
         };
-        let (verdict, why) = match (&recording.amqp_1_client, failure) {
-            (Some(client), _) => (
-                InvariantVerdict::Undecided,
-                format!(
-                    "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
-                ),
-            ),
-            (None, Some(failure)) => (InvariantVerdict::Violated, failure),
+        result = match (&recording.amqp_1_client, failure) {
+            (Some(client), _) => result.undecided(format!(
+                "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
+            )),
+            (None, Some(failure)) => result.violated(None, failure),
             _ if instances.is_empty() => return None,
             _ if is_connected || !self.is_complete => return Some(result),
             _ => {
                 let subject = if self.attached.is_some() { "the command" } else { "the application" };
-                (
-                    InvariantVerdict::Violated,
-                    format!("{subject} never connected to the cluster: does it read AMQP_URL, or use rabbitmq:5672?"),
-                )
+                let why =
+                    format!("{subject} never connected to the cluster: does it read AMQP_URL, or use rabbitmq:5672?");
+                result.violated(None, why)
             }
         };
-        Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
-    }
-}
-
-fn violated(result: InvariantResult, summary: &str, why: String) -> InvariantResult {
-    InvariantResult {
-        verdict: InvariantVerdict::Violated,
-        lost: Some(summary.to_owned()),
-        explanation: Some(why),
-        ..result
+        result.required = !self.checks.is_empty();
+        Some(result)
     }
 }

@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_catalog::Store;
+
 use ferret_text::internal::variables::Template;
 
 use crate::{
@@ -147,13 +149,10 @@ impl<'a> Container<'a> {
             return None;
         }
         Some(match base_name(program) {
-            "postgres" => ServerKind::Postgres,
-            "mysqld" | "mariadbd" => ServerKind::MySql,
-            "redis-server" => ServerKind::Redis,
-            "valkey-server" => ServerKind::Valkey,
-            "mongod" => ServerKind::MongoDb,
             "rabbitmq-server" => ServerKind::RabbitMq,
-            _ => return None,
+            // A scenario names MariaDB like MySQL, for which it stands in.
+            "mariadbd" => ServerKind::Store(Store::Mysql),
+            other => ServerKind::Store(Store::with(|store| store.server, other)?),
         })
     }
 
@@ -332,29 +331,14 @@ impl<'a> Container<'a> {
     fn runs_client(&self) -> bool {
         const SERVERS: [&str; 7] =
             ["-server", "mongod ", "mysqld", "mariadbd", "entrypoint", "exec postgres", "/run.sh"];
-        const CLIENTS: [&str; 15] = [
-            "mongosh",
-            "mongoimport",
-            "mongorestore",
-            "mongodump",
-            "psql",
-            "pg_",
-            "createdb",
-            "mysql",
-            "mariadb",
-            "redis-cli",
-            "valkey-cli",
-            "redis-sentinel",
-            "rabbitmqctl",
-            "rabbitmqadmin",
-            "rabbitmq-diagnostics",
-        ];
+        let of_stores = Store::ALL.iter().flat_map(|store| store.descriptor().clients.split_whitespace());
+        let clients: Vec<_> = of_stores.chain(["rabbitmqctl", "rabbitmqadmin", "rabbitmq-diagnostics"]).collect();
         let Some(word) = self.words.get(script_index(&self.words).unwrap_or(0)) else { return false };
         let mut text = Flat::new(word).text;
         let scripts = self.words.iter().take(2).filter_map(Template::as_literal).filter(|it| it.ends_with(".sh"));
         text.extend(scripts.filter_map(|script| self.read(&join(&self.workdir, script))).map(|it| format!(" {it}")));
         let is_client =
-            |word: &str| base_name(word) == "mongo" || CLIENTS.iter().any(|client| base_name(word).starts_with(client));
+            |word: &str| base_name(word) == "mongo" || clients.iter().any(|client| base_name(word).starts_with(client));
         text.split_whitespace().any(is_client) && !SERVERS.iter().any(|server| text.contains(server))
     }
 }
@@ -402,15 +386,9 @@ fn server_kind(image: &str) -> Option<ServerKind> {
         return None;
     }
     Some(match name {
-        "postgres" | "postgresql" | "postgis" | "pgvector" | "timescaledb" | "timescaledb-ha" => ServerKind::Postgres,
-        "mysql" | "mysql-server" | "mariadb" | "percona" | "percona-server" => ServerKind::MySql,
-        "redis" | "redis-stack" | "redis-stack-server" => ServerKind::Redis,
-        "valkey" => ServerKind::Valkey,
-        "mongo" | "mongodb" | "mongodb-community-server" | "percona-server-mongodb" => ServerKind::MongoDb,
         "rabbitmq" | "rabbitmq-management" | "rabbitmq-server" | "rabbitmq-cluster" => ServerKind::RabbitMq,
         _ if name.starts_with("rabbitmq-delayed") => ServerKind::RabbitMq,
-        _ if name.ends_with("-postgresql") || name.ends_with("-postgres") => ServerKind::Postgres,
-        _ => return None,
+        _ => ServerKind::Store(Store::with(|store| store.images, name)?),
     })
 }
 

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use ferret_catalog::Store;
+
 use ferret_text::internal::variables::Template;
 
 use super::{
@@ -21,13 +23,13 @@ pub(super) fn convert(container: &Container<'_>, name: &str, kind: ServerKind, d
     let mut server = Server::new(name, kind);
     let variables = &draft.variables;
     let port = match kind {
-        ServerKind::Postgres => {
+        ServerKind::Store(Store::Postgres) => {
             server.password = container.setting(&["POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD"], variables);
             server.user = container.setting_text(&["POSTGRES_USER", "POSTGRESQL_USERNAME"], draft);
             server.database = container.setting_text(&["POSTGRES_DB", "POSTGRESQL_DATABASE"], draft);
-            container.setting_text(&["PGPORT", "POSTGRESQL_PORT_NUMBER"], draft)
+            container.setting_text(&kind.port_variables(), draft)
         }
-        ServerKind::MySql => {
+        ServerKind::Store(Store::Mysql) => {
             server.password = container.setting(&["MARIADB_PASSWORD", "MYSQL_PASSWORD"], variables);
             server.root_password = container.setting(&["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"], variables);
             server.user = container.setting_text(&["MARIADB_USER", "MYSQL_USER"], draft).filter(|user| user != "root");
@@ -35,9 +37,9 @@ pub(super) fn convert(container: &Container<'_>, name: &str, kind: ServerKind, d
             if server.user.is_none() {
                 server.password = server.root_password.take();
             }
-            container.setting_text(&["MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"], draft)
+            container.setting_text(&kind.port_variables(), draft)
         }
-        ServerKind::MongoDb => {
+        ServerKind::Store(Store::Mongodb) => {
             let passwords = [
                 "MONGO_INITDB_ROOT_PASSWORD",
                 "MONGODB_INITDB_ROOT_PASSWORD",
@@ -54,12 +56,12 @@ pub(super) fn convert(container: &Container<'_>, name: &str, kind: ServerKind, d
                 let text = "MongoDB's init scripts do not run. Create their users, indexes and documents in a job.";
                 draft.note(&container.service.name, text);
             }
-            container.setting_text(&["MONGODB_PORT_NUMBER"], draft)
+            container.setting_text(&kind.port_variables(), draft)
         }
         // The official images ignore these variables.
         _ if container.image.base.contains("bitnami") => {
             server.password = container.setting(&["REDIS_PASSWORD", "VALKEY_PASSWORD"], variables);
-            container.setting_text(&["REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER"], draft)
+            container.setting_text(&kind.port_variables(), draft)
         }
         _ => None,
     };
@@ -163,7 +165,7 @@ fn read_arguments(container: &Container<'_>, server: &mut Server, draft: &mut Dr
             _ if server.kind.has_sql() && attached_port(&text).is_some() => server.port = attached_port(&text),
             "--dir" | "--datadir" | "--bind" | "--bind-address" | "-D" => drop(value()),
             "--dbpath" | "--bind_ip" | "--bind_ip_all" | "--keyFile" | "--logpath" => drop(value()),
-            _ if server.kind == ServerKind::MySql && is_only_of_mysql(&text) => {
+            _ if server.kind == ServerKind::Store(Store::Mysql) && is_only_of_mysql(&text) => {
                 value();
                 draft.note(name, format!("{option} is left out, because MariaDB stands in for MySQL in virtual time."));
             }

@@ -22,11 +22,7 @@ const TOOL_FOLDERS: [&str; 7] =
 const IGNORED_SUFFIXES: [&str; 10] =
     [".pid", ".lock", ".lck", ".tmp", ".temp", ".part", "~", ".profraw", ".gcda", ".pyc"];
 const IGNORED_PREFIXES: [&str; 6] =
-    ["celerybeat-schedule", ".coverage", "covcounters.", "covmeta.", "jacoco", "hsperfdata"];
-
-/// A file by which the data folder of each server is recognized.
-const MARKERS: [(&str, Engine); 3] =
-    [("PG_VERSION", Engine::Postgres), ("ibdata1", Engine::Mysql), ("WiredTiger", Engine::Mongodb)];
+    [ferret_catalog::celery::SCHEDULE_FILE, ".coverage", "covcounters.", "covmeta.", "jacoco", "hsperfdata"];
 
 pub(super) struct Inventory<'a> {
     pub files: Vec<FoundFile>,
@@ -143,7 +139,8 @@ impl<'a> Inventory<'a> {
         }
 
         let engine = self.engines.entry(folder.to_owned()).or_insert_with(|| {
-            MARKERS.into_iter().find(|(marker, _)| folder.join(marker).exists()).map(|(_, engine)| engine)
+            let mut stores = ferret_catalog::Store::ALL.into_iter().map(|store| store.descriptor());
+            stores.find(|store| store.marker_file.is_some_and(|file| folder.join(file).exists())).map(|it| it.engine)
         });
         let Some(engine) = *engine else {
             return false;

@@ -157,7 +157,8 @@ impl Command {
     fn urls(&self, engine: Engine) -> impl Iterator<Item = &str> {
         let words = self.words.iter().chain(self.env.values()).flat_map(|text| text.split([' ', '\n', '"', '\'']));
         let urls = words.filter_map(|word| word.split_once("://"));
-        urls.filter(move |(scheme, _)| engine.schemes().iter().any(|name| scheme.contains(name))).map(|(_, rest)| rest)
+        let schemes = move || engine.stores().flat_map(|store| store.schemes.split_whitespace());
+        urls.filter(move |(scheme, _)| schemes().any(|name| scheme.contains(name))).map(|(_, rest)| rest)
     }
 
     fn tokens(&self) -> impl Iterator<Item = &str> {

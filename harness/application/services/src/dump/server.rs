@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+pub(super) use ferret_catalog::Engine;
+
 use super::{Output, ReadError, Settings, Since, Store, logins::option_values, mongodb, mysql, postgres, redis};
 use crate::{Error, options::Options, tcp};
 
@@ -19,14 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The options that name a file of the server outside its data folder.
 const FILE_OPTIONS: [&str; 7] =
     ["logfile", "dbfilename", "appenddirname", "pidfile", "pid-file", "log-error", "logpath"];
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Engine {
-    Postgres,
-    Mysql,
-    Redis,
-    Mongodb,
-}
 
 pub(super) struct Server<'a> {
     pub name: String,
@@ -46,38 +40,13 @@ pub(super) type Stream = BufReader<Box<dyn Socket>>;
 
 /// Returns whether `path` is the executable of a server that `ferret internal dump` can read.
 pub fn is_store_program(path: &Path) -> bool {
-    Engine::of_program(path).is_some()
+    engine_of_program(path).is_some()
 }
 
-impl Engine {
-    fn of_program(path: &Path) -> Option<Self> {
-        Some(match path.file_name()?.to_str()? {
-            "postgres" | "postmaster" => Self::Postgres,
-            "mariadbd" | "mysqld" => Self::Mysql,
-            // On Debian, the server is a symbolic link to the checker.
-            "redis-server" | "redis-check-rdb" | "valkey-server" | "valkey-check-rdb" => Self::Redis,
-            "mongod" => Self::Mongodb,
-            _ => return None,
-        })
-    }
-
-    pub fn administrator(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres",
-            Self::Mysql | Self::Mongodb => "root",
-            Self::Redis => "default",
-        }
-    }
-
-    /// The scheme of each URL for this server contains one of these.
-    pub fn schemes(self) -> &'static [&'static str] {
-        match self {
-            Self::Postgres => &["postgres"],
-            Self::Mysql => &["mysql", "mariadb"],
-            Self::Redis => &["redis", "valkey"],
-            Self::Mongodb => &["mongodb"],
-        }
-    }
+fn engine_of_program(path: &Path) -> Option<Engine> {
+    let name = path.file_name()?.to_str()?;
+    let with = ferret_catalog::Store::with;
+    Some(with(|store| store.server, name).or(with(|store| store.server_aliases, name))?.descriptor().engine)
 }
 
 impl Store for Server<'_> {
@@ -109,7 +78,7 @@ impl<'a> Server<'a> {
 
         let name: String = options.required("server")?;
         Ok(Self {
-            engine: Engine::of_program(&options.required::<PathBuf>("program")?),
+            engine: engine_of_program(&options.required::<PathBuf>("program")?),
             pid: options.required("pid")?,
             service_folder: data.join(format!("{name}.service")),
             data: data.to_owned(),

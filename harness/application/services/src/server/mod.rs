@@ -24,8 +24,10 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::user::ServerUser;
+use ferret_catalog::Store;
+
 use crate::{
-    Error, Installation, Kind, NOTE,
+    Error, Installation, NOTE,
     options::{Options, data_folder, variable},
 };
 
@@ -56,37 +58,37 @@ pub(crate) fn initialize(options: &Options) -> Result<(), Error> {
     }
     let user = ServerUser::prepare(&service)?;
     match service.installation.kind {
-        Kind::Postgres => postgres::initialize(&service, &user, &scripts),
-        Kind::Mysql | Kind::Mariadb => mysql::initialize(&service, &user, &scripts),
-        Kind::Mongodb => mongodb::initialize(&service, &user, options.address(), options.required("port")?),
-        Kind::Redis | Kind::Valkey => Ok(()),
+        Store::Postgres => postgres::initialize(&service, &user, &scripts),
+        Store::Mysql | Store::Mariadb => mysql::initialize(&service, &user, &scripts),
+        Store::Mongodb => mongodb::initialize(&service, &user, options.address(), options.required("port")?),
+        Store::Redis | Store::Valkey => Ok(()),
     }
 }
 
 /// Returns only if the server cannot start, or has ended.
 pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let service = Service::read(options)?;
-    let wanted: Kind = options.required("kind")?;
+    let wanted: Store = options.required("kind")?;
     let Installation { kind, server, .. } = &service.installation;
     if *kind != wanted {
-        let is_unsupported = service.is_supervised && wanted == Kind::Mysql;
+        let is_unsupported = service.is_supervised && wanted == Store::Mysql;
         let why = if is_unsupported { "cannot run in virtual time" } else { "is not installed" };
-        println!("{NOTE}{} stands in for {}, which {why}", kind.title(), wanted.title());
+        println!("{NOTE}{} stands in for {}, which {why}", kind.descriptor().title, wanted.descriptor().title);
     }
     let user = ServerUser::prepare(&service)?;
     let address = options.address();
     let port = options.required("port")?;
     let mut command = match kind {
-        Kind::Postgres => postgres::server(&service, &user, address, port),
-        Kind::Mysql | Kind::Mariadb => mysql::server(&service, &user, address, port),
-        Kind::Mongodb => mongodb::server(&service, &user, address, port),
-        Kind::Redis | Kind::Valkey => redis::server(&service, &user, address, port)?,
+        Store::Postgres => postgres::server(&service, &user, address, port),
+        Store::Mysql | Store::Mariadb => mysql::server(&service, &user, address, port),
+        Store::Mongodb => mongodb::server(&service, &user, address, port),
+        Store::Redis | Store::Valkey => redis::server(&service, &user, address, port)?,
     };
 
     // SIGTERM then ends this process, and the supervisor kills its child.
     if service.must_be_killed() {
         let child = command.process_group(0).spawn().map_err(Error::io(format_args!("start {}", server.display())))?;
-        return wait_for_success(child, kind.title());
+        return wait_for_success(child, kind.descriptor().title);
     }
     Err(Error::io(format_args!("start {}", server.display()))(command.exec()))
 }
@@ -105,8 +107,9 @@ impl Service {
         let is_supervised = options.get("time") == Some("virtual");
         let kind = options.required("kind")?;
         // MySQL starts each of its threads with a busy wait, which takes seconds under the supervisor.
-        let installation = Installation::find(if is_supervised && kind == Kind::Mysql { Kind::Mariadb } else { kind })?;
-        if is_supervised && installation.kind == Kind::Mysql {
+        let installation =
+            Installation::find(if is_supervised && kind == Store::Mysql { Store::Mariadb } else { kind })?;
+        if is_supervised && installation.kind == Store::Mysql {
             return Err(Error::NeedsMariadb);
         }
         Ok(Self {
@@ -124,7 +127,7 @@ impl Service {
 
     /// MongoDB's shutdown closes its listeners in a busy loop, which does not end under the supervisor.
     fn must_be_killed(&self) -> bool {
-        self.is_supervised && self.installation.kind == Kind::Mongodb
+        self.is_supervised && self.installation.kind == Store::Mongodb
     }
 
     fn data(&self) -> PathBuf {
@@ -152,7 +155,7 @@ impl Service {
         ready: &str,
         work: impl FnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let what = self.installation.kind.title();
+        let what = self.installation.kind.descriptor().title;
         let (mut child, log) = self.start_logged(server)?;
         while !read_log(&log).contains(ready) {
             if let Some(status) = child.try_wait().map_err(Error::io("wait for the server"))? {
@@ -169,7 +172,7 @@ impl Service {
         }
 
         // After SIGTERM, PostgreSQL would wait for a client that a script has left running.
-        let signal = if self.installation.kind == Kind::Postgres { Signal::INT } else { Signal::TERM };
+        let signal = if self.installation.kind == Store::Postgres { Signal::INT } else { Signal::TERM };
         kill_process(Pid::from_child(&child), signal).map_err(|error| Error::io("stop the server")(error.into()))?;
         let stopped = wait_for_success(child, &format!("the shutdown of {what}"));
         result.and(stopped)

@@ -8,7 +8,9 @@ use std::{
 };
 
 use super::{Service, postgres::quoted, run_with_input, scripts::run_script, user::ServerUser};
-use crate::{Error, Kind, NOTE};
+use ferret_catalog::Store;
+
+use crate::{Error, NOTE};
 
 const ROOT: &str = "root";
 const READY: &str = "ready for connections";
@@ -35,7 +37,7 @@ const MARIADB_SETTINGS: [&str; 4] = [
 
 pub(super) fn initialize(service: &Service, user: &ServerUser, scripts: &[PathBuf]) -> Result<(), Error> {
     let mut install;
-    if service.installation.kind == Kind::Mariadb {
+    if service.installation.kind == Store::Mariadb {
         install = user.command(&service.installation.program("mariadb-install-db")?);
         install.args(settings(service, user)).args(["--auth-root-authentication-method=normal", "--skip-test-db"]);
     } else {
@@ -54,7 +56,7 @@ pub(super) fn initialize(service: &Service, user: &ServerUser, scripts: &[PathBu
     service.with_temporary_server(&mut server, READY, || {
         let mut admin = client(service, None)?;
         run_with_input(admin.env_remove("MYSQL_PWD"), accounts(service).as_bytes(), "creating the users")?;
-        let adapt = |sql| if service.installation.kind == Kind::Mariadb { with_known_collations(sql) } else { sql };
+        let adapt = |sql| if service.installation.kind == Store::Mariadb { with_known_collations(sql) } else { sql };
         scripts.iter().try_for_each(|script| run_script(script, client(service, service.database.as_deref())?, adapt))
     })
 }
@@ -108,7 +110,7 @@ pub(super) fn server(service: &Service, user: &ServerUser, address: &str, port: 
 }
 
 fn settings(service: &Service, user: &ServerUser) -> Vec<OsString> {
-    let is_mariadb = service.installation.kind == Kind::Mariadb;
+    let is_mariadb = service.installation.kind == Store::Mariadb;
     let mut words = vec!["--no-defaults"];
     words.extend(SETTINGS);
     words.extend(if is_mariadb { &MARIADB_SETTINGS[..] } else { &MYSQL_SETTINGS });
@@ -139,12 +141,12 @@ fn asks_for_tls(args: &[String]) -> bool {
 /// Returns the client, which reads its standard input and stops at the first error. Its variables are also those that
 /// the image gives to a shell script.
 pub(crate) fn client(service: &Service, database: Option<&str>) -> Result<Command, Error> {
-    let name = if service.installation.kind == Kind::Mariadb { "mariadb" } else { "mysql" };
+    let name = if service.installation.kind == Store::Mariadb { "mariadb" } else { "mysql" };
     let mut client = Command::new(service.installation.program(name)?);
     client.args(["--no-defaults", "--protocol=socket", "--host=localhost", "--user=root", "--batch"]);
     client.arg("--default-character-set=utf8mb4").arg(path_option("--socket=", &socket(service)));
     // Since 11.4, MariaDB's client requires TLS if it has a password. The Unix socket needs none.
-    if service.installation.kind == Kind::Mariadb {
+    if service.installation.kind == Store::Mariadb {
         client.arg("--skip-ssl");
     }
     client.args(database.map(|name| format!("--database={name}")));

@@ -23,7 +23,9 @@ use std::{
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::Service;
-use crate::{Error, Kind};
+use ferret_catalog::Store;
+
+use crate::Error;
 
 /// The user `nobody` and its group.
 const NOBODY: u32 = 65_534;
@@ -52,7 +54,7 @@ impl ServerUser {
         created.map_err(Error::io(format_args!("create {}", folder.display())))?;
         let identity = match service.is_supervised {
             _ if !rustix::process::geteuid().is_root() => Identity::Unchanged,
-            true if service.installation.kind == Kind::Postgres => Identity::Disguised(preload_library()?),
+            true if service.installation.kind == Store::Postgres => Identity::Disguised(preload_library()?),
             true => Identity::Root,
             false => Identity::Nobody,
         };

@@ -8,6 +8,7 @@ use crate::{
     http::{self, Headers},
     options::Options,
 };
+use ferret_text::internal::wildcard::matches;
 
 #[derive(Default)]
 pub(super) struct Route {
@@ -68,37 +69,5 @@ impl Route {
         let headers = self.headers.iter().map(|(name, value)| (name.clone(), numbered(value))).collect();
         let head = http::head(&format!("HTTP/1.1 {} ", self.status), &headers, &defaults);
         if may_have_body && request.method != "HEAD" { head + &body } else { head }
-    }
-}
-
-fn matches(pattern: &str, text: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let between = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
-    between.and_then(|text| middle.split('*').try_fold(text, |text, part| Some(text.split_once(part)?.1))).is_some()
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
-
-    use super::*;
-
-    fn matches_slowly(pattern: &[u8], text: &[u8]) -> bool {
-        match pattern {
-            [] => text.is_empty(),
-            [b'*', rest @ ..] => (0..=text.len()).any(|skipped| matches_slowly(rest, &text[skipped..])),
-            [first, rest @ ..] => text.first() == Some(first) && matches_slowly(rest, &text[1..]),
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 2_000, ..ProptestConfig::default() })]
-
-        #[test]
-        fn a_star_matches_any_text(pattern in vec(0..3_usize, 0..6), text in vec(0..2_usize, 0..6)) {
-            let [pattern, text] = [pattern, text].map(|all| String::from_iter(all.iter().map(|it| ['a', 'b', '*'][*it])));
-            prop_assert_eq!(matches(&pattern, &text), matches_slowly(pattern.as_bytes(), text.as_bytes()));
-        }
     }
 }

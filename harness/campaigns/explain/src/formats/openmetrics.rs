@@ -132,7 +132,7 @@ fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     }
     let mut faults: BTreeMap<(&str, bool), u64> = BTreeMap::new();
     for fault in record.faults.iter().filter(|fault| fault.began_ns.is_some()) {
-        *faults.entry((&fault.kind, fault.bit)).or_default() += 1;
+        *faults.entry((fault.kind.name(), fault.bit)).or_default() += 1;
     }
     text.family("ferret_faults", "counter", "", "Faults that began, and whether they had an effect.")?;
     for ((kind, bit), count) in faults {
@@ -150,12 +150,12 @@ fn invariant_results(text: &mut Exposition<'_>, record: &RunRecord) -> io::Resul
     for invariant in &record.invariants {
         for verdict in InvariantVerdict::ALL {
             let labels = [("invariant", invariant.name.as_str()), ("ferret_invariant", verdict.name())];
-            text.sample("", &labels, u64::from(invariant.verdict == verdict))?;
+            text.sample("", &labels, u64::from(invariant.verdict() == verdict))?;
         }
     }
     text.family("ferret_checks", "counter", "", "How many items an invariant was checked on.")?;
     for invariant in &record.invariants {
-        text.sample("_total", &[("invariant", &invariant.name)], invariant.checked)?;
+        text.sample("_total", &[("invariant", &invariant.name)], invariant.shown_checked())?;
     }
     text.family("ferret_sometimes", "counter", "", "How often a coverage event occurred.")?;
     for sometimes in &record.sometimes {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use ferret_flow::{Flow, Protocol};
 use ferret_model::{
     application::{Application, ProcessFault, ProtocolEvent},
-    findings::{EFFECTS, is_finding},
+    findings::is_finding,
 };
 use ferret_record::{
-    Advice, InvariantResult, ProcessRecord, Remedy, RunRecord, Source,
+    Advice, FindingName, InvariantResult, ProcessRecord, Remedy, RunRecord, Source,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
 
@@ -78,8 +78,11 @@ impl<'a> FailedRun<'a> {
     }
 
     fn advice(&self) -> Option<Advice> {
-        let (findings, checks): (Vec<_>, Vec<_>) =
-            self.run.violated().filter(|it| it.name != EFFECTS).partition(|it| it.finding.source == Source::Ferret);
+        let (findings, checks): (Vec<_>, Vec<_>) = self
+            .run
+            .violated()
+            .filter(|it| it.name != FindingName::Effects)
+            .partition(|it| it.finding.source == Source::Ferret);
         // If the broker has broken a promise, the application need not change.
         if !findings.iter().all(|finding| is_finding(&finding.name)) {
             return None;
@@ -88,7 +91,7 @@ impl<'a> FailedRun<'a> {
             return Some(advice);
         }
 
-        let effects = self.run.violated().find(|result| result.name == EFFECTS);
+        let effects = self.run.violated().find(|result| result.name == FindingName::Effects);
         let from_calls = checks.iter().copied().chain(effects).find_map(|result| result.finding.advice.clone());
         let Some(fault) = self.last_fault() else { return from_calls };
         if let Some(advice) = self.ignored_cancel(&fault) {

@@ -62,7 +62,7 @@ impl<'a> Symptom<'a> {
                 Self::Check { name: &result.name, words: wording(result.lost.as_deref().unwrap_or_default()) }
             }
             Some(result) => Self::Finding { name: &result.name, kind: &result.finding.kind },
-            None => Self::Other(run.reasons.first().map(Reason::key).unwrap_or_default()),
+            None => Self::Other(run.reasons().first().map(Reason::key).unwrap_or_default()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! States what happened in a failed run, beside its consequence. These are facts, and need not be the cause.
 
 use ferret_flow::Flow;
-use ferret_record::{ProcessRecord, RunRecord};
+use ferret_record::{FindingName, ProcessRecord, RunRecord};
 
 const ERROR_CHARACTERS_MAX: usize = 160;
 /// A line of output with one of these words reports an error.
@@ -26,7 +26,7 @@ pub(super) fn observations(run: &RunRecord, flow: &Flow, processes: &[ProcessRec
 
 fn last_error(run: &RunRecord, flow: &Flow, processes: &[ProcessRecord]) -> Option<String> {
     let first_fault = run.faults.iter().filter_map(|fault| fault.began_ns).min()?;
-    let effects = run.result(ferret_model::findings::EFFECTS);
+    let effects = run.result(FindingName::Effects.name()).filter(|result| !result.is_withdrawn());
     let subjects = run.violated().chain(effects).flat_map(|result| &result.finding.subjects.clients);
     let triggering = flow.triggered.iter().map(|fault| &fault.process);
     let targets = run.faults.iter().flat_map(|fault| &fault.processes);

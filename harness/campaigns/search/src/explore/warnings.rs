@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_model::{application::Application, findings::EFFECTS};
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_model::application::Application;
+use ferret_record::{FindingName, InvariantResult, RunRecord};
 use ferret_reports::{ExplorationRecord, ExplorationWarning, Verdict};
 
 use super::point::Point;
@@ -29,7 +29,9 @@ pub fn warnings<'a>(
     let mut positions = BTreeMap::new();
     for (index, (point, run)) in runs {
         // The cause of a failed run already quotes its repeated or missing write.
-        for result in run.warnings().filter(|result| run.verdict() == Verdict::Pass || result.name != EFFECTS) {
+        for result in
+            run.warnings().filter(|result| run.verdict() == Verdict::Pass || result.name != FindingName::Effects)
+        {
             let signature = Signature::of(result, application);
             if baseline.warnings().any(|known| !signature.is_worse(result, known, application)) {
                 continue;
@@ -42,7 +44,7 @@ pub fn warnings<'a>(
         }
     }
     // A repeated or missing write is the likeliest to be a bug.
-    all.sort_by_key(|warning| (!warning.without_faults, warning.name != EFFECTS));
+    all.sort_by_key(|warning| (!warning.without_faults, warning.name != FindingName::Effects));
     all
 }
 
@@ -51,7 +53,7 @@ pub fn warnings<'a>(
 pub fn warning_examples(record: &ExplorationRecord, runs: &[RunRecord]) -> Vec<RunRecord> {
     let example = |warning: &ExplorationWarning| {
         let mut run = runs.get(warning.points.first()? + 1).filter(|run| run.verdict() == Verdict::Pass)?.clone();
-        run.invariants.retain(|result| result.name == warning.name);
+        run.invariants = run.invariants.excerpt(&warning.name);
         Some(run)
     };
     record.warnings_under_faults().filter_map(example).collect()

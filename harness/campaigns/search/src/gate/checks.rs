@@ -146,7 +146,7 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> O
     finding += &bug.fixed_in().map_or("; no release has a fix".to_owned(), |fix| format!("; RabbitMQ {fix} fixes it"));
     finding.extend(bug.link().map(|link| format!(" ({link})")));
     let results = runs.iter().flat_map(|run| &run.invariants);
-    let excused = results.filter(|result| result.verdict == InvariantVerdict::NotRecoverable);
+    let excused = results.filter(|result| result.verdict() == InvariantVerdict::NotRecoverable);
     let excused: BTreeSet<&str> = excused.map(|result| result.name.as_str()).collect();
     if !excused.is_empty() {
         finding += &format!("; violated and excused there: {}", Vec::from_iter(excused).join(", "));

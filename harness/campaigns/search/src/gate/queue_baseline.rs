@@ -18,7 +18,10 @@ pub(super) fn measure(table: &QueueTable, records: &[RunRecord]) -> Vec<Baseline
         for (cell, failure) in row.cells.iter().zip(&table.failures) {
             let Some(worst) = &cell.worst_run else { continue };
             for record in records.iter().filter(|record| record.scenario.name == worst.scenario) {
-                let Some(metrics) = outages(record, &row.tested) else { continue };
+                let Some(mut metrics) = outages(record, &row.tested) else { continue };
+                if cell.delivery_outage.is_none() {
+                    metrics.remove(Metric::DeliveryOutageMax.name());
+                }
                 runs.extend(row.queues.iter().map(|queue| BaselineRun {
                     scenario: format!("queue {queue} in {}", failure.name),
                     text_hash: TAG.to_owned(),

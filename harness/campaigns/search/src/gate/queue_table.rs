@@ -58,7 +58,7 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
     }
 }
 
-/// Says which queues were tested. It fails if a run did not have the planned failure.
+/// Says which queues were tested. It fails if a cell has a violation, or a run did not have the planned failure.
 pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
     let tested: usize = table.rows.iter().map(|row| row.queues.len()).sum();
     let all = tested + table.untested.iter().map(|it| it.queues.len()).sum::<usize>();
@@ -68,14 +68,17 @@ pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
         finding += &format!("; not tested: {} ({})", queue_names(&untested.queues), untested.reason);
     }
 
-    let vacuous = table.rows.iter().flat_map(|row| &row.cells).find(|cell| cell.verdict == Verdict::Vacuous);
-    finding.extend(vacuous.and_then(|cell| cell.problem.as_ref()).map(|problem| format!("; {problem}")));
+    let cells = || table.rows.iter().flat_map(|row| &row.cells);
+    let with = |verdict| cells().find(|cell| cell.verdict == verdict);
+    let failed = with(Verdict::Violated).or_else(|| with(Verdict::Vacuous));
+    let problem = table.worst_damage(Verdict::Violated).or_else(|| failed?.problem.clone());
+    finding.extend(problem.map(|problem| format!("; {problem}")));
     GateCheck {
         name: "queues".to_owned(),
-        verdict: if vacuous.is_some() { Verdict::Vacuous } else { Verdict::Pass },
+        verdict: failed.map_or(Verdict::Pass, |cell| cell.verdict),
         finding,
         line,
-        replay: vacuous.and_then(|cell| Some(cell.worst_run.as_ref()?.replay.clone())),
+        replay: failed.and_then(|cell| Some(cell.worst_run.as_ref()?.replay.clone())),
     }
 }
 
@@ -100,6 +103,8 @@ impl CellReader<'_> {
             is_accepted: self.class.accepted.contains(&self.failure.name()),
             seeds: 1,
             lost: loss.and_then(|loss| loss.finding.cases_by_queue.get(queue)).copied().unwrap_or(0),
+            dropped: 0,
+            is_stalled: false,
             repeated: figures.map_or(0, |figures| figures.repeated),
             reordered: figures.map_or(0, |figures| figures.reordered),
             publish_outage: figures.and_then(|it| Some(self.downtime(run, Service::Confirms, it.publish_outage?))),
@@ -108,16 +113,29 @@ impl CellReader<'_> {
             worst_run: Some(worst_run),
         };
 
-        // Only a later delivery proves that a message has waited, and the lost ones have none.
-        if cell.lost > 0 {
+        // Without a complete drain, a missing message may still be in a queue.
+        let is_drained = loss.is_some_and(|loss| loss.verdict() != InvariantVerdict::Undecided);
+        if let Some(figures) = figures.filter(|_| is_drained) {
+            // The checker lets a TTL excuse a missing message, and reports the missing dead letter for the whole run.
+            let has_lost_dead_letters = run.result(Invariant::DeadLetter.name()).is_some_and(|it| it.has_occurred());
+            if self.class.keeps_dead_letters && has_lost_dead_letters {
+                cell.lost = cell.lost.max(figures.undelivered);
+            }
+            cell.dropped = figures.undelivered.saturating_sub(cell.lost) + figures.missing_dead_letters;
+        }
+
+        // Only a later delivery proves that a message has waited, and the missing ones have none.
+        if cell.lost > 0 || figures.is_some_and(|figures| figures.undelivered > 0) {
             cell.delivery_outage = None;
         }
+        let mut outages = cell.publish_outage.into_iter().chain(cell.delivery_outage);
+        cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * 500_000_000);
 
         let problems = self.problems(run, &cell);
         if let Some((verdict, problem)) = problems.into_iter().rev().max_by_key(|(verdict, _)| *verdict) {
             cell.verdict = verdict;
             cell.problem = problem;
-        } else if loss.is_some_and(|loss| loss.verdict == InvariantVerdict::NotRecoverable) {
+        } else if loss.is_some_and(|loss| loss.verdict() == InvariantVerdict::NotRecoverable) {
             cell.is_accepted = true;
             cell.problem = Some("an accepted bug has lost messages in this run".to_owned());
         }
@@ -133,7 +151,7 @@ impl CellReader<'_> {
         for result in run.violated().filter(|result| self.is_affected_by(result)) {
             problems.push((Verdict::Violated, Some(format!("{} is violated", result.name))));
         }
-        for reason in run.reasons.iter().filter(|reason| !matches!(reason, Reason::Violated { .. })) {
+        for reason in run.reasons().iter().filter(|reason| !matches!(reason, Reason::Violated { .. })) {
             problems.push((reason.verdict(), Some(run.state(reason))));
         }
 
@@ -183,6 +201,8 @@ fn without_runs() -> QueueCell {
         is_accepted: false,
         seeds: 0,
         lost: 0,
+        dropped: 0,
+        is_stalled: false,
         repeated: 0,
         reordered: 0,
         publish_outage: None,
@@ -194,7 +214,9 @@ fn without_runs() -> QueueCell {
 
 /// Returns the worst of each figure. The first run wins a tie.
 fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
-    let rank = |it: &QueueCell| (it.verdict, it.lost, it.problem.is_some(), it.publish_outage.max(it.delivery_outage));
+    let rank = |it: &QueueCell| {
+        (it.verdict, it.lost, it.problem.is_some(), it.dropped, it.publish_outage.max(it.delivery_outage))
+    };
     let (worst, other) = if rank(&second) > rank(&first) { (second, first) } else { (first, second) };
     let longer = |one: Option<Downtime>, other: Option<Downtime>| {
         one.into_iter().chain(other).reduce(|one, other| Downtime {
@@ -206,6 +228,8 @@ fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
         is_accepted: worst.is_accepted || other.is_accepted,
         seeds: worst.seeds + other.seeds,
         lost: worst.lost.max(other.lost),
+        dropped: worst.dropped.max(other.dropped),
+        is_stalled: worst.is_stalled || other.is_stalled,
         repeated: worst.repeated.max(other.repeated),
         reordered: worst.reordered.max(other.reordered),
         publish_outage: longer(worst.publish_outage, other.publish_outage),
@@ -226,9 +250,9 @@ fn row(plan: &FailurePlan, class: &QueueClass, cells: Vec<QueueCell>) -> QueueRo
     }
 }
 
-/// Returns the change that removes a loss or a stop which the cells show.
+/// Returns the change that removes a loss or a long outage which the cells show.
 fn advice(plan: &FailurePlan, class: &QueueClass, cells: &[QueueCell]) -> Option<String> {
-    let is_harmed = |cell: &QueueCell| !cell.is_accepted && (cell.lost > 0 || cell.stops());
+    let is_harmed = |cell: &QueueCell| !cell.is_accepted && (cell.lost > 0 || cell.has_caveat());
     let harmful = plan.failures.iter().zip(cells).filter(|(_, cell)| is_harmed(cell));
     // No queue can serve while all nodes of its cluster are down.
     let harmful: Vec<_> = harmful.filter(|(it, _)| plan.nodes == 1 || it.node_count(plan.nodes) < plan.nodes).collect();
@@ -246,14 +270,43 @@ fn advice(plan: &FailurePlan, class: &QueueClass, cells: &[QueueCell]) -> Option
         "run three nodes, so that a majority remains when one fails.".to_owned()
     } else if class.replicas < 3 {
         "give it three replicas, with `rabbitmq-queues grow` or `x-quorum-initial-group-size`.".to_owned()
-    } else if harmful.iter().any(|(failure, _)| failure.is_of_zone()) {
-        "place its replicas so that no zone has a majority of them. RabbitMQ does not know your zones, so give the \
-         queue a replica on every node, or use `rabbitmq-queues add_member` and `delete_member`."
-            .to_owned()
     } else {
-        return None;
+        let changes = changes_of_replicated(plan, class, &harmful);
+        if changes.is_empty() {
+            return None;
+        }
+        changes.join(" Also, ")
     };
     Some(format!("{}: {change}", queue_names(&class.members)))
+}
+
+/// Returns the changes for a quorum queue that has enough replicas.
+fn changes_of_replicated(plan: &FailurePlan, class: &QueueClass, harmful: &[(&Failure, &QueueCell)]) -> Vec<String> {
+    let mut changes = Vec::new();
+    let stalls = harmful.iter().any(|(failure, cell)| cell.is_stalled && failure.node_count(plan.nodes) == 1);
+    if let Some(destination) = class.classic_destination.as_ref().filter(|_| stalls) {
+        changes.push(format!(
+            "make {destination} a quorum queue. It gets the dead letters, and this queue can wait for it while its \
+             node is unreachable."
+        ));
+    }
+    if class.keeps_dead_letters && harmful.iter().any(|(_, cell)| cell.lost + cell.dropped > 0) {
+        changes.push(
+            "set `dead-letter-strategy` to `at-least-once` and `overflow` to `reject-publish`, so that it keeps a dead \
+             letter until the next queue has confirmed it."
+                .to_owned(),
+        );
+    }
+    if harmful.iter().any(|(failure, cell)| failure.zone_count() > 0 && cell.stops()) {
+        let change = if plan.failures.iter().map(Failure::zone_count).sum::<usize>() < 3 {
+            "use three zones. With two, one of them has at least half of the replicas."
+        } else {
+            "place its replicas so that no zone has half of them. RabbitMQ does not know your zones, so use \
+             `rabbitmq-queues add_member` and `delete_member`."
+        };
+        changes.push(change.to_owned());
+    }
+    changes
 }
 
 #[cfg(test)]

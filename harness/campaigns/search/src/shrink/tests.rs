@@ -4,7 +4,6 @@ use ferret_check::Invariant;
 use ferret_engine::blank_record;
 use ferret_model::{Action, ClientFault, Scenario, Target};
 use ferret_record::{InvariantResult, RunRecord};
-use ferret_reports::InvariantVerdict;
 
 use super::{
     shrinker::{Reproduction, Trials, shrink},
@@ -77,21 +76,9 @@ impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
         }
         let mut record: RunRecord =
             blank_record(scenario, scenario.run.seeds.from, &ferret_engine::RunOptions::default());
-        record.reasons.push(ferret_record::Reason::Violated { invariant: "durability".to_owned() });
         record.messages.published = messages;
         record.virtual_seconds = seconds + scenario.run.liveness.as_secs_f64();
-        record.invariants.push(InvariantResult {
-            name: "durability".to_owned(),
-            promise: String::new(),
-            verdict: InvariantVerdict::Violated,
-            required: true,
-            checked: 1,
-            unit: String::new(),
-            lost: None,
-            explanation: None,
-            finding: Default::default(),
-            witness: Vec::new(),
-        });
+        record.invariants.push(InvariantResult::holding("durability", "", 1, "").violated(None, String::new()));
         Some(Reproduction { scenario: scenario.clone(), record, sights: ShrinkHints::default() })
     }
 }

@@ -6,7 +6,7 @@ use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
     QueueId, Settle, Stray, Victim,
 };
-use ferret_record::{Finding, InvariantResult, InvariantVerdict, Severity, Subjects, WitnessEvent, WitnessKind};
+use ferret_record::{Excuse, InvariantResult, Subjects, WitnessEvent, WitnessKind};
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{
@@ -40,7 +40,8 @@ enum Outcome {
     },
     Violated(Witness),
     Undecided(String),
-    NotRecoverable(String),
+    /// The checker has stopped at an excuse.
+    NotRecoverable(Excuse),
 }
 
 /// Evidence of a violation: an explanation and the events that it refers to.
@@ -125,8 +126,8 @@ impl Judgement {
         Self { checked, outcome: Outcome::Undecided(reason), cases: 0 }
     }
 
-    pub(crate) fn not_recoverable(checked: u64, reason: String) -> Self {
-        Self { checked, outcome: Outcome::NotRecoverable(reason), cases: 0 }
+    pub(crate) fn not_recoverable(checked: u64, excuse: Excuse) -> Self {
+        Self { checked, outcome: Outcome::NotRecoverable(excuse), cases: 0 }
     }
 
     /// Adds the result of a further check. The first violation wins.
@@ -171,56 +172,31 @@ impl Judgement {
         }
     }
 
-    /// Turns a violated or undecided result into "not recoverable" with the given reason. Other results are unchanged.
-    pub(crate) fn into_not_recoverable(self, why: &str) -> Self {
-        match self.outcome {
-            Outcome::Violated(Witness { explanation: what, .. }) | Outcome::Undecided(what) => {
-                Self::not_recoverable(self.checked, format!("{what}; but {why}"))
-            }
-            _ => self,
-        }
-    }
-
     pub(crate) fn into_result(self, name: Invariant, ledger: &Ledger<'_>) -> InvariantResult {
         let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
         let checked = self.checked.saturating_add_signed(before);
-        let mut lost = None;
-        let mut finding = Finding { cases: self.cases, ..Finding::default() };
+        let mut result = InvariantResult::holding(name.name(), name.describe(), checked, name.descriptor().unit);
+        result.required = true;
+        result.finding.cases = self.cases;
         if let Outcome::Warning { witness, .. } | Outcome::Violated(witness) = &self.outcome {
+            let finding = &mut result.finding;
             finding.subjects = ledger.subjects(witness);
             finding.cases_by_queue.clone_from(&witness.cases_by_queue);
             witness.check.map_or("", LivenessCheck::name).clone_into(&mut finding.kind);
+            result.witness = ledger.format_witness(witness, &finding.subjects);
         }
 
-        let (verdict, explanation, witness) = match self.outcome {
-            Outcome::Warning { lost: effect, witness } => {
-                lost = Some(effect);
-                finding.severity = Severity::Warn;
-                let events = ledger.format_witness(&witness, &finding.subjects);
-                (InvariantVerdict::Holds, Some(witness.explanation), events)
+        match self.outcome {
+            Outcome::Holds(remark) => result.explanation = remark,
+            Outcome::Warning { lost, witness } => result = result.at_risk(lost, witness.explanation),
+            Outcome::Violated(witness) => result = result.violated(name.impact(self.cases), witness.explanation),
+            Outcome::Undecided(reason) => result = result.undecided(reason),
+            Outcome::NotRecoverable(excuse) => {
+                result = result.undecided(excuse.evidence.clone());
+                result.excuse(excuse);
             }
-            Outcome::Holds(remark) if checked == 0 => (InvariantVerdict::Vacuous, remark, Vec::new()),
-            Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
-            Outcome::Violated(witness) => {
-                lost = Some(name.impact(self.cases));
-                let events = ledger.format_witness(&witness, &finding.subjects);
-                (InvariantVerdict::Violated, Some(witness.explanation), events)
-            }
-            Outcome::Undecided(reason) => (InvariantVerdict::Undecided, Some(reason), Vec::new()),
-            Outcome::NotRecoverable(reason) => (InvariantVerdict::NotRecoverable, Some(reason), Vec::new()),
-        };
-        InvariantResult {
-            name: name.name().to_owned(),
-            promise: name.describe().to_owned(),
-            verdict,
-            required: true,
-            checked,
-            unit: name.descriptor().unit.to_owned(),
-            lost,
-            explanation,
-            witness,
-            finding,
         }
+        result
     }
 }
 

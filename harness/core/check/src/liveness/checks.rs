@@ -3,8 +3,6 @@
 //! All checks share one result, named `liveness`, because programs look it up by that name. The explanation of a
 //! violation ends with a tag such as `[liveness/unsent-delivery]`. Only this file writes and reads that tag.
 
-use ferret_record::InvariantResult;
-
 use crate::{analysis::verdict::Witness, invariant::FromOutside};
 
 /// One of the checks of `liveness`.
@@ -249,14 +247,6 @@ impl LivenessCheck {
     pub(crate) fn found(self, witness: Option<Witness>) -> Option<Witness> {
         witness.map(|witness| Witness { explanation: self.tag(&witness.explanation), check: Some(self), ..witness })
     }
-}
-
-/// Returns the check that `result` reports as violated. `None` for other results, and in older records.
-pub fn violated_check(result: &InvariantResult) -> Option<LivenessCheck> {
-    if !result.has_occurred() {
-        return None;
-    }
-    LivenessCheck::from_name(&result.finding.kind)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId, EventKind, QueueId, Settle};
+use ferret_record::ExcuseKind;
 use warren_platform::{NodeId, Observation};
 
 use crate::{
@@ -60,7 +61,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     if missing.is_empty() && uncertain.is_empty() {
         if of_accepted_bugs > 0 {
             let reason = format!("a bug that the scenario accepts has lost {of_accepted_bugs} confirmed messages");
-            return Judgement::not_recoverable(checked, reason);
+            return Judgement::not_recoverable(checked, ExcuseKind::AfterAcceptedBug.because(reason));
         }
 
         let mut remarks = Vec::new();
@@ -83,7 +84,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let count = missing.len() + uncertain.len();
     if let Some(loss) = ledger.unrecoverable_loss() {
         let reason = format!("{count} confirmed messages were not seen; {}", loss.reason);
-        return Judgement::not_recoverable(checked, reason);
+        return Judgement::not_recoverable(checked, ExcuseKind::Unrecoverable.because(reason));
     }
     let drained = match conclusive_drain(ledger) {
         Ok(drained) => drained,

@@ -16,7 +16,7 @@ pub fn check_replicas(history: &History) -> Vec<InvariantResult> {
     let mut results = check(history, &CheckConfig::default(), &invariants);
 
     if let Some(quorum) = results.iter_mut().find(|result| result.name == Invariant::Quorum.name())
-        && quorum.verdict != InvariantVerdict::Violated
+        && quorum.verdict() != InvariantVerdict::Violated
         && let Some(violation) = check_acknowledgements(history)
     {
         *quorum = violation;
@@ -28,7 +28,8 @@ pub fn check_replicas(history: &History) -> Vec<InvariantResult> {
 pub fn check_acknowledgements(history: &History) -> Option<InvariantResult> {
     let ledger = Ledger::new(history);
     let tally = acknowledgements::check(&ledger);
-    let result = Judgement::violated(tally.checked, tally.violation?).into_result(Invariant::Quorum, &ledger);
+    let mut result = Judgement::violated(tally.checked, tally.violation?).into_result(Invariant::Quorum, &ledger);
     let lost = "a queue counted a replica towards its majority that did not have the entries";
-    Some(InvariantResult { lost: Some(lost.to_owned()), ..result })
+    result.lost = Some(lost.to_owned());
+    Some(result)
 }

@@ -319,8 +319,8 @@ proptest! {
         }
         model.drain();
         for result in check(&model.story.history, &CheckConfig::default(), &Invariant::ALL) {
-            prop_assert!(result.verdict != InvariantVerdict::Violated, "{}: {:?}", result.name, result.explanation);
-            let decided = result.name == Invariant::Liveness.name() || result.verdict != InvariantVerdict::Undecided;
+            prop_assert!(result.verdict() != InvariantVerdict::Violated, "{}: {:?}", result.name, result.explanation);
+            let decided = result.name == Invariant::Liveness.name() || result.verdict() != InvariantVerdict::Undecided;
             prop_assert!(decided, "{}: {:?}", result.name, result.explanation);
         }
     }

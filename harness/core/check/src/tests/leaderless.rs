@@ -25,7 +25,7 @@ fn all_killed_after(rest: u64) -> Story {
 fn assert_reported(story: Story, expected: bool) {
     let result = story.end_fault().healed().wait(20).drained().result(Liveness);
     let reported = result.explanation.as_deref().is_some_and(|text| text.contains("had no leader for"));
-    assert_eq!(reported && result.verdict == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
+    assert_eq!(reported && result.verdict() == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
 }
 
 #[test]

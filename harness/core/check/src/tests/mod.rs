@@ -42,7 +42,7 @@ use ferret_events::{
 use ferret_record::{InvariantResult, InvariantVerdict};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
-use super::{CheckConfig, Invariant, LivenessCheck, checker::check, internal::violated_check};
+use super::{CheckConfig, Invariant, LivenessCheck, checker::check};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -251,7 +251,7 @@ impl Story {
     fn result(&self, invariant: Invariant) -> InvariantResult {
         let config = CheckConfig { liveness_bound: self.bound };
         let result = check(&self.history, &config, &[invariant]).remove(0);
-        let names_check = invariant == Invariant::Liveness && result.verdict == InvariantVerdict::Violated;
+        let names_check = invariant == Invariant::Liveness && result.verdict() == InvariantVerdict::Violated;
         assert_eq!(violated_check(&result).is_some(), names_check, "{:?}", result.explanation);
         subjects::assert_complete(&self.history, &result);
         result
@@ -260,7 +260,7 @@ impl Story {
     #[track_caller]
     fn has_verdict(&self, invariant: Invariant, verdict: InvariantVerdict) -> InvariantResult {
         let result = self.result(invariant);
-        assert_eq!(result.verdict, verdict, "{:?}", result.explanation);
+        assert_eq!(result.verdict(), verdict, "{:?}", result.explanation);
         result
     }
 
@@ -354,7 +354,7 @@ fn every_invariant_is_found_by_its_name_and_an_empty_history_decides_nothing() {
         assert_eq!(result.name, invariant.name());
         let open =
             if invariant == Invariant::Liveness { InvariantVerdict::Undecided } else { InvariantVerdict::Vacuous };
-        assert_eq!(result.verdict, open, "{}", result.name);
+        assert_eq!(result.verdict(), open, "{}", result.name);
         assert_eq!(result.checked, 0);
     }
     assert_eq!(Invariant::from_name("no-such"), None);
@@ -374,4 +374,9 @@ fn a_witness_names_the_faults_that_overlap_it() {
     let result = story.rejected(Invariant::NoConfirmedLoss, "pub-1/1 was confirmed");
     let faults: Vec<_> = result.witness.iter().filter(|event| event.who == "faults").map(|e| e.what.as_str()).collect();
     assert_eq!(faults, ["began: isolate n1 for 2 s", "ended: isolate n1 for 2 s"]);
+}
+
+/// Returns the check of `liveness` that a result reports.
+fn violated_check(result: &InvariantResult) -> Option<LivenessCheck> {
+    LivenessCheck::from_name(&result.finding.kind).filter(|_| result.has_occurred())
 }

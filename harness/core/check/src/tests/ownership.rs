@@ -160,7 +160,7 @@ fn diverged_logs_are_excused_only_after_majority_data_loss() {
     for invariant in [NoAckResurrection, SingleOwner, DeliveryCount] {
         let result = diverged(wiped(whole())).has_verdict(invariant, InvariantVerdict::NotRecoverable);
         let why = "different entries at 2; but 2 of 3 nodes lost";
-        assert!(result.explanation.as_ref().is_some_and(|text| text.contains(why)), "{result:?}");
+        assert!(result.evidence().is_some_and(|it| it.prose.contains(why)), "{result:?}");
         wiped(diverged(whole())).has_verdict(invariant, InvariantVerdict::Undecided);
         diverged(whole()).has_verdict(invariant, InvariantVerdict::Undecided);
     }

@@ -28,7 +28,7 @@ fn after_loss() -> Story {
 #[track_caller]
 fn assert_not_reported(story: &Story) {
     let result = story.result(Durability);
-    assert_ne!(result.verdict, Violated, "{:?}", result.explanation);
+    assert_ne!(result.verdict(), Violated, "{:?}", result.explanation);
 }
 
 #[test]

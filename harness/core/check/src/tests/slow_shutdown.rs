@@ -13,7 +13,7 @@ fn assert_reported(expected: bool, meanwhile: impl FnOnce(Story) -> Story) {
     let gone = story.down(N1, NodeDown::Stopped).up(N1).event(EventKind::FaultEnded { fault: 0 });
     let result = gone.healed().wait(20).drained().result(Liveness);
     let reported = result.explanation.as_deref().is_some_and(|text| text.contains("n1 was asked to stop at"));
-    assert_eq!(reported && result.verdict == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
+    assert_eq!(reported && result.verdict() == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_shutdown_request_to_a_down_node_is_ignored() {
     let asked = EventKind::AskedToStop { node: N1, fault: 0 };
     let down = || story().event(EventKind::FaultBegan { fault: 0 }).down(N1, NodeDown::PowerLost);
     let is_reported = |story: Story| {
-        let verdict = story.wait(14).healed().wait(20).drained().result(Liveness).verdict;
+        let verdict = story.wait(14).healed().wait(20).drained().result(Liveness).verdict();
         verdict == InvariantVerdict::Violated
     };
     assert!(!is_reported(down().event(asked.clone()).up(N1)));

@@ -31,7 +31,7 @@ fn persisted(last: u64) -> Observation {
 fn assert_reported(story: Story, expected: bool) {
     let result = story.healed().wait(20).drained().result(Liveness);
     let reported = result.explanation.as_deref().is_some_and(|text| text.contains("its disk was stalled"));
-    assert_eq!(reported && result.verdict == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
+    assert_eq!(reported && result.verdict() == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
 }
 
 #[test]

@@ -20,8 +20,8 @@ fn is_reported(target: QueueRules, before: impl FnOnce(Story) -> Story, between:
     story = story.wait(between).observe(N1, settled(2)).observe(N1, applied(3, 1, 3, 3));
     story = [N2, N3].into_iter().fold(story, |story, node| story.observe(node, snapshot(3, 1, 3)));
     let result = story.healed().wait(20).drained().result(Liveness);
-    let reported = result.explanation.is_some_and(|text| text.contains("had not forwarded it"));
-    reported && result.verdict == InvariantVerdict::Violated
+    let reported = result.explanation.as_ref().is_some_and(|text| text.contains("had not forwarded it"));
+    reported && result.verdict() == InvariantVerdict::Violated
 }
 
 #[test]

@@ -15,8 +15,8 @@ fn is_reported(messages: u64, log: u64, pages: u64, at_end: impl FnOnce(Story) -
     story.history.body_max = Some(MIB);
     story.history.stored_at_end = vec![Stored::default(), Stored { log: log * MIB, pages: pages * MIB }];
     let result = story.result(Liveness);
-    let reported = result.explanation.is_some_and(|text| text.contains("of n2 still took"));
-    reported && result.verdict == InvariantVerdict::Violated
+    let reported = result.explanation.as_ref().is_some_and(|text| text.contains("of n2 still took"));
+    reported && result.verdict() == InvariantVerdict::Violated
 }
 
 #[test]

@@ -74,7 +74,8 @@ impl From<RawRun> for crate::RawRun {
             from_outside: raw.from_outside,
             has_supervised_nodes: false,
             sampled_leaders: Vec::new(),
-            excuses: Vec::new(),
+            destroyed: Vec::new(),
+            has_failed_to_start: false,
             stopped: raw.stopped,
             failure: raw.failure,
         }

@@ -3,45 +3,21 @@
 use ferret_events::{History, QueueId};
 use ferret_model::{
     Scenario,
-    findings::{ACKS, BROKER_CRASHES, DROPS, DURABILITY, POISON, Severity, default_severity},
+    findings::{FindingName, Severity},
 };
-use ferret_record::{InvariantResult, InvariantVerdict, grouped};
+use ferret_record::{ClientOrigin, InvariantResult, SeverityRules, grouped};
 
 use crate::measure::{Cause, Discards};
 
-/// Gives each finding that has occurred its severity, and makes undecided results count.
-pub fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
-    for result in found {
-        let configured = scenario.expect.severities.get(&result.name).copied();
-        match configured {
-            Some(severity) if severity == Severity::Off || result.has_occurred() => result.set_severity(severity),
-            None if result.verdict == InvariantVerdict::Violated => {
-                result.set_severity(usual_severity(scenario, has_application, &result.name));
-            }
-            _ => {}
-        }
-
-        match result.verdict {
-            InvariantVerdict::Undecided => result.required = true,
-            // Other findings are vacuous if the application has no such traffic, and this one if a log is unusable.
-            InvariantVerdict::Vacuous if result.name != BROKER_CRASHES => {}
-            _ => result.required |= configured == Some(Severity::Fail),
-        }
-    }
-}
-
-fn usual_severity(scenario: &Scenario, has_application: bool, name: &str) -> Severity {
-    let Some(default) = default_severity(name) else { return Severity::Fail };
-
-    // Built-in clients do what the scenario asks for. The user cannot change those that a swarm generates.
-    if !has_application {
-        let are_generated = scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
-        return if are_generated && name != BROKER_CRASHES { Severity::Note } else { Severity::Warn };
-    }
-
-    // A publisher that has finished looks like one that never resumed. The user's checks know the difference.
-    let has_checks = !scenario.application.checks.is_empty();
-    if has_checks && matches!(name, "app-publishes" | "app-returns") { Severity::Warn } else { default }
+/// Returns what decides the severities of the scenario's findings.
+pub fn severity_rules(scenario: &Scenario, has_application: bool) -> SeverityRules<'_> {
+    let clients = match has_application {
+        true if scenario.application.checks.is_empty() => ClientOrigin::Application,
+        true => ClientOrigin::ApplicationWithChecks,
+        false if scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations) => ClientOrigin::Generated,
+        false => ClientOrigin::Builtin,
+    };
+    SeverityRules { configured: &scenario.expect.severities, clients }
 }
 
 /// Returns the findings about built-in clients: each one that is violated, and each one whose severity the scenario
@@ -65,25 +41,32 @@ pub(super) fn of_builtin_clients(
     let readers = (scenario.consumers.len() + scenario.getters.len()) as u64;
     let mut results = vec![
         of_settings(
-            InvariantResult::holding(DURABILITY, "confirmed messages go to quorum queues", queues, "queues"),
+            InvariantResult::holding(
+                FindingName::Durability,
+                "confirmed messages go to quorum queues",
+                queues,
+                "queues",
+            ),
             "confirmed messages are at risk",
         ),
         of_settings(
             InvariantResult::holding(
-                ACKS,
+                FindingName::Acks,
                 "a message is acked only after it is processed",
                 readers,
                 "groups of clients",
             ),
             "a consumer can lose messages",
         ),
-        of_messages(POISON, "no message is dropped at a delivery limit"),
-        of_messages(DROPS, "no message is dropped by a TTL, a length limit or a reject"),
+        of_messages(FindingName::Poison, "no message is dropped at a delivery limit"),
+        of_messages(FindingName::Drops, "no message is dropped by a TTL, a length limit or a reject"),
     ];
     let mut failing = scenario.expect.severities.clone();
     // The backend reports crashes.
-    failing.retain(|name, severity| *severity == Severity::Fail && name != BROKER_CRASHES);
-    results.retain(|result| failing.remove(&result.name).is_some() || result.verdict == InvariantVerdict::Violated);
+    failing.retain(|name, severity| *severity == Severity::Fail && *name != FindingName::BrokerCrashes);
+    results.retain(|result| {
+        result.finding_name().and_then(|name| failing.remove(&name)).is_some() || result.is_violated()
+    });
     results.extend(
         failing.keys().map(|name| InvariantResult::holding(name, "checked only for an application", 0, "applications")),
     );
@@ -95,7 +78,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
     // A dead letter that should have reached another queue is the broker's fault: `dead-letter` reports it.
     let dead_end = |&(QueueId(queue), cause): &(QueueId, Cause)| {
         let name = &scenario.queues.get(queue as usize)?.name;
-        let is_relevant = (cause == Cause::DeliveryLimit) == (result.name == POISON);
+        let is_relevant = (cause == Cause::DeliveryLimit) == (result.name == FindingName::Poison);
         let why = |is_rejected| scenario.dead_end(queue as usize, is_rejected);
         // A rejected message can return through a retry loop and then expire before its next delivery.
         let may_drop_later = scenario.queues[queue as usize].rules.drop_unseen();
@@ -123,11 +106,11 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
     if total == 0
         && let Some((queue, _)) = uncertain.find_map(dead_end)
     {
-        let explanation = Some(format!(
+        let explanation = format!(
             "messages for `{queue}` are missing, and the queue may have dropped them. To decide it, use confirms and \
              manual acks, remove admins and delays, and let the final drain complete"
-        ));
-        return InvariantResult { verdict: InvariantVerdict::Undecided, explanation, ..result };
+        );
+        return result.undecided(explanation);
     }
     let lost = format!("{} {} dropped", grouped(total), if total == 1 { "message was" } else { "messages were" });
     let mut result = violated_by(result, lost, &sentences);
@@ -145,13 +128,13 @@ fn violated_by(result: InvariantResult, lost: String, sentences: &[String]) -> I
         1..=SHOWN => sentences.join(" "),
         all => format!("{} And {} more.", sentences[..SHOWN].join(" "), all - SHOWN),
     };
-    InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost), explanation: Some(explanation), ..result }
+    result.violated(lost, explanation)
 }
 
 #[cfg(test)]
 mod tests {
     use ferret_events::{ChannelId, ClientId, Delivery, Event, EventKind, MessageId, Nanos};
-    use ferret_record::{RunRecord, Standstill, Verdict};
+    use ferret_record::{InvariantVerdict, RunRecord, Standstill, Verdict};
 
     use super::*;
     use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};
@@ -178,26 +161,31 @@ mod tests {
     fn severity_decides_whether_a_finding_fails_and_never_hides_an_undecided_result() {
         use InvariantVerdict::{Holds, Undecided, Vacuous, Violated};
         for (expect, name, verdict, expected) in [
-            ("", POISON, Violated, (Verdict::Violated, 0)),
-            ("findings.app-poison = 'warn'", POISON, Violated, (Verdict::Pass, 1)),
-            ("", DURABILITY, Violated, (Verdict::Pass, 1)),
-            ("findings.app-poison = 'off'", POISON, Violated, (Verdict::Pass, 0)),
-            ("findings.app-poison = 'off'", POISON, Undecided, (Verdict::Pass, 0)),
-            ("findings.app-poison = 'note'", POISON, Undecided, (Verdict::Undecided, 0)),
+            ("", FindingName::Poison.name(), Violated, (Verdict::Violated, 0)),
+            ("findings.app-poison = 'warn'", FindingName::Poison.name(), Violated, (Verdict::Pass, 1)),
+            ("", FindingName::Durability.name(), Violated, (Verdict::Pass, 1)),
+            ("findings.app-poison = 'off'", FindingName::Poison.name(), Violated, (Verdict::Pass, 0)),
+            ("findings.app-poison = 'off'", FindingName::Poison.name(), Undecided, (Verdict::Pass, 0)),
+            ("findings.app-poison = 'note'", FindingName::Poison.name(), Undecided, (Verdict::Undecided, 0)),
             ("", "app-repeats", Violated, (Verdict::Pass, 0)),
             ("findings.app-repeats = 'warn'", "app-repeats", Violated, (Verdict::Pass, 1)),
             ("findings.app-repeats = 'fail'", "app-repeats", Violated, (Verdict::Violated, 0)),
-            ("findings.app-durability = 'fail'", DURABILITY, Violated, (Verdict::Violated, 0)),
-            ("findings.app-durability = 'fail'", DURABILITY, Holds, (Verdict::Pass, 0)),
+            ("findings.app-durability = 'fail'", FindingName::Durability.name(), Violated, (Verdict::Violated, 0)),
+            ("findings.app-durability = 'fail'", FindingName::Durability.name(), Holds, (Verdict::Pass, 0)),
             ("", "no-confirmed-loss", Violated, (Verdict::Violated, 0)),
             ("invariants = []", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
             ("violated = ['no-confirmed-loss']", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
-            ("", DROPS, Undecided, (Verdict::Undecided, 0)),
-            ("findings.app-drops = 'fail'", DROPS, Vacuous, (Verdict::Pass, 0)),
-            ("findings.broker-crashes = 'fail'", BROKER_CRASHES, Vacuous, (Verdict::Vacuous, 0)),
-            ("", BROKER_CRASHES, Vacuous, (Verdict::Pass, 0)),
+            ("", FindingName::Drops.name(), Undecided, (Verdict::Undecided, 0)),
+            ("findings.app-drops = 'fail'", FindingName::Drops.name(), Vacuous, (Verdict::Pass, 0)),
+            ("findings.broker-crashes = 'fail'", FindingName::BrokerCrashes.name(), Vacuous, (Verdict::Vacuous, 0)),
+            ("", FindingName::BrokerCrashes.name(), Vacuous, (Verdict::Pass, 0)),
         ] {
-            let found = vec![InvariantResult { verdict, ..InvariantResult::holding(name, "", 1, "messages") }];
+            let result = InvariantResult::holding(name, "", u64::from(verdict != Vacuous), "messages");
+            let found = vec![match verdict {
+                Violated => result.violated(None, String::new()),
+                Undecided => result.undecided(String::new()),
+                _ => result,
+            }];
             let record = judged(expect, vec![delivery()], found, Vec::new());
             assert_eq!((record.verdict(), record.warnings().count()), expected, "{expect} {name} {verdict:?}");
         }
@@ -213,7 +201,7 @@ mod tests {
             let counted = [((QueueId(0), Cause::Expired), (1, first))].into();
             let discards = Discards { counted, are_unverified, ..Discards::default() };
             let result = discarded(
-                InvariantResult::holding(DROPS, "", 1, "publishes"),
+                InvariantResult::holding(FindingName::Drops, "", 1, "publishes"),
                 &scenario,
                 &History::default(),
                 &discards,

@@ -1,5 +1,6 @@
 //! Turns the raw results of a run into its record: measures the history, checks the invariants and decides the verdict.
 
+pub(crate) mod expectations;
 pub(crate) mod findings;
 mod panic;
 pub(crate) mod record;
@@ -7,19 +8,15 @@ mod settings;
 mod shortened;
 pub(crate) mod thresholds;
 mod unchecked;
-pub(crate) mod verdict;
 
 use std::mem;
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_events::{
-    conditions::{Conditions, Reach},
-    simulation::SimError,
-};
-use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::BROKER_CRASHES};
+use ferret_events::conditions::{Conditions, Reach};
+use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::FindingName};
 use ferret_record::{
-    InvariantResult, InvariantVerdict, LongestStandstill, REPLICATION_INVARIANTS, Reason, RunRecord, Service, Severity,
-    Standstill, violated,
+    Circumstances, FaultKind, InvariantResult, LongestStandstill, REPLICATION_INVARIANTS, Reason, RecordedKind,
+    RunRecord, Service, Standstill, violated,
 };
 
 use crate::{ClientRole, Demand, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
@@ -103,12 +100,11 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) ->
     evaluator.record_measurements(&mut metrics);
     evaluator.mark_faults_without_effect();
     let found = evaluator.take_found();
-    let found_summary = FoundSummary::of(&found);
-    evaluator.check_invariants(found, &mut metrics.discards);
-    evaluator.check_faithfulness(&metrics);
-    let internal_error = evaluator.record_broker_panic();
+    let has_tested_clients = evaluator.has_tested_clients(&found);
+    let mut results = evaluator.check_invariants(found, &mut metrics.discards);
+    results.extend(evaluator.check_faithfulness(&metrics));
     evaluator.check_metrics(&metrics);
-    evaluator.record.reasons = evaluator.reasons(&found_summary, internal_error);
+    evaluator.judge(results, has_tested_clients);
 
     let RawRun { history, trace, packets, machines, log, .. } = evaluator.raw;
     RunOutput { record: evaluator.record, trace, packets, machines, history, spool: None, log, cpu: None }
@@ -122,25 +118,11 @@ struct Evaluator<'a> {
     record: RunRecord,
 }
 
-/// The facts about the results of [`Evaluator::take_found`] that the verdict depends on.
-struct FoundSummary {
-    undecided: Vec<String>,
-    has_checked_something: bool,
-}
-
-impl FoundSummary {
-    fn of(found: &[InvariantResult]) -> Self {
-        let undecided = found.iter().filter(|result| result.verdict == InvariantVerdict::Undecided);
-        Self {
-            undecided: undecided.map(|result| result.name.clone()).collect(),
-            has_checked_something: found.iter().any(|result| result.checked > 0 && !is_about_nodes(&result.name)),
-        }
-    }
-}
-
 /// Such a result has something to check even if no client does anything.
 fn is_about_nodes(name: &str) -> bool {
-    name == BROKER_CRASHES || REPLICATION_INVARIANTS.contains(&name) || KnownBug::from_name(name).is_some()
+    name == FindingName::BrokerCrashes.name()
+        || REPLICATION_INVARIANTS.contains(&name)
+        || KnownBug::from_name(name).is_some()
 }
 
 impl Evaluator<'_> {
@@ -188,7 +170,10 @@ impl Evaluator<'_> {
     fn take_found(&mut self) -> Vec<InvariantResult> {
         let mut found = mem::take(&mut self.raw.found);
         let faults = (0..).zip(&self.record.faults);
-        let drains: Vec<u32> = faults.filter(|(_, it)| it.kind == "drain" && it.bit).map(|(fault, _)| fault).collect();
+        let drains: Vec<u32> = faults
+            .filter(|(_, it)| it.kind == RecordedKind::Known(FaultKind::Drain) && it.bit)
+            .map(|(fault, _)| fault)
+            .collect();
         if !drains.is_empty() && !self.has_application {
             found.push(ferret_check::internal::check_drains(&self.raw.history, &drains));
         }
@@ -196,20 +181,19 @@ impl Evaluator<'_> {
     }
 
     /// Runs the checkers, adds `found` and the findings about the clients, and marks the required results.
-    fn check_invariants(&mut self, found: Vec<InvariantResult>, discards: &mut Discards) {
+    fn check_invariants(&mut self, found: Vec<InvariantResult>, discards: &mut Discards) -> Vec<InvariantResult> {
         let scenario = self.scenario;
         let history = &self.raw.history;
         let invariants = if self.has_application {
             self.raw.owed.unwrap_or_default().to_vec()
         } else {
             let requested = &scenario.expect.invariants | &scenario.expect.violated;
-            ferret_check::internal::applicable_invariants(history, &requested)
+            let mut applicable = ferret_check::internal::applicable_invariants(history, &requested);
+            applicable.retain(|invariant| found.iter().all(|found| found.name != invariant.name()));
+            applicable
         };
         let config = CheckConfig { liveness_bound: scenario.run.liveness };
         let mut results = ferret_check::internal::check(history, &config, &invariants);
-        if !self.has_application {
-            results.retain(|result| found.iter().all(|found| found.name != result.name));
-        }
 
         let first_found = results.len();
         results.extend(found);
@@ -225,48 +209,39 @@ impl Evaluator<'_> {
 
         for result in &mut results {
             let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
-            result.required = is_of_user || verdict::required(&scenario.expect, &result.name);
+            result.required = is_of_user || expectations::required(&scenario.expect, &result.name);
         }
-        findings::apply_severities(scenario, self.has_application, &mut results[first_found..]);
+        for result in &mut results[first_found..] {
+            result.apply(findings::severity_rules(scenario, self.has_application));
+        }
         if self.raw.from_outside || self.has_application {
             let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
             unchecked::excuse(scenario, self.has_application, unplanted, &mut results);
         }
-        for excuse in &self.raw.excuses {
-            results.iter_mut().for_each(|result| excuse.apply(result));
+        for destroyed in &self.raw.destroyed {
+            results.iter_mut().for_each(|result| destroyed.apply(result));
         }
         if self.raw.from_outside && !self.has_application {
             unchecked::note_limits(&mut results);
         }
-        verdict::tolerate(&scenario.expect, &mut results);
-        self.record.invariants = results;
+        results.iter_mut().for_each(|result| expectations::tolerate(&scenario.expect, result));
+        results
     }
 
-    /// Adds a warning for each way in which the run differs from its scenario.
-    fn check_faithfulness(&mut self, metrics: &RunMetrics) {
+    /// Returns a warning for each way in which the run differs from its scenario.
+    fn check_faithfulness(&self, metrics: &RunMetrics) -> Vec<InvariantResult> {
         let Self { scenario, raw, record, .. } = self;
         let is_live = raw.from_outside && !raw.has_supervised_nodes;
         let is_complete = !raw.stopped && raw.failure.is_none();
 
-        record.invariants.extend(shortened::warning(&record.faults));
-        record.invariants.extend(settings::reversed_limits(scenario));
-        record.invariants.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
+        let mut warnings = Vec::from_iter(shortened::warning(&record.faults));
+        warnings.extend(settings::reversed_limits(scenario));
+        warnings.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
         if !self.has_application {
-            record
-                .invariants
-                .extend(settings::changed(scenario, if is_live { Setting::Live } else { Setting::Simulation }));
-            record.invariants.extend(settings::unused_habits(scenario, &metrics.habits).filter(|_| is_complete));
+            warnings.extend(settings::changed(scenario, if is_live { Setting::Live } else { Setting::Simulation }));
+            warnings.extend(settings::unused_habits(scenario, &metrics.habits).filter(|_| is_complete));
         }
-    }
-
-    /// Adds a violation if a broker panicked. Returns any other failure of the simulation.
-    fn record_broker_panic(&mut self) -> Option<SimError> {
-        let failure = self.raw.failure.take()?;
-        let Some(violation) = panic::of_broker(self.scenario, &self.raw.history, &failure) else {
-            return Some(failure);
-        };
-        self.record.invariants.push(violation);
-        None
+        warnings
     }
 
     /// Evaluates the thresholds and the `sometimes` conditions.
@@ -274,7 +249,7 @@ impl Evaluator<'_> {
         let expect = &self.scenario.expect;
         let record = &mut self.record;
         record.thresholds = expect.thresholds.iter().map(|threshold| thresholds::judge(threshold, record)).collect();
-        record.sometimes = verdict::sometimes(metrics, &expect.sometimes);
+        record.sometimes = expectations::sometimes(metrics, &expect.sometimes);
         if self.raw.from_outside {
             // A live run cannot observe many of these conditions, so a count of zero does not show that one never
             // occurred.
@@ -282,48 +257,41 @@ impl Evaluator<'_> {
         }
     }
 
-    fn reasons(&self, found: &FoundSummary, internal_error: Option<SimError>) -> Vec<Reason> {
-        let expect = &self.scenario.expect;
-        let record = &self.record;
-        let ended_early = self.raw.stopped || internal_error.is_some() || record.panicked();
-
-        let mut reasons = Vec::new();
-        if let Some(error) = internal_error {
-            reasons.push(Reason::Internal { error: format!("the simulation failed: {error}") });
-        }
-        if let Some(result) = verdict::unexpected_liveness_check(&expect.violated_liveness, &record.invariants) {
-            reasons.push(Reason::Violated { invariant: result.name.clone() });
-        }
-
-        // In a part of a run, only violations count.
-        if ended_early {
-            reasons.extend(verdict::violations(expect, record));
-            if self.raw.stopped {
-                reasons.push(Reason::Stopped);
-            }
-            return reasons;
-        }
-
-        reasons.extend(verdict::shortcomings(expect, record));
-        // These count even where the scenario expects a violation.
-        for name in &found.undecided {
-            let reason = Reason::Undecided { invariant: name.clone() };
-            if expect.severities.get(name) != Some(&Severity::Off) && !reasons.contains(&reason) {
-                reasons.push(reason);
+    fn judge(&mut self, mut results: Vec<InvariantResult>, has_tested_clients: bool) {
+        let has_ended_early = self.raw.stopped || self.raw.failure.is_some();
+        let mut problems = Vec::new();
+        if let Some(failure) = &self.raw.failure {
+            match panic::of_broker(self.scenario, &self.raw.history, failure) {
+                Some(violation) => results.push(violation),
+                None => problems.push(Reason::Internal { error: format!("the simulation failed: {failure}") }),
             }
         }
-        if !self.has_tested_clients(found) {
-            reasons.push(Reason::NothingPublished);
+        if self.raw.stopped {
+            problems.push(Reason::Stopped);
         }
-        reasons
+        if !has_ended_early && !has_tested_clients {
+            problems.push(Reason::NothingPublished);
+        }
+
+        let circumstances = Circumstances {
+            expected: expectations::expected_violations(&self.scenario.expect),
+            effective_faults: self.scenario.expect.effective_faults,
+            has_ended_early,
+            has_failed_to_start: self.raw.has_failed_to_start,
+            problems,
+        };
+        self.record.judge(results, circumstances);
     }
 
     /// Returns whether any client did something that a checker can check.
-    fn has_tested_clients(&self, found: &FoundSummary) -> bool {
+    fn has_tested_clients(&self, found: &[InvariantResult]) -> bool {
         let messages = &self.record.messages;
         // An application may only consume. The built-in tenant and model clients have results of their own.
-        let has_other_work =
-            if self.has_application { messages.delivered > messages.drained } else { found.has_checked_something };
+        let has_other_work = if self.has_application {
+            messages.delivered > messages.drained
+        } else {
+            found.iter().any(|result| result.checked > 0 && !is_about_nodes(&result.name))
+        };
         messages.published > 0 || has_other_work || self.raw.history.has_temporary_messages()
     }
 }

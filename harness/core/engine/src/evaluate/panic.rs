@@ -2,7 +2,7 @@
 
 use ferret_events::{History, simulation::SimError};
 use ferret_model::Scenario;
-use ferret_record::{Finding, InvariantResult, InvariantVerdict, PANIC, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, PANIC, WitnessEvent, WitnessKind};
 
 /// Returns the violation of `panic` if `failure` is the panic of one of the scenario's nodes.
 pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimError) -> Option<InvariantResult> {
@@ -18,18 +18,10 @@ pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimErr
         what: format!("panicked in task `{task}`"),
         kind: WitnessKind::NodeDown,
     };
-    Some(InvariantResult {
-        name: PANIC.to_owned(),
-        promise: "no broker panics".to_owned(),
-        verdict: InvariantVerdict::Violated,
-        required: true,
-        checked: cluster.nodes + cluster.spares,
-        unit: "brokers".to_owned(),
-        lost: Some("a broker panicked and exited".to_owned()),
-        explanation: Some(failure.to_string()),
-        witness: vec![witness],
-        finding: Finding::default(),
-    })
+    let mut result = InvariantResult::holding(PANIC, "no broker panics", cluster.nodes + cluster.spares, "brokers");
+    result.required = true;
+    result.witness = vec![witness];
+    Some(result.violated("a broker panicked and exited".to_owned(), failure.to_string()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Warns of the keys that a run has changed or ignored, of habits that never occurred, and of reversed limits.
 
 use ferret_events::ClientId;
-use ferret_model::{Consumers, DisconnectMode, OnCancel, Scenario, Setting, findings::LIMIT_REVERSED};
-use ferret_record::InvariantResult;
+use ferret_model::{Consumers, DisconnectMode, OnCancel, Scenario, Setting};
+use ferret_record::{FindingName, InvariantResult};
 
 use crate::measure::{Habit, Habits};
 
@@ -31,10 +31,13 @@ pub(super) fn of_rabbitmq(scenario: &Scenario) -> Option<InvariantResult> {
 
 pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
     let promise = "each threshold rejects the worse values";
-    let mut result = warning(LIMIT_REVERSED, promise, "a threshold points the wrong way", &scenario.reversed_limits())?;
-    if let Some(severity) = scenario.expect.severities.get(LIMIT_REVERSED) {
-        result.set_severity(*severity);
-    }
+    let mut result = warning(
+        FindingName::LimitReversed.name(),
+        promise,
+        "a threshold points the wrong way",
+        &scenario.reversed_limits(),
+    )?;
+    result.apply(super::findings::severity_rules(scenario, false));
     Some(result)
 }
 

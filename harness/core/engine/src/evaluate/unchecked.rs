@@ -36,7 +36,7 @@ pub(super) fn excuse(
     results: &mut Vec<InvariantResult>,
 ) {
     let named = &scenario.expect.named;
-    for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Vacuous) {
+    for result in results.iter_mut().filter(|result| result.verdict() == InvariantVerdict::Vacuous) {
         match Invariant::from_name(&result.name) {
             Some(invariant) if !has_application && needs_only_client_events(invariant) => {}
             Some(invariant) if named.contains(&invariant) => {
@@ -59,7 +59,7 @@ pub(super) fn excuse(
 
 /// States the limit of each invariant that was checked only from client events.
 pub(super) fn note_limits(results: &mut [InvariantResult]) {
-    for result in results.iter_mut().filter(|it| it.verdict == InvariantVerdict::Holds && !it.is_warning()) {
+    for result in results.iter_mut().filter(|it| it.verdict() == InvariantVerdict::Holds && !it.is_warning()) {
         let Some(limit) = Invariant::from_name(&result.name).and_then(limit_without_internal_events) else { continue };
         let remark = result.explanation.take().map(|remark| remark + "; ").unwrap_or_default();
         result.explanation = Some(format!("{remark}partly checked, {limit}"));

@@ -17,6 +17,12 @@ pub(super) fn summarize(waits: &Waits, names: &[String], latency: &mut Latency) 
     let mut queues: Vec<QueueFigures> = ids.map(|queue| queue_figures(waits, queue, name(queue))).collect();
     queues.retain(|figures| *figures != QueueFigures { queue: figures.queue.clone(), ..QueueFigures::default() });
     write_worst_outage(&queues, latency);
+    let missing: BTreeMap<_, _> = waits.messages.missing().into_iter().map(|(id, it)| (name(id), it)).collect();
+    for figures in queues.iter_mut().filter(|_| !waits.demand.has_application) {
+        let missing = missing.get(&figures.queue).copied().unwrap_or_default();
+        figures.undelivered = missing.undelivered;
+        figures.missing_dead_letters = missing.dead_letters;
+    }
     if waits.demand.has_application {
         // Only the stalls and the gets of an application are known, which `unavailable.max` includes.
         for figures in &mut queues {
@@ -81,6 +87,7 @@ fn queue_figures(waits: &Waits, id: QueueId, queue: String) -> QueueFigures {
         delivery_outage: waits.log.longest(id, Service::Deliveries),
         repeated: waits.messages.arrivals.repeated.get(&id).copied().unwrap_or(0),
         reordered: waits.messages.arrivals.reordered.get(&id).copied().unwrap_or(0),
+        ..QueueFigures::default()
     }
 }
 

@@ -10,6 +10,7 @@
 
 use std::{ops::Range, time::Duration};
 
+use ferret_record::FaultKind;
 use ferret_text::internal::toml_writer::inline_table;
 use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
@@ -134,13 +135,13 @@ impl ProcessFault {
         match self {
             Self::Link(fault) => fault.descriptor(),
             Self::Kill => &Descriptor {
-                fault: Fault { key: "kill", no_effect: NOT_RUNNING, ..LASTING },
+                fault: Fault { kind: FaultKind::Kill, no_effect: NOT_RUNNING, ..LASTING },
                 verb: "kill",
                 summary: "the process and its children get SIGKILL",
             },
             Self::PowerLoss => &Descriptor {
                 fault: Fault {
-                    key: "power-loss",
+                    kind: FaultKind::PowerLoss,
                     needs: Some(Capability::SimulatedDisk),
                     no_effect: NOT_RUNNING,
                     ..LASTING
@@ -150,59 +151,59 @@ impl ProcessFault {
                           time",
             },
             Self::Stop => &Descriptor {
-                fault: Fault { key: "stop", no_effect: NOT_RUNNING, ..LASTING },
+                fault: Fault { kind: FaultKind::Stop, no_effect: NOT_RUNNING, ..LASTING },
                 verb: "stop",
                 summary: "the process gets SIGTERM, and SIGKILL after 10 s",
             },
             Self::Pause => &Descriptor {
-                fault: Fault { key: "pause", no_effect: NOT_RUNNING, ..LASTING },
+                fault: Fault { kind: FaultKind::Pause, no_effect: NOT_RUNNING, ..LASTING },
                 verb: "pause",
                 summary: "the process and its children are suspended, as by SIGSTOP",
             },
             Self::Restart => &Descriptor {
-                fault: Fault { key: "restart", no_effect: "the process was running", ..INSTANT },
+                fault: Fault { kind: FaultKind::Restart, no_effect: "the process was running", ..INSTANT },
                 verb: "start",
                 summary: "a process that is down is started",
             },
             Self::Reset => &Descriptor {
-                fault: Fault { key: "reset", no_effect: NOT_CONNECTED, ..INSTANT },
+                fault: Fault { kind: FaultKind::Reset, no_effect: NOT_CONNECTED, ..INSTANT },
                 verb: "cut the connections of",
                 summary: "the process loses its connections",
             },
             Self::ClientReset => &Descriptor {
-                fault: Fault { key: "reset", no_effect: NOT_CONNECTED, ..LASTING },
+                fault: Fault { kind: FaultKind::Reset, no_effect: NOT_CONNECTED, ..LASTING },
                 verb: "cut only the client's side of the connections of",
                 summary: "with `side = \"client\"`, the broker keeps its side, with its exclusive queues and \
                           deliveries, until its heartbeat timeout or the end of the step",
             },
             Self::Churn => &Descriptor {
-                fault: Fault { key: "churn", no_effect: NOT_CONNECTED, ..LASTING },
+                fault: Fault { kind: FaultKind::Churn, no_effect: NOT_CONNECTED, ..LASTING },
                 verb: "repeatedly cut the connections of",
                 summary: "the connections are cut at an interval",
             },
             Self::BlackHole => &Descriptor {
-                fault: Fault { key: "black-hole", no_effect: "no data was sent", ..LASTING },
+                fault: Fault { kind: FaultKind::BlackHole, no_effect: "no data was sent", ..LASTING },
                 verb: "stall the connections of",
                 summary: "no data passes between the process and the cluster",
             },
             Self::LoseConfirm => &Descriptor {
-                fault: Fault { key: "lose-confirm", no_effect: "no confirm was sent", ..INSTANT },
+                fault: Fault { kind: FaultKind::LoseConfirm, no_effect: "no confirm was sent", ..INSTANT },
                 verb: "lose the next confirm of",
                 summary: "the connection breaks before the next confirm arrives, so the queue has the message",
             },
             Self::LoseAck => &Descriptor {
-                fault: Fault { key: "lose-ack", no_effect: "no ack was sent", ..INSTANT },
+                fault: Fault { kind: FaultKind::LoseAck, no_effect: "no ack was sent", ..INSTANT },
                 verb: "lose the next ack of",
                 summary: "the connection breaks before the next ack reaches the broker, so the message is redelivered",
             },
             Self::Nack => &Descriptor {
-                fault: Fault { key: "nack", no_effect: "nothing was published in confirm mode", ..LASTING },
+                fault: Fault { kind: FaultKind::Nack, no_effect: "nothing was published in confirm mode", ..LASTING },
                 verb: "nack the next publish of",
                 summary: "the next publish in confirm mode, or with `for` each one, reaches no queue and gets basic.nack",
             },
             Self::DelayPublish => &Descriptor {
                 fault: Fault {
-                    key: "delay-publish",
+                    kind: FaultKind::DelayPublish,
                     no_effect: "no publish overtook another one in confirm mode",
                     ..LASTING
                 },
@@ -211,40 +212,50 @@ impl ProcessFault {
                           confirmed first",
             },
             Self::Refuse => &Descriptor {
-                fault: Fault { key: "refuse", no_effect: NOT_CONNECTING, ..LASTING },
+                fault: Fault { kind: FaultKind::Refuse, no_effect: NOT_CONNECTING, ..LASTING },
                 verb: "cut and refuse the connections of",
                 summary: "the process loses its connections, and every node refuses new ones",
             },
             Self::CloseOnAccept => &Descriptor {
-                fault: Fault { key: "close-on-accept", no_effect: NOT_CONNECTING, ..LASTING },
+                fault: Fault { kind: FaultKind::CloseOnAccept, no_effect: NOT_CONNECTING, ..LASTING },
                 verb: "cut the connections, and close the new ones, of",
                 summary: "the process loses its connections, and new ones are accepted and closed, as by a load \
                           balancer without a backend",
             },
             Self::Forget => &Descriptor {
-                fault: Fault { key: "forget", no_effect: "the process had no idle connection", ..LASTING },
+                fault: Fault { kind: FaultKind::Forget, no_effect: "the process had no idle connection", ..LASTING },
                 verb: "forget the idle connections of",
                 summary: "each idle connection ends without a sign to the process, which learns of it when it next \
                           sends something; the step ends then",
             },
             Self::FailDns => &Descriptor {
-                fault: Fault { key: "fail-dns", needs: Some(Capability::HostNames), no_effect: NO_LOOKUP, ..LASTING },
+                fault: Fault {
+                    kind: FaultKind::FailDns,
+                    needs: Some(Capability::HostNames),
+                    no_effect: NO_LOOKUP,
+                    ..LASTING
+                },
                 verb: "fail the lookups of",
                 summary: "lookups of `host`, or of all names, get a temporary failure; only in virtual time",
             },
             Self::ChangeDns => &Descriptor {
-                fault: Fault { key: "change-dns", needs: Some(Capability::HostNames), no_effect: NO_LOOKUP, ..LASTING },
+                fault: Fault {
+                    kind: FaultKind::ChangeDns,
+                    needs: Some(Capability::HostNames),
+                    no_effect: NO_LOOKUP,
+                    ..LASTING
+                },
                 verb: "resolve",
                 summary: "`host` resolves to the nodes or processes in `to`; only in virtual time",
             },
             Self::ConsumerTimeout => &Descriptor {
-                fault: Fault { key: "consumer-timeout", no_effect: "no delivery was unacked", ..INSTANT },
+                fault: Fault { kind: FaultKind::ConsumerTimeout, no_effect: "no delivery was unacked", ..INSTANT },
                 verb: "time out the unacked deliveries of",
                 summary: "the broker closes each channel that has an unacked delivery, as after its consumer timeout",
             },
             Self::DiskStall => &Descriptor {
                 fault: Fault {
-                    key: "disk-stall",
+                    kind: FaultKind::DiskStall,
                     needs: Some(Capability::SimulatedDisk),
                     no_effect: "the process changed no file",
                     ..LASTING
@@ -253,18 +264,22 @@ impl ProcessFault {
                 summary: "each thread that changes a file waits until the step ends; only in virtual time",
             },
             Self::Deploy => &Descriptor {
-                fault: Fault { key: "deploy", no_effect: NOT_RUNNING, ..LASTING },
+                fault: Fault { kind: FaultKind::Deploy, no_effect: NOT_RUNNING, ..LASTING },
                 verb: "start a replacement beside",
                 summary: "a new process starts beside the old one, which is stopped at once, or with `for` when the \
                           step ends",
             },
             Self::Cancel => &Descriptor {
-                fault: Fault { key: "cancel", no_effect: "there was no consumer that accepts basic.cancel", ..INSTANT },
+                fault: Fault {
+                    kind: FaultKind::Cancel,
+                    no_effect: "there was no consumer that accepts basic.cancel",
+                    ..INSTANT
+                },
                 verb: "cancel the consumers of",
                 summary: "the broker cancels the consumers with basic.cancel; `queue` selects those of one queue",
             },
             Self::Block => &Descriptor {
-                fault: Fault { key: "block", no_effect: "nothing was published", ..LASTING },
+                fault: Fault { kind: FaultKind::Block, no_effect: "nothing was published", ..LASTING },
                 verb: "block the publishers of",
                 summary: "a connection that publishes gets connection.blocked and is no longer read, as in a resource alarm",
             },
@@ -272,7 +287,7 @@ impl ProcessFault {
     }
 
     pub fn key(self) -> &'static str {
-        self.descriptor().fault.key
+        self.descriptor().fault.key()
     }
 
     pub fn summary(self) -> &'static str {

@@ -3,6 +3,7 @@
 
 use std::{ops::Range, time::Duration};
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -114,52 +115,56 @@ impl LinkFault {
     pub(super) fn descriptor(self) -> &'static Descriptor {
         match self {
             Self::LoseRequest => &Descriptor {
-                fault: Fault { key: "lose-request", no_effect: NO_REQUEST, ..INSTANT },
+                fault: Fault { kind: FaultKind::LoseRequest, no_effect: NO_REQUEST, ..INSTANT },
                 verb: "lose",
                 summary: "the connection breaks before the request reaches the server",
             },
             Self::LoseReply => &Descriptor {
-                fault: Fault { key: "lose-reply", no_effect: NO_REPLY, ..INSTANT },
+                fault: Fault { kind: FaultKind::LoseReply, no_effect: NO_REPLY, ..INSTANT },
                 verb: "lose the reply to",
                 summary: "the request takes effect, and the connection breaks before its reply arrives",
             },
             Self::DelayReply => &Descriptor {
-                fault: Fault { key: "delay-reply", no_effect: NO_REPLY, ..LASTING },
+                fault: Fault { kind: FaultKind::DelayReply, no_effect: NO_REPLY, ..LASTING },
                 verb: "delay the reply to",
                 summary: "the request takes effect, and its reply waits until the step ends or the client gives up",
             },
             Self::FailRequest => &Descriptor {
-                fault: Fault { key: "fail-request", no_effect: "no request could get this error", ..LASTING },
+                fault: Fault { kind: FaultKind::FailRequest, no_effect: "no request could get this error", ..LASTING },
                 verb: "fail",
                 summary: "the request, or with `for` each one, has no effect and gets an error that the server may give",
             },
             Self::Hold => &Descriptor {
-                fault: Fault { key: "hold", no_effect: NO_REQUEST, ..LASTING },
+                fault: Fault { kind: FaultKind::Hold, no_effect: NO_REQUEST, ..LASTING },
                 verb: "hold",
                 summary: "the request waits until the step ends, while other connections go on",
             },
             Self::Partition => &Descriptor {
-                fault: Fault { key: "link-partition", no_effect: NO_DATA, ..LASTING },
+                fault: Fault { kind: FaultKind::LinkPartition, no_effect: NO_DATA, ..LASTING },
                 verb: "partition",
                 summary: "no data passes between the two processes, and attempts to connect get no answer",
             },
             Self::BlackHole => &Descriptor {
-                fault: Fault { key: "link-black-hole", no_effect: NO_DATA, ..LASTING },
+                fault: Fault { kind: FaultKind::LinkBlackHole, no_effect: NO_DATA, ..LASTING },
                 verb: "stall",
                 summary: "no data passes between the two processes, but attempts to connect succeed",
             },
             Self::Reset => &Descriptor {
-                fault: Fault { key: "link-reset", no_effect: "the two processes had no connection", ..INSTANT },
+                fault: Fault {
+                    kind: FaultKind::LinkReset,
+                    no_effect: "the two processes had no connection",
+                    ..INSTANT
+                },
                 verb: "reset",
                 summary: "the connections between the two processes are reset",
             },
             Self::Latency => &Descriptor {
-                fault: Fault { key: "link-latency", no_effect: NO_DATA, ..LASTING },
+                fault: Fault { kind: FaultKind::LinkLatency, no_effect: NO_DATA, ..LASTING },
                 verb: "add latency to",
                 summary: "data between the two processes is delayed, in each direction",
             },
             Self::Loss => &Descriptor {
-                fault: Fault { key: "link-loss", no_effect: "no packet was lost", ..LASTING },
+                fault: Fault { kind: FaultKind::LinkLoss, no_effect: "no packet was lost", ..LASTING },
                 verb: "lose packets on",
                 summary: "a share of the packets is lost, and each loss delays its stream as a retransmission does",
             },

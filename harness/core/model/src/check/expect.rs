@@ -7,8 +7,13 @@ use ferret_text::problem::Problems;
 
 use super::{Checker, Clients};
 use crate::{
-    Expect, KnownBug, Metric, Scenario, Sometimes, Threshold, expect::invariant_of, fates::ExpectedFates,
-    file::ExpectTable, findings::Severity, required, text, values::At,
+    Expect, KnownBug, Metric, Scenario, Sometimes, Threshold,
+    expect::invariant_of,
+    fates::ExpectedFates,
+    file::ExpectTable,
+    findings::{FindingName, Severity},
+    required, text,
+    values::At,
 };
 
 impl Checker<'_> {
@@ -35,7 +40,8 @@ impl Checker<'_> {
                 self.problems.add(&at.span, message, "also under `invariants`", Some(help));
             }
         }
-        let severity = |(name, at): (&String, &At<String>)| Some((name.clone(), Severity::from_name(&at.value)?));
+        let severity =
+            |(name, at): (&String, &At<String>)| FindingName::from_name(name).zip(Severity::from_name(&at.value));
         let only_tolerates = table.accept.value().is_none() && table.tolerate_known_bugs.or(false);
         let accepted = if only_tolerates {
             KnownBug::ALL.into()

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -16,7 +17,7 @@ use crate::{
 pub(super) const FAULTS: &[Fault] = &[SLOW_CONSUMER, CLIENT_CRASH, CHURN, CHANNEL_CLOSE, IGNORE_FLOW];
 
 pub(crate) const SLOW_CONSUMER: Fault = Fault {
-    key: "slow-consumer",
+    kind: FaultKind::SlowConsumer,
     examples: &[(
         "clients run slowly, so they read and settle deliveries late",
         r#"{ at = "5s", slow-consumer = { client = "con", poll = "100ms" }, for = "6s" }"#,
@@ -53,7 +54,7 @@ pub(crate) struct SlowConsumerTable {
 }
 
 pub(crate) const CLIENT_CRASH: Fault = Fault {
-    key: "client-crash",
+    kind: FaultKind::ClientCrash,
     examples: &[(
         "clients exit without closing their connections, and restart when the fault ends",
         r#"{ at = "5s", client-crash = { client = "con" }, for = "2s" }"#,
@@ -90,7 +91,7 @@ pub(crate) struct ClientTable {
 }
 
 pub(crate) const CHURN: Fault = Fault {
-    key: "churn",
+    kind: FaultKind::Churn,
     examples: &[(
         "all connections of a client group are reset repeatedly",
         r#"{ at = "5s", churn = { client = "con", every = "500ms" }, for = "6s" }"#,
@@ -128,7 +129,7 @@ pub(crate) struct ChurnTable {
 }
 
 pub(crate) const CHANNEL_CLOSE: Fault = Fault {
-    key: "channel-close",
+    kind: FaultKind::ChannelClose,
     examples: &[(
         "publishers' channels close with publishes unconfirmed; the connection stays open unless a message is \
          truncated",
@@ -184,7 +185,7 @@ pub(crate) struct ChannelCloseTable {
 }
 
 pub(crate) const IGNORE_FLOW: Fault = Fault {
-    key: "ignore-flow",
+    kind: FaultKind::IgnoreFlow,
     examples: &[(
         "publishers ignore connection.blocked and their own limit on unconfirmed publishes",
         r#"{ at = "5s", ignore-flow = { client = "pub" }, for = "6s", may-miss = true }"#,

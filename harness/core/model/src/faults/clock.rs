@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -18,7 +19,7 @@ use crate::{
 pub(super) const FAULTS: &[Fault] = &[CLOCK_JUMP, CLOCK_DRIFT, CLOCK_FREEZE];
 
 pub(crate) const CLOCK_JUMP: Fault = Fault {
-    key: "clock-jump",
+    kind: FaultKind::ClockJump,
     examples: &[(
         "the wall clock jumps, and is corrected when the fault ends. A queue uses its leader's clock",
         r#"{ at = "5s", clock-jump = { node = "any", back = "5min" }, for = "6s", may-miss = true }"#,
@@ -66,7 +67,7 @@ pub(crate) struct ClockJumpTable {
 }
 
 pub(crate) const CLOCK_DRIFT: Fault = Fault {
-    key: "clock-drift",
+    kind: FaultKind::ClockDrift,
     examples: &[(
         "clocks and timers run at a wrong rate",
         r#"{ at = "5s", clock-drift = { node = "leader:orders", rate = 0.5 }, for = "6s" }"#,
@@ -108,7 +109,7 @@ pub(crate) struct ClockDriftTable {
 }
 
 pub(crate) const CLOCK_FREEZE: Fault = Fault {
-    key: "clock-freeze",
+    kind: FaultKind::ClockFreeze,
     examples: &[(
         "both clocks and all timers stop, or only the wall clock",
         r#"{ at = "5s", clock-freeze = { node = "leader:orders", what = "both" }, for = "4s" }"#,

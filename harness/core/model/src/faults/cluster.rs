@@ -1,5 +1,6 @@
 //! Actions on the whole cluster: an operator's changes of leaders, voters and members, and `heal`.
 
+use ferret_record::FaultKind;
 use ferret_text::problem::{closest, suggestion};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -16,7 +17,7 @@ use crate::{
 pub(super) const FAULTS: &[Fault] = &[TRANSFER_LEADER, GROW, SHRINK, ADD_MEMBER, REMOVE_MEMBER, DRAIN];
 
 pub(crate) const DRAIN: Fault = Fault {
-    key: "drain",
+    kind: FaultKind::Drain,
     examples: &[(
         "an operator drains a node for maintenance, and revives it when the step ends",
         r#"{ at = "2s", drain = { node = "leader:orders" }, for = "8s" }"#,
@@ -36,7 +37,7 @@ pub(crate) const DRAIN: Fault = Fault {
 };
 
 pub(crate) const TRANSFER_LEADER: Fault = Fault {
-    key: "transfer-leader",
+    kind: FaultKind::TransferLeader,
     examples: &[(
         "an operator transfers a queue's leadership to another voter",
         r#"{ at = "5s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#,
@@ -73,7 +74,7 @@ pub(crate) struct TransferTable {
 }
 
 pub(crate) const GROW: Fault = Fault {
-    key: "grow",
+    kind: FaultKind::Grow,
     examples: &[(
         "an operator promotes a learner of a queue to voter",
         r#"{ at = "5s", grow = { queue = "orders", node = "one-learner:orders" } }"#,
@@ -106,7 +107,7 @@ pub(crate) struct VoterTable {
 }
 
 pub(crate) const SHRINK: Fault = Fault {
-    key: "shrink",
+    kind: FaultKind::Shrink,
     examples: &[(
         "an operator demotes a voter of a queue; a leader transfers leadership first",
         r#"{ at = "5s", shrink = { queue = "orders", node = "leader:orders" } }"#,
@@ -130,7 +131,7 @@ pub(crate) const SHRINK: Fault = Fault {
 };
 
 pub(crate) const ADD_MEMBER: Fault = Fault {
-    key: "add-member",
+    kind: FaultKind::AddMember,
     examples: &[(
         "an operator starts a spare and adds it to the cluster, as a replica of every queue and a metadata voter",
         r#"{ at = "5s", add-member = { node = "spare" } }"#,
@@ -161,7 +162,7 @@ pub(crate) struct MemberTable {
 }
 
 pub(crate) const REMOVE_MEMBER: Fault = Fault {
-    key: "remove-member",
+    kind: FaultKind::RemoveMember,
     examples: &[(
         "an operator removes a node permanently; a learner, if there is one, replaces it as voter",
         r#"{ at = "5s", remove-member = { node = "leader:orders" } }"#,
@@ -185,7 +186,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
 };
 
 pub(crate) const HEAL: Fault = Fault {
-    key: "heal",
+    kind: FaultKind::Heal,
     examples: &[("every fault ends and every node is started", r#"{ at = "12s", heal = "all" }"#)],
     notes: "Ferret also heals all faults at the end of the load.",
     needs: None,

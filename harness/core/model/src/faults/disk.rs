@@ -1,5 +1,6 @@
 //! Faults of a node's disk and data folder.
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -18,7 +19,7 @@ pub(super) const FAULTS: &[Fault] =
     &[DISK_SLOW, DISK_STALL, DISK_ERROR, DISK_FILL, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE, AIMED_POWER_LOSS];
 
 pub(crate) const DISK_SLOW: Fault = Fault {
-    key: "disk-slow",
+    kind: FaultKind::DiskSlow,
     examples: &[(
         "each fsync takes longer",
         r#"{ at = "5s", disk-slow = { node = "followers:orders", sync = "50ms..200ms" }, for = "6s" }"#,
@@ -54,7 +55,7 @@ pub(crate) struct DiskSlowTable {
 }
 
 pub(crate) const DISK_STALL: Fault = Fault {
-    key: "disk-stall",
+    kind: FaultKind::DiskStall,
     examples: &[(
         "fsyncs, or all disk operations, hang",
         r#"{ at = "5s", disk-stall = { node = "majority", what = "sync" }, for = "4s" }"#,
@@ -92,7 +93,7 @@ pub(crate) struct DiskStallTable {
 }
 
 pub(crate) const DISK_ERROR: Fault = Fault {
-    key: "disk-error",
+    kind: FaultKind::DiskError,
     examples: &[(
         "fsyncs fail and drop their dirty pages, reads fail, or the disk is full",
         r#"{ at = "5s", disk-error = { node = "any", what = "sync" }, for = "2s" }"#,
@@ -152,7 +153,7 @@ pub(crate) struct DiskErrorTable {
 }
 
 pub(crate) const DISK_FILL: Fault = Fault {
-    key: "disk-fill",
+    kind: FaultKind::DiskFill,
     examples: &[(
         "another process takes disk space, and frees it when the fault ends",
         r#"{ at = "5s", disk-fill = { node = "all", size = "52MiB" }, for = "6s" }"#,
@@ -195,7 +196,7 @@ pub(crate) struct DiskFillTable {
 }
 
 pub(crate) const BIT_ROT: Fault = Fault {
-    key: "bit-rot",
+    kind: FaultKind::BitRot,
     examples: &[(
         "bits of synced data are permanently flipped",
         r#"{ at = "5s", bit-rot = { node = "one-follower:orders", bits = 3 } }"#,
@@ -234,7 +235,7 @@ pub(crate) struct BitRotTable {
 }
 
 pub(crate) const MISDIRECT: Fault = Fault {
-    key: "misdirect",
+    kind: FaultKind::Misdirect,
     examples: &[(
         "an fsync writes a sector to the wrong location",
         r#"{ at = "5s", misdirect = { node = "one-follower:orders", writes = 1 }, for = "6s" }"#,
@@ -271,7 +272,7 @@ pub(crate) struct MisdirectTable {
 }
 
 pub(crate) const LOSE_FILE: Fault = Fault {
-    key: "lose-file",
+    kind: FaultKind::LoseFile,
     examples: &[(
         "a file of the data folder disappears; the node must not start without data that it had synced",
         r#"{ at = "5s", lose-file = { node = "one-follower:orders", prefix = "wal-" } }"#,
@@ -313,7 +314,7 @@ pub(crate) struct LoseFileTable {
 }
 
 pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
-    key: "aimed-power-loss",
+    kind: FaultKind::AimedPowerLoss,
     examples: &[(
         "nodes lose power right after they create, rename, truncate or remove a file",
         r#"{ at = "2s", aimed-power-loss = { node = "all" }, for = "8s" }"#,
@@ -335,7 +336,7 @@ pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
 };
 
 pub(crate) const BACK_UP: Fault = Fault {
-    key: "back-up",
+    kind: FaultKind::BackUp,
     examples: &[("the data folder is copied, for a later `restore`", r#"{ at = "2s", back-up = { node = "all" } }"#)],
     notes: "The copy is atomic and includes unsynced data.",
     needs: Some(Capability::DiskLayout),
@@ -352,7 +353,7 @@ pub(crate) const BACK_UP: Fault = Fault {
 };
 
 pub(crate) const RESTORE: Fault = Fault {
-    key: "restore",
+    kind: FaultKind::Restore,
     examples: &[(
         "the machine loses power and comes back with the data folder of its latest `back-up`",
         r#"{ at = "5s", restore = { node = "one-follower:orders" }, for = "1s", may-miss = true }"#,

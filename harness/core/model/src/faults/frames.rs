@@ -1,5 +1,6 @@
 //! The fault of the frames that nodes exchange over their connections.
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -10,7 +11,7 @@ use crate::{
 };
 
 pub(crate) const FRAME_LOSS: Fault = Fault {
-    key: "frame-loss",
+    kind: FaultKind::FrameLoss,
     examples: &[(
         "a fraction of the messages between nodes is lost, and the connections stay open",
         r#"{ at = "5s", frame-loss = { from = "all", to = "all", share = 0.1 }, for = "6s" }"#,

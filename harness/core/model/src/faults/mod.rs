@@ -1,7 +1,7 @@
 //! One descriptor for each kind of fault: its syntax, its texts, and the capability that it needs of a backend.
 //!
 //! To add a fault of the cluster:
-//! 1. Add a variant in `action.rs`.
+//! 1. Add a variant in `action.rs`, and a row with its effect in the table of [`FaultKind`].
 //! 2. Add its [`Fault`] and its TOML table to the file of its group, and list it in that file's `FAULTS`.
 //! 3. Add its key in `step_table.rs`.
 //! 4. Implement it in the simulation (`faults` in `ferret-run`).
@@ -25,6 +25,7 @@ pub(crate) mod process;
 use std::time::Duration;
 
 pub use capability::Capability;
+use ferret_record::FaultKind;
 pub(crate) use format::TomlTargets;
 pub use format::{ResolvedTargets, format_duration, format_nodes};
 pub use overlap::Overlap;
@@ -41,8 +42,7 @@ use crate::{
 
 /// The descriptor of one kind of fault. Its functions are called only with steps and actions of that kind.
 pub struct Fault {
-    /// The key in a timeline step.
-    pub key: &'static str,
+    pub kind: FaultKind,
     /// A summary and an example step for each form of the fault. The steps assume four nodes and a spare, a queue
     /// `orders`, publishers `pub` and consumers `con`.
     pub examples: &'static [(&'static str, &'static str)],
@@ -66,6 +66,13 @@ pub struct Fault {
     pub(crate) write: fn(&Action<TomlTargets>, &[Queue]) -> String,
     /// Describes the action for users. A trailing comma is kept only if a duration follows.
     pub(crate) describe: fn(&Action<ResolvedTargets>, &ClusterNames<'_>) -> String,
+}
+
+impl Fault {
+    /// Returns the key in a timeline step.
+    pub const fn key(&self) -> &'static str {
+        self.kind.name()
+    }
 }
 
 /// A setting of a fault that needs a further capability.
@@ -95,7 +102,7 @@ pub(crate) const DEFAULTS: Fault = Fault {
     overlap: Overlap::Independent,
     hit_label: ("did", "thing"),
     // Every descriptor sets the remaining fields.
-    key: "",
+    kind: FaultKind::Heal,
     examples: &[],
     needs: None,
     no_effect: "",
@@ -171,19 +178,19 @@ mod tests {
 
     #[test]
     fn the_groups_and_the_step_table_have_the_same_faults() {
-        let keys: BTreeSet<&str> = StepTable::default().actions().iter().map(|(fault, _)| fault.key).collect();
-        assert_eq!(keys, all().map(|fault| fault.key).collect());
+        let keys: BTreeSet<&str> = StepTable::default().actions().iter().map(|(fault, _)| fault.key()).collect();
+        assert_eq!(keys, all().map(|fault| fault.key()).collect());
         assert_eq!(keys.len(), all().count());
     }
 
     #[test]
     fn every_descriptor_parses_writes_and_describes_its_examples() {
         for fault in all() {
-            assert!(!fault.examples.is_empty() && !fault.no_effect.is_empty(), "{}", fault.key);
+            assert!(!fault.examples.is_empty() && !fault.no_effect.is_empty(), "{}", fault.key());
             for (_, example) in fault.examples {
                 let scenario = with_step(example);
                 let step = &scenario.steps[1];
-                assert_eq!(step.action.kind(), fault.key);
+                assert_eq!(step.action.kind(), fault.key());
                 assert_eq!(with_step(&scenario.step(step)).steps[1].action, step.action);
                 let resolved = step.action.map(|_| ResolvedTargets::default());
                 assert_ne!(resolved.describe(None, &scenario.queues, &[]), "", "{example}");

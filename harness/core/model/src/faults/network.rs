@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -22,7 +23,7 @@ pub(super) const FAULTS: &[Fault] =
     &[PARTITION, ONE_WAY, FLAP, BLACK_HOLE, LATENCY, LOSS, DUPLICATE, REORDER, BANDWIDTH, RESET, FRAME_LOSS];
 
 pub(crate) const PARTITION: Fault = Fault {
-    key: "partition",
+    kind: FaultKind::Partition,
     examples: &[
         (
             "nodes are isolated from all other nodes; clients still reach every node",
@@ -90,7 +91,7 @@ pub(crate) struct PartitionTable {
 }
 
 pub(crate) const ONE_WAY: Fault = Fault {
-    key: "one-way",
+    kind: FaultKind::OneWay,
     examples: &[(
         "packets are dropped in one direction only",
         r#"{ at = "5s", one-way = { from = "leader:orders", to = "all" }, for = "6s" }"#,
@@ -125,7 +126,7 @@ pub(crate) struct OneWayTable {
 }
 
 pub(crate) const FLAP: Fault = Fault {
-    key: "flap",
+    kind: FaultKind::Flap,
     examples: &[(
         "nodes are repeatedly isolated and reconnected",
         r#"{ at = "5s", flap = { isolate = "any", period = "600ms" }, for = "6s" }"#,
@@ -161,7 +162,7 @@ pub(crate) struct FlapTable {
 }
 
 pub(crate) const BLACK_HOLE: Fault = Fault {
-    key: "black-hole",
+    kind: FaultKind::BlackHole,
     examples: &[(
         "all packets to and from a node are dropped, including client traffic",
         r#"{ at = "5s", black-hole = { node = "leader:orders" }, for = "6s" }"#,
@@ -180,7 +181,7 @@ pub(crate) const BLACK_HOLE: Fault = Fault {
 };
 
 pub(crate) const LATENCY: Fault = Fault {
-    key: "latency",
+    kind: FaultKind::Latency,
     examples: &[(
         "each packet is delayed by a random time from the range",
         r#"{ at = "5s", latency = { from = "leader:orders", to = "all", add = "50ms..150ms" }, for = "6s" }"#,
@@ -217,7 +218,7 @@ pub(crate) struct LatencyTable {
 }
 
 pub(crate) const LOSS: Fault = Fault {
-    key: "loss",
+    kind: FaultKind::Loss,
     examples: &[(
         "a fraction of the packets is lost",
         r#"{ at = "5s", loss = { from = "all", to = "all", share = 0.1 }, for = "6s" }"#,
@@ -255,7 +256,7 @@ pub(crate) struct ShareTable {
 }
 
 pub(crate) const DUPLICATE: Fault = Fault {
-    key: "duplicate",
+    kind: FaultKind::Duplicate,
     examples: &[(
         "a fraction of the packets arrives twice",
         r#"{ at = "5s", duplicate = { from = "all", to = "all", share = 0.2 }, for = "6s" }"#,
@@ -281,7 +282,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
 };
 
 pub(crate) const REORDER: Fault = Fault {
-    key: "reorder",
+    kind: FaultKind::Reorder,
     examples: &[(
         "a fraction of the packets is overtaken by later ones",
         r#"{ at = "5s", reorder = { from = "all", to = "all", share = 0.2, delay = "10ms..50ms" }, for = "6s" }"#,
@@ -320,7 +321,7 @@ pub(crate) struct ReorderTable {
 }
 
 pub(crate) const BANDWIDTH: Fault = Fault {
-    key: "bandwidth",
+    kind: FaultKind::Bandwidth,
     examples: &[(
         "throughput is limited to `rate` bytes per second; packets that overflow `queue` are dropped",
         r#"{ at = "5s", bandwidth = { from = "leader:orders", to = "all", rate = "50KiB", queue = "64KiB" }, for = "6s" }"#,
@@ -368,7 +369,7 @@ pub(crate) struct BandwidthTable {
 }
 
 pub(crate) const RESET: Fault = Fault {
-    key: "reset",
+    kind: FaultKind::Reset,
     examples: &[(
         "established connections of nodes, or of a group of clients, are reset",
         r#"{ at = "5s", reset = { client = "pub" } }"#,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ferret_record::FaultKind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -15,7 +16,7 @@ use crate::{
 pub(super) const FAULTS: &[Fault] = &[KILL, POWER_LOSS, WIPE, RESTART, ROLLING_RESTART, PAUSE, SLOW_CPU];
 
 pub(crate) const KILL: Fault = Fault {
-    key: "kill",
+    kind: FaultKind::Kill,
     examples: &[(
         "the process is killed; unsynced writes survive in the page cache",
         r#"{ at = "5s", kill = { node = "leader:orders" }, for = "3s" }"#,
@@ -35,7 +36,7 @@ pub(crate) const KILL: Fault = Fault {
 };
 
 pub(crate) const POWER_LOSS: Fault = Fault {
-    key: "power-loss",
+    kind: FaultKind::PowerLoss,
     examples: &[(
         "the machine loses power; unsynced writes are lost or torn, sector by sector",
         r#"{ at = "5s", power-loss = { node = "all" }, for = "3s" }"#,
@@ -57,7 +58,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
 };
 
 pub(crate) const WIPE: Fault = Fault {
-    key: "wipe",
+    kind: FaultKind::Wipe,
     examples: &[(
         "the machine loses power and restarts with an empty disk",
         r#"{ at = "5s", wipe = { node = "one-follower:orders" }, for = "3s", may-miss = true }"#,
@@ -79,7 +80,7 @@ pub(crate) const WIPE: Fault = Fault {
 };
 
 pub(crate) const RESTART: Fault = Fault {
-    key: "restart",
+    kind: FaultKind::Restart,
     examples: &[("a node that is down is started", r#"{ at = "8s", restart = { node = "all" } }"#)],
     notes: "An earlier step must be able to take a node down.",
     needs: Some(Capability::Kill),
@@ -96,7 +97,7 @@ pub(crate) const RESTART: Fault = Fault {
 };
 
 pub(crate) const ROLLING_RESTART: Fault = Fault {
-    key: "rolling-restart",
+    kind: FaultKind::RollingRestart,
     examples: &[(
         "nodes are killed, or asked to stop (`how = \"stop\"`), and started one after the other",
         r#"{ at = "5s", rolling-restart = { node = "all", down = "1s", pause = "2s" } }"#,
@@ -147,7 +148,7 @@ pub(crate) struct RollingTable {
 }
 
 pub(crate) const PAUSE: Fault = Fault {
-    key: "pause",
+    kind: FaultKind::Pause,
     examples: &[(
         "the process is suspended, as by SIGSTOP; its timers fire late",
         r#"{ at = "5s", pause = { node = "leader:orders" }, for = "4s" }"#,
@@ -166,7 +167,7 @@ pub(crate) const PAUSE: Fault = Fault {
 };
 
 pub(crate) const SLOW_CPU: Fault = Fault {
-    key: "slow-cpu",
+    kind: FaultKind::SlowCpu,
     examples: &[(
         "each poll of a task takes `poll` of CPU time",
         r#"{ at = "5s", slow-cpu = { node = "leader:orders", poll = "2ms" }, for = "6s" }"#,

@@ -140,7 +140,7 @@ impl Scenario {
     /// Returns the severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
         let severities = self.to_model().expect.severities.into_iter();
-        severities.map(|(name, severity)| (name, Severity::from_model(severity))).collect()
+        severities.map(|(name, severity)| (name.to_string(), Severity::from_model(severity))).collect()
     }
 
     /// Returns the invariants that `[expect] invariants` lists by name, as opposed to through `all`.

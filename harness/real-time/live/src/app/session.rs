@@ -149,7 +149,7 @@ impl Session<'_> {
 fn summary(judged: &Judged) -> Value {
     let record = &judged.output.record;
     let ledger = &judged.observations.ledger;
-    let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
+    let violated = record.invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated);
     let violated: Vec<Value> = violated
         .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.details().map(|it| it.to_string()) }))
         .collect();

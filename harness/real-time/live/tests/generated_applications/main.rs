@@ -244,7 +244,7 @@ async fn assert_lost(seed: u64, recorder: &StandaloneRecorder, expected: &[usize
         assert_eq!(lost, expected, "seed {seed}: {table:#?}");
         assert_eq!(table.fates.values().sum::<u64>(), accounting.publishes as u64);
         // These applications discard and leave messages on purpose, which is a warning.
-        found.retain(|result| matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided));
+        found.retain(|result| matches!(result.verdict(), InvariantVerdict::Violated | InvariantVerdict::Undecided));
         let names: Vec<_> = found.iter().map(|result| &result.name).collect();
         assert_eq!(names, vec!["no-confirmed-loss"; expected.len()], "seed {seed}: {found:#?}");
         return table.fates;

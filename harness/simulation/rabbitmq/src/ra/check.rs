@@ -8,7 +8,7 @@ use ferret_check::{
 };
 use ferret_events::{Event, EventKind, History, Nanos, conditions::Harm};
 use ferret_model::KnownBug;
-use ferret_record::{InvariantResult, InvariantVerdict, MessageReference};
+use ferret_record::{ExcuseKind, InvariantResult, InvariantVerdict, MessageReference};
 use warren_platform::Observation;
 
 use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, Visibility, known_acks::FalseCommit, replica::UNKNOWN_STATE};
@@ -63,7 +63,7 @@ impl Replicas {
     /// that had its majority only through that bug.
     pub fn destruction(&self, results: &[InvariantResult], zero: Nanos) -> Option<Occurrence> {
         let lost = results.iter().find(|result| {
-            result.name == Invariant::CommittedStays.name() && result.verdict == InvariantVerdict::Violated
+            result.name == Invariant::CommittedStays.name() && result.verdict() == InvariantVerdict::Violated
         })?;
         let is_lost = |commit: &&FalseCommit| {
             lost.finding.subjects.references.iter().any(|reference| {
@@ -101,7 +101,7 @@ impl Replicas {
     ) {
         let of_accepted = self.known_acks.false_commits.iter().filter(|commit| accepted.contains(&commit.bug));
         let entries: BTreeSet<_> = of_accepted.map(|commit| (commit.group, commit.index)).collect();
-        if entries.is_empty() || quorum.verdict != InvariantVerdict::Violated {
+        if entries.is_empty() || quorum.verdict() != InvariantVerdict::Violated {
             return;
         }
 
@@ -131,10 +131,12 @@ impl Replicas {
             )
         };
         if self.visibility == Visibility::Logs {
-            agreement.verdict = InvariantVerdict::Vacuous;
-            agreement.checked = 0;
-            agreement.explanation =
-                Some("not checked, because correct replicas of RabbitMQ 3.13 can differ".to_owned());
+            let why = "not checked, because correct replicas of RabbitMQ 3.13 can differ";
+            agreement.excuse(ExcuseKind::ReplicasMayDiffer.because(why));
+            if agreement.excuses().is_empty() {
+                *agreement = InvariantResult::holding(&agreement.name, &agreement.promise, 0, &agreement.unit);
+                agreement.explanation = Some(why.to_owned());
+            }
         } else if self.events.iter().any(lacks_state) {
             let note = format!("states with more than {COMPARED_MESSAGES_MAX} messages were not compared");
             agreement.explanation.get_or_insert(note);
@@ -166,7 +168,7 @@ impl RaftResults {
     /// `is_decisive` says whether a commit had its majority only through the bug.
     fn add_violation(&mut self, bug: KnownBug, violation: InvariantResult, is_decisive: bool) {
         let quorum = result_of(&mut self.results, Invariant::Quorum);
-        if quorum.verdict != InvariantVerdict::Violated {
+        if quorum.verdict() != InvariantVerdict::Violated {
             *quorum = violation;
             name_in(quorum, bug);
         } else if is_decisive && bug == KnownBug::StaleWrittenIndex {
@@ -180,8 +182,9 @@ impl RaftResults {
         let quorum = result_of(&mut self.results, Invariant::Quorum);
         quorum.explanation.get_or_insert(format!("except for the accepted bug {}", bug.name()));
 
-        let warning = warning(bug, &violation.explanation.unwrap_or_default(), true);
-        self.results.push(InvariantResult { witness: violation.witness, ..warning });
+        let mut warning = warning(bug, &violation.explanation.unwrap_or_default(), true);
+        warning.witness = violation.witness;
+        self.results.push(warning);
     }
 }
 

@@ -367,7 +367,7 @@ fn an_unknown_version_or_an_unreadable_report_makes_every_result_vacuous_with_a_
 
     let results: Vec<_> = [unknown, unreadable].iter().flat_map(|queue| queue.check(&[]).results).collect();
     assert_eq!(results.len(), 14);
-    assert!(results.iter().all(|result| result.verdict == InvariantVerdict::Vacuous && result.explanation.is_some()));
+    assert!(results.iter().all(|result| result.verdict() == InvariantVerdict::Vacuous && result.explanation.is_some()));
 }
 
 #[test]

@@ -79,7 +79,7 @@ impl SimBackend<'_> {
                 &CheckConfig { liveness_bound },
                 &[Invariant::Liveness],
             )[0]
-            .verdict
+            .verdict()
         })
     }
 }

@@ -38,7 +38,7 @@ const fn list_faults(entries: &mut [CatalogueEntry]) -> usize {
             while let [(what, example), rest @ ..] = examples {
                 examples = rest;
                 if count < entries.len() {
-                    entries[count] = entry(part, fault.key, what, example);
+                    entries[count] = entry(part, fault.key(), what, example);
                 }
                 count += 1;
             }

@@ -8,6 +8,7 @@ use amq_protocol::{
 use ferret_sim::SimStream;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use warren_codec::login;
 use warren_platform::Platform;
 
 use super::{Context, Error, Result, expect};
@@ -90,14 +91,14 @@ impl<'a> Connection<'a> {
         context.log(node, &format!("log in as {} with {}", login.user, login.mechanism));
         let mut this = Self::start(context, node).await?;
         let capabilities = json!({ "authentication_failure_close": true, "consumer_cancel_notify": true });
-        this.call(method!(Connection connection::StartOk {
-            client_properties: table(&json!({ "capabilities": capabilities })),
-            mechanism: login.mechanism.into(),
-            response: login.response().into()
-        }))
-        .await?;
-        this.send(method!(Connection connection::TuneOk { channel_max: 1, frame_max: login.frame_max })).await?;
-        this.call(method!(Connection connection::Open { virtual_host: context.vhost.as_str().into() })).await?;
+        let properties = table(&json!({ "capabilities": capabilities }));
+        let credentials = login::Login { properties, mechanism: login.mechanism.into(), response: login.response() };
+        this.call(credentials.start_ok()).await?;
+
+        let tuning = login::Tuning(connection::TuneOk { channel_max: 1, frame_max: login.frame_max, heartbeat: 0 });
+        let [tune_ok, open] = tuning.answer(context.vhost.as_str().into());
+        this.send(tune_ok).await?;
+        this.call(open).await?;
         this.open_channel().await?;
         Ok(this)
     }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use amq_protocol::{
     frame::{AMQPFrame, ProtocolVersion},
     protocol::{AMQPClass, basic, channel, confirm, connection, queue, tx},
-    types::{AMQPValue, FieldTable, LongString},
+    types::{AMQPValue, FieldTable},
     uri::AMQPUri,
 };
 use ferret_events::CloseScope;
 use ferret_model::QueueKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use warren_codec::login;
 
 use super::{
     CHANNEL,
@@ -100,16 +101,10 @@ pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     for name in CAPABILITIES {
         capabilities.insert(name.into(), AMQPValue::Boolean(true));
     }
-    let mut client_properties = FieldTable::default();
-    client_properties.insert("product".into(), AMQPValue::LongString("Ferret".into()));
-    client_properties.insert("capabilities".into(), AMQPValue::FieldTable(capabilities));
-    let start_ok = connection::StartOk {
-        client_properties,
-        mechanism: "PLAIN".into(),
-        response: LongString::from(format!("\0{}\0{}", login.user, login.password)),
-        locale: "en_US".into(),
-    };
-    wire.send_method(0, AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok))).await?;
+    let mut credentials = login::Login::plain(&login.user, &login.password);
+    credentials.properties.insert("product".into(), AMQPValue::LongString("Ferret".into()));
+    credentials.properties.insert("capabilities".into(), AMQPValue::FieldTable(capabilities));
+    wire.send_method(0, credentials.start_ok()).await?;
     let tune = wire
         .expect(0, "connection.tune", |method| match method {
             AMQPClass::Connection(connection::AMQPMethod::Tune(tune)) => Some(tune),
@@ -128,9 +123,9 @@ pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         frame_max: FRAME_BYTES_MAX,
         heartbeat: u16::try_from(seconds).unwrap_or(u16::MAX),
     };
-    wire.send_method(0, AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune_ok))).await?;
-    let vhost = connection::Open { virtual_host: login.vhost.as_str().into() };
-    wire.send_method(0, AMQPClass::Connection(connection::AMQPMethod::Open(vhost))).await?;
+    for method in login::Tuning(tune_ok).answer(login.vhost.as_str().into()) {
+        wire.send_method(0, method).await?;
+    }
     wire.expect(0, "connection.open-ok", |method| {
         matches!(method, AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))).then_some(())
     })

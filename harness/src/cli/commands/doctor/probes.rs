@@ -10,10 +10,10 @@ use std::{
 use ferret_bridge::internal::{
     NoLayer, ProbeError, check_support, installed_rabbitmq, probe_image, probe_isolation, probe_snapshots,
 };
-use ferret_images::Store;
+use ferret_catalog::Store;
 use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
 use ferret_model::Scenario;
-use ferret_services::{Installation, Kind};
+use ferret_services::{Installation, install_command};
 
 use super::{Diagnosis, Feature, machine::Machine, remedies};
 
@@ -46,10 +46,10 @@ pub(super) fn diagnose(feature: Feature, machine: &Machine) -> Diagnosis {
         Feature::Rabbitmq => rabbitmq(),
         Feature::RabbitmqSim => simulated_rabbitmq(machine),
         Feature::Python => python(),
-        Feature::Postgres => server(Kind::Postgres),
-        Feature::Mysql => server(Kind::Mariadb),
-        Feature::Redis => server(Kind::Redis),
-        Feature::Mongodb => server(Kind::Mongodb),
+        Feature::Postgres => server(Store::Postgres),
+        Feature::Mysql => server(Store::Mariadb),
+        Feature::Redis => server(Store::Redis),
+        Feature::Mongodb => server(Store::Mongodb),
     };
     result.unwrap_or_else(|Failure { detail, remedy }| Diagnosis::Unavailable { detail, remedy })
 }
@@ -129,7 +129,7 @@ fn images(machine: &Machine) -> Result<Diagnosis, Failure> {
     }
 
     let remedy = remedies::for_image_cache(machine);
-    let store = Store::of_user().map_err(|why| Failure::new(why, remedy))?;
+    let store = ferret_images::Store::of_user().map_err(|why| Failure::new(why, remedy))?;
     let mounted = store.with_trial_root(probe_image).map_err(|why| Failure::new(why, remedy))?;
     mounted.map_err(|why| Failure::new(why, remedy))?;
     Ok(ok("a folder of the image cache was mounted as a container (no engine or registry was asked)"))
@@ -213,8 +213,8 @@ fn python() -> Result<Diagnosis, Failure> {
     Ok(ok(&format!("Python {python} with pika {pika}")))
 }
 
-fn server(kind: Kind) -> Result<Diagnosis, Failure> {
-    let remedy = kind.install_command();
+fn server(kind: Store) -> Result<Diagnosis, Failure> {
+    let remedy = install_command(kind);
     let found = Installation::find(kind)
         .map_err(|missing| Failure::new(format!("there is no program `{}`", missing.program), remedy))?;
     let mut command = Command::new(&found.server);
@@ -222,10 +222,13 @@ fn server(kind: Kind) -> Result<Diagnosis, Failure> {
     let output = output_of(command).map_err(|why| Failure::new(why, remedy))?;
     let mut words = output.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
     let version = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or_default();
-    let detail =
-        format!("found {} {version} at {} (no server was started)", found.kind.title(), found.server.display());
+    let detail = format!(
+        "found {} {version} at {} (no server was started)",
+        found.kind.descriptor().title,
+        found.server.display()
+    );
     Ok(match found.kind {
-        Kind::Mysql => Diagnosis::Limited {
+        Store::Mysql => Diagnosis::Limited {
             detail: format!("{detail}, but virtual time needs MariaDB"),
             remedy: remedy.to_owned(),
         },

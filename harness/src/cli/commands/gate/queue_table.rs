@@ -48,7 +48,7 @@ fn figures(row: &QueueRow, widths: &[usize], style: Style) -> String {
     let verdict = |(cell, width): (&QueueCell, &usize)| {
         let word = format!("{:>width$}", cell.word());
         match cell.verdict {
-            Verdict::Pass if cell.is_accepted || cell.stops() => style.warning(&word),
+            Verdict::Pass if cell.has_caveat() => style.warning(&word),
             Verdict::Pass => style.good(&word),
             _ => style.bad(&word),
         }

@@ -60,7 +60,7 @@ mod tests {
         let record = |(verdict, seconds): (Verdict, u64)| {
             let mut record = sample_record();
             let nanos = seconds * 1_000_000_000;
-            record.reasons = vec![ferret_record::Reason::Untyped { verdict, text: String::new() }];
+            record.add_problem(ferret_record::Reason::Untyped { verdict, text: String::new() });
             record.latency.unavailable_max_ns = nanos;
             record.latency.confirm =
                 Some(Quantiles { count: 1, p50_ns: nanos, p90_ns: nanos, p99_ns: nanos, max_ns: nanos });

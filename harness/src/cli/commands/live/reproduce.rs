@@ -40,7 +40,7 @@ mod tests {
     use ferret_engine::{RunOptions, blank_record, progress::Progress};
     use ferret_events::History;
     use ferret_record::InvariantResult;
-    use ferret_reports::InvariantVerdict;
+
     use ferret_run::Bare;
 
     use super::*;
@@ -48,18 +48,7 @@ mod tests {
 
     fn violating(scenario: &Scenario, name: &str) -> RunRecord {
         let mut record = blank_record(scenario, 1, &RunOptions::default());
-        record.invariants = vec![InvariantResult {
-            name: name.to_owned(),
-            promise: String::new(),
-            verdict: InvariantVerdict::Violated,
-            required: false,
-            checked: 1,
-            unit: String::new(),
-            lost: None,
-            explanation: None,
-            finding: Default::default(),
-            witness: Vec::new(),
-        }];
+        record.invariants.push(InvariantResult::holding(name, "", 1, "").violated(None, String::new()));
         record
     }
 

@@ -34,6 +34,7 @@ use warren_platform::{NodeId, Platform};
 
 pub use self::stores::KeptServer;
 use self::{hosts::NodeAddresses, stacks::StackPoints};
+use crate::tls::Tls;
 
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
 const START_INTERVAL: u64 = 100_000_000;

@@ -35,11 +35,10 @@ pub(super) fn is_tool(container: &Container<'_>) -> bool {
     let subject = name.split(['-', '_']).next().unwrap_or_default();
     let is_exporter = name.ends_with("exporter") && is_among(subject, EXPORTED);
     let has_tool_owner = image.rsplit('/').nth(1).is_some_and(|owner| is_among(owner, TOOL_OWNERS));
-
-    // Celery's dashboard usually runs from the application's image.
-    let command = container.command_text();
-    let is_flower = command.contains("celery") && command.ends_with(" flower") || command.contains(" flower --");
-    is_among(name, TOOLS) || is_exporter || has_tool_owner || is_flower
+    is_among(name, TOOLS)
+        || is_exporter
+        || has_tool_owner
+        || ferret_catalog::celery::is_dashboard(&container.command_text())
 }
 
 /// Returns whether a proxy takes its routes from Docker, or would hide which process uses the broker.

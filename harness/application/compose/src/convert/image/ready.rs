@@ -4,7 +4,6 @@ use super::catalog;
 use crate::{
     convert::{container::Container, server::attached_port},
     draft::{Draft, ImageReady, Process},
-    url::ServerKind,
     variables::Variables,
     words::{Flat, find_word},
 };
@@ -94,14 +93,7 @@ fn of_arguments(container: &Container<'_>, variables: &Variables) -> Option<Stri
 }
 
 fn of_variables(container: &Container<'_>, variables: &Variables) -> Option<String> {
-    let names: &[&str] = match container.server_kind? {
-        ServerKind::Postgres => &["PGPORT", "POSTGRESQL_PORT_NUMBER"],
-        ServerKind::MySql => &["MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"],
-        ServerKind::MongoDb => &["MONGODB_PORT_NUMBER"],
-        ServerKind::Redis | ServerKind::Valkey => &["REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER"],
-        ServerKind::RabbitMq => &[],
-    };
-    Some(variables.expand(&container.setting(names, variables)?))
+    Some(variables.expand(&container.setting(&container.server_kind?.port_variables(), variables)?))
 }
 
 /// Finds a line such as `port = 5433` in the configuration files that the project gives to the server.

@@ -67,7 +67,7 @@ fn run(trace: &mut Trace, record: &RunRecord) {
             "fault": fault.description, "effect": fault.effect_text(), "nodes": fault.nodes, "step": fault.step, "line": fault.line,
         });
         let ended = fault.ended_ns.unwrap_or(timeline.end_ns).max(began);
-        trace.slice(lane, &fault.kind, began..ended, args);
+        trace.slice(lane, fault.kind.name(), began..ended, args);
     }
 }
 

@@ -98,14 +98,8 @@ fn failures_that_differ_only_in_ids_have_one_cause() {
     let application = &scenario("always").application;
     let points = Planner { application, can_kill_nodes: false, fsyncs: &[], flow: None }
         .first_faults(&events(3, |_| String::new()));
-    let runs =
-        ["order-1 was never billed", "order-2, order-3 were never billed", "order-1 was billed twice"].map(|why| {
-            ferret_record::RunRecord {
-                reasons: vec![ferret_record::Reason::Violated { invariant: "billed".to_owned() }],
-                invariants: vec![results::failed_check(why)],
-                ..ferret_engine::sample_record()
-            }
-        });
+    let runs = ["order-1 was never billed", "order-2, order-3 were never billed", "order-1 was billed twice"]
+        .map(|why| results::run(vec![results::failed_check(why)]));
     let diagnosis = &Diagnosis::default();
     let causes = causes(points.iter().zip(&runs).map(|(point, run)| Explored { point, run, diagnosis }));
     assert_eq!(causes.iter().map(|cause| cause.points.len()).collect::<Vec<_>>(), [2, 1]);

@@ -3,10 +3,10 @@
 use ferret_flow::Flow;
 use ferret_model::application::Application;
 use ferret_record::{
-    FaultRecord, InvariantResult, Remedy, RunRecord, Severity, Source,
+    FaultRecord, InvariantResult, Remedy, RunRecord, Source,
     traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic},
 };
-use ferret_reports::{InvariantVerdict, WitnessEvent, WitnessKind};
+use ferret_reports::{WitnessEvent, WitnessKind};
 
 use super::*;
 
@@ -34,7 +34,9 @@ fn point(slug: &str) -> Point {
 
 fn violation(name: &str, lost: &str) -> InvariantResult {
     let holding = InvariantResult::holding(name, "", 10, "messages");
-    InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost.to_owned()), ..holding }
+    let mut result = holding.violated(lost.to_owned(), String::new());
+    result.explanation = None;
+    result
 }
 
 pub(super) fn failed_check(last_line: &str) -> InvariantResult {
@@ -43,14 +45,16 @@ pub(super) fn failed_check(last_line: &str) -> InvariantResult {
     result
 }
 
-fn run(invariants: Vec<InvariantResult>) -> RunRecord {
+pub(super) fn run(invariants: Vec<InvariantResult>) -> RunRecord {
     let fault = FaultRecord { began_ns: Some(FAULT_MS * MILLISECOND), bit: true, ..FaultRecord::default() };
-    RunRecord { invariants, faults: vec![fault], ..ferret_engine::sample_record() }
+    let mut record = RunRecord { faults: vec![fault], ..ferret_engine::sample_record() };
+    record.invariants.extend(invariants);
+    record
 }
 
 fn warning(name: &str, kind: &str, cases: u64, process: &str) -> InvariantResult {
     let mut result = violation(name, "something happened");
-    result.set_severity(Severity::Warn);
+    result.excuse(ferret_record::ExcuseKind::RiskyFate.because(""));
     result.finding.kind = kind.to_owned();
     result.finding.cases = cases;
     result.finding.subjects.clients.insert(process.to_owned());
@@ -66,7 +70,9 @@ fn a_warning_of_the_run_without_faults_counts_again_only_if_it_is_worse() {
         all.get(1).is_some_and(|added| added.points == [0])
     };
     assert!(!is_added(warning("app-x", "dropped", 1, "relay")));
-    assert!(!is_added(InvariantResult { checked: 11, ..warning("app-x", "dropped", 4, "relay") }));
+    let mut of_more = warning("app-x", "dropped", 4, "relay");
+    of_more.checked = 11;
+    assert!(!is_added(of_more));
     assert!(is_added(warning("app-x", "dropped", 4, "relay")));
     assert!(is_added(warning("app-x", "dropped", 3, "web")));
     assert!(is_added(warning("app-x", "stalled", 3, "relay")));

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use ferret_flow::Flow;
 use ferret_model::application::{FrameEvent, Role};
 use ferret_record::{
-    Advice, PointFault, Reason, Remedy, RunRecord,
+    Advice, PointFault, Reason, Remedy,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
 
@@ -160,7 +160,9 @@ fn count_causes(failures: &[(&str, Diagnosis)]) -> usize {
     let (mut points, _) = plan(&scenario, true);
     let other_group = Point { group: "other".into(), ..points[0].clone() };
     points.push(other_group);
-    let run = &RunRecord { reasons: vec![Reason::NothingPublished], ..ferret_engine::sample_record() };
+    let mut run = ferret_engine::sample_record();
+    run.add_problem(Reason::NothingPublished);
+    let run = &run;
     let explored = failures.iter().map(|(slug, diagnosis)| Explored {
         point: points.iter().find(|point| point.slug() == *slug).unwrap(),
         run,

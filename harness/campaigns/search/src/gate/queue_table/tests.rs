@@ -40,10 +40,8 @@ fn killed(seed: u64) -> RunRecord {
 }
 
 fn violate(record: &mut RunRecord, invariant: Invariant, change: impl FnOnce(&mut InvariantResult)) {
-    let mut result = InvariantResult::holding(invariant.name(), "", 1, "messages");
-    result.verdict = InvariantVerdict::Violated;
+    let mut result = InvariantResult::holding(invariant.name(), "", 1, "messages").violated(None, String::new());
     change(&mut result);
-    record.reasons.push(Reason::Violated { invariant: result.name.clone() });
     record.invariants.push(result);
 }
 
@@ -61,7 +59,7 @@ fn a_cell_has_the_worst_of_its_own_queue() {
     let mut lossy = killed(1);
     violate(&mut lossy, Invariant::NoConfirmedLoss, |it| it.finding.cases_by_queue = [("mail".into(), 4)].into());
     let records = [killed(3), lossy, killed(2)];
-    assert_eq!(cells(&records, &[]), ["loses: 4, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 3.0 s, ?"]);
+    assert_eq!(cells(&records, &[]), ["loses: 4, 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 0, 3.0 s, ?"]);
 
     let table = queue_table(&plan(), &records, &[]);
     let [mail, orders] = &table.rows[..] else { panic!("{table:?}") };
@@ -88,7 +86,7 @@ fn a_violation_without_a_queue_counts_for_all() {
 fn a_time_fails_only_against_a_limit() {
     let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
     let threshold = Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() };
-    assert_eq!(cells(&[killed(1)], &[threshold]), ["too slow: 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 1.0 s, ?"]);
+    assert_eq!(cells(&[killed(1)], &[threshold]), ["too slow: 0, 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 0, 1.0 s, ?"]);
 }
 
 #[test]
@@ -122,4 +120,27 @@ fn a_baseline_compares_a_queue_with_itself_after_it_has_moved_to_another_row() {
     assert!(finding.contains("publish-outage.max of queue mail in kill, from 17.0s to 5.5s"), "{finding}");
     assert!(finding.contains("queue refunds in kill was added or removed"), "{finding}");
     assert_eq!(compare(&after, &plan()).0, Verdict::Regression);
+}
+
+/// Returns the table of a retry queue in a killed node, after 10 of its messages were never delivered.
+fn with_undelivered(arguments: &str) -> QueueTable {
+    let plan = plan_of(&format!(
+        r#"{{"queues": [{{"name": "mail", "arguments": {{"x-message-ttl": 15000{arguments}}}}}, {{"name": "orders"}}]}}"#
+    ));
+    let mut record = killed(1);
+    record.figures.as_mut().unwrap().queues[0].undelivered = 10;
+    record.invariants.push(InvariantResult::holding(Invariant::NoConfirmedLoss.name(), "", 1, "messages"));
+    record.invariants.push(InvariantResult::warning(Invariant::DeadLetter.name(), "", String::new(), String::new()));
+    queue_table(&plan, &[record], &[])
+}
+
+#[test]
+fn a_ttl_does_not_excuse_a_message_that_its_dead_letter_queue_never_got() {
+    let counts = |table: &QueueTable| {
+        let cell = &table.rows.iter().find(|row| row.tested == "mail").unwrap().cells[0];
+        (cell.lost, cell.dropped, check_queue_table(table, 1).verdict)
+    };
+    let forwarded = with_undelivered(r#", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders""#);
+    assert_eq!(counts(&forwarded), (10, 0, Verdict::Violated));
+    assert_eq!(counts(&with_undelivered("")), (0, 10, Verdict::Pass));
 }

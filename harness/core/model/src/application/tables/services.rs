@@ -2,6 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
+use ferret_catalog::{Descriptor, Engine, Store};
 use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -72,30 +73,23 @@ struct RouteTable {
     delay: Field<DurationText>,
 }
 
-/// The kinds that have the same keys and the same protocol.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Family {
-    Postgres,
-    Mysql,
-    Redis,
-    Mongodb,
-    Http,
-}
-
 impl ServiceTable {
-    /// `None` if the kind is missing or unknown, which has been reported.
-    fn family(&self) -> Option<Family> {
-        Some(match self.kind.name()? {
-            "postgres" => Family::Postgres,
-            "mysql" | "mariadb" => Family::Mysql,
-            "redis" | "valkey" => Family::Redis,
-            "mongodb" => Family::Mongodb,
-            _ => Family::Http,
-        })
+    /// `None` for the kind `http`. A missing or unknown kind has been reported, and counts as PostgreSQL.
+    fn store(&self) -> Option<&'static Descriptor> {
+        self.kind.name().map_or(Ok(Store::Postgres), str::parse).ok().map(Store::descriptor)
+    }
+
+    /// Returns whether its kind accepts a key that not all kinds have.
+    fn accepts(&self, key: &str) -> bool {
+        match self.store() {
+            Some(_) if ["user", "password", "args", "env"].contains(&key) => true,
+            Some(store) => store.keys.split_whitespace().any(|own| own == key),
+            None => key == "routes",
+        }
     }
 
     fn is_database(&self) -> bool {
-        matches!(self.family(), Some(Family::Postgres | Family::Mysql) | None)
+        self.accepts("init")
     }
 
     /// Returns a command that refers to this server, and has its login.
@@ -123,39 +117,36 @@ impl ServiceTable {
 impl Checker<'_> {
     pub(super) fn service(&mut self, name: &str, At { value: table, span }: &At<ServiceTable>) -> At<ProcessTable> {
         self.check_service_keys(table);
-        let family = table.family().unwrap_or(Family::Postgres);
-        let mut command = match family {
-            Family::Http => InternalCommand::new("stub", span),
-            _ => table.start_command("serve", name, span),
+        let store = table.store();
+        let mut command = match store {
+            None => InternalCommand::new("stub", span),
+            Some(_) => table.start_command("serve", name, span),
         };
         command.add("address", "${FERRET_ADDRESS}");
         command.add("port", "${FERRET_PORT}");
-        if family == Family::Http {
+        if store.is_none() {
             command.add("name", name);
             table.routes.iter().for_each(|route| self.add_route(&mut command, &route.value));
         }
         let mut setup = table.start_command("init", name, span);
         table.init.value().into_iter().flatten().for_each(|path| setup.add("script", path));
         // The configuration of a replica set has the address of its member.
-        if family == Family::Mongodb {
+        if store.is_some_and(|store| store.engine == Engine::Mongodb) {
             setup.add("address", "${FERRET_ADDRESS}");
             setup.add("port", "${FERRET_PORT}");
         }
 
         let output = |text: &str| ReadyTable { output: field(text.to_owned(), span), ..ReadyTable::default() };
         let probe = || ReadyTable { command: table.command("probe", name, span).words(), ..ReadyTable::default() };
-        let (usual_port, ready) = match family {
-            Family::Postgres => (5432, output("database system is ready to accept connections")),
-            Family::Mysql => (3306, output("ready for connections")),
-            Family::Redis => (6379, probe()),
-            Family::Mongodb => (27_017, output("Transition to primary complete")),
-            Family::Http => (80, output("listening on port")),
+        let (usual_port, ready) = match store {
+            Some(store) => (store.port, store.ready_output.map_or_else(probe, output)),
+            None => (80, output("listening on port")),
         };
         let process = ProcessTable {
             name: field(name.to_owned(), span),
             command: command.words(),
             env: command.env,
-            setup: if table.is_database() || family == Family::Mongodb { setup.words() } else { Field(None) },
+            setup: if table.accepts("database") { setup.words() } else { Field(None) },
             role: name_field("helper", span),
             restart: name_field("always", span),
             ready: field(ready, span),
@@ -167,20 +158,19 @@ impl Checker<'_> {
     }
 
     fn check_service_keys(&mut self, table: &ServiceTable) {
-        use Family::{Http, Mongodb, Mysql, Postgres, Redis};
-        let Some(family) = table.family() else { return };
-        let keys: [(&str, _, &[Family]); 8] = [
-            ("user", span_of(&table.user), &[Postgres, Mysql, Redis, Mongodb]),
-            ("password", span_of(&table.password), &[Postgres, Mysql, Redis, Mongodb]),
-            ("root-password", span_of(&table.root_password), &[Mysql]),
-            ("database", span_of(&table.database), &[Postgres, Mysql, Mongodb]),
-            ("init", span_of(&table.init), &[Postgres, Mysql]),
-            ("args", span_of(&table.args), &[Postgres, Mysql, Redis, Mongodb]),
-            ("env", table.env.values().next().map(|at| at.span.clone()), &[Postgres, Mysql, Redis, Mongodb]),
-            ("routes", table.routes.first().map(|at| at.span.clone()), &[Http]),
+        let Some(kind) = table.kind.name() else { return };
+        let keys = [
+            ("user", span_of(&table.user)),
+            ("password", span_of(&table.password)),
+            ("root-password", span_of(&table.root_password)),
+            ("database", span_of(&table.database)),
+            ("init", span_of(&table.init)),
+            ("args", span_of(&table.args)),
+            ("env", table.env.values().next().map(|at| at.span.clone())),
+            ("routes", table.routes.first().map(|at| at.span.clone())),
         ];
-        let unused = keys.map(|(key, span, families)| (key, span.filter(|_| !families.contains(&family))));
-        self.refuse_keys(&unused, &format!("the kind `{}`", table.kind.name().unwrap_or_default()));
+        let unused = keys.map(|(key, span)| (key, span.filter(|_| !table.accepts(key))));
+        self.refuse_keys(&unused, &format!("the kind `{kind}`"));
     }
 
     fn add_route(&mut self, command: &mut InternalCommand, route: &RouteTable) {

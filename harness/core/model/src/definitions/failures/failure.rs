@@ -109,8 +109,9 @@ impl Failure {
         }
     }
 
-    pub fn is_of_zone(&self) -> bool {
-        matches!(self.kind, Kind::Zone { .. })
+    /// Returns the number of zones for which this failure stands.
+    pub fn zone_count(&self) -> usize {
+        if let Kind::Zone { names, .. } = &self.kind { names.len() } else { 0 }
     }
 
     /// Returns the key of the step. `holders` has a quoted target for the node of each queue, and the clients use the

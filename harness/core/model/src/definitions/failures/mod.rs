@@ -76,6 +76,10 @@ pub struct QueueClass {
     pub replicas: u64,
     /// The settings other than the type, such as `max-length 1000`.
     pub settings: Vec<String>,
+    /// Whether a message that it expires or drops must arrive in another queue.
+    pub keeps_dead_letters: bool,
+    /// A queue that gets its dead letters, and is not a quorum queue.
+    pub classic_destination: Option<String>,
     /// The names of the failures in which the policy accepts any damage.
     pub accepted: BTreeSet<String>,
 }
@@ -163,11 +167,24 @@ impl FailurePlan {
         let mut subjects = Vec::new();
         for classes::Candidate { queue, members, settings, accepted } in all {
             match workload.fit(queue, self.classes.len()) {
-                Ok((subject, tested)) => {
+                Ok((subject, scenario)) => {
+                    let index = scenario.publishers[0].queue;
+                    let tested = &scenario.queues[index];
+                    let classic =
+                        scenario.queues.iter().find(|it| it.name != tested.name && it.kind != QueueKind::Quorum);
                     self.left_out.extend(workload.broker.ignored_policies(&workload.broker.queues[queue]));
                     let kind = tested.kind;
                     let replicas = if kind == QueueKind::Quorum { tested.group_size } else { 1 };
-                    self.classes.push(QueueClass { queue: tested.name, members, kind, replicas, settings, accepted });
+                    self.classes.push(QueueClass {
+                        queue: tested.name.clone(),
+                        members,
+                        kind,
+                        replicas,
+                        settings,
+                        keeps_dead_letters: scenario.dead_end(index, false).is_none(),
+                        classic_destination: classic.map(|queue| queue.name.clone()),
+                        accepted,
+                    });
                     subjects.push(subject);
                 }
                 Err(reason) => self.untested.entry(reason).or_default().extend(members),

@@ -7,7 +7,7 @@ use std::{fmt::Write, path::Path};
 
 use super::{Failure, Request, TAG, excerpt::Excerpt};
 use crate::{
-    Invariant, Problem, Queue, Scenario,
+    Invariant, Problem, Scenario,
     definitions::{broker::VhostDefinitions, expand_definitions, routes::PublishRoute},
     rabbitmq::conf,
     write::{list, quoted, table},
@@ -53,14 +53,14 @@ pub(super) struct Workload<'a> {
 }
 
 impl Workload<'_> {
-    /// Returns the queue with as much of its routing as a scenario can express, or the reason why none can.
-    pub(super) fn fit<'q>(&self, queue: &'q str, class: usize) -> Result<(Subject<'q>, Queue), String> {
+    /// Returns a scenario with the queue and as much of its routing as one can express, or the reason why none can.
+    pub(super) fn fit<'q>(&self, queue: &'q str, class: usize) -> Result<(Subject<'q>, Scenario), String> {
         let mut reason = String::new();
         for (has_route, has_dead_letters) in [(true, true), (false, true), (true, false), (false, false)] {
             let subject = Subject { queue, class, has_route, has_dead_letters };
             match self.parse(&[subject]) {
                 Ok(scenario) if misrouted(&scenario).is_some() => {}
-                Ok(scenario) => return Ok((subject, scenario.queues[scenario.publishers[0].queue].clone())),
+                Ok(scenario) => return Ok((subject, scenario)),
                 Err(problems) => reason = problems.first().map(|it| it.label().to_owned()).unwrap_or_default(),
             }
         }

@@ -94,7 +94,7 @@ impl Sequences<'_> {
         let from = if self.rng.one_in(3) { node.to_string().into() } else { Value::from("all") };
         let share = self.rng.pick([0.02, 0.05, 0.1, 0.3]);
         let action = table([("from", from), ("to", "all".into()), ("share", share.into())]).into();
-        self.steps.push(DrawnStep { at, lasts: Some(duration), when: None, kind: FRAME_LOSS.key, action });
+        self.steps.push(DrawnStep { at, lasts: Some(duration), when: None, kind: FRAME_LOSS.key(), action });
         if self.rng.coin() {
             let down = self.rng.log_uniform(500, 3_000);
             self.crash_for(node.to_string().into(), at, down);

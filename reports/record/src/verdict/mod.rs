@@ -1,14 +1,32 @@
-//! The verdict of a run. Code that finds a problem adds a [`Reason`], and only [`RunRecord::verdict`] weighs them.
+//! The only module that can set a severity or a verdict.
+//!
+//! Other code reports what it has observed, as an [`InvariantResult`] or a [`Reason`], and can add an [`Excuse`] to a
+//! result. `standing` weighs each result, `results` derives the reasons, and the worst reason is the verdict.
+
+mod excuse;
+mod masking;
+mod result;
+mod results;
+mod standing;
+#[cfg(test)]
+mod tests;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::standing::Standing;
+pub use self::{
+    excuse::{Excuse, ExcuseEffect, ExcuseKind},
+    result::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, WitnessEvent, WitnessKind, violated},
+    results::{Circumstances, Results},
+    standing::{ClientOrigin, SeverityRules},
+};
 use crate::RunRecord;
 
 impl RunRecord {
     /// Returns the verdict of the worst reason. A run without a reason passes.
     pub fn verdict(&self) -> Verdict {
-        Verdict::of(&self.reasons)
+        Verdict::of(self.reasons())
     }
 }
 
@@ -136,7 +154,8 @@ impl Reason {
 pub enum Verdict {
     /// Every required invariant holds; for a scenario that expects violations, exactly those were found.
     Pass,
-    /// A required "sometimes" was never reached, a fault had no effect, or a required invariant had nothing to check.
+    /// A required "sometimes" or an expected violation never occurred, a fault had no effect, or a required invariant
+    /// had nothing to check.
     Vacuous,
     /// A metric is worse than in the baseline. Applies to sweeps only.
     Regression,
@@ -146,7 +165,7 @@ pub enum Verdict {
     Incomplete,
     /// A checker could not decide, or the final drain failed.
     Undecided,
-    /// An invariant was violated, or an expected violation was not found.
+    /// An invariant was violated.
     Violated,
     /// Two runs with the same seed differed.
     NotDeterministic,
@@ -219,25 +238,6 @@ impl Verdict {
             Self::Violated => 100,
             Self::NotDeterministic => 103,
             Self::Internal => 1,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::InvariantVerdict;
-
-    #[test]
-    fn verdict_names_match_their_json_values() {
-        for verdict in Verdict::ALL {
-            assert_eq!(serde_json::json!(verdict), verdict.name());
-            assert_eq!(Verdict::from_name(verdict.name()), Some(verdict));
-        }
-        assert!(Verdict::ALL.is_sorted(), "the worst last");
-        assert_eq!(Verdict::from_name("splendid"), None);
-        for verdict in InvariantVerdict::ALL {
-            assert_eq!(serde_json::json!(verdict), verdict.name());
         }
     }
 }

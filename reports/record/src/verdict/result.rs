@@ -3,17 +3,19 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Finding, Severity};
+use super::Standing;
+use crate::{Finding, FindingName, Severity};
 
-/// The texts are only for readers. Code takes its facts from `verdict` and `finding`.
+/// The texts are only for readers. Code takes its facts from [`Self::verdict`] and `finding`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvariantResult {
     /// The invariant's name, such as `no-confirmed-loss`.
     pub name: String,
     /// The guarantee that the invariant checks, as a sentence without a full stop.
     pub promise: String,
-    /// A warning or a note holds.
-    pub verdict: InvariantVerdict,
+    pub(super) standing: Standing,
+    /// Whether it was undecided outside the checkers of the history. Neither an expectation nor an excuse covers that.
+    pub(super) must_be_decided: bool,
     /// Whether the scenario requires the invariant.
     pub required: bool,
     /// The number of items checked (messages, deliveries, terms, …); 0 only when vacuous.
@@ -44,7 +46,7 @@ pub const REPLICATION_INVARIANTS: [&str; 7] = [
 /// later violations often follow from earlier ones.
 pub fn violated(invariants: &[InvariantResult]) -> impl Iterator<Item = &InvariantResult> {
     let mut violated: Vec<_> =
-        invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
+        invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated).collect();
     let is_internal = |result: &InvariantResult| REPLICATION_INVARIANTS.contains(&result.name.as_str());
     violated.sort_by_key(|result| (!result.required, is_internal(result), result.broken_ns()));
     violated.into_iter()
@@ -52,11 +54,13 @@ pub fn violated(invariants: &[InvariantResult]) -> impl Iterator<Item = &Invaria
 
 impl InvariantResult {
     /// Returns an optional result that holds, or that is vacuous if nothing was checked.
-    pub fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> Self {
+    pub fn holding(name: impl AsRef<str>, promise: &str, checked: u64, unit: &str) -> Self {
+        let observed = if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds };
         Self {
-            name: name.to_owned(),
+            name: name.as_ref().to_owned(),
             promise: promise.to_owned(),
-            verdict: if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds },
+            standing: Standing::new(observed, Severity::Fail),
+            must_be_decided: false,
             required: false,
             checked,
             unit: unit.to_owned(),
@@ -68,44 +72,80 @@ impl InvariantResult {
     }
 
     /// Returns a warning about the run as a whole.
-    pub fn warning(name: &str, promise: &str, lost: String, explanation: String) -> Self {
-        Self {
-            lost: Some(lost),
-            explanation: Some(explanation),
-            finding: Finding { severity: Severity::Warn, ..Finding::default() },
-            ..Self::holding(name, promise, 1, "run")
+    pub fn warning(name: impl AsRef<str>, promise: &str, lost: String, explanation: String) -> Self {
+        Self::holding(name, promise, 1, "run").at_risk(lost, explanation)
+    }
+
+    /// Records a violation.
+    #[must_use]
+    pub fn violated(mut self, lost: impl Into<Option<String>>, explanation: String) -> Self {
+        self.standing = Standing::new(InvariantVerdict::Violated, Severity::Fail);
+        Self { lost: lost.into(), explanation: Some(explanation), ..self }
+    }
+
+    /// Records that nothing was violated, but that the user should change something. A worse result is unchanged.
+    #[must_use]
+    pub fn at_risk(mut self, lost: String, explanation: String) -> Self {
+        if self.has_problem() {
+            return self;
         }
+        self.standing = Standing::new(InvariantVerdict::Violated, Severity::Warn);
+        Self { lost: Some(lost), explanation: Some(explanation), ..self }
+    }
+
+    /// Records why the result cannot be decided. A violation is unchanged.
+    #[must_use]
+    pub fn undecided(mut self, why: String) -> Self {
+        if self.has_problem() {
+            return self;
+        }
+        self.standing.observed = InvariantVerdict::Undecided;
+        Self { explanation: Some(why), ..self }
+    }
+
+    /// Counts one more checked item.
+    pub fn count_check(&mut self) {
+        self.checked += 1;
+        if self.standing.observed == InvariantVerdict::Vacuous {
+            self.standing.observed = InvariantVerdict::Holds;
+        }
+    }
+
+    /// Whether the checker saw a violation or a risk, or could not decide, whatever the excuses are.
+    pub fn has_problem(&self) -> bool {
+        !matches!(self.standing.observed, InvariantVerdict::Holds | InvariantVerdict::Vacuous)
+    }
+
+    /// `None` for an invariant, a check or an assertion.
+    pub fn finding_name(&self) -> Option<FindingName> {
+        FindingName::from_name(&self.name)
     }
 
     /// Whether this finding occurred, does not fail the run, and asks for a change.
     pub fn is_warning(&self) -> bool {
-        self.verdict == InvariantVerdict::Holds && self.finding.severity == Severity::Warn
+        self.standing.weigh() == (InvariantVerdict::Holds, Severity::Warn)
     }
 
     /// Whether this finding occurred, and asks for no change.
     pub fn is_note(&self) -> bool {
-        self.verdict == InvariantVerdict::Holds && self.finding.severity == Severity::Note
+        self.standing.weigh() == (InvariantVerdict::Holds, Severity::Note)
+    }
+
+    pub fn is_violated(&self) -> bool {
+        self.verdict() == InvariantVerdict::Violated
     }
 
     pub fn has_occurred(&self) -> bool {
-        self.verdict == InvariantVerdict::Violated || self.is_warning() || self.is_note()
+        self.is_violated() || self.is_warning() || self.is_note()
     }
 
-    /// Gives a finding that has occurred its severity, and the verdict that follows from that.
-    pub fn set_severity(&mut self, severity: Severity) {
-        match severity {
-            Severity::Fail => self.verdict = InvariantVerdict::Violated,
-            Severity::Warn | Severity::Note => {
-                self.verdict = InvariantVerdict::Holds;
-                self.required = false;
-            }
-            // It must not appear to hold.
-            Severity::Off => {
-                *self = Self::holding(&self.name, &self.promise, 0, &self.unit);
-                self.explanation = Some("the scenario switches this finding off".to_owned());
-            }
-        }
-        self.finding.severity = severity;
+    pub(crate) fn standing(&self) -> &Standing {
+        &self.standing
+    }
+
+    /// Gives a result the facts that a file has for it.
+    pub(crate) fn restore(&mut self, standing: Standing) {
+        self.standing = standing;
     }
 
     /// The time of the violation, which is that of the last client or node event in the witness. `u64::MAX` if there is

@@ -1,11 +1,12 @@
 //! Lists the texts of the typed results in which an application can have put a secret.
 
-use crate::{Finding, InvariantResult, MessageReference, Reason, RunRecord, Subjects};
+use crate::{Finding, InvariantResult, MessageReference, Reason, Results, RunRecord, Subjects};
 
 impl RunRecord {
     /// Passes the texts of the reasons, the results and the faults through `mask`.
     pub fn mask_results(&mut self, mask: &dyn Fn(&str) -> String) {
-        for reason in &mut self.reasons {
+        let Results { all, circumstances, later, reasons, set_aside, .. } = &mut self.invariants;
+        for reason in reasons.iter_mut().chain(later).chain(&mut circumstances.problems) {
             match reason {
                 Reason::Abandoned { error: text }
                 | Reason::Internal { error: text }
@@ -17,7 +18,7 @@ impl RunRecord {
                 _ => {}
             }
         }
-        for result in &mut self.invariants {
+        for result in all.iter_mut().chain(set_aside) {
             result.mask(mask);
         }
         for fault in &mut self.faults {
@@ -30,8 +31,19 @@ impl RunRecord {
 impl InvariantResult {
     fn mask(&mut self, mask: &dyn Fn(&str) -> String) {
         // No pattern has `..`, so that a new field cannot be forgotten here.
-        let Self { name, promise, lost, explanation, witness, finding, verdict: _, required: _, checked: _, unit: _ } =
-            self;
+        let Self {
+            name,
+            promise,
+            lost,
+            explanation,
+            witness,
+            finding,
+            standing,
+            must_be_decided: _,
+            required: _,
+            checked: _,
+            unit: _,
+        } = self;
         let Finding {
             kind,
             subjects,
@@ -39,7 +51,6 @@ impl InvariantResult {
             output,
             advice,
             source: _,
-            severity: _,
             cases: _,
             cases_by_queue,
             lists_cases: _,
@@ -50,6 +61,7 @@ impl InvariantResult {
         texts.extend(lost.iter_mut().chain(explanation).chain(circumstances).chain(messages).chain(&mut output.lines));
         texts.extend(witness.iter_mut().flat_map(|event| [&mut event.who, &mut event.what]));
         texts.extend(advice.iter_mut().flat_map(|advice| advice.evidence.iter_mut().chain(&mut advice.site)));
+        texts.extend(standing.excuses.iter_mut().map(|excuse| &mut excuse.evidence));
         for reference in references {
             match reference {
                 MessageReference::Published { publisher, sequence: _ } => texts.push(publisher),

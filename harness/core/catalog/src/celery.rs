@@ -1,0 +1,48 @@
+//! Celery, and its messaging library Kombu.
+
+use ferret_text::internal::wildcard::matches;
+
+/// The header with the name of a task.
+pub const TASK_HEADER: &str = "task";
+/// The header with the id of a task. A retry keeps it.
+pub const ID_HEADER: &str = "id";
+/// The beginning of the names of the scheduler's files.
+pub const SCHEDULE_FILE: &str = "celerybeat-schedule";
+
+/// The tables and keys with the state of each task.
+const TASK_STATES: [&str; 2] = ["celery_taskmeta", "celery-task-meta-*"];
+/// The tables and keys for groups, chords, schedules and bindings.
+const COORDINATION: [&str; 7] = [
+    "*celery_tasksetmeta",
+    "*celery_groupmeta",
+    "*django_celery_*",
+    "*celery-taskset-meta-*",
+    "*chord-unlock-*",
+    "_kombu.*",
+    "redbeat:*",
+];
+
+/// Returns whether a table or a key is Celery's, and not the application's.
+pub fn is_table(name: &str) -> bool {
+    let has_prefix = |pattern| matches(&format!("*{pattern}"), name);
+    TASK_STATES.iter().any(has_prefix) || COORDINATION.iter().any(|pattern| matches(pattern, name))
+}
+
+pub fn is_task_state(name: &str) -> bool {
+    TASK_STATES.iter().any(|pattern| matches(pattern, name))
+}
+
+/// Returns whether an exchange is for remote control, events, gossip or mingle.
+pub fn is_control_exchange(name: &str) -> bool {
+    name.ends_with(".pidbox") || name == "celeryev"
+}
+
+/// Returns whether a name is that of such an exchange, or of one of its queues.
+pub fn is_for_control(name: &str) -> bool {
+    is_control_exchange(name) || name.starts_with("celeryev.")
+}
+
+/// Returns whether a command starts the dashboard Flower, which usually runs from the application's image.
+pub fn is_dashboard(command: &str) -> bool {
+    command.contains("celery") && command.ends_with(" flower") || command.contains(" flower --")
+}

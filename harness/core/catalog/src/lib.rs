@@ -1,0 +1,10 @@
+//! Facts about other software: one descriptor for each store, and one file for each framework.
+//!
+//! Internal to Ferret: this crate is not a stable interface.
+
+pub mod celery;
+pub mod dramatiq;
+pub mod spring_amqp;
+mod stores;
+
+pub use self::stores::{Descriptor, Engine, Store};

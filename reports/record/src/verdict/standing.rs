@@ -1,0 +1,150 @@
+//! Derives the severity and the verdict of one result from what was observed, and from its excuses.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Excuse, ExcuseEffect, ExcuseKind, InvariantResult, InvariantVerdict};
+use crate::{FindingName, Severity};
+
+/// The facts that decide a result. The observation only gets worse, and the excuses only grow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Standing {
+    /// The checker's own verdict. A warning is a violation with a lower `usual` severity.
+    pub(super) observed: InvariantVerdict,
+    /// The severity without an excuse.
+    pub(super) usual: Severity,
+    /// The severity in the scenario, which overrules the excuses.
+    pub(super) configured: Option<Severity>,
+    pub(super) excuses: Vec<Excuse>,
+}
+
+/// The parts of a scenario that decide the severities of its findings.
+#[derive(Clone, Copy)]
+pub struct SeverityRules<'a> {
+    pub configured: &'a BTreeMap<FindingName, Severity>,
+    pub clients: ClientOrigin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ClientOrigin {
+    Builtin,
+    /// Built-in clients that a swarm has drawn.
+    Generated,
+    Application,
+    ApplicationWithChecks,
+}
+
+impl Standing {
+    pub(super) fn new(observed: InvariantVerdict, usual: Severity) -> Self {
+        Self { observed, usual, configured: None, excuses: Vec::new() }
+    }
+
+    /// Returns the facts of a stored result that has only a verdict and a severity.
+    pub(crate) fn stored(verdict: InvariantVerdict, severity: Severity) -> Self {
+        match (verdict, severity) {
+            (InvariantVerdict::Holds, Severity::Warn | Severity::Note) => {
+                Self::new(InvariantVerdict::Violated, severity)
+            }
+            (InvariantVerdict::Vacuous, Severity::Off) => Self::new(verdict, severity),
+            _ => Self::new(verdict, Severity::Fail),
+        }
+    }
+
+    pub(crate) fn weigh(&self) -> (InvariantVerdict, Severity) {
+        let mut verdict = self.observed;
+        let mut severity = self.usual;
+        for excuse in &self.excuses {
+            match excuse.kind.effect() {
+                ExcuseEffect::Warning => severity = Severity::Warn,
+                ExcuseEffect::Note => severity = Severity::Note,
+                ExcuseEffect::NotRecoverable => verdict = InvariantVerdict::NotRecoverable,
+                ExcuseEffect::Unchecked | ExcuseEffect::SetAside => verdict = InvariantVerdict::Vacuous,
+                ExcuseEffect::AsConfigured => {}
+            }
+        }
+
+        match (verdict, self.configured.unwrap_or(severity)) {
+            // It must not appear to hold.
+            (_, Severity::Off) => (InvariantVerdict::Vacuous, Severity::Off),
+            (InvariantVerdict::Violated, lower @ (Severity::Warn | Severity::Note)) => (InvariantVerdict::Holds, lower),
+            other => other,
+        }
+    }
+}
+
+impl InvariantResult {
+    pub fn verdict(&self) -> InvariantVerdict {
+        self.standing.weigh().0
+    }
+
+    pub fn severity(&self) -> Severity {
+        self.standing.weigh().1
+    }
+
+    /// Returns the excuses that were used.
+    pub fn excuses(&self) -> &[Excuse] {
+        if self.standing.configured == Some(Severity::Fail) { &[] } else { &self.standing.excuses }
+    }
+
+    /// Adds an excuse to a violation. An undecided result takes one only if it does not become a warning or a note.
+    pub fn excuse(&mut self, excuse: Excuse) {
+        let is_lowering = matches!(excuse.kind.effect(), ExcuseEffect::Warning | ExcuseEffect::Note);
+        match self.verdict() {
+            InvariantVerdict::Violated => {}
+            InvariantVerdict::Undecided if !is_lowering => {}
+            _ => return,
+        }
+        self.required &= !is_lowering;
+        self.standing.excuses.push(excuse);
+    }
+
+    /// Applies the scenario's severities to a result that is not from the checkers of the history.
+    pub fn apply(&mut self, rules: SeverityRules<'_>) {
+        let name = self.finding_name();
+        let configured = name.and_then(|name| rules.configured.get(&name)).copied();
+        match (configured, name) {
+            (Some(severity), _) => self.configure(severity),
+            (None, Some(name)) if self.verdict() == InvariantVerdict::Violated => {
+                self.apply_default(name, rules.clients)
+            }
+            (None, _) => {}
+        }
+
+        match self.verdict() {
+            InvariantVerdict::Undecided => self.must_be_decided = true,
+            // Other findings are vacuous if the application has no such traffic, and this one if a log is unusable.
+            InvariantVerdict::Vacuous if name != Some(FindingName::BrokerCrashes) => {}
+            _ => self.required |= configured == Some(Severity::Fail),
+        }
+        self.required = self.must_be_decided || self.required && self.severity() == Severity::Fail;
+    }
+
+    fn configure(&mut self, severity: Severity) {
+        if severity != Severity::Off && !self.has_occurred() {
+            return;
+        }
+        if severity < self.severity() && self.standing.observed == InvariantVerdict::Violated {
+            let evidence = format!("the scenario sets it to `{}`", severity.name());
+            self.standing.excuses.push(ExcuseKind::Configured.because(evidence));
+        }
+        self.standing.configured = Some(severity);
+    }
+
+    fn apply_default(&mut self, name: FindingName, clients: ClientOrigin) {
+        let may_have_finished = matches!(name, FindingName::Publishes | FindingName::Returns);
+        match clients {
+            ClientOrigin::Generated if name != FindingName::BrokerCrashes => {
+                self.excuse(ExcuseKind::GeneratedClients.because("`[swarm]` has `combinations`"));
+            }
+            ClientOrigin::Builtin if name.default_severity() == Severity::Fail => {
+                self.excuse(ExcuseKind::BuiltinClients.because("the scenario has no application"));
+            }
+            ClientOrigin::ApplicationWithChecks if may_have_finished => {
+                self.excuse(ExcuseKind::ChecksDecide.because("the scenario has checks"));
+            }
+            _ => self.standing.usual = name.default_severity(),
+        }
+    }
+}
