@@ -10,14 +10,13 @@ from dataclasses import asdict
 from pathlib import Path
 
 from . import __doc__ as description
-from . import compiler
-from .additions import additions
+from . import compiler, declared
 from .checks import Check, Generator
 from .interface import Interface, Json
 
 RELEASE = "2e1cb54e"
 
-# A package whose description has these words is not part of the stable interface.
+# In the release, a package whose description has these words is not part of the stable interface.
 INTERNAL = "internal to ferret"
 
 
@@ -26,7 +25,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("packages", nargs="*", metavar="PACKAGE", help="check only these released packages")
     parser.add_argument("--verbose", action="store_true", help="print each failed check, and rustc's whole error")
     parser.add_argument("--skipped", action="store_true", help="only list the items that cannot be checked")
-    parser.add_argument("--added", action="store_true", help="only list the new items that a release would freeze")
+    parser.add_argument("--declared", action="store_true", help="only compare the items with .ci/public-api.txt")
+    parser.add_argument("--declare", action="store_true", help="add the new items to that file")
     parser.add_argument("--cache", type=Path, default=Path("target/public-api"), help="where the checks are kept")
     parser.add_argument(
         "--build",
@@ -62,22 +62,34 @@ def generated(cargo: str, cache: Path) -> Json:
     return json.loads(file.read_text())
 
 
-def list_additions(cargo: str, cache: Path) -> None:
-    released = released_interface(cargo, cache)
+def check_declared(cargo: str, cache: Path, adds_new_items: bool) -> bool:
+    listed = declared.read()
+    crates = {package["name"].replace("-", "_") for package in compiler.published_packages(Path.cwd())}
     with tempfile.TemporaryDirectory(dir=cache) as scratch:
         compiler.document(cargo, Path.cwd(), Path(scratch, "json"))
-        current = Interface(Path(scratch, "json"), internal_crates(Path.cwd()))
-    for path in additions(released, current):
-        print(path)
+        found = declared.public_paths(Interface(Path(scratch, "json"), crates - listed))
+    if adds_new_items:
+        listed |= found
+        declared.write(listed)
+
+    differences = declared.differences(listed, found)
+    for difference in differences:
+        print(difference)
+    print(f"{len(differences)} differences from the {len(listed)} items of {declared.FILE}")
+    if found - listed:
+        print("Move each new item into `internal`, or declare it with `.ci/public-api --declare`.")
+    return not differences
 
 
 def main() -> int:
     arguments = parse_arguments()
     cargo = arguments.build[0]
     cache = arguments.cache.resolve() / RELEASE
-    if arguments.added:
-        list_additions(cargo, cache)
-        return 0
+    cache.mkdir(parents=True, exist_ok=True)
+    is_declared = arguments.skipped or arguments.packages or check_declared(cargo, cache, arguments.declare)
+    if arguments.declared or arguments.declare:
+        return 0 if is_declared else 1
+
     release = generated(cargo, cache)
     if arguments.skipped:
         print(*release["skipped"], sep="\n")
@@ -98,7 +110,7 @@ def main() -> int:
         if arguments.verbose:
             print(f"    {failure.check.code}\n{failure.rendered}")
     print(f"{len(failures)} of {len(checks)} checks of the release {RELEASE} failed")
-    return 1 if failures else 0
+    return 1 if failures or not is_declared else 0
 
 
 if __name__ == "__main__":

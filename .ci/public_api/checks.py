@@ -86,7 +86,7 @@ class Generator:
 
     def _impl(self, block: Item) -> Iterator[Check]:
         trait = block.inner["trait"]
-        if block.inner["blanket_impl"] or block.inner["is_negative"]:
+        if block.inner["blanket_impl"] or block.inner["is_negative"] or block.is_hidden:
             return
         if trait and trait["path"].split("::")[-1] in UNSTABLE_TRAITS:
             return
@@ -108,7 +108,7 @@ class Generator:
             return
         if "'any" in owner:
             generics += Generics(("'any",))
-        for member in members:
+        for member in (member for member in members if not member.is_hidden):
             checks = use_member(replace(syntax, elided="'_"), member, f"<{owner}>", generics)
             yield from self._unless_unnameable(f"{owner}::{member.name}", checks)
 

@@ -33,6 +33,10 @@ class Crate:
             (*entry["path"], entry["kind"]): key for key, entry in self.paths.items() if entry["crate_id"] == 0
         }
 
+    def deprecated_aliases(self) -> set[str]:
+        uses = (item for item in self.index.values() if "use" in item["inner"] and item["deprecation"])
+        return {item["inner"]["use"]["name"] for item in uses}
+
 
 @dataclass(frozen=True)
 class Item:
@@ -59,7 +63,8 @@ class Item:
 
     @property
     def is_hidden(self) -> bool:
-        return any("doc(hidden)" in str(attribute) for attribute in self.json["attrs"])
+        """A deprecated item does not count, because an earlier release has offered it."""
+        return any("doc(hidden)" in str(attribute) for attribute in self.json["attrs"]) and not self.json["deprecation"]
 
     @property
     def is_non_exhaustive(self) -> bool:
@@ -90,8 +95,8 @@ class Export:
 class Interface:
     """The stable paths of all crates whose JSON files are in a folder.
 
-    A path in an internal crate, or through a module named `internal`, is not stable. An item that is defined there
-    still belongs to the interface if a stable path re-exports it.
+    A hidden path, or one in an internal crate or a module named `internal`, is not stable. An item that is defined
+    there still belongs to the interface if a stable path re-exports it.
     """
 
     def __init__(self, folder: Path, internal_crates: set[str]) -> None:
@@ -102,7 +107,11 @@ class Interface:
             for crate in self.crates.values()
             for export in self._walk(Export(crate.name, Item(crate, crate.root), is_hidden=False), ())
         ]
-        self.exports = [export for export in exports if not self.is_internal(export.path)]
+        # A deprecated alias is hidden too, but an earlier release has offered it.
+        aliases = {name for crate in self.crates.values() for name in crate.deprecated_aliases()}
+        offered = [export for export in exports if not export.is_hidden or export.path.split("::")[-1] in aliases]
+        self.hidden_paths = {export.path for export in exports} - {export.path for export in offered}
+        self.exports = [export for export in offered if not self.is_internal(export.path)]
         # The main path of an item is its shortest stable one, in its own crate if there is one.
         # An internal item has a main path too, because a stable signature may name it.
         self.main_paths: dict[Item, str] = {}
@@ -111,8 +120,9 @@ class Interface:
                 self.main_paths.setdefault(export.item, export.path)
 
     def is_internal(self, path: str) -> bool:
-        crate_name, *rest = path.split("<")[0].split("::")
-        return crate_name in self.internal_crates or "internal" in rest
+        path = path.split("<")[0]
+        crate_name, *rest = path.split("::")
+        return crate_name in self.internal_crates or "internal" in rest or path in self.hidden_paths
 
     def resolve(self, crate: Crate, item_id: int | None) -> Item | None:
         """Finds the definition of an item that `crate` mentions, if it is in the workspace."""
