@@ -4,9 +4,6 @@
 # A failed step does not stop the others. At exit, a table shows the result and the time of each step, and the exit code
 # is 1 if any step failed.
 
-export CARGO_INCREMENTAL=0 # Nothing is built twice, and the cache would take gigabytes.
-export CARGO_PROFILE_TEST_OPT_LEVEL=1 # All steps share one build, and simulations need optimization.
-export CARGO_PROFILE_DEV_DEBUG=0 # Debug information would take minutes.
 export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc-wrapper
 export FERRET_IMAGE_ENGINE=none FERRET_IMAGE_PULL=never FERRET_IMAGES=$PWD/target/images # Only the tests' own images.
 

@@ -1,4 +1,4 @@
-# Runs .ci/run for each change.
+# Runs the three parts of .ci/run for each change.
 name: ci
 on:
   pull_request:
@@ -10,6 +10,11 @@ permissions:
 
 jobs:
   run:
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, tests, examples]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     # The script installs Debian packages as root. Some tests create namespaces.
@@ -26,4 +31,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
