@@ -1,4 +1,4 @@
-//! The first lines of a gate's result in every format: what has failed, and which known bugs are accepted.
+//! The first lines of a gate's result in every format: the damage, and the accepted known bugs.
 
 use ferret_record::{RunRecord, WitnessKind};
 

@@ -1,6 +1,6 @@
 //! The entries of a baseline for the table of queues and failures.
 //!
-//! Each queue has entries of its own, with the times of the queue that was tested for it. A queue is therefore compared
+//! Each queue has separate entries, with the times of its row's tested queue. A queue is therefore compared
 //! with itself, even if a change of the definitions has moved it to another row.
 
 use std::collections::{BTreeMap, BTreeSet};
