@@ -42,6 +42,10 @@ pub struct ExplorationRecord {
     /// The differences of the data that do not count, such as those of another order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_notes: Vec<String>,
+    /// The entries of `ignore-data` that would accept the differences of all points.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_lines: Vec<ferret_record::DataLine>,
     /// The warnings of the run without faults, and then those that faults added.
     #[serde(default)]
     pub warnings: Vec<ExplorationWarning>,

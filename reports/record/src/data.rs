@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Arrow;
+use crate::{Arrow, RunRecord};
 
 /// The result of comparing the data of a run with that of runs without faults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -56,6 +56,64 @@ pub struct DataRemark {
     pub text: String,
     /// Whether it describes a difference that does not count, and not data that was left out.
     pub is_difference: bool,
+}
+
+/// An entry of `ignore-data` that would accept a difference.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DataLine {
+    pub pattern: String,
+    pub guess: DataGuess,
+    /// A sentence about one such difference, with its values.
+    pub example: String,
+    /// Whether `may-repeat` would accept all such differences too.
+    pub may_repeat: bool,
+}
+
+/// Sorts the lines for the reader. It does not decide a verdict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum DataGuess {
+    NotCompared,
+    Bookkeeping,
+    Damage,
+}
+
+impl DataGuess {
+    pub fn heading(self) -> &'static str {
+        match self {
+            Self::NotCompared => "not compared",
+            Self::Bookkeeping => "probably bookkeeping",
+            Self::Damage => "probably damage",
+        }
+    }
+}
+
+impl DataLine {
+    pub fn new(pattern: String, guess: DataGuess, example: String, may_repeat: bool) -> Self {
+        Self { pattern, guess, example, may_repeat }
+    }
+
+    /// Returns one line for each pattern, with the first example of its worst guess.
+    pub fn merged(lines: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut merged: BTreeMap<String, Self> = BTreeMap::new();
+        for line in lines {
+            let known = merged.entry(line.pattern.clone()).or_insert_with(|| line.clone());
+            let may_repeat = known.may_repeat && line.may_repeat;
+            if line.guess > known.guess {
+                *known = line;
+            }
+            known.may_repeat = may_repeat;
+        }
+        merged.into_values().collect()
+    }
+
+    /// Returns the lines of all these runs.
+    pub fn of_runs<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<Self> {
+        let results = runs.into_iter().flat_map(|run| run.invariants.iter());
+        Self::merged(results.flat_map(|result| &result.finding.data_lines).cloned())
+    }
 }
 
 impl DataComparison {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Advice, Subjects};
+use crate::{Advice, DataLine, Subjects};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -27,6 +27,9 @@ pub struct Finding {
     pub output: QuotedOutput,
     /// Present only if the run shows that the remedy applies.
     pub advice: Option<Advice>,
+    /// The entries of `ignore-data` that would accept this result. Only `app-effects` has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub data_lines: Vec<DataLine>,
 }
 
 /// The origin of the rule that a result checks.

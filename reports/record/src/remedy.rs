@@ -32,6 +32,7 @@ pub enum Remedy {
     LockOrConstrain,
     IgnoreOlderVersions,
     FinishInOrder,
+    FinishBeforeCancel,
     SyncFirst,
     FinishOnSigterm,
     DropStaleTags,
@@ -113,6 +114,10 @@ impl Remedy {
                  a newer value"
             }
             Self::FinishInOrder => "Finish one message before the next, or give related messages to the same thread",
+            Self::FinishBeforeCancel => {
+                "Close the channel without a cancel, which requeues its messages in order, or finish them before the \
+                 cancel"
+            }
             Self::SyncFirst => {
                 "Make each write durable before the ack or the publish that depends on it: call `fsync` on the file, \
                  or switch on the synchronous commits of the database"

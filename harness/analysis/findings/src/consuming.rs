@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_ledger::{Evidence, Ledger, Loss, Outcome, message::Properties};
+use ferret_ledger::{
+    Evidence, Ledger, Loss, Outcome,
+    message::Properties,
+    recording::{Delivery, EndCause, Recording, Time},
+};
 use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{
@@ -51,6 +55,7 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
     let mut finished = BTreeSet::new();
     let mut latest = BTreeMap::new();
     let mut cases = Vec::new();
+    let mut handovers = 0;
     for (at, index, delivery) in
         acks.into_iter().filter(|(_, index, delivery)| finished.insert((delivery.queue, *index)))
     {
@@ -62,11 +67,18 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
         if *latest > index {
             let message = quoted(recording, index);
             let queue = recording.queue(delivery.queue);
-            let text = format!("acked {message} of queue {queue} after the later {}", recording.message_name(*latest));
+            let mut text =
+                format!("acked {message} of queue {queue} after the later {}", recording.message_name(*latest));
+            if is_after_handover(recording, delivery, at) {
+                text += ". It had cancelled its consumer before, so two consumers worked at the same time";
+                handovers += 1;
+            }
             cases.push(Case { at, channel: delivery.channel, publish: Some(index), text });
         }
         *latest = index.max(*latest);
     }
+
+    let remedy = if handovers == cases.len() { Remedy::FinishBeforeCancel } else { Remedy::FinishInOrder };
     violated_by(
         holds(
             FindingName::Order,
@@ -77,6 +89,20 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
         recording,
         cases,
         |count| format!("{} acked out of order", were(count)),
-        Some(Remedy::FinishInOrder),
+        Some(remedy),
     )
+}
+
+/// Returns whether the client had cancelled the consumer of `delivery`, and another one was served before `acked`.
+fn is_after_handover(recording: &Recording, delivery: &Delivery, acked: Time) -> bool {
+    let mut own = recording.consumers.iter().filter(|it| it.channel == delivery.channel && it.queue == delivery.queue);
+    let cancelled = own.find_map(|consumer| match consumer.end {
+        Some((at, EndCause::ByClient)) if (delivery.at..=acked).contains(&at) => Some(at),
+        _ => None,
+    });
+    let Some(cancelled) = cancelled else { return false };
+
+    let later = &recording.deliveries[recording.deliveries.partition_point(|other| other.at < cancelled)..];
+    let mut before_ack = later.iter().take_while(|other| other.at <= acked);
+    before_ack.any(|other| other.queue == delivery.queue && other.channel != delivery.channel)
 }

@@ -1,66 +1,32 @@
-//! Judges the retries and the dead letters during a server's *outage*: a step with `max-retries`.
-//!
-//! No application retries without end. So the step ends after a number of retries, and a message that waits in a
-//! dead-letter queue afterwards is not lost, although its work is not done.
+//! Judges the retries during a step with `max-retries`, which ends after that many retries of one message.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use ferret_catalog::celery;
 use ferret_events::QueueId;
 use ferret_ledger::{
-    Account, Entry, Ledger, Outcome,
+    Account, Entry, Ledger,
     intervals::TRANSIT_TIME_MAX,
     lineage::Lineage,
     message::Properties,
     recording::{NEVER, Recording, Time},
 };
 use ferret_model::Scenario;
-use ferret_record::{ExcuseKind, FaultRecord, FindingName, InvariantResult, InvariantVerdict, Remedy, Source};
+use ferret_record::{ExcuseKind, FaultRecord, FindingName, InvariantResult, Remedy};
 
 use super::{Case, counted, duration, quoted, violated_by};
 
-/// Revises the results of a run for its outages. Returns a sentence if they have left work in a dead-letter queue.
-pub fn revise(
-    results: &mut [InvariantResult],
-    ledger: &Ledger<'_>,
-    scenario: &Scenario,
-    faults: &[FaultRecord],
-) -> Option<String> {
-    let mut parked = Vec::new();
+/// Warns of the messages that an outage would have lost, if `max-retries` had not ended it.
+pub fn revise(results: &mut [InvariantResult], ledger: &Ledger<'_>, scenario: &Scenario, faults: &[FaultRecord]) {
+    let Some(poison) = results.iter_mut().find(|result| result.name == FindingName::Poison) else { return };
     for outage in faults.iter().filter_map(|fault| Outage::of(fault, scenario)) {
-        if let Some(poison) = results.iter_mut().find(|result| result.name == FindingName::Poison) {
-            outage.warn_of_delivery_limit(poison, ledger);
-        }
-        parked.extend(outage.parked(ledger));
+        outage.warn_of_delivery_limit(poison, ledger);
     }
-
-    let queue = ledger.evidence.recording.queue(parked.first()?.queue);
-    let sentence = format!(
-        "During the outage, {} moved to a dead-letter queue ({queue}). That work is neither lost nor done, so the data \
-         was not judged",
-        counted(parked.len(), "message was", "messages were")
-    );
-
-    // A check that names another message has found something else.
-    let is_parked = |id: &String| parked.iter().any(|message| message.id.as_ref() == Some(id));
-    for check in results.iter_mut().filter(|result| result.finding.source == Source::Check) {
-        if check.verdict() == InvariantVerdict::Violated && check.finding.subjects.messages.iter().all(is_parked) {
-            check.excuse(ExcuseKind::ParkedWork.because(&sentence));
-            check.finding.circumstances.push(sentence.clone());
-        }
-    }
-    Some(sentence)
 }
 
 struct Outage {
     period: RangeInclusive<Time>,
     max_retries: u64,
-}
-
-/// A message that waits in a dead-letter queue.
-struct Parked {
-    queue: QueueId,
-    id: Option<String>,
 }
 
 impl Outage {
@@ -103,37 +69,6 @@ impl Outage {
             duration(last.at - self.period.start())
         );
         Some(Case { at: last.at, channel: last.channel, publish: Some(account.index), text })
-    }
-
-    /// Returns the messages that are left in a queue which no consumer reads, and which only the outage has filled.
-    fn parked(&self, ledger: &Ledger<'_>) -> Vec<Parked> {
-        let recording = ledger.evidence.recording;
-        let lineage = Lineage::of(recording);
-        let mut by_queue: BTreeMap<QueueId, Vec<_>> = BTreeMap::new();
-        for (account, entry) in ledger.entries() {
-            if let Some(queue) = entry.queue {
-                by_queue.entry(queue).or_default().push((account, entry));
-            }
-        }
-
-        let mut parked = Vec::new();
-        for (queue, entries) in by_queue {
-            // Some libraries publish a failed message to an error queue. A queue for results also fills at other times.
-            let is_error_queue = entries.iter().all(|(account, _)| {
-                lineage.descent(account.index).rounds > 0 && self.period.contains(&account.publish.at)
-            });
-            for (account, entry) in entries {
-                let has_met_outage = account.deliveries.iter().any(|delivery| {
-                    let is_consumed = !recording.connection(delivery.channel).is_drain;
-                    is_consumed && delivery.at <= *self.period.end() && delivery.until() >= *self.period.start()
-                });
-                let has_failed = is_error_queue || (entry.is_dead_letter && has_met_outage);
-                if has_failed && entry.outcome == Outcome::Queued && entry.deliveries == 0 {
-                    parked.push(Parked { queue, id: account.message_id.clone() });
-                }
-            }
-        }
-        parked
     }
 }
 

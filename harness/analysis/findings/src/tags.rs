@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::ChannelId;
-use ferret_ledger::recording::{Delivery, EndCause, Process, Recording, Time};
+use ferret_events::{ChannelId, EventKind, Settle};
+use ferret_ledger::recording::{Delivery, EndCause, Process, Recording, Seen, Time};
 use ferret_record::{FindingName, InvariantResult, Remedy};
 
 use super::{Case, counted, holds, quoted, violated_by};
@@ -38,6 +38,11 @@ impl<'a> OrphanedTags<'a> {
         let latest = earlier.iter().rfind(|it| it.channel < channel)?;
         let has_exited = self.recording.next_exit(latest.channel, latest.at).is_some_and(|exit| exit.at < at);
         (!has_exited).then_some(*latest)
+    }
+
+    /// Returns whether the process of `channel` still holds a delivery of an earlier channel.
+    fn has_any_before(&self, channel: ChannelId, at: Time) -> bool {
+        self.deliveries.keys().any(|(_, tag)| self.find(channel, *tag, at).is_some())
     }
 
     /// Returns the delivery of another message for which the ack of `acked` may have been meant.
@@ -76,6 +81,32 @@ pub(super) fn check(recording: &Recording) -> InvariantResult {
 /// Describes the first ack that may have been meant for another message.
 pub fn note(recording: &Recording) -> Option<String> {
     let orphans = OrphanedTags::of(recording);
+    note_of_ack_of_all(recording, &orphans).or_else(|| note_of_namesake(recording, &orphans))
+}
+
+/// Some libraries map the tag of an earlier channel to 0. With `multiple`, that acks every delivery of the new one.
+fn note_of_ack_of_all(recording: &Recording, orphans: &OrphanedTags<'_>) -> Option<String> {
+    recording.seen.iter().find_map(|(at, seen)| {
+        let Seen::Event(EventKind::Settle { channel, tag: 0, settle: Settle::Ack { multiple: true } }) = seen else {
+            return None;
+        };
+        if !orphans.has_any_before(*channel, at.0) {
+            return None;
+        }
+
+        let acked = recording.consumed().filter(|it| it.channel == *channel && it.acked() == Some(at.0)).count();
+        (acked > 0).then(|| {
+            format!(
+                "after a reconnect, {} sent an ack with delivery tag 0 and `multiple`. That acked all {} of its new \
+                 channel, finished or not",
+                recording.owner(*channel),
+                counted(acked, "delivery", "deliveries")
+            )
+        })
+    })
+}
+
+fn note_of_namesake(recording: &Recording, orphans: &OrphanedTags<'_>) -> Option<String> {
     let pairs = recording.consumed().filter_map(|acked| Some((acked, orphans.namesake(acked)?)));
     let (acked, [own, other]) = pairs.into_iter().find_map(|(it, other)| Some((it, [it.publish?, other.publish?])))?;
     Some(format!(

@@ -317,6 +317,15 @@ pub struct Publish {
 }
 
 impl Publish {
+    /// Returns the id of its task or its `message_id`, or else the hash of its body. A retry keeps that.
+    pub fn identity(&self) -> String {
+        use ferret_catalog::celery::{ID_HEADER, TASK_HEADER};
+        let crate::message::Properties { message_id, headers, .. } =
+            crate::message::Properties::decode(&self.properties);
+        let task_id = headers.get(TASK_HEADER).and(headers.get(ID_HEADER)).map(ToString::to_string);
+        task_id.or(message_id).unwrap_or_else(|| format!("{:016x}", self.body.hash))
+    }
+
     /// Returns whether Celery sent this message to coordinate or monitor its workers.
     pub fn is_control_traffic(&self) -> bool {
         ferret_catalog::celery::is_control_exchange(&self.address.exchange.name)

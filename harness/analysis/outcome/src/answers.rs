@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    Difference, Kind, Outcome, Row, Rules, TableKind, ids::is_id_of_attempt, times::without_times, variation::words,
-};
+use crate::{Difference, Kind, Outcome, Row, Rules, TableKind, times};
 
 /// A shorter word may be equal to a stored one by chance.
 const ID_BYTES_MIN: usize = 16;
@@ -32,15 +30,14 @@ pub(crate) fn with_unknown_ids(run: &Outcome, usual: &Outcome, rules: &Rules) ->
             let Some(expected) = usual_answers.get(&request(answer)) else { continue };
             let is_unknown = |column: &&String| {
                 let Some((own, usual)) = answer.get(*column).zip(expected.get(*column)) else { return false };
-                let is_compared = !is_id_of_attempt(column) && !rules.ignores_column(id, column);
-                is_compared
+                !rules.ignores_column(id, column)
                     && own != usual
                     && is_id(own)
                     && !stored.contains(&**own)
                     && usually_stored.contains(&**usual)
             };
 
-            differences.extend(answer.keys().find(is_unknown).map(|column| Difference {
+            differences.extend(answer.keys().filter(is_unknown).map(|column| Difference {
                 table: id.clone(),
                 table_kind: table.kind,
                 kind: Kind::WrongReference,
@@ -48,6 +45,10 @@ pub(crate) fn with_unknown_ids(run: &Outcome, usual: &Outcome, rules: &Rules) ->
                 expected: vec![(*expected).clone()],
                 columns: vec![column.clone()],
                 identity: table.key.clone(),
+                is_of_time: false,
+                has_new_ids: false,
+                may_vary: false,
+                bookkeeping: BTreeSet::new(),
             }));
         }
     }
@@ -61,5 +62,10 @@ fn stored_ids(outcome: &Outcome) -> BTreeSet<&str> {
 
 fn is_id(text: &str) -> bool {
     let is_word = text.len() >= ID_BYTES_MIN && words(text).eq([text]);
-    is_word && text.contains(char::is_numeric) && without_times(text) == text
+    let is_time = times::length(text).is_some() || text.parse::<f64>().is_ok();
+    is_word && text.contains(char::is_numeric) && !is_time
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c))
 }

@@ -1,304 +1,381 @@
 //! Finds the rows in which the outcome of a run differs from that of one reference.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::{
-    Difference, Kind, Outcome, Row, Rules, Table, TableId, TableKind,
-    ids::{IdColumn, id_columns},
-    rules::is_bookkeeping,
-    variation::{Shape, Variation, columns_of, sorted},
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
-/// Rows without a common key are paired by their similarity. Each row is compared with at most this many.
-const CANDIDATES_MAX: usize = 100;
-const RUN: usize = 0;
-const REFERENCE: usize = 1;
+use crate::{
+    Difference, EXPIRY, Extent, Kind, Outcome, Row, Rules, Table, TableId, TableKind,
+    large::{self, Listed},
+    links::{Ends, Link},
+    mask::Time,
+    pairing::Pairing,
+    rules::columns_of,
+    times::Reading,
+    variation::{MaskedRow, TableVariation, Variation},
+};
+
+/// A stored time can be rounded to seconds.
+const ROUNDING_SECONDS: f64 = 1.0;
 
 pub(crate) struct Comparison<'a> {
-    outcomes: [&'a Outcome; 2],
+    run: &'a Outcome,
+    reference: &'a Outcome,
     variation: &'a Variation,
     rules: &'a Rules,
-    ids: Vec<IdColumn<'a>>,
+    /// A link needs the masked rows of two tables.
+    masked: RefCell<BTreeMap<TableId, Rc<MaskedTable<'a>>>>,
 }
 
-/// The columns of a table that are compared, and how.
-#[derive(Clone)]
-struct View<'a>(BTreeMap<&'a str, Hidden<'a>>);
-
-#[derive(Clone, Copy)]
-enum Hidden<'a> {
-    Nothing,
-    Varying(&'a Shape),
-    Sequence(&'a IdColumn<'a>),
+struct MaskedTable<'a> {
+    columns: BTreeSet<&'a str>,
+    run: Vec<MaskedRow<'a>>,
+    reference: Vec<MaskedRow<'a>>,
+    has_equal_rest: bool,
 }
 
-/// A row, and its values in a view.
-#[derive(Clone)]
-struct Viewed<'a> {
-    values: Vec<Option<String>>,
-    row: &'a Row,
+/// The rows of both outcomes that are equal once they are masked.
+#[derive(Default)]
+struct Copies<'m, 'a> {
+    run: Vec<&'m MaskedRow<'a>>,
+    reference: Vec<&'m MaskedRow<'a>>,
+}
+
+/// The comparison of one table.
+struct TableComparison<'c, 'a> {
+    of_outcomes: &'c Comparison<'a>,
+    id: &'c TableId,
+    table: &'a Table,
+    masked: &'c MaskedTable<'a>,
 }
 
 impl<'a> Comparison<'a> {
     pub fn new(run: &'a Outcome, reference: &'a Outcome, variation: &'a Variation, rules: &'a Rules) -> Self {
-        let outcomes = [run, reference];
-        Self { outcomes, variation, rules, ids: id_columns(outcomes, variation) }
+        Self { run, reference, variation, rules, masked: RefCell::default() }
     }
 
     /// Lists the tables that can be compared.
     pub fn tables(&self) -> BTreeSet<&'a TableId> {
-        let ids = self.outcomes.iter().flat_map(|outcome| outcome.tables.keys());
-        ids.filter(|id| self.can_compare(id)).collect()
+        self.run.tables.keys().chain(self.reference.tables.keys()).filter(|id| self.can_compare(id)).collect()
     }
 
     pub fn can_compare(&self, id: &TableId) -> bool {
-        let [in_run, in_reference] = self.outcomes.map(|outcome| outcome.servers.contains(&id.store));
-        let is_read = in_run == in_reference && self.outcomes.iter().all(|outcome| !outcome.lacks(id));
-        is_read && !self.is_large_in_one(id) && !self.rules.ignores_table(id)
+        let has_same_server = self.run.servers.contains(&id.store) == self.reference.servers.contains(&id.store);
+        let is_skipped = self.reference.tables.get(id).is_some_and(|table| table.extent == Extent::Skipped);
+        let is_read = has_same_server && !self.run.lacks(id) && !self.reference.lacks(id);
+        is_read && (!is_skipped || self.is_untouched(id)) && !self.rules.ignores_table(id)
     }
 
-    /// A rollback can make a large table look changed, so its absence from the other outcome proves nothing.
-    pub fn is_large_in_one(&self, id: &TableId) -> bool {
-        self.outcomes[RUN].is_large(id) != self.outcomes[REFERENCE].is_large(id)
-    }
-
-    /// Returns the differences of one table, apart from its bookkeeping.
+    /// Returns the differences of one table that neither the scenario nor an experiment accepts.
     pub fn differences(&self, id: &TableId) -> Vec<Difference> {
-        self.differences_in(id, |column| !is_bookkeeping(column))
-    }
-
-    pub fn differences_with_bookkeeping(&self, id: &TableId) -> Vec<Difference> {
-        self.differences_in(id, |_| true)
-    }
-
-    fn differences_in(&self, id: &TableId, is_compared: fn(&str) -> bool) -> Vec<Difference> {
-        let Some(table) = self.outcomes.iter().rev().find_map(|outcome| outcome.tables.get(id)) else {
-            return Vec::new();
-        };
-        if self.outcomes[RUN].rows(id) == self.outcomes[REFERENCE].rows(id) {
-            return Vec::new();
-        }
-
-        // A number may only look like an id, so the view with the fewest differences counts.
-        let mut best: Option<(usize, Vec<Difference>)> = None;
-        for view in self.views(id, is_compared) {
-            let mut found = self.compare_rows(id, table, &view);
-            if found.is_empty() {
-                found.extend(self.wrong_reference(id, table, &view));
-            }
-            let weight = weight(&found);
-            found.retain(|difference| !self.is_accepted(difference));
-            if found.is_empty() && !self.variation.has_table(id) {
-                return found;
-            }
-            if best.as_ref().is_none_or(|(least, _)| weight < *least) {
-                best = Some((weight, found));
-            }
-        }
-        best.map(|(_, found)| found).unwrap_or_default()
-    }
-
-    /// Returns the view that shows sequence numbers, then one without the table's own, and one without any.
-    fn views(&self, id: &TableId, is_compared: fn(&str) -> bool) -> Vec<View<'_>> {
-        let rows = self.outcomes.map(|outcome| outcome.rows(id));
-        let mut view = View(BTreeMap::new());
-        for column in columns_of(rows.into_iter().flatten()) {
-            if is_compared(column) && !self.rules.ignores_column(id, column) {
-                view.0.insert(column, self.variation.shape(id, column).map_or(Hidden::Nothing, Hidden::Varying));
-            }
-        }
-        let mut views = vec![view.clone()];
-
-        for hides_references in [false, true] {
-            let mut has_changed = false;
-            for (column, hidden) in view.0.iter_mut().filter(|(_, hidden)| matches!(hidden, Hidden::Nothing)) {
-                let is_target = |target: &&IdColumn<'_>| {
-                    (target.table == id && target.column == *column)
-                        || (hides_references && target.is_target_of(column, rows))
-                };
-                if let Some(target) = self.ids.iter().filter(|target| target.is_sequence).find(is_target) {
-                    *hidden = Hidden::Sequence(target);
-                    has_changed = true;
-                }
-            }
-            views.extend(has_changed.then(|| view.clone()));
-        }
-        views
-    }
-
-    fn values(&self, view: &View<'_>, side: usize, row: &Row) -> Vec<Option<String>> {
-        let value = |(column, hidden): (&&str, &Hidden<'_>)| {
-            let text = self.rules.normalize(row.get(*column)?);
-            Some(match hidden {
-                Hidden::Nothing => text,
-                Hidden::Varying(shape) => shape.apply(&text),
-                Hidden::Sequence(target) => target.hide(side, &text),
-            })
-        };
-        view.0.iter().map(value).collect()
-    }
-
-    fn compare_rows(&self, id: &TableId, table: &Table, view: &View<'_>) -> Vec<Difference> {
-        let mut equal_rows: BTreeMap<Vec<Option<String>>, [Vec<&Row>; 2]> = BTreeMap::new();
-        for side in [RUN, REFERENCE] {
-            for row in self.outcomes[side].rows(id) {
-                equal_rows.entry(self.values(view, side, row)).or_default()[side].push(row);
-            }
-        }
-
-        let mut differences = Vec::new();
-        let mut new_rows = Vec::new();
-        let mut missing_rows = Vec::new();
-        for (values, [actual, expected]) in equal_rows {
-            let viewed = |row: &&'a Row| Viewed { values: values.clone(), row };
-            if expected.is_empty() && actual.len() > 1 && self.variation.has_table(id) {
-                // With random inputs, no reference has this row.
-                differences.push(view.difference(id, table, Kind::Repeated, &actual, &[]));
-            } else if expected.is_empty() {
-                new_rows.extend(actual.iter().map(viewed));
-            } else if actual.len() > expected.len() {
-                differences.push(view.difference(id, table, Kind::Repeated, &actual, &expected));
-            } else {
-                missing_rows.extend(expected[actual.len()..].iter().map(viewed));
-            }
-        }
-
-        for missing in missing_rows.iter().rev() {
-            let Some(position) = view.counterpart(table, missing, &new_rows) else {
-                differences.push(view.difference(id, table, Kind::Missing, &[], &[missing.row]));
-                continue;
-            };
-            let changed = new_rows.remove(position);
-            let mut difference = view.difference(id, table, Kind::Different, &[changed.row], &[missing.row]);
-            difference.columns = view.differing_columns(&changed, missing).map(str::to_owned).collect();
-            // The sentence names the first, and a changed value says more than a null.
-            difference.columns.sort_by_key(|it| !(changed.row.contains_key(it) && missing.row.contains_key(it)));
-            differences.push(difference);
-        }
-        differences.extend(new_rows.iter().rev().map(|new| view.difference(id, table, Kind::Extra, &[new.row], &[])));
-        differences.reverse();
+        let mut differences = self.differences_despite_variation(id);
+        differences.retain(|difference| !difference.may_vary);
         differences
     }
 
-    /// The rows are equal in `view`. Finds a hidden id that names another row than without faults, or none.
-    fn wrong_reference(&self, id: &TableId, table: &Table, view: &View<'_>) -> Option<Difference> {
-        let rows = self.outcomes.map(|outcome| outcome.rows(id));
-        for (column, _) in view.0.iter().filter(|(_, hidden)| !matches!(hidden, Hidden::Nothing)) {
-            let is_target = |target: &&IdColumn<'_>| {
-                if target.is_sequence {
-                    return matches!(view.0[column], Hidden::Sequence(_)) && target.is_target_of(column, rows);
-                }
-                target.is_target_of(column, [&[], rows[REFERENCE]])
-            };
-            let targets: Vec<_> = self.ids.iter().filter(is_target).collect();
-            if table.generated.iter().any(|own| own == column)
-                || targets.iter().any(|it| it.table == id && it.column == *column && it.is_sequence)
-            {
-                continue;
-            }
-
-            // Several tables can have the same numbers, and one that fits is enough.
-            let mut wrong_rows = targets
-                .iter()
-                .filter(|it| it.table != id || it.column != *column)
-                .map(|target| self.wrong_row(id, view, column, target));
-            if let Some(Some(row)) = wrong_rows.next()
-                && wrong_rows.all(|other| other.is_some())
-            {
-                let difference = view.difference(id, table, Kind::WrongReference, &[row], &[]);
-                return Some(Difference { columns: vec![(*column).to_owned()], ..difference });
-            }
+    /// Also returns those that cannot be judged, because that part of the table varies without faults.
+    pub fn differences_despite_variation(&self, id: &TableId) -> Vec<Difference> {
+        let mut differences = self.row_differences(id);
+        let has_equal_rows = differences.is_empty();
+        differences.retain(|difference| !self.is_accepted(difference));
+        if differences.is_empty() {
+            let links = self.variation.links.0.iter().filter(|link| link.from.table == *id);
+            differences.extend(links.filter_map(|link| self.wrong_reference(link, has_equal_rows)));
+            differences.dedup();
         }
-        None
+        differences
     }
 
-    fn wrong_row(&self, id: &TableId, view: &View<'_>, column: &str, target: &IdColumn<'_>) -> Option<&'a Row> {
-        // A difference in the other table is reported there.
-        let target_view = self.views(target.table, |column| !is_bookkeeping(column)).pop()?;
-        let [of_run, of_reference] = [RUN, REFERENCE].map(|side| {
-            sorted(self.outcomes[side].rows(target.table).iter().map(|it| self.values(&target_view, side, it)))
+    pub fn is_hashed(&self, id: &TableId) -> bool {
+        [self.run, self.reference].iter().any(|outcome| large::hashes(outcome.tables.get(id)).is_some())
+    }
+
+    fn is_untouched(&self, id: &TableId) -> bool {
+        let files = |outcome: &Outcome| outcome.tables.get(id)?.untouched;
+        files(self.run).is_some() && files(self.run) == files(self.reference)
+    }
+
+    fn is_identical(&self, id: &TableId) -> bool {
+        let content = |outcome: &'a Outcome| outcome.tables.get(id).map(|table| (&table.rows, &table.extent));
+        self.is_untouched(id) || content(self.run) == content(self.reference)
+    }
+
+    fn table(&self, id: &TableId) -> Option<&'a Table> {
+        self.reference.tables.get(id).or(self.run.tables.get(id))
+    }
+
+    fn masked(&self, id: &TableId) -> Rc<MaskedTable<'a>> {
+        let mut known = self.masked.borrow_mut();
+        let masked = known.entry(id.clone()).or_insert_with(|| {
+            let listed = Listed::of(self.run.tables.get(id), self.reference.tables.get(id));
+            let mut columns = columns_of(listed.left.iter().chain(&listed.right).copied());
+            columns.retain(|column| self.rules.counts_column(id, column));
+            Rc::new(MaskedTable {
+                run: self.variation.mask(id, &listed.left, &columns, self.rules),
+                reference: self.variation.mask(id, &listed.right, &columns, self.rules),
+                has_equal_rest: listed.has_equal_rest,
+                columns,
+            })
         });
-        if of_run != of_reference {
+        Rc::clone(masked)
+    }
+
+    fn row_differences(&self, id: &TableId) -> Vec<Difference> {
+        let Some(table) = self.table(id).filter(|_| !self.is_identical(id)) else { return Vec::new() };
+        if self.run.tables.get(id).is_some_and(|own| own.extent == Extent::Skipped) {
+            return vec![Difference::of_hashes(id, table, None, large::row_count(Some(table)))];
+        }
+        TableComparison { of_outcomes: self, id, table, masked: &self.masked(id) }.differences()
+    }
+
+    /// A difference in the rows of the link's target is reported there.
+    fn wrong_reference(&self, link: &Link, has_equal_rows: bool) -> Option<Difference> {
+        let id = &link.from.table;
+        let targets = || link.to.iter().map(|place| &place.table);
+        let is_listed = |id: &TableId| self.can_compare(id) && !self.is_untouched(id);
+        if targets().chain([id]).all(|id| self.is_identical(id))
+            || !targets().chain([id]).all(is_listed)
+            || !targets().all(|target| self.row_differences(target).is_empty())
+        {
             return None;
         }
 
-        let link = |side: usize, row: &Row| {
-            let referred = row.get(column).and_then(|value| target.row_of(side, value));
-            (self.values(view, side, row), referred.map(|referred| self.values(&target_view, side, referred)))
-        };
-        let rows = self.outcomes.map(|outcome| outcome.rows(id));
-        let expected: BTreeSet<_> = rows[REFERENCE].iter().map(|row| link(REFERENCE, row)).collect();
-        if let Some(row) = rows[RUN].iter().find(|row| !expected.contains(&link(RUN, row))) {
-            return Some(row);
-        }
+        let from = self.masked(id);
+        let to: Vec<_> = targets().map(|target| self.masked(target)).collect();
+        let run = Ends { from: &from.run, to: to.iter().map(|table| &table.run[..]).collect() };
+        let reference = Ends { from: &from.reference, to: to.iter().map(|table| &table.reference[..]).collect() };
+        // A row that is allowed to be extra has no counterpart, but it must still name something.
+        let row = if has_equal_rows { link.wrong_row(&run, &reference) } else { link.dangling_row(&run, &reference) }?;
 
-        if target.multiplicities(RUN, column, rows[RUN]) == target.multiplicities(REFERENCE, column, rows[REFERENCE]) {
-            return None;
-        }
-        let mut seen = BTreeSet::new();
-        rows[RUN].iter().find(|row| !seen.insert(row.get(column))).or(rows[RUN].first())
+        let comparison = TableComparison { of_outcomes: self, id, table: self.table(id)?, masked: &from };
+        let masked = from.run.iter().find(|masked| std::ptr::eq(masked.raw, row))?;
+        let difference = comparison.difference(Kind::WrongReference, &[masked], &[]);
+        Some(Difference { columns: vec![link.from.column.clone()], may_vary: false, ..difference })
     }
 
     fn is_accepted(&self, difference: &Difference) -> bool {
         let Difference { table, table_kind, kind, columns, .. } = difference;
         match (table_kind, kind) {
-            _ if self.variation.explains(difference) => true,
             // RabbitMQ promises delivery at least once, so no publisher can avoid a duplicate.
-            (TableKind::Messages, Kind::Repeated) => true,
+            (TableKind::Messages, Kind::Repeated) if !difference.has_new_ids => true,
             // A reference can send a request twice.
             (TableKind::Answers, Kind::Missing | Kind::Extra) => true,
+            (TableKind::Keys, Kind::Missing) => may_have_expired(table, difference.row(), self.reference, self.run),
+            (TableKind::Keys, Kind::Extra) if may_have_expired(table, difference.row(), self.run, self.reference) => {
+                true
+            }
             (_, Kind::Repeated | Kind::Extra) => self.rules.allows_repeats(table, None),
             (_, Kind::Different) => columns
                 .iter()
                 .all(|column| self.rules.allows_repeats(table, Some(column)) && difference.has_grown(column)),
-            (_, Kind::Missing | Kind::WrongReference) => false,
+            (_, Kind::Missing | Kind::WrongReference | Kind::Hashed) => false,
         }
     }
 }
 
-impl<'a> View<'a> {
-    fn shows(&self, column: &str) -> bool {
-        matches!(self.0.get(column), Some(Hidden::Nothing))
-    }
+/// Returns whether `other` has lasted longer than a key of `owner` lives.
+fn may_have_expired(id: &TableId, key: &Row, owner: &Outcome, other: &Outcome) -> bool {
+    let Some(expiry) = key.get(EXPIRY).and_then(|text| Reading::DateAndTime.seconds(text)) else { return false };
+    let lifetime_min = expiry - owner.period.began - owner.writing_seconds(id);
+    lifetime_min <= other.period.ended - other.period.began + ROUNDING_SECONDS
+}
 
-    /// Returns the position of the row that has taken the place of `missing`.
-    fn counterpart(&self, table: &Table, missing: &Viewed<'_>, new_rows: &[Viewed<'_>]) -> Option<usize> {
-        let mut candidates = new_rows.iter().enumerate().rev().take(CANDIDATES_MAX);
-        if !table.key.is_empty() && table.key.iter().all(|column| self.shows(column)) {
-            let has_same_key = |new: &Viewed<'_>| table.key.iter().all(|it| new.row.get(it) == missing.row.get(it));
-            return candidates.find(|(_, new)| has_same_key(new)).map(|(position, _)| position);
+impl<'a> TableComparison<'_, 'a> {
+    fn differences(&self) -> Vec<Difference> {
+        let mut groups: BTreeMap<&Row, Copies<'_, 'a>> = BTreeMap::new();
+        for row in &self.masked.run {
+            groups.entry(&row.cells).or_default().run.push(row);
+        }
+        for row in &self.masked.reference {
+            groups.entry(&row.cells).or_default().reference.push(row);
         }
 
-        let distances = candidates.map(|(position, new)| (self.differing_columns(new, missing).count(), position));
-        let (distance, position) = distances.min()?;
-        (2 * distance <= self.0.len() + 1).then_some(position)
+        let mut differences = Vec::new();
+        let mut new_rows = Vec::new();
+        let mut missing_rows = Vec::new();
+        for Copies { run, reference } in groups.into_values() {
+            if reference.is_empty() {
+                new_rows.extend(run);
+            } else if run.len() > reference.len() {
+                differences.push(self.difference(Kind::Repeated, &run, &reference));
+            } else if run.len() < reference.len() {
+                missing_rows.extend(without_equal_rows(reference, &run));
+            } else {
+                differences.extend(self.wrong_times(run, reference));
+            }
+        }
+
+        differences.extend(self.changed_rows(&missing_rows, &new_rows));
+        differences.extend(self.repeated_content());
+        differences.extend(self.hashed_rows());
+        differences
     }
 
-    fn differing_columns(&self, one: &Viewed<'_>, other: &Viewed<'_>) -> impl Iterator<Item = &'a str> {
-        let values = one.values.iter().zip(&other.values);
-        self.0.keys().zip(values).filter(|(_, (one, other))| one != other).map(|(column, _)| *column)
+    fn changed_rows(&self, missing_rows: &[&MaskedRow<'a>], new_rows: &[&MaskedRow<'a>]) -> Vec<Difference> {
+        let Table { key, generated, .. } = self.table;
+        let has_key = !key.is_empty() && key.iter().all(|column| self.is_shown(column) && !generated.contains(column));
+        let key = if has_key { &key[..] } else { &[] };
+        let missing_cells: Vec<&Row> = missing_rows.iter().map(|row| &row.cells).collect();
+        let new_cells: Vec<&Row> = new_rows.iter().map(|row| &row.cells).collect();
+        let mut pairing = Pairing::of(&missing_cells, &new_cells, key, generated).completed();
+        pairing.similar.sort_unstable();
+
+        let mut differences = Vec::new();
+        for (missing, new) in pairing.similar {
+            let expected = missing_rows[missing];
+            let actual = new_rows[new];
+            let differing = self.masked.columns.iter().filter(|it| actual.cells.get(**it) != expected.cells.get(**it));
+            let mut columns: Vec<String> = differing.map(|column| (*column).to_owned()).collect();
+            let is_same_row = if has_key {
+                !columns.iter().any(|column| key.contains(column))
+            } else {
+                2 * columns.len() <= self.masked.columns.len() + 1
+            };
+            if !is_same_row {
+                pairing.left.insert(missing);
+                pairing.right.insert(new);
+                continue;
+            }
+
+            columns.extend(self.columns_with_wrong_times(actual, expected, &columns));
+            // The sentence names the first, and a changed value says more than a null.
+            columns.sort_by_key(|column| !(actual.raw.contains_key(column) && expected.raw.contains_key(column)));
+            differences.push(Difference { columns, ..self.difference(Kind::Different, &[actual], &[expected]) });
+        }
+
+        differences.extend(pairing.left.iter().map(|row| self.difference(Kind::Missing, &[], &[missing_rows[*row]])));
+        differences.extend(pairing.right.iter().map(|row| self.difference(Kind::Extra, &[new_rows[*row]], &[])));
+        differences
     }
 
-    fn difference(&self, id: &TableId, table: &Table, kind: Kind, actual: &[&Row], expected: &[&Row]) -> Difference {
+    /// The rows are equal apart from their times.
+    fn wrong_times<'m>(
+        &self,
+        mut run: Vec<&'m MaskedRow<'a>>,
+        mut reference: Vec<&'m MaskedRow<'a>>,
+    ) -> Vec<Difference> {
+        // The order of each column's times is the pairing that fits best.
+        let mut differences: Vec<Difference> = Vec::new();
+        for index in 0..run[0].times.len() {
+            for rows in [&mut run, &mut reference] {
+                rows.sort_by(|one, other| one.times[index].1.seconds.total_cmp(&other.times[index].1.seconds));
+            }
+
+            for (actual, expected) in run.iter().zip(&reference) {
+                let (column, time) = actual.times[index];
+                if !self.is_plausible_time(time, expected.times[index].1) {
+                    let difference = self.difference(Kind::Different, &[actual], &[expected]);
+                    differences.push(Difference { columns: vec![column.to_owned()], is_of_time: true, ..difference });
+                }
+            }
+        }
+        differences
+    }
+
+    /// Leaves out the `known` columns, whose times need not correspond.
+    fn columns_with_wrong_times(
+        &self,
+        actual: &MaskedRow<'_>,
+        expected: &MaskedRow<'_>,
+        known: &[String],
+    ) -> BTreeSet<String> {
+        let is_equal = |(column, _): &&(&str, Time)| !known.iter().any(|other| other == column);
+        let times = actual.times.iter().filter(is_equal).zip(expected.times.iter().filter(is_equal));
+        let wrong = times.filter(|((_, own), (_, usual))| !self.is_plausible_time(*own, *usual));
+        wrong.map(|((column, _), _)| (*column).to_owned()).collect()
+    }
+
+    /// A time is a reading of the clock plus a period. The period must be the same in both runs. Each reading lies
+    /// between the start of its run and the last write of the table, so the times can differ only by that much.
+    fn is_plausible_time(&self, actual: Time, expected: Time) -> bool {
+        let Comparison { run, reference, .. } = self.of_outcomes;
+        let shift = run.period.began - reference.period.began;
+        let delay = actual.reading.distance(expected.seconds + shift, actual.seconds);
+
+        let margin = ROUNDING_SECONDS + actual.jitter_seconds;
+        (-reference.writing_seconds(self.id) - margin..=run.writing_seconds(self.id) + margin).contains(&delay)
+    }
+
+    /// With random inputs, no reference has the run's rows. It can still show that no row is there twice.
+    fn repeated_content(&self) -> Vec<Difference> {
+        let has_distinct_rows =
+            |it: &&TableVariation| it.growth.as_ref().is_some_and(|growth| growth.has_distinct_rows);
+        let Some(variation) = self.variation().filter(has_distinct_rows) else { return Vec::new() };
+
+        let mut groups: BTreeMap<Row, Vec<&MaskedRow<'a>>> = BTreeMap::new();
+        for row in &self.masked.run {
+            groups.entry(variation.content(self.table, row.raw, &self.masked.columns)).or_default().push(row);
+        }
+        let repeated = groups.values().filter(|copies| copies.len() > 1);
+        repeated.map(|copies| Difference { may_vary: false, ..self.difference(Kind::Repeated, copies, &[]) }).collect()
+    }
+
+    fn hashed_rows(&self) -> Option<Difference> {
+        if self.masked.has_equal_rest {
+            return None;
+        }
+
+        let [own, usual] =
+            [self.of_outcomes.run, self.of_outcomes.reference].map(|outcome| outcome.tables.get(self.id));
+        let count = large::row_count(own);
+        let usual_count = large::row_count(usual);
+        // At the limit of size, a longer text decides whether a table is hashed.
+        let is_hashed_in_one = large::hashes(own).is_some() != large::hashes(usual).is_some();
+        let has_varying_count = self.variation().is_some_and(|it| it.growth.is_some());
+        let has_varying_rest = is_hashed_in_one || self.variation().is_some_and(|it| it.has_varying_rest);
+
+        let may_vary = has_varying_rest && (count == usual_count || has_varying_count);
+        Some(Difference { may_vary, ..Difference::of_hashes(self.id, self.table, Some(count), usual_count) })
+    }
+
+    fn variation(&self) -> Option<&'a TableVariation> {
+        self.of_outcomes.variation.of(self.id)
+    }
+
+    fn is_shown(&self, column: &str) -> bool {
+        self.masked.columns.contains(column) && self.variation().is_none_or(|it| !it.masks.contains_key(column))
+    }
+
+    fn difference(&self, kind: Kind, actual: &[&MaskedRow<'_>], expected: &[&MaskedRow<'_>]) -> Difference {
         let row = actual.iter().chain(expected).next().expect("a difference has a row");
-        let is_stable = |column: &&String| {
-            self.shows(column) && row.get(*column).is_some_and(|text| crate::times::without_times(text) == *text)
+        let is_stable =
+            |column: &&String| row.raw.get(*column).is_some_and(|text| row.cells.get(*column) == Some(text));
+        let key = &self.table.key;
+        let has_stable_key = !key.is_empty() && key.iter().all(|column| is_stable(&column));
+        // A number from a sequence says little, unless the row has nothing else.
+        let is_generated = key.iter().any(|column| self.table.generated.contains(column));
+        let identity = if has_stable_key && !is_generated {
+            key.clone()
+        } else {
+            row.raw.keys().filter(is_stable).cloned().collect()
         };
-        let has_stable_key =
-            !table.key.is_empty() && table.key.iter().all(|it| is_stable(&it) && !table.generated.contains(it));
+
+        let is_steady = |rows: &BTreeSet<Row>| expected.first().is_some_and(|row| rows.contains(&row.cells));
+        let growth = self.variation().and_then(|it| it.growth.as_ref());
+        // The counterpart of a listed row may be among the hashed ones.
+        let is_one_sided = matches!(kind, Kind::Missing | Kind::Extra) && !self.masked.has_equal_rest;
         Difference {
-            table: id.clone(),
-            table_kind: table.kind,
+            table: self.id.clone(),
+            table_kind: self.table.kind,
             kind,
-            actual: actual.iter().copied().cloned().collect(),
-            expected: expected.iter().copied().cloned().collect(),
+            actual: actual.iter().map(|row| row.raw.clone()).collect(),
+            expected: expected.iter().map(|row| row.raw.clone()).collect(),
             columns: Vec::new(),
-            identity: if has_stable_key { table.key.clone() } else { row.keys().filter(is_stable).cloned().collect() },
+            identity,
+            is_of_time: false,
+            has_new_ids: actual.iter().map(|row| &row.ids).collect::<BTreeSet<_>>().len() > expected.len(),
+            may_vary: growth.is_some_and(|growth| !is_steady(&growth.steady_rows))
+                || (is_one_sided && self.variation().is_some_and(|it| it.has_varying_rest)),
+            bookkeeping: BTreeSet::new(),
         }
     }
 }
 
-/// A row that is repeated explains more than one that is extra.
-fn weight(differences: &[Difference]) -> usize {
-    differences.iter().map(|it| if it.kind == Kind::Repeated { 1 } else { 2 + it.columns.len() }).sum()
+/// Returns as many of `rows` as `others` lacks. It prefers those that `others` does not have with the same real values.
+fn without_equal_rows<'m, 'a>(mut rows: Vec<&'m MaskedRow<'a>>, others: &[&MaskedRow<'a>]) -> Vec<&'m MaskedRow<'a>> {
+    let present: BTreeSet<&Row> = others.iter().map(|row| row.raw).collect();
+    rows.sort_by_key(|row| !present.contains(row.raw));
+    rows.split_off(others.len())
 }

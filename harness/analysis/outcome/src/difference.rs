@@ -1,10 +1,14 @@
 //! One way in which the data of a run differs from that of a reference, and its sentence.
 
-use crate::{Row, TableId, TableKind};
+use std::collections::BTreeSet;
+
+use crate::{EXPIRY, Row, Table, TableId, TableKind};
 
 /// A sentence has at most this many columns of a row, and this many characters of a value.
 const COLUMNS_MAX: usize = 3;
 const CHARACTERS_MAX: usize = 60;
+/// The only column of the row that stands for a hashed table.
+const ROW_COUNT: &str = "rows";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
@@ -18,6 +22,14 @@ pub struct Difference {
     pub columns: Vec<String>,
     /// The columns by which a reader recognises the row in both runs.
     pub identity: Vec<String>,
+    /// Whether only the distance of a time from its write is wrong.
+    pub is_of_time: bool,
+    /// Whether the copies of a repeated row have different hidden ids, so that they are no duplicates.
+    pub(crate) has_new_ids: bool,
+    /// Whether references also differ in this way, so that it cannot be judged.
+    pub(crate) may_vary: bool,
+    /// Those of its [patterns](Self::patterns) that probably name bookkeeping.
+    pub bookkeeping: BTreeSet<String>,
 }
 
 /// The most informative comes first.
@@ -30,13 +42,15 @@ pub enum Kind {
     Extra,
     /// An id names another row than without faults, or none.
     WrongReference,
+    /// The hashes of a large table differ.
+    Hashed,
 }
 
 impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Repeated => "repeated",
-            Self::Different | Self::WrongReference => "different",
+            Self::Different | Self::WrongReference | Self::Hashed => "different",
             Self::Missing => "missing",
             Self::Extra => "extra",
         }
@@ -44,6 +58,24 @@ impl Kind {
 }
 
 impl Difference {
+    /// `count` is `None` if the run has not touched the table, and has therefore not read it.
+    pub(crate) fn of_hashes(id: &TableId, table: &Table, count: Option<u64>, usual_count: u64) -> Self {
+        let row = |count: u64| Row::from([(ROW_COUNT.to_owned(), count.to_string())]);
+        Self {
+            table: id.clone(),
+            table_kind: table.kind,
+            kind: Kind::Hashed,
+            actual: count.map(row).into_iter().collect(),
+            expected: vec![row(usual_count)],
+            columns: Vec::new(),
+            identity: Vec::new(),
+            is_of_time: false,
+            has_new_ids: false,
+            may_vary: false,
+            bookkeeping: BTreeSet::new(),
+        }
+    }
+
     /// Returns a sentence such as "accounts.balance of `a` is 20; without faults it is 30".
     pub fn describe(&self) -> String {
         let (place, item) = self.nouns();
@@ -60,7 +92,7 @@ impl Difference {
                 format!("{place} has a similar {item} {} times; without faults, {usual}", self.actual.len())
             }
             Kind::Missing => format!("{place} lacks the {item}{row}, which it has without faults"),
-            Kind::Extra => format!("{place} has the {item}{row}, which it does not have without faults"),
+            Kind::Extra => format!("{place} has the {item}{row}; without faults it does not"),
             Kind::Repeated => {
                 format!("{place} has the {item}{row} {} times; without faults it has it {usual}", self.actual.len())
             }
@@ -70,19 +102,50 @@ impl Difference {
                 format!("{} is {actual}; without faults it is {expected}", self.describe_cell())
             }
             Kind::WrongReference => {
-                format!("{} refers to another row than without faults, or to none", self.describe_cell())
+                let value = quoted(self.row().get(&self.columns[0]));
+                format!("{} is {value}, which names another row than without faults, or none", self.describe_cell())
             }
+            Kind::Hashed => self.describe_hashes(),
         }
     }
 
-    /// Returns the entries of `ignore-data` that accept the difference.
+    /// Returns the narrowest entries of `ignore-data` that accept the difference: one for each of its columns, or else
+    /// that of its table.
     pub fn patterns(&self) -> Vec<String> {
-        let has_named_columns =
-            matches!(self.table_kind, TableKind::Rows) || self.columns.iter().all(|it| it.contains('.'));
-        if self.columns.is_empty() || !has_named_columns {
+        if self.columns.is_empty() {
             return vec![self.table.to_string()];
         }
         self.columns.iter().map(|column| format!("{}.{column}", self.table)).collect()
+    }
+
+    /// Returns the part of the difference that these patterns do not accept.
+    pub fn without(mut self, patterns: &BTreeSet<String>) -> Option<Self> {
+        if self.columns.is_empty() {
+            return (!patterns.contains(&self.table.to_string())).then_some(self);
+        }
+
+        let table = &self.table;
+        self.columns.retain(|column| !patterns.contains(&format!("{table}.{column}")));
+        (!self.columns.is_empty()).then_some(self)
+    }
+
+    pub fn is_bookkeeping(&self) -> bool {
+        self.patterns().iter().all(|pattern| self.bookkeeping.contains(pattern))
+    }
+
+    /// Returns whether a longer run would hide it: that allows other times, and lets a key expire.
+    pub(crate) fn fades_with_time(&self) -> bool {
+        let expires = self.expected.first().unwrap_or(self.row()).contains_key(EXPIRY);
+        self.is_of_time || (self.table_kind == TableKind::Keys && expires)
+    }
+
+    pub(crate) fn is_of_skipped_table(&self) -> bool {
+        self.kind == Kind::Hashed && self.actual.is_empty()
+    }
+
+    /// Returns the value of a column without faults, and that in the run.
+    pub(crate) fn values(&self, column: &str) -> Option<(&str, &str)> {
+        Some((self.expected.first()?.get(column)?, self.actual.first()?.get(column)?))
     }
 
     /// Returns the run's row, or else the reference's.
@@ -95,13 +158,15 @@ impl Difference {
         match self.kind {
             Kind::Repeated | Kind::Extra => true,
             Kind::Different => self.columns.iter().all(|column| self.has_grown(column)),
-            Kind::Missing | Kind::WrongReference => false,
+            Kind::Missing | Kind::WrongReference | Kind::Hashed => false,
         }
     }
 
-    /// A counter that is too high, such as that of a rate limit, is not stale.
-    pub(crate) fn is_stale_cache(&self) -> bool {
-        self.table_kind == TableKind::ExpiringKeys && self.kind == Kind::Different && !self.may_be_repeated_work()
+    /// Returns whether a number has another value.
+    pub fn is_of_number(&self) -> bool {
+        let is_number = |text: &str| text.parse::<f64>().is_ok();
+        self.kind == Kind::Different
+            && self.columns.iter().any(|it| self.values(it).is_some_and(|(text, _)| is_number(text)))
     }
 
     pub fn is_loss_in_file(&self) -> bool {
@@ -118,14 +183,24 @@ impl Difference {
         let TableId { store, name } = &self.table;
         match self.table_kind {
             TableKind::Rows => (format!("{name} in {store}"), "row"),
-            TableKind::Keys | TableKind::ExpiringKeys => (store.clone(), "entry"),
-            TableKind::Files | TableKind::Log => match self.row().get("path") {
+            TableKind::Keys => (store.clone(), "entry"),
+            TableKind::Files => match self.row().get("path") {
                 Some(path) if self.row().len() > 1 => (format!("the file {path}"), "entry"),
                 _ => ("the disk".to_owned(), "file"),
             },
             TableKind::Calls => (format!("{name} to {store}"), "call"),
             TableKind::Messages => (format!("the queue {name}"), "message"),
             TableKind::Answers => (store.clone(), "answer"),
+        }
+    }
+
+    fn describe_hashes(&self) -> String {
+        let table = &self.table;
+        let usual = &self.expected[0][ROW_COUNT];
+        match self.actual.first().map(|row| &row[ROW_COUNT]) {
+            None => format!("{table} was not written; without faults it is"),
+            Some(count) if count != usual => format!("{table} has {count} rows; without faults it has {usual}"),
+            Some(count) => format!("the hash of the {count} rows of {table} is not the one that it has without faults"),
         }
     }
 
@@ -144,7 +219,7 @@ impl Difference {
     fn describe_row(&self) -> String {
         let row = self.row();
         let is_in_place = |column: &str| match self.table_kind {
-            TableKind::Files | TableKind::Log => column == "path" && row.len() > 1,
+            TableKind::Files => column == "path" && row.len() > 1,
             TableKind::Calls => column == "path" && !self.table.name.contains('*'),
             _ => false,
         };
@@ -185,7 +260,6 @@ fn contrasted(values: [Option<&String>; 2]) -> [String; 2] {
         return [one, other].map(|length| format!("a list of {length}"));
     }
 
-    let [one, other] = [one, other].map(|text| crate::times::without_times(text));
     let common = one.chars().zip(other.chars()).take_while(|(one, other)| one == other).count();
     let skipped = common.saturating_sub(CHARACTERS_MAX / 3);
     let ellipsis = if skipped > 0 { "…" } else { "" };

@@ -1,32 +1,42 @@
 //! The *outcome* of a run is the data that the system holds when it is quiet. The outcome of a run with faults must be
 //! one that the same inputs can give without faults, in some order. A run without faults is a *reference*.
 //!
+//! Only an experiment or the scenario excuses a difference. The name of a table and the form of a value do not.
 //! This crate only compares data. It reads no store and makes no run, and is not a stable interface.
 //!
-//! - `table` and `outcome` have the data.
-//! - `times`, `variation` and `ids` hide the values that vary by themselves.
-//! - `rules` has the differences that the scenario accepts, and those that any retry causes.
+//! - `table` and `outcome` have the data. `large` compares the tables that were read in part.
+//! - `variation` measures what differs between two references. `pairing` finds their corresponding rows, `tokens` and
+//!   `times` divide a value, and `mask` hides the parts that have moved. `links` follows the hidden ids.
+//! - `rules` has the differences that the scenario accepts. `bookkeeping` sorts the others for the reader.
 //! - `compare` finds each `difference` between two outcomes. `answers` has the rules for the answers of a load.
-//! - `judge` looks for a reference that explains them, and `orders` lists the orders that it tries.
+//! - `judge` and `search` look for a reference that explains them: with other `orders`, or without `parked` work.
 
 mod answers;
+mod bookkeeping;
 mod compare;
 mod difference;
-mod ids;
 mod judge;
+mod large;
+mod links;
+mod mask;
 mod orders;
 mod outcome;
+mod pairing;
+mod parked;
 mod rules;
+mod search;
 mod table;
 #[cfg(test)]
 mod tests;
 mod times;
+mod tokens;
 mod variation;
 
 pub use self::{
     difference::{Difference, Kind},
-    judge::{Inputs, Judgement, Runs, Variant, is_shutdown_harmless, judge},
-    outcome::{Outcome, TableId},
+    judge::{Doubt, Inputs, Judgement, Measurements, Runs, Variant, is_shutdown_harmless, judge},
+    outcome::{Outcome, Period, TableId, flattened},
+    parked::{Parked, Withheld},
     rules::Rules,
-    table::{Gap, OTHER_ROWS, Part, Row, Table, TableKind},
+    table::{EXPIRY, Extent, Gap, Hashes, Part, Row, Table, TableKind, digest, hex},
 };

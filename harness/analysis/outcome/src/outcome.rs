@@ -8,7 +8,7 @@ use std::{
 use ferret_text::internal::wildcard::matches;
 use serde_json::Value;
 
-use crate::{Gap, OTHER_ROWS, Part, Row, Table, TableKind};
+use crate::{Extent, Gap, Part, Row, Table, TableKind};
 
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -16,6 +16,16 @@ pub struct Outcome {
     pub gaps: BTreeSet<Gap>,
     /// The servers and stubs that were asked for their data.
     pub servers: BTreeSet<String>,
+    pub period: Period,
+    /// The names of the scenario's checks that have failed.
+    pub failed_checks: BTreeSet<String>,
+}
+
+/// The Unix times, in seconds, between which the processes have run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Period {
+    pub began: f64,
+    pub ended: f64,
 }
 
 /// It displays as a scenario names the table: `postgres:accounts`.
@@ -26,7 +36,7 @@ pub struct TableId {
 }
 
 impl Outcome {
-    /// Each field of a JSON object becomes a column, such as `body.amount`. `mask` replaces the secrets in a text.
+    /// `mask` replaces the secrets in a text.
     pub fn add(&mut self, part: Part, mask: &dyn Fn(&str) -> String) {
         let mut table = match part {
             Part::Table(table) => table,
@@ -37,23 +47,18 @@ impl Outcome {
         };
 
         let mut rows = mem::take(&mut table.rows);
-        let kind = table.kind;
-        if matches!(kind, TableKind::Keys | TableKind::ExpiringKeys | TableKind::Files) {
+        // A large table has a hash for each of its rows, so they must stay apart.
+        if matches!(table.kind, TableKind::Keys | TableKind::Files) && table.extent == Extent::Whole {
             rows = as_records(rows);
             table.key.retain(|column| rows.iter().any(|row| row.contains_key(column)));
         }
 
         let id = TableId { store: table.store.clone(), name: mask(&table.name) };
         let known = self.tables.entry(id).or_insert(table);
-        // If only some keys of a pattern expire, the others must still be there.
-        if kind == TableKind::Keys {
-            known.kind = kind;
-        }
-
         for row in rows {
-            let mut flat = Row::new();
-            row.into_iter().for_each(|(column, text)| add_cell(&mut flat, column, text));
-            flat.values_mut().for_each(|text| *text = mask(text));
+            let mut flat = flattened(row);
+            // The masks use NUL for their placeholders.
+            flat.values_mut().for_each(|text| *text = mask(text).replace('\0', "␀"));
             known.rows.push(flat);
         }
     }
@@ -62,9 +67,11 @@ impl Outcome {
         self.tables.get(id).map_or(&[], |table| &table.rows)
     }
 
-    /// Returns whether only a part of the table was read. A large table that has not changed is absent.
-    pub(crate) fn is_large(&self, id: &TableId) -> bool {
-        self.rows(id).iter().any(|row| row.contains_key(OTHER_ROWS))
+    /// Returns the time from the start of the processes to the last write of the table, or to the end of the run.
+    pub(crate) fn writing_seconds(&self, id: &TableId) -> f64 {
+        let Period { began, ended } = self.period;
+        let last_write = self.tables.get(id).and_then(|table| table.written_until).unwrap_or(ended);
+        (last_write.min(ended) - began).max(0.0)
     }
 
     /// Returns whether the table may have rows although none was read.
@@ -78,6 +85,15 @@ impl fmt::Display for TableId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.store, self.name)
     }
+}
+
+/// Makes each field of a JSON object a column, such as `body.amount`.
+pub fn flattened(row: Row) -> Row {
+    let mut flat = Row::new();
+    for (column, text) in row {
+        add_cell(&mut flat, column, text);
+    }
+    flat
 }
 
 /// Joins the named fields of each hash or document into one row, so that a field can vary or be ignored like a column.

@@ -1,42 +1,35 @@
-//! The differences that a scenario accepts, and the data that differs after any retry.
+//! The differences that a scenario accepts.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use ferret_catalog::celery;
 use ferret_text::internal::wildcard::matches;
 
-use crate::{
-    Difference, Kind, Outcome, Row, TableId, TableKind,
-    times::without_times,
-    variation::{columns_of, replace_words},
-};
+use crate::{Outcome, Row, TableId, bookkeeping};
 
-/// A column with one of these words in its name describes the handling of the work, and not its result.
-const BOOKKEEPING_WORDS: &str = "attempt attempts retry retries tries redelivered elapsed latency took pid hostname";
-const BOOKKEEPING_COLUMNS: &str = "last_error delivery_count delivery_tag consumer_tag duration_ms worker worker_id \
-                                   worker_name locked_by claimed_by handled_by processed_by";
-/// A table with one of these words in its name records what has happened, or each attempt.
-const LOG_WORDS: &str = "log logs audit";
-const ATTEMPT_WORDS: &str = "attempt attempts retries";
-const TEMPORARY_WORDS: &str = "tmp temp partial staging new swp";
+/// Stands for the name of any replica. A cell contains no NUL.
+const REPLICA: &str = "\0replica";
 
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
+    /// Whether a difference counts even if it looks like bookkeeping.
+    pub is_exact: bool,
     /// Patterns of stores, tables and columns, such as `postgres:outbox.attempts`. `*` stands for any text.
     pub ignored: Vec<String>,
     /// Patterns of the data that may show repeated work.
     pub may_repeat: Vec<String>,
-    /// Whether a request may have taken effect twice, and no reference can repeat it.
-    pub has_uncertain_request: bool,
-    /// Whether no process has ended more often than without faults.
-    pub has_no_crash: bool,
-    /// The processes whose group has several. Any of them may do a piece of work.
-    pub processes: BTreeSet<String>,
+    /// The processes of which the scenario has several. Any of them may do a piece of work.
+    pub replicas: BTreeSet<String>,
 }
 
 impl Rules {
-    pub(crate) fn ignores_table(&self, id: &TableId) -> bool {
-        celery::is_table(&id.name) || names(&self.ignored, id, None)
+    pub fn ignores_table(&self, id: &TableId) -> bool {
+        names(&self.ignored, id, None)
+    }
+
+    /// Returns whether a difference in the column can fail a run.
+    pub fn counts_column(&self, id: &TableId, column: &str) -> bool {
+        !self.ignores_column(id, column) && (self.is_exact || !bookkeeping::is_column(column))
     }
 
     pub(crate) fn ignores_column(&self, id: &TableId, column: &str) -> bool {
@@ -55,65 +48,40 @@ impl Rules {
                 names(patterns, id, None) || columns_of(&table.rows).iter().any(|it| names(patterns, id, Some(it)))
             })
         };
-        self.ignored.iter().chain(&self.may_repeat).filter(|pattern| !is_used(pattern)).cloned().collect()
+        // `ferret init` writes these without knowing which stores Celery uses.
+        let own = self.ignored.iter().chain(&self.may_repeat).filter(|it| !celery::IGNORED_DATA.contains(&it.as_str()));
+        own.filter(|pattern| !is_used(pattern)).cloned().collect()
     }
 
-    /// Hides what a fault changes in a correct system: the time of day, and the process that did the work.
-    pub(crate) fn normalize(&self, text: &str) -> String {
-        let text = without_times(text);
-        if self.processes.is_empty() {
-            return text;
+    pub(crate) fn without_replicas<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let mut text = Cow::Borrowed(text);
+        // `worker-2` comes before `worker`, with which it begins.
+        for name in self.replicas.iter().rev() {
+            if text.contains(name) {
+                text = Cow::Owned(replace_name(&text, name));
+            }
         }
-        replace_words(&text, |word| self.processes.contains(word).then_some("a process"))
+        text
     }
 }
 
-pub(crate) fn is_bookkeeping(column: &str) -> bool {
-    let name = snake_case(column);
-    BOOKKEEPING_COLUMNS.split(' ').any(|known| known == name) || has_word(&name, BOOKKEEPING_WORDS)
+pub(crate) fn columns_of<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeSet<&'a str> {
+    rows.into_iter().flat_map(Row::keys).map(String::as_str).collect()
 }
 
-/// Returns whether a correct system may have the difference after a retry or a crash. `usual` are the table's rows.
-pub(crate) fn is_trace_of_retry(difference: &Difference, usual: &[Row], rules: &Rules) -> bool {
-    let name = &difference.table.name;
-    match (difference.table_kind, difference.kind) {
-        (TableKind::Log, _) => true,
-        // A cache may lack an entry.
-        (TableKind::ExpiringKeys, Kind::Missing | Kind::Repeated) => true,
-        // A log that has the same entry twice may show repeated work.
-        (TableKind::Rows | TableKind::Keys, Kind::Extra) if has_word(&snake_case(name), LOG_WORDS) => true,
-        (TableKind::Rows, Kind::Extra | Kind::Repeated) => has_word(&snake_case(name), ATTEMPT_WORDS),
-        // A crash leaves the file that was about to be renamed.
-        (TableKind::Files, Kind::Extra) if usual.is_empty() => {
-            let path = difference.row().get("path").unwrap_or(name);
-            let is_hidden = path.rsplit('/').next().is_some_and(|file| file.starts_with('.'));
-            let has_random_part = path.split(|c: char| !c.is_alphanumeric()).any(is_random_suffix);
-            (is_hidden && !rules.has_no_crash) || has_random_part || has_word(path, TEMPORARY_WORDS)
+fn replace_name(text: &str, name: &str) -> String {
+    let mut result = String::new();
+    let mut end = 0;
+    for (start, _) in text.match_indices(name) {
+        let is_in_word = text[..start].ends_with(char::is_alphanumeric)
+            || text[start + name.len()..].starts_with(char::is_alphanumeric);
+        if !is_in_word {
+            result += &text[end..start];
+            result += REPLICA;
+            end = start + name.len();
         }
-        _ => false,
     }
-}
-
-fn is_random_suffix(word: &str) -> bool {
-    word.len() >= 8 && word.matches(char::is_numeric).count() >= 3
-}
-
-fn has_word(name: &str, words: &str) -> bool {
-    name.split(|c: char| !c.is_alphanumeric()).any(|own| words.split(' ').any(|word| word == own))
-}
-
-/// Returns `order_id` for `body.orderId`.
-pub(crate) fn snake_case(column: &str) -> String {
-    let mut name = String::new();
-    let mut is_after_lowercase = false;
-    for c in column.rsplit('.').next().unwrap_or(column).chars() {
-        if c.is_uppercase() && is_after_lowercase {
-            name.push('_');
-        }
-        name.push(if c == '-' { '_' } else { c.to_ascii_lowercase() });
-        is_after_lowercase = c.is_lowercase();
-    }
-    name
+    result + &text[end..]
 }
 
 /// Returns whether a pattern names the store, the table, the column, or a JSON column that has this one as a field.

@@ -1,77 +1,121 @@
-//! Hides the time of day in a value. Every fault delays work, and two references may agree on a time by chance.
-//!
-//! The date stays, so a subscription that was extended twice is still a difference. A run begins at midnight.
+//! Reads a token as a point in time. Only an experiment decides whether the token follows the clock.
 
-use std::{fmt::Write, ops::Range};
+use chrono::NaiveDate;
 
-/// The Unix times from a year before the start of the virtual clock to ten years after it.
-const PLAUSIBLE_SECONDS: Range<u64> = 1_735_689_600..2_082_758_400;
-const SECONDS_DIGITS: usize = 10;
-const DAY_SECONDS: u64 = 86_400;
-/// The date of a run in a compact time, such as `20260101T000003`.
-const COMPACT_DATE: &str = "20260101";
+const DAY_SECONDS: f64 = 86_400.0;
+/// The units of a time that is a number: from days, as in SQLite's `julianday`, to nanoseconds.
+const UNITS_PER_SECOND: [f64; 7] = [1.0 / DAY_SECONDS, 1.0 / 60.0, 1.0, 1e3, 1e6, 1e7, 1e9];
+/// Every usual epoch is longer ago than this. A smaller number can move like the clock by chance.
+const EPOCH_AGE_SECONDS_MIN: f64 = 1e8;
 
-pub(crate) fn without_times(text: &str) -> String {
-    let mut result = String::new();
-    let mut rest = text;
-    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
-        let (before, from_digit) = rest.split_at(start);
-        let (digits, after) = from_digit.split_at(count_digits(from_digit));
-        result += before;
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Reading {
+    /// `2026-01-01T00:00:03.5` or `20260101_000003`.
+    DateAndTime,
+    /// `00:00:03`, without a date that Ferret can read.
+    TimeOfDay,
+    Number {
+        units_per_second: f64,
+    },
+}
 
-        if let Some(after_clock) = skip_clock(from_digit) {
-            result += "hh:mm";
-            rest = after_clock;
-        } else if !before.ends_with(char::is_alphabetic)
-            && !after.starts_with(char::is_alphabetic)
-            && let Some(day) = day_of_unix_time(digits)
-        {
-            _ = write!(result, "day {day}");
-            rest = skip_fraction(after);
-        } else if let Some(after_time) = skip_compact_time(from_digit) {
-            result += COMPACT_DATE;
-            rest = after_time;
+impl Reading {
+    /// Returns the reading by which `after` is about `shift_seconds` later than `before`, and its error in seconds.
+    pub fn that_follows(before: &str, after: &str, shift_seconds: f64) -> Option<(Self, f64)> {
+        let numbers = UNITS_PER_SECOND.map(|units_per_second| Self::Number { units_per_second });
+        [Self::DateAndTime, Self::TimeOfDay].into_iter().chain(numbers).find_map(|reading| {
+            let deviation = (reading.distance(reading.seconds(before)?, reading.seconds(after)?) - shift_seconds).abs();
+            // The two runs also differ in their timing, and a value may be rounded to minutes.
+            (deviation < shift_seconds / 4.0).then_some((reading, deviation))
+        })
+    }
+
+    pub fn seconds(self, token: &str) -> Option<f64> {
+        let mut cursor = Cursor(token);
+        let seconds = match self {
+            Self::DateAndTime => cursor.date_and_time()?,
+            Self::TimeOfDay => cursor.time_of_day(":")?,
+            Self::Number { units_per_second } => {
+                let seconds = token.parse::<f64>().ok()? / units_per_second;
+                return (seconds.is_finite() && seconds >= EPOCH_AGE_SECONDS_MIN).then_some(seconds);
+            }
+        };
+        cursor.0.is_empty().then_some(seconds)
+    }
+
+    /// Returns how much later `to` is. A time of day can pass midnight.
+    pub fn distance(self, from: f64, to: f64) -> f64 {
+        if self == Self::TimeOfDay {
+            (to - from + DAY_SECONDS / 2.0).rem_euclid(DAY_SECONDS) - DAY_SECONDS / 2.0
         } else {
-            result += digits;
-            rest = after;
+            to - from
         }
     }
-    result + rest
 }
 
-/// Skips `12:34`, `12:34:56` or `12:34:56.789`.
-fn skip_clock(text: &str) -> Option<&str> {
-    let after_hours = text.get(count_digits(text)..).filter(|_| count_digits(text) <= 2)?;
-    let after_minutes = skip_clock_field(after_hours)?;
-    Some(skip_clock_field(after_minutes).map_or(after_minutes, skip_fraction))
-}
-
-fn skip_clock_field(text: &str) -> Option<&str> {
-    let field = text.strip_prefix(':')?;
-    (count_digits(field) == 2).then(|| &field[2..])
-}
-
-fn skip_compact_time(text: &str) -> Option<&str> {
-    let time = text.strip_prefix(COMPACT_DATE)?.trim_start_matches(['T', '-', '_']);
-    (count_digits(time) >= 6).then(|| skip_fraction(&time[count_digits(time)..]))
-}
-
-fn skip_fraction(text: &str) -> &str {
-    match text.strip_prefix('.') {
-        Some(fraction) if count_digits(fraction) > 0 => &fraction[count_digits(fraction)..],
-        _ => text,
+/// Returns the length in bytes of the time with which `text` begins.
+pub(crate) fn length(text: &str) -> Option<usize> {
+    let mut cursor = Cursor(text);
+    if cursor.date_and_time().is_none() {
+        cursor = Cursor(text);
+        cursor.time_of_day(":")?;
     }
+    (!cursor.0.starts_with(|c: char| c.is_ascii_digit())).then_some(text.len() - cursor.0.len())
 }
 
-/// The unit is a second, a millisecond, a microsecond or a nanosecond.
-fn day_of_unix_time(digits: &str) -> Option<u64> {
-    if ![10, 13, 16, 19].contains(&digits.len()) {
-        return None;
+struct Cursor<'a>(&'a str);
+
+impl Cursor<'_> {
+    fn date_and_time(&mut self) -> Option<f64> {
+        let year = self.number(4)?;
+        self.skip_one_of("-/");
+        let month = self.number(2)?;
+        self.skip_one_of("-/");
+        let day = self.number(2)?;
+        let midnight = NaiveDate::from_ymd_opt(year.cast_signed(), month, day)?.and_hms_opt(0, 0, 0)?;
+
+        self.skip_one_of("T _-");
+        let separator = self.0.get(2..3).filter(|next| ":-._".contains(*next)).unwrap_or("");
+        let time = self.time_of_day(separator)?;
+        if separator.is_empty() {
+            // A compact time can end with its milliseconds.
+            self.0 = self.0.trim_start_matches(|c: char| c.is_ascii_digit());
+        }
+        Some(midnight.and_utc().timestamp() as f64 + time)
     }
-    let seconds = digits[..SECONDS_DIGITS].parse().ok()?;
-    PLAUSIBLE_SECONDS.contains(&seconds).then_some(seconds / DAY_SECONDS)
-}
 
-fn count_digits(text: &str) -> usize {
-    text.bytes().take_while(u8::is_ascii_digit).count()
+    fn time_of_day(&mut self, separator: &str) -> Option<f64> {
+        let hours = self.number(2).or_else(|| self.number(1))?;
+        self.0 = self.0.strip_prefix(separator)?;
+        let minutes = self.number(2)?;
+        let whole_minutes = f64::from(hours * 3600 + minutes * 60);
+
+        let mut rest = Cursor(self.0.strip_prefix(separator).unwrap_or_default());
+        let Some(seconds) = rest.number(2) else { return Some(whole_minutes) };
+        self.0 = rest.0;
+        Some(whole_minutes + f64::from(seconds) + self.fraction())
+    }
+
+    /// Python's logging has a comma before its milliseconds.
+    fn fraction(&mut self) -> f64 {
+        let Some(rest) = self.0.strip_prefix(['.', ',']) else { return 0.0 };
+        let (digits, after) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+        let is_next_field = self.0.starts_with(',') && (digits.len() != 3 || !after.starts_with([' ', ':', ']']));
+        if digits.is_empty() || is_next_field {
+            return 0.0;
+        }
+
+        self.0 = after;
+        format!("0.{digits}").parse().unwrap_or(0.0)
+    }
+
+    fn number(&mut self, digits: usize) -> Option<u32> {
+        let text = self.0.get(..digits).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?;
+        self.0 = &self.0[digits..];
+        text.parse().ok()
+    }
+
+    fn skip_one_of(&mut self, characters: &str) {
+        self.0 = self.0.strip_prefix(|c| characters.contains(c)).unwrap_or(self.0);
+    }
 }

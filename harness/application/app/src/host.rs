@@ -15,7 +15,7 @@ use ferret_ledger::topology::PolicyWatch;
 use ferret_proxy::machine::{Child, Network};
 use ferret_proxy::{
     links::{Link, Links},
-    proxy::Proxy,
+    proxy::{Proxy, withheld::WithheldMessage},
 };
 use ferret_record::FaultRecord;
 pub use ferret_record::LostWrites;
@@ -100,6 +100,16 @@ pub trait Host: Backend {
     /// Returns a time by which the wait for late work is extended. Without one, the run does not wait for such work.
     fn late_wait(&self) -> Option<Duration> {
         None
+    }
+
+    /// Returns false while a process that is no helper has to wait for its start.
+    fn may_start(&mut self, _group: &str) -> bool {
+        true
+    }
+
+    /// Returns the messages that their consumers do not get in this run.
+    fn withheld_messages(&self) -> Vec<WithheldMessage> {
+        Vec::new()
     }
 
     /// Gives or withdraws the permission to suspend the processes between their wake-ups.

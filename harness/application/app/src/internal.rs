@@ -15,9 +15,11 @@ pub use ferret_proxy::{
 };
 
 pub use crate::result_files::ResultFile;
+pub use ferret_proxy::proxy::withheld::WithheldMessage;
+
 pub use crate::{
     assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
-    comparison::{Baseline, compare_runs, compares_data, needs_reference},
+    comparison::{Baseline, compare_runs, compares_data, effects_severity, needs_reference},
     host::{Host, LostWrites},
     hosts::{AMQP_PORTS, HostTable, Resolver, node_address},
     images::{load_image, present_images, set_image_loader},

@@ -54,6 +54,7 @@ fn mask_observations(secrets: &Secrets, observations: &mut Observations) {
     mask_fields(secrets, &mut observations.application);
     mask_traffic(secrets, &mut traffic);
     observations.application.traffic = traffic;
+    mask_fields(secrets, &mut observations.stale_tag);
     // An exploration writes these names into its steps.
     observations.flow.mask(|text| secrets.mask_values(text));
     for event in &mut observations.events {

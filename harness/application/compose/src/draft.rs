@@ -178,6 +178,10 @@ impl Draft {
 }
 
 impl Process {
+    pub(crate) fn runs_celery(&self) -> bool {
+        self.command.iter().any(|word| word.to_string().contains("celery"))
+    }
+
     /// Returns the texts that come from the project.
     pub(crate) fn templates(&self) -> impl Iterator<Item = &Template> {
         self.env.values().chain(&self.command).chain(&self.ready).chain(self.files.values())

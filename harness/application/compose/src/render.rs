@@ -277,6 +277,14 @@ impl Writer<'_> {
         self.line("outside = []  # the real servers that a run may reach, such as \"localhost:5432\"");
         let files = list(variables.iter().cloned()).unwrap_or_else(|| "[]".to_owned());
         self.line(&format!("variables = {files}  # files with values for ${{NAME}}; the environment wins"));
+        self.line("compare-data = \"exact\"  # fails a run whose data differs from that of a run without faults");
+        if self.draft.processes.iter().any(|process| process.runs_celery()) {
+            self.line("ignore-data = [  # the results and the schedules of Celery, which differ after a retry");
+            for pattern in ferret_catalog::celery::IGNORED_DATA {
+                self.line(&format!("  {},", string(pattern)));
+            }
+            self.line("]");
+        }
         self.entry("env-file", self.paths(&shared.env_files));
         self.env("application", &shared.env);
     }

@@ -95,6 +95,7 @@ fn run_verb(verb: &str, options: &Options) -> Result<ExitCode, Error> {
         "request" => load::request(options),
         "publish" => load::publish(options),
         "dump" => dump::run(options),
+        "advance" => dump::advance(options),
         "exercise" => exercise::run(options),
         "demo-worker" => demo::work(options),
         "demo-check" => return demo::check(options),

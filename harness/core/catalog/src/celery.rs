@@ -6,8 +6,6 @@ use ferret_text::internal::wildcard::matches;
 pub const TASK_HEADER: &str = "task";
 /// The header with the id of a task. A retry keeps it.
 pub const ID_HEADER: &str = "id";
-/// The beginning of the names of the scheduler's files.
-pub const SCHEDULE_FILE: &str = "celerybeat-schedule";
 
 /// The tables and keys with the state of each task.
 const TASK_STATES: [&str; 2] = ["celery_taskmeta", "celery-task-meta-*"];
@@ -20,6 +18,18 @@ const COORDINATION: [&str; 7] = [
     "*chord-unlock-*",
     "_kombu.*",
     "redbeat:*",
+];
+
+/// The entries of `ignore-data` for all of them, and for the scheduler's files.
+pub const IGNORED_DATA: [&str; 8] = [
+    "*:*celery-task*-meta-*",
+    "*:*celery_task*meta",
+    "*:*celery_groupmeta",
+    "*:*django_celery_*",
+    "*:*chord-unlock-*",
+    "*:_kombu.*",
+    "*:redbeat:*",
+    "files:*celerybeat-schedule*",
 ];
 
 /// Returns whether a table or a key is Celery's, and not the application's.

@@ -46,8 +46,8 @@ pub(super) struct StepTable {
     pub(super) may_miss: Field<bool>,
     /// Let the fault last for the whole of `for`, even past the end of the load. Only with `[[processes]]`.
     pub(super) outlasts_load: Field<bool>,
-    /// End a server's outage early, when a message has been retried this often through the broker. Work that is
-    /// dead-lettered meanwhile does not count as lost. Only for `kill` of a process and `fail-request`, with `for`.
+    /// End a server's outage early, when a message has been retried this often through the broker. Only for `kill` of
+    /// a process and `fail-request`, with `for`.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) max_retries: Field<u64>,
     /// Partition the network between nodes.

@@ -279,6 +279,7 @@ pub mod names {
         TemporaryName, "kind of temporary queue", temporary::Kind::ALL.map(temporary::Kind::name).to_vec();
         StallName, "kind of stall", vec!["sync", "all"];
         RestartName, "restart policy", vec!["never", "on-failure", "always"];
+        CompareDataName, "kind of comparison", vec!["exact", "lenient"];
         RoleName, "role", vec!["service", "load", "helper", "job"];
         ServiceKindName, "kind of service", [&ferret_catalog::Store::ALL.map(|it| it.descriptor().name)[..], &["http"]].concat();
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();

@@ -16,6 +16,8 @@ use ferret_reports::{
     internal::{lock_overlaps, summarize_stacks},
 };
 
+use ferret_record::DataLine;
+
 use crate::cli::{
     files::artifacts::read_observations,
     runner::{
@@ -26,6 +28,7 @@ use crate::cli::{
     terminal::{
         application::{application_summary, fates_line, stack_lines},
         assertions::is_builtin,
+        data_lines::data_block,
         escape::{CLEAR_LINE, Shown},
         failure::{failure, first_failure},
         metrics::format_metrics,
@@ -106,6 +109,7 @@ pub(crate) fn run_with_text_output<'a, S: Simulate>(
         write!(streams.out, "{}", block(&finished, *group))?;
     }
     write!(streams.out, "{}", first_failure(&finished.records, out_style))?;
+    write!(streams.out, "{}", data_block(&DataLine::of_runs(&finished.records)))?;
     Ok(finished)
 }
 

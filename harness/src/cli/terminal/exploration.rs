@@ -9,6 +9,7 @@ use ferret_text::visible::escape_line;
 
 use crate::cli::terminal::{
     application::stack_lines,
+    data_lines::data_block,
     failure::escaped,
     invalid::pluralize,
     matrix::matrix,
@@ -20,6 +21,10 @@ const UNTESTED_LINES_MAX: usize = 5;
 const OBSERVATIONS_MAX: usize = 3;
 
 pub(crate) fn exploration(record: &ExplorationRecord, verbose: bool, style: Style) -> String {
+    findings(record, verbose, style) + &data_block(&record.data_lines)
+}
+
+fn findings(record: &ExplorationRecord, verbose: bool, style: Style) -> String {
     let causes: String =
         (1..).zip(&record.causes).map(|(number, it)| cause(record, number, it, verbose, style)).collect();
     if verbose {

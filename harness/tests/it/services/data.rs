@@ -34,6 +34,8 @@ const BILLS: &str = r#"db.execute(f"create table if not exists bills (id integer
 const ADD_BILL: &str = "db.execute('insert or ignore into bills values (null, ?, ?, ?, ?)', \
                         (order, '<i>' + str(uuid.uuid4()), time.time(), 'hunter' + '22'))";
 
+const EXACT: &str = "compare-data = 'exact'\n";
+
 fn worker(setup: &str, handler: &str, rest: &str) -> Shop {
     let shop = Shop::with("");
     shop.0.write("shop.toml", &format!("{SCENARIO}{rest}"));
@@ -63,6 +65,64 @@ fn the_printed_line_accepts_repeated_work_and_missing_work_still_fails() {
 
     let acks_early = worker(BILLS, &format!("channel.ack(tag); time.sleep(0.01); {ADD_BILL}; continue"), line);
     acks_early.replace("shop.toml", "before =", "after =").expect("ferret run shop.toml", 100, "lacks the row");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn bookkeeping_is_a_warning_and_fails_with_exact_until_the_printed_block_is_added() {
+    let setup = "db.execute('create table if not exists jobs (ref unique, attempts)')";
+    let handler =
+        "db.execute('insert into jobs values (?, 1) on conflict do update set attempts = attempts + 1', [order])";
+    worker(setup, handler, "").expect(
+        "ferret run shop.toml",
+        0,
+        "jobs.attempts of `order-2` is 2; without faults it is 1",
+    );
+
+    let shop = worker(setup, handler, EXACT).replace("shop.toml", "expect.findings.app-effects = \"fail\"", "");
+    shop.expect("ferret run shop.toml", 100, r#"# probably bookkeeping "shop.db:jobs.attempts","#);
+    shop.run(
+        "ferret run shop.toml | sed -n '/^ignore-data/,/^]/p' > block; cat block >> shop.toml; ferret run shop.toml",
+        0,
+    );
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_minute_that_is_added_twice_fails_and_a_later_write_does_not() {
+    let setup = "db.execute('create table if not exists leases (ref unique, until)')";
+    let handler = "db.execute('insert into leases values (?1, ?2 + 60) on conflict do update set until = ' \
+                   + ('until + 60' if BUG else '?2 + 60'), [order, time.time()])";
+    let shop = worker(setup, handler, EXACT);
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "leases.until of `order-2` is 17672257");
+}
+
+#[test]
+#[ignore = "second tier: needs PostgreSQL"]
+fn a_gap_in_a_sequence_passes_and_the_same_gap_in_a_counter_fails() {
+    let insert = "subprocess.run(['psql', 'postgres://postgres@db', '-c', f\"update counter set n = n + 1 where {BUG} or not \
+                  exists (select from bills where ref = '{order}'); insert into bills (ref, number) select '{order}', n \
+                  from counter on conflict do nothing\"], check=True)";
+    let rest = "compare-data = 'exact'\nignore-data = ['db:counter']\n[services]\ndb = { kind = 'postgres', init = ['a.sql'] }";
+    let shop = worker("", insert, rest);
+    shop.0.write(
+        "a.sql",
+        "create table bills (id serial, ref text unique, number int); create table counter as select 0 n;",
+    );
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "bills.number of `order-3` is 4; without faults it is 3");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_order_of_lines_does_not_count_and_their_number_does() {
+    let setup = "done = lambda: open('lines').read().split() if os.path.exists('lines') else []";
+    let handler = "lines = done() + [order]; open('lines', 'w').write('\\n'.join(lines if BUG else sorted(set(lines), \
+                   reverse=lines.count('order-2') > 1 or lines[0] != 'order-1')))";
+    let shop = worker(setup, handler, EXACT);
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "has the entry `order-2` 2 times");
 }
 
 #[test]
@@ -135,7 +195,8 @@ fn a_store_that_ferret_cannot_read_is_named_until_a_command_dumps_it() {
         shop
     };
 
-    shop("").expect("ferret run shop.toml", 0, "the data of store was not compared");
+    shop("").expect("ferret run shop.toml", 0, "warning app-effects (seed 1): the data of store was not compared");
+    shop(EXACT).expect("ferret run shop.toml", 102, r#"`ignore-data = ["store"]`"#);
     shop("dumps.store = ['python3', 'dump.py']").expect("ferret run shop.toml", 100, "is 4; without faults it is 3");
     shop("dumps.store = ['false']").expect("ferret run shop.toml", 102, "the dump failed");
 }

@@ -32,6 +32,37 @@ fn an_outage_loses_a_message_that_is_acked_but_not_one_that_is_requeued_or_parke
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_parked_message_does_not_excuse_a_lost_one() {
+    let shop = mailer("{ before = { request = 1 }, kill = { process = 'mail' }, for = '30s' }");
+    shop.expect("ON_ERROR=park ferret run shop.toml", 0, "The check fails in that run too");
+
+    // The check still fails without the parked message, so only the data shows the loss.
+    let parks_first = shop.replace("worker.py", r#"== "park":"#, r#"== "park" and order == "m-1":"#);
+    parks_first.expect("ON_ERROR=park ferret run shop.toml", 100, "PUT /mails/* to mail is missing for `/mails/m-2`");
+}
+
+#[test]
+#[ignore = "second tier: many runs"]
+fn an_exploration_does_not_end_an_outage_before_the_delivery_limit() {
+    mailer("").expect("ON_ERROR=requeue ferret explore shop.toml --max-fail 1", 100, "mail is down for 30s");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_stall_that_is_aimed_at_a_delivery_holds_its_job() {
+    let shop =
+        mailer("{ after = { delivered = 2 }, disk-stall = { process = 'worker' }, for = '2s', outlasts-load = true }")
+            .replace(
+                "worker.py",
+                "        if not send(order):",
+                "        open('job', 'w').close()\n        if not send(order):",
+            );
+    shop.run("ferret run shop.toml", 0);
+    assert_eq!(shop.record()["faults"][0]["effect"], "held 1 file operation");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn the_broker_keeps_the_exclusive_queue_and_the_delivery_of_a_half_open_connection() {
     let fault = "reset = { process = 'worker', side = 'client' }, for = '2s', outlasts-load = true";
     let shop = mailer(&format!("{{ after = {{ delivered = 1 }}, {fault} }}"));

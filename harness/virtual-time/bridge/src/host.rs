@@ -14,14 +14,17 @@ use std::{
 
 use ferret_app::{
     Child, Launch, Network, Variables, amqp_variables,
-    internal::{ClusterLogin, DeclaredDefinitions, Host, Idleness, Links, Resolver, TestDefinitions, skipped_entries},
+    internal::{
+        ClusterLogin, DeclaredDefinitions, Host, Idleness, Links, Resolver, TestDefinitions, WithheldMessage,
+        skipped_entries,
+    },
     proxy::Proxy,
 };
 use ferret_driver::Machine;
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
 use ferret_model::{Scenario, application::Role};
-use ferret_outcome::Variant;
+use ferret_outcome::{Variant, Withheld};
 use ferret_rabbitmq_nodes::Cluster;
 use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
@@ -32,7 +35,7 @@ use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
     containers::Containers,
-    data::Loads,
+    data::{Advances, Loads},
     error::{Error, node_error, simulation_error},
     isolation::Announcer,
     programs::{Ports, Programs, Route},
@@ -50,6 +53,7 @@ pub(crate) struct SimHost<'a> {
     pub programs: Rc<Programs>,
     pub notes: Vec<String>,
     pub loads: Loads<'a>,
+    advances: Advances,
     pub shortcuts: Shortcuts,
     pub containers: Containers,
     variant: &'a Variant,
@@ -98,6 +102,7 @@ impl<'a> SimHost<'a> {
             scenario,
             declared,
             loads: Loads::new(scenario, variant),
+            advances: Advances::default(),
             shortcuts: Shortcuts::of(scenario),
             containers: Containers::default(),
             variant,
@@ -310,8 +315,23 @@ impl Host for SimHost<'_> {
     }
 
     fn late_wait(&self) -> Option<Duration> {
-        let Variant { is_late, has_other_seed, .. } = *self.variant;
-        is_late.then_some(if has_other_seed { LATE_DIFFERENCE } else { Duration::ZERO })
+        let Variant { is_late, is_shifted, .. } = *self.variant;
+        is_late.then_some(if is_shifted { LATE_DIFFERENCE } else { Duration::ZERO })
+    }
+
+    fn may_start(&mut self, group: &str) -> bool {
+        if self.variant.is_shifted {
+            self.advances.skip_process_id(&self.programs, self.scenario, &self.data);
+        }
+        !self.variant.advances_sequences || self.advances.is_done_for(group, &self.programs, self.scenario, &self.data)
+    }
+
+    fn withheld_messages(&self) -> Vec<WithheldMessage> {
+        let mut messages = Vec::new();
+        for Withheld { queue, exchange, routing_key, identity, position } in self.variant.withheld.iter().cloned() {
+            messages.push(WithheldMessage { queue, exchange, routing_key, identity, position });
+        }
+        messages
     }
 
     fn set_idle(&self, idleness: Option<Idleness>) {

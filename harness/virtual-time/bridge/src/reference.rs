@@ -12,8 +12,8 @@ use std::{
 use ferret_app::internal::{Judged, Observations, RunData, compares_data};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
-use ferret_outcome::{Kind, Outcome, Rules, TableId, Variant, is_shutdown_harmless};
-use ferret_record::{Source, Verdict};
+use ferret_outcome::{Kind, Measurements, Outcome, Rules, TableId, Variant, is_shutdown_harmless};
+use ferret_record::{InvariantResult, Source, Verdict};
 
 use crate::{data::Loads, start_seed::first_of_block, trial::Context};
 
@@ -29,6 +29,7 @@ pub(crate) struct Reference {
     pub data: Option<RunData>,
     /// The differences from this run that a long wait has not repaired.
     pub lasting: Mutex<BTreeSet<(TableId, Kind)>>,
+    pub measurements: Measurements,
     /// The scenario without its faults.
     scenario: Scenario,
     verdict: Verdict,
@@ -73,6 +74,7 @@ impl Reference {
             scenario,
             verdict,
             lasting: Mutex::default(),
+            measurements: Measurements::default(),
             variants: Mutex::default(),
         })
     }
@@ -87,7 +89,8 @@ impl Reference {
         let Some((with, without)) = self.data.as_ref().zip(killed.data.as_ref()) else {
             return !compares_data(&self.scenario);
         };
-        let rules = Rules { ignored: self.scenario.application.data.ignored.clone(), ..Rules::default() };
+        let data = &self.scenario.application.data;
+        let rules = Rules { is_exact: data.is_exact, ignored: data.ignored.clone(), ..Rules::default() };
         is_shutdown_harmless(&without.outcome, &with.outcome, &rules)
     }
 
@@ -113,8 +116,11 @@ impl Reference {
             scenario.run.duration += Loads::new(&self.scenario, variant).extra_duration();
 
             let Judged { output, observations } = run(&scenario);
-            // The data of a run that fails must not excuse another.
-            let is_sound = output.record.violated().next().is_none() || self.verdict == Verdict::Violated;
+            // The data of a run that fails must not excuse another. A check may expect the withheld messages, or the
+            // usual ids, and such a reference explains only those.
+            let may_fail_check = !variant.withheld.is_empty() || variant.advances_sequences;
+            let is_expected = |result: &InvariantResult| may_fail_check && result.finding.source == Source::Check;
+            let is_sound = output.record.violated().all(is_expected) || self.verdict == Verdict::Violated;
             is_sound.then_some(observations.data?.ok()?.outcome)
         };
         let mut slots = self.variants.lock().unwrap_or_else(PoisonError::into_inner);

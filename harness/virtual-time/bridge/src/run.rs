@@ -9,16 +9,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_app::internal::{Baseline, Judged, Observations, StackPoint, compare_runs, needs_reference};
+use ferret_app::internal::{
+    Baseline, Judged, Observations, StackPoint, compare_runs, effects_severity, needs_reference,
+};
 use ferret_engine::{
     RunOptions,
     progress::{Phase, Progress},
 };
 use ferret_flow::Flow;
 use ferret_model::{Scenario, findings::Severity};
-use ferret_outcome::{Difference, Kind, Outcome, Runs, Variant};
+use ferret_outcome::{Difference, Kind, Measurements, Outcome, Runs, Variant};
 use ferret_rabbitmq_nodes::Clusters;
-use ferret_record::{FindingName, InvariantResult, Reason, RunRecord, Source, Verdict};
+use ferret_record::{InvariantResult, Reason, RunRecord, Source, Verdict};
 use ferret_supervisor::internal::{Reuse, Snapshots};
 
 use crate::{
@@ -241,7 +243,9 @@ impl RunMaker<'_> {
 
     fn run_without_faults(self, scenario: &Scenario, variant: &Variant) -> Judged {
         let Context { seed, shortcuts, .. } = self.context;
-        let seed = if variant.has_other_seed { with_other_start(seed) } else { first_of_block(seed) };
+        // Each experiment draws other random numbers, so that a short value is less likely to be equal in all.
+        let experiment = if variant.is_late { 2 } else { 1 };
+        let seed = if variant.is_shifted { with_other_start(seed, experiment) } else { first_of_block(seed) };
         // A reference is the same for an eager run and for its confirmation.
         let shortcuts = Shortcuts { skipping: Shortcuts::of(scenario).skipping, ..shortcuts };
         let context = Context { seed, shortcuts, options: &RunOptions::default(), ..self.context };
@@ -275,6 +279,10 @@ impl Runs for Variants<'_> {
             .variant(variant, self.runs.context.stop, |scenario| self.runs.run_without_faults(scenario, variant))
     }
 
+    fn measurements(&self) -> &Measurements {
+        &self.reference.measurements
+    }
+
     fn is_lasting(&self, difference: &Difference) -> bool {
         let lasting = self.reference.lasting.lock().unwrap_or_else(PoisonError::into_inner);
         self.trusts_other_waits && lasting.contains(&(difference.table.clone(), difference.kind))
@@ -303,7 +311,7 @@ impl Runs for Variants<'_> {
 fn can_data_decide(record: &RunRecord, scenario: &Scenario) -> bool {
     record.verdict() != Verdict::Pass
         || scenario.application.checks.is_empty()
-        || scenario.expect.severities.get(&FindingName::Effects) == Some(&Severity::Fail)
+        || effects_severity(scenario) == Some(Severity::Fail)
 }
 
 /// Returns whether the findings of a run may come from its skipped shutdown. The checks run before that, and a shutdown

@@ -17,9 +17,9 @@ pub(crate) fn first_of_block(seed: u64) -> u64 {
     seed - seed % BLOCK + 1
 }
 
-/// Returns a seed of the same block whose start-up differs from that of the first.
-pub(crate) fn with_other_start(seed: u64) -> u64 {
-    seed - seed % BLOCK + OWN_START_EVERY
+/// Returns a seed of the same block whose start-up differs from that of the first. `nth` counts such seeds from 1.
+pub(crate) fn with_other_start(seed: u64, nth: u64) -> u64 {
+    seed - seed % BLOCK + nth * OWN_START_EVERY
 }
 
 #[cfg(test)]

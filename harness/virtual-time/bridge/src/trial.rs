@@ -43,6 +43,9 @@ use crate::{
 
 const SKIPPED_TIME: &str = "Ferret skipped time between the wake-ups of the idle processes, so their timers fired late \
                             and less often. `shortcuts = false` under `[application]` prevents that";
+/// A shifted reference has other minutes, seconds and milliseconds. It has the same date and hour, because a fault does
+/// not change those either.
+const CLOCK_SHIFT: Duration = Duration::from_millis(1_027_317);
 
 #[derive(Clone)]
 pub(crate) enum Purpose {
@@ -51,6 +54,21 @@ pub(crate) enum Purpose {
     Data(Variant),
     /// The run ends at this instant, with the stacks of its processes.
     Stacks(StackPoint),
+}
+
+impl Purpose {
+    /// Returns the time that the processes see at the start of the simulation.
+    fn epoch(&self) -> Duration {
+        match self {
+            Self::Data(variant) if variant.is_shifted => ferret_sim::entropy::EPOCH + CLOCK_SHIFT,
+            _ => ferret_sim::entropy::EPOCH,
+        }
+    }
+
+    /// Each run can be compared with the usual reference, and a late run is final. So those two read everything.
+    fn reads_untouched(&self, scenario: &Scenario) -> bool {
+        matches!(self, Self::Data(variant) if *variant == Variant::default() || !scenario.steps.is_empty())
+    }
 }
 
 /// The settings that all runs for one verdict share.
@@ -144,7 +162,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let setup = Setup {
         start_seed: seeds.start,
         run_seed: seed,
-        epoch: ferret_sim::entropy::EPOCH,
+        epoch: purpose.epoch(),
         stop: Arc::clone(stop),
         has_layer: true,
         containers: Arc::clone(&trial.containers.all),
@@ -273,12 +291,14 @@ fn end_programs(trial: &Trial, host: &mut SimHost<'_>, run: Option<&AppRun<'_>>)
             return Err(NotCompared::NotIsolated);
         }
 
-        let since = ferret_sim::entropy::EPOCH + Duration::from_nanos(host.zero.0 + run.load_began_ns());
+        let began = trial.purpose.epoch() + Duration::from_nanos(host.zero.0);
+        let since = began + Duration::from_nanos(run.load_began_ns());
+        let reads_untouched = trial.purpose.reads_untouched(&trial.scenario);
         let dumps = run.dumps().iter().map(|dump| trial.containers.program(dump)).collect();
-        let stored = epilogue.read(&trial.scenario, host.data_folder(), since, dumps);
+        let stored = epilogue.read(&trial.scenario, host.data_folder(), since, reads_untouched, dumps);
         let mut stored = stored.map_err(|error| NotCompared::Unreadable(run.masker()(&error.to_string())))?;
         stored.parts.extend(host.loads.answers());
-        Ok(ferret_sim::without_watchdog(|| run.data(stored, host.loads.failures())))
+        Ok(ferret_sim::without_watchdog(|| run.data(stored, host.loads.failures(), began.as_secs_f64())))
     });
 
     if let Some(folder) = &trial.kept_data {

@@ -24,7 +24,7 @@ named! {
     RiskyFate = "risky-fate" => (Warning, "The table of fates allows what happened to the messages, as a risk.");
     CorrectFate = "correct-fate" => (Note, "The table of fates allows what happened to the messages.");
     Restarted = "restarted" => (Note, "The processes exited after a fault, and worked again after their restart.");
-    ParkedWork = "parked-work" => (Warning, "A check failed, and an outage left its messages in a dead-letter queue.");
+    ParkedWork = "parked-work" => (Warning, "A check also fails without the messages in a dead-letter queue.");
     RepeatedRequest = "repeated-request" => (Warning, "The load repeated a failed request, and both took effect.");
     DoneAfterAll = "done-after-all" => (Note, "A publish was lost, and the data is the same as without faults.");
     DoneUnconfirmed = "done-unconfirmed" => (Warning, "As `done-after-all`, but without confirms it may be luck.");

@@ -127,3 +127,30 @@ fn a_retry_is_not_advised_for_a_publish_whose_input_may_be_acked_already() {
     assert_eq!(run(1), None);
     assert_eq!(run(5000), Some(Remedy::PublishUntilConfirmed));
 }
+
+#[test]
+fn a_wrong_order_after_a_cancel_is_blamed_on_the_handover() {
+    let run = |cancels: bool| {
+        let cancel = basic::Cancel { consumer_tag: "q".into(), nowait: true };
+        let mut script = Script::with_queue(json!({"x-single-active-consumer": true}));
+        script.publish(2).consume("q", false).deliver(0);
+        script.when(cancels, |script| script.client(AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel))));
+        script.connect().consume("q", false).deliver(1).ack();
+        remedy(script.on(0).client(ack(1)), "app-order")
+    };
+    assert_eq!(run(true), Some(Remedy::FinishBeforeCancel));
+    assert_eq!(run(false), Some(Remedy::FinishInOrder));
+}
+
+#[test]
+fn an_ack_of_everything_is_named_only_after_a_reconnect() {
+    let note = |reconnects: bool| {
+        let mut script = worker();
+        script.consume("q", false).deliver(0);
+        script.when(reconnects, |script| script.disconnect(false).process("worker").consume("q", false).deliver(0));
+        script.client(AMQPClass::Basic(basic::AMQPMethod::Ack(basic::Ack { delivery_tag: 0, multiple: true })));
+        script.judge(|ledger| crate::stale_tag_note(ledger.evidence.recording))
+    };
+    assert!(note(true).unwrap().contains("delivery tag 0 and `multiple`"));
+    assert_eq!(note(false), None);
+}

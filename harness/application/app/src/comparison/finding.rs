@@ -1,120 +1,176 @@
-//! Makes the finding `app-effects` from the differences of the data.
+//! Makes the finding `app-effects` from the differences of the data, and from the data that was not compared.
 
 use ferret_findings::{counted, holds};
-use ferret_flow::{Flow, advice::Runs, effects};
 use ferret_model::{Scenario, findings::Severity};
-use ferret_outcome::{Difference, Gap, Judgement, Kind};
+use ferret_outcome::{Difference, Doubt, Gap, Judgement};
 use ferret_record::{ExcuseKind, FindingName, InvariantResult};
-use ferret_wire::Protocol;
 
-use super::{
-    SHOWN, requests,
-    rows::{accepting_line, names_table},
-};
+use super::{SHOWN, causes::Causes, effects_severity, rows};
+use crate::run::NotCompared;
 
 const PROMISE: &str = "the data is the same as in a run without faults";
+const REPEATED_REQUEST: &str = "The load repeated a request that had failed, and both attempts took effect. To require \
+                                one effect, give the `[[load]]` an `Idempotency-Key` header";
+const BOOKKEEPING: &str = "That is probably bookkeeping, so it does not fail the run. To make it count, write \
+                           `compare-data = \"exact\"` under `[application]`";
 
 pub(super) struct DataFinding<'a> {
     pub judgement: &'a Judgement,
-    pub writes: &'a [effects::Difference],
-    pub flow: &'a Flow,
-    pub runs: Option<&'a Runs<'a>>,
+    /// The gaps whose data a run may have changed.
+    pub gaps: &'a [Gap],
+    pub causes: Causes<'a>,
     pub scenario: &'a Scenario,
 }
 
 impl DataFinding<'_> {
     /// Returns `None` if the system has no data.
     pub fn result(&self) -> Option<InvariantResult> {
-        let Judgement { rows, differences, undecided, of_repeated_input, damaged, .. } = self.judgement;
-        let mut result = holds(FindingName::Effects, PROMISE, *rows, "rows");
-
-        if let Some(gap) = damaged.first() {
-            let explanation = format!("It cannot be read, because {}", gap.reason);
-            result = result.violated(format!("{} is damaged", gap.store), explanation);
-            result.finding.kind = format!("damaged/{}", gap.store);
-        } else if !differences.is_empty() {
-            result = self.violated(result, differences, None);
-        } else if let Some(gap) = self.judgement.gaps.iter().find(|gap| self.is_own_dump(gap)) {
-            result = result.undecided(format!("the data of {} was not read, because {}", gap.store, gap.reason));
-        } else if !undecided.is_empty() {
-            let doubt = "Another order of the inputs may explain this, and Ferret could not try every order. It can \
-                         if the inputs come from `[[load]]` tables, and number at most 4";
-            let found = self.violated(result.clone(), undecided, Some(doubt));
-            if self.scenario.expect.severities.get(&FindingName::Effects) != Some(&Severity::Fail) {
-                return Some(found);
-            }
-            result = result.undecided(format!("{}. {}", found.lost?, found.explanation?));
-            result.finding = found.finding;
-        } else if !of_repeated_input.is_empty() {
-            let reason = "The load repeated a request that had failed, and both attempts took effect. To require one \
-                          effect, give the `[[load]]` an `Idempotency-Key` header";
-            result = self.violated(result, of_repeated_input, Some(reason));
-            result.finding.kind = "repeated-request".to_owned();
-            result.excuse(ExcuseKind::RepeatedRequest.because("the data equals that of a run with the request twice"));
-        } else if *rows == 0 {
+        let mut result = self.worst(holds(FindingName::Effects, PROMISE, self.judgement.rows, "rows"));
+        if self.judgement.rows == 0 && !result.has_problem() {
             return None;
         }
+
+        result.finding.data_lines = rows::lines(self.judgement, self.gaps);
         Some(result)
     }
 
-    fn is_own_dump(&self, gap: &Gap) -> bool {
-        gap.table.is_none() && self.scenario.application.data.dumps.contains_key(&gap.store)
+    fn worst(&self, result: InvariantResult) -> InvariantResult {
+        let Judgement { differences, undecided, doubt, of_repeated_input, bookkeeping, damaged, .. } = self.judgement;
+        let rules = &self.scenario.application.data;
+        let is_own_dump = |gap: &Gap| gap.table.is_none() && rules.dumps.contains_key(&gap.store);
+
+        if let Some(gap) = damaged.first() {
+            let explanation = format!("It cannot be read, because {}", gap.reason);
+            let mut result = result.violated(format!("{} is damaged", gap.store), explanation);
+            result.finding.kind = format!("damaged/{}", gap.store);
+            return result;
+        }
+        if !differences.is_empty() {
+            return self.violated(result, differences, None);
+        }
+        if let Some(gap) = self.gaps.iter().find(|gap| rules.is_exact || is_own_dump(gap)) {
+            return with_kind(
+                result.undecided(format!("{}. {}", rows::describe_gap(gap), remedy(gap))),
+                "not-compared",
+            );
+        }
+        if let Some(doubt) = doubt {
+            return self.in_doubt(result, undecided, *doubt);
+        }
+        if !of_repeated_input.is_empty() {
+            return self.repeated_request(result, of_repeated_input);
+        }
+        if !bookkeeping.is_empty() {
+            return with_kind(self.warning(result, bookkeeping, BOOKKEEPING), "bookkeeping");
+        }
+        match self.gaps.first() {
+            Some(gap) => with_kind(result.at_risk(rows::describe_gap(gap), remedy(gap)), "not-compared"),
+            None => result,
+        }
     }
 
-    /// `cause` is a reason for the differences that need not be a mistake.
-    fn violated(&self, result: InvariantResult, differences: &[Difference], cause: Option<&str>) -> InvariantResult {
+    fn in_doubt(&self, result: InvariantResult, differences: &[Difference], doubt: Doubt) -> InvariantResult {
+        let reason = match doubt {
+            Doubt::Order => {
+                "Another order of the inputs may explain this, and Ferret could not try every order. It can if the \
+                 inputs come from `[[load]]` tables, and number at most 4"
+            }
+            Doubt::Request => {
+                "A request failed and was sent again, so it may have taken effect twice. Ferret can try that only with \
+                 the requests of a `[[load]]`. To require one effect, send an `Idempotency-Key` header"
+            }
+            Doubt::ParkedWork => {
+                "Messages wait in a dead-letter queue, which may explain this. A run without those messages did not \
+                 become quiet, so Ferret could not compare the two"
+            }
+            Doubt::Variation => {
+                "A time or a random value may explain this. Ferret could not measure that, because a run without \
+                 faults fails with other random numbers and a later clock. Try `ferret run --seeds 1..32` without steps"
+            }
+        };
+
+        let is_exact = self.scenario.application.data.is_exact;
+        match doubt {
+            Doubt::Request if !is_exact => return self.repeated_request(result, differences),
+            Doubt::ParkedWork if !is_exact => return self.warning(result, differences, reason),
+            _ => {}
+        }
+
+        let found = self.violated(result.clone(), differences, Some(reason));
+        if effects_severity(self.scenario) != Some(Severity::Fail) {
+            return found;
+        }
+        let mut result =
+            result.undecided(format!("{}. {}", differences[0].describe(), self.explanation(differences, Some(reason))));
+        result.finding = found.finding;
+        result
+    }
+
+    fn repeated_request(&self, result: InvariantResult, differences: &[Difference]) -> InvariantResult {
+        let mut result = with_kind(self.violated(result, differences, Some(REPEATED_REQUEST)), "repeated-request");
+        result.excuse(ExcuseKind::RepeatedRequest.because("the data fits a run with the request twice"));
+        result
+    }
+
+    fn warning(&self, result: InvariantResult, differences: &[Difference], reason: &str) -> InvariantResult {
+        let mut result = result.at_risk(differences[0].describe(), self.explanation(differences, Some(reason)));
+        result.finding.cases = differences.len() as u64;
+        result
+    }
+
+    /// `reason` is one for the differences that need not be a mistake.
+    fn violated(&self, result: InvariantResult, differences: &[Difference], reason: Option<&str>) -> InvariantResult {
         let first = &differences[0];
-        let write = if cause.is_none() { self.explaining_write(differences) } else { None };
-
-        let mut sentences = Vec::from_iter(cause.map(str::to_owned));
-        sentences.extend(write.map(|write| format!("On the wire, {}", write.describe(self.flow))));
-        let store = &first.table.store;
-        if self.flow.calls.iter().any(|call| call.server.process == *store && call.protocol == Protocol::Other) {
-            sentences.push(format!("Ferret cannot read the requests to {store}, which use TLS or another protocol"));
-        }
-        sentences.extend(differences[1..].iter().take(SHOWN - 1).map(|it| format!("Also, {}", it.describe())));
-        if differences.len() == 1 {
-            sentences.push("That is the only difference that counts".to_owned());
-        } else if differences.len() > SHOWN {
-            sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
-        }
-
-        let mut result = result.violated(first.describe(), sentences.join(". "));
-        let acceptance = format!("If this is intended, write `{}` under `[application]`", accepting_line(differences));
-        result.finding.circumstances.push(acceptance);
+        let mut result = result.violated(first.describe(), self.explanation(differences, reason));
         if let patterns @ [_, ..] = &self.judgement.unused_patterns[..] {
             result.finding.circumstances.push(format!("These patterns name no data of this run: {patterns:?}"));
         }
         result.finding.cases = differences.len() as u64;
         result.finding.kind = format!("{}/{}", first.kind.name(), first.table);
-        result.finding.subjects.messages.extend(self.message_ids(first));
+        result.finding.subjects.messages.extend(self.causes.message_id(first));
 
-        if let Some(write) = write {
-            result.witness = requests::witness(write, self.flow);
-            result.finding.subjects.clients.insert(self.flow.works[write.works[0]].peer.process.clone());
-            result.finding.advice = self.runs.and_then(|runs| runs.advice_for(write));
-        } else if cause.is_none() && !self.flow.calls.is_empty() {
-            result.finding.advice = self.runs.and_then(Runs::advice_without_difference);
+        if reason.is_none() {
+            self.causes.explain(differences, &mut result);
         }
         result
     }
 
-    fn explaining_write(&self, differences: &[Difference]) -> Option<&effects::Difference> {
-        let fits = |write: &effects::Difference, difference: &Difference| {
-            let contradicted = if write.calls.is_empty() { Kind::Repeated } else { Kind::Missing };
-            difference.kind != contradicted
-        };
-        let of_table = differences.iter().take(SHOWN).find_map(|difference| {
-            self.writes.iter().find(|it| fits(it, difference) && names_table(&it.statement.name, &difference.table))
-        });
-        of_table.or_else(|| self.writes.iter().find(|write| write.is_certain && fits(write, &differences[0])))
+    fn explanation(&self, differences: &[Difference], reason: Option<&str>) -> String {
+        let mut sentences = Vec::from_iter(reason.map(str::to_owned));
+        sentences.extend(differences[1..].iter().take(SHOWN - 1).map(|it| format!("Also, {}", it.describe())));
+        if differences.len() == 1 && reason.is_none() {
+            sentences.push("That is the only difference that counts".to_owned());
+        } else if differences.len() > SHOWN {
+            sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
+        }
+        sentences.join(". ")
     }
+}
 
-    /// Returns the ids of the messages that the row names.
-    fn message_ids(&self, difference: &Difference) -> Vec<String> {
-        let words = Vec::from_iter(difference.row().values().flat_map(|text| ferret_wire::words(text)));
-        let ids = self.flow.messages.iter().filter_map(|message| message.id_text.as_ref());
-        // A plain number may be an amount.
-        ids.filter(|id| id.parse::<u64>().is_err() && words.contains(&id.as_str())).take(1).cloned().collect()
-    }
+/// Returns the result of a run of which no data was compared.
+pub(super) fn not_compared(reason: &NotCompared, scenario: &Scenario) -> InvariantResult {
+    let result = holds(FindingName::Effects, PROMISE, 0, "rows");
+    let sentence = describe_not_compared(reason);
+    let result = if scenario.application.data.is_exact {
+        result.undecided(format!("{sentence}. {}, or remove `compare-data` and rely on `[[checks]]`", reason.remedy()))
+    } else {
+        result.at_risk(sentence, format!("{}, or set `app-effects` to `off` and rely on `[[checks]]`", reason.remedy()))
+    };
+    with_kind(result, "not-compared")
+}
+
+pub(super) fn describe_not_compared(reason: &NotCompared) -> String {
+    format!("the data was not compared with a run without faults, because {reason}")
+}
+
+fn remedy(gap: &Gap) -> String {
+    format!(
+        "To compare it, name a command that prints it under `[application.dumps]`. To leave it out, write `{}`",
+        rows::scenario_line("ignore-data", &[gap.pattern()])
+    )
+}
+
+fn with_kind(mut result: InvariantResult, kind: &str) -> InvariantResult {
+    kind.clone_into(&mut result.finding.kind);
+    result
 }

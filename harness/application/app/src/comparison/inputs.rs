@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_flow::{Flow, Outcome};
+use ferret_flow::{Flow, Outcome, advice::Runs, order::is_reordered};
 use ferret_model::{
     Scenario,
     application::{Process, Restart, Role},
 };
-use ferret_outcome::Rules;
+use ferret_outcome::{Inputs, Rules};
 use ferret_wire::Protocol;
 
 use crate::run::{BUILTIN_CLIENTS, NotCompared, RunData};
@@ -22,7 +22,24 @@ struct Accepted {
     requests: usize,
 }
 
-pub(super) fn rules(scenario: &Scenario, data: &RunData, flow: &Flow, usual: &Flow) -> Result<Rules, NotCompared> {
+pub(super) fn rules(scenario: &Scenario, flow: &Flow) -> Rules {
+    let data = &scenario.application.data;
+    Rules {
+        is_exact: data.is_exact,
+        ignored: data.ignored.clone(),
+        may_repeat: data.may_repeat.clone(),
+        replicas: interchangeable_processes(scenario, flow),
+    }
+}
+
+/// The result has no parked work.
+pub(super) fn inputs(
+    scenario: &Scenario,
+    data: &RunData,
+    flow: &Flow,
+    usual: &Flow,
+    runs: Option<&Runs<'_>>,
+) -> Result<Inputs, NotCompared> {
     let application = &scenario.application;
     let drivers = application.processes.iter().filter(|process| is_driver(process, usual));
     let mut senders = Vec::from_iter(drivers.flat_map(Process::instances));
@@ -48,13 +65,11 @@ pub(super) fn rules(scenario: &Scenario, data: &RunData, flow: &Flow, usual: &Fl
             && senders.contains(&call.client.process)
     });
 
-    Ok(Rules {
-        ignored: application.data.ignored.clone(),
-        may_repeat: application.data.may_repeat.clone(),
-        has_uncertain_request,
-        has_no_crash: exits(flow) <= exits(usual),
-        processes: interchangeable_processes(scenario, flow),
-    })
+    // No order explains two handlers that have overwritten each other's result.
+    let may_be_reordered =
+        (!flow.has_links || is_reordered(flow, usual)) && !runs.is_some_and(Runs::has_overlapping_writes);
+    let has_crash = exits(flow) > exits(usual);
+    Ok(Inputs { failures: data.failures.clone(), may_be_reordered, has_uncertain_request, has_crash, parked: None })
 }
 
 fn exits(flow: &Flow) -> usize {

@@ -1,9 +1,11 @@
 //! Compares a judged run with runs without faults. That adds the finding `app-effects`, and the report's story.
 //!
 //! `inputs` decides whether the runs can be compared, and `ferret-outcome` compares their data. `finding` and `rows`
-//! describe the result. `lost_publishes` lowers the findings that the data refutes. `requests` has the rules for the
+//! describe the result, and `causes` names the request or the message behind it.
+//! `lost_publishes` lowers the findings that the data refutes. `requests` has the rules for the
 //! servers whose data cannot be read.
 
+mod causes;
 mod finding;
 mod inputs;
 mod lost_publishes;
@@ -11,15 +13,17 @@ mod requests;
 mod rows;
 
 use ferret_engine::severity_rules;
-use ferret_findings::holds;
+use ferret_findings::{counted, holds};
 use ferret_flow::{Call, Flow, advice::Runs, effects, story::Evidence};
 use ferret_model::{Scenario, application::Role, findings::Severity};
-use ferret_outcome::Judgement;
+use ferret_outcome::{Gap, Judgement, Parked};
 use ferret_record::{
-    Advice, DataComparison, FindingName, InvariantResult, InvariantVerdict, RunRecord, Source, Verdict,
+    Advice, DataComparison, ExcuseKind, FindingName, InvariantResult, InvariantVerdict, RunRecord, SeverityRules,
+    Source, Verdict,
 };
+use ferret_text::internal::wildcard;
 
-use self::{finding::DataFinding, requests::blocked_until};
+use self::{causes::Causes, finding::DataFinding, requests::blocked_until};
 use crate::run::{NotCompared, Observations, RunData};
 
 /// An explanation describes at most this many differences.
@@ -35,10 +39,16 @@ pub struct Baseline<'a> {
 
 /// Returns whether the runs of a scenario need their data. A command after `--` is usually a test with its own checks.
 pub fn compares_data(scenario: &Scenario) -> bool {
-    match scenario.expect.severities.get(&FindingName::Effects) {
-        Some(severity) => *severity != Severity::Off,
+    match effects_severity(scenario) {
+        Some(severity) => severity != Severity::Off,
         None => scenario.has_processes() && !scenario.application.has_command_line,
     }
+}
+
+/// Returns the severity that the scenario gives to `app-effects`, if it gives one.
+pub fn effects_severity(scenario: &Scenario) -> Option<Severity> {
+    let configured = scenario.expect.severities.get(&FindingName::Effects).copied();
+    configured.or(scenario.application.data.is_exact.then_some(Severity::Fail))
 }
 
 /// Returns whether [`compare_runs`] has a use for a run without faults.
@@ -58,11 +68,6 @@ pub fn compare_runs(
     baseline: Option<Baseline<'_>>,
 ) {
     if record.invariants.is_empty() || record.verdict() == Verdict::Incomplete {
-        return;
-    }
-
-    if observations.has_parked_work {
-        observations.data = None;
         return;
     }
 
@@ -121,10 +126,16 @@ impl<'a> Comparison<'a> {
             let comparison = effects::compare(flow, usual, blocked_until(record));
             requests::advise_failed_checks(record, &comparison.differences, runs, flow);
             self.writes = comparison.differences;
+            if self.has_outage(record) {
+                self.writes.retain(|write| !requests::is_passed_on(write, flow));
+            }
             compared_messages = Some(comparison.compared);
         }
 
-        let mut of_data = self.compare_data(record, runs.as_ref());
+        let (mut of_data, not_compared) = match self.compare_data(record, runs.as_ref()) {
+            Ok(result) => (result, None),
+            Err(reason) => (None, self.not_compared(&reason)),
+        };
         // The data refutes a write that only looks repeated or omitted.
         let is_decisive = |write: &effects::Difference| {
             let may_be_hidden = write.calls.is_empty() && self.may_hide_loss;
@@ -135,64 +146,133 @@ impl<'a> Comparison<'a> {
             compared_messages.zip(runs.as_ref()).map(|(count, runs)| requests::result(count, &decisive, runs, flow));
 
         let has_damage = of_data.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
-        if !has_damage && !decisive.is_empty() {
+        let has_decisive_write = !decisive.is_empty();
+        if !has_damage && has_decisive_write {
             of_data = None;
         }
         if !has_damage && !record.invariants.iter().any(is_failed_check) {
             self.writes = decisive;
         }
 
-        if let Some(result) = of_data.or(of_requests).or_else(|| self.unchecked(record)) {
+        let result = of_data.or(of_requests).or_else(|| self.unchecked(record));
+        let result =
+            if result.as_ref().is_some_and(InvariantResult::has_problem) { result } else { not_compared.or(result) };
+        if let Some(result) = result {
             self.add_result(record, result);
         }
     }
 
-    /// Returns `None` if the data was not compared.
-    fn compare_data(&mut self, record: &mut RunRecord, runs: Option<&Runs<'_>>) -> Option<InvariantResult> {
+    /// Returns `None` if the run has no data, or does not need it.
+    fn compare_data(
+        &mut self,
+        record: &mut RunRecord,
+        runs: Option<&Runs<'_>>,
+    ) -> Result<Option<InvariantResult>, NotCompared> {
         if !compares_data(self.scenario) || is_decided(record) {
-            return None;
+            return Ok(None);
         }
 
-        let mut judgement = match self.judge_data(runs) {
-            Ok(judgement) => judgement,
-            Err(reason) => {
-                self.remark("data", format!("the data was not compared with a run without faults, because {reason}"));
-                return None;
-            }
-        };
-        rows::mask_secrets(&mut judgement);
-        self.may_hide_loss = judgement.may_hide_loss();
-        let unread = self.unread_servers();
-        if unread.is_empty() && judgement.explains_compared_data() && !record.invariants.iter().any(is_failed_check) {
-            self.lower_lost_publishes(record, !judgement.proves_equality());
-        }
-
-        let flow = &self.observations.flow;
-        self.data = Some(rows::comparison(&judgement, flow, self.baseline?.flow));
-        for server in unread {
-            let remedy = "To compare it, name a command under `[application] dumps`";
-            self.remark(
-                server,
-                format!("the data of {server} was not compared, because Ferret cannot read it. {remedy}"),
-            );
-        }
-
-        DataFinding { judgement: &judgement, writes: &self.writes, flow, runs, scenario: self.scenario }.result()
-    }
-
-    fn judge_data(&self, runs: Option<&Runs<'_>>) -> Result<Judgement, NotCompared> {
         let data = self.observations.data.as_ref().ok_or(NotCompared::RealTime)?.as_ref().map_err(Clone::clone)?;
         let Some(Baseline { flow: usual_flow, data: Some((usual, further_runs)) }) = self.baseline else {
             return Err(NotCompared::NoReference);
         };
-
         let flow = &self.observations.flow;
-        let rules = inputs::rules(self.scenario, data, flow, usual_flow)?;
-        // No order explains two handlers that have overwritten each other's result.
-        let may_be_reordered = (!flow.has_links || ferret_flow::order::is_reordered(flow, usual_flow))
-            && !runs.is_some_and(Runs::has_overlapping_writes);
-        let inputs = ferret_outcome::Inputs { failures: data.failures.clone(), may_be_reordered };
-        Ok(ferret_outcome::judge(&data.outcome, &usual.outcome, &inputs, &rules, further_runs))
+        let mut inputs = inputs::inputs(self.scenario, data, flow, usual_flow, runs)?;
+        inputs.parked = data.parking.beyond(&usual.parking, self.has_outage(record));
+        let rules = inputs::rules(self.scenario, flow);
+
+        let mut judgement = ferret_outcome::judge(&data.outcome, &usual.outcome, &inputs, &rules, further_runs);
+        rows::mask_secrets(&mut judgement);
+        self.may_hide_loss = judgement.may_hide_loss();
+        let unread = self.unread_servers();
+        let is_equal = unread.is_empty() && judgement.explains_compared_data();
+        if is_equal && inputs.parked.is_none() && !record.invariants.iter().any(is_failed_check) {
+            self.lower_lost_publishes(record, !judgement.proves_equality());
+        }
+
+        let reason = "Ferret cannot read it".to_owned();
+        judgement.gaps.extend(unread.iter().map(|it| Gap {
+            store: (*it).to_owned(),
+            reason: reason.clone(),
+            ..Gap::default()
+        }));
+        let gaps: Vec<Gap> = judgement.gaps.iter().filter(|gap| self.may_have_changed(gap)).cloned().collect();
+        self.data = Some(rows::comparison(&judgement, flow, usual_flow));
+        if let Some(parked) = &inputs.parked {
+            self.account_for_parked_work(record, parked, &judgement, gaps.is_empty());
+        }
+
+        let causes = Causes {
+            flow,
+            usual: usual_flow,
+            writes: &self.writes,
+            runs,
+            stale_tag: self.observations.stale_tag.as_deref(),
+        };
+        Ok(DataFinding { judgement: &judgement, gaps: &gaps, causes, scenario: self.scenario }.result())
+    }
+
+    /// A failed check is excused only if it also fails without the parked messages, and all data fits that run.
+    fn account_for_parked_work(
+        &mut self,
+        record: &mut RunRecord,
+        parked: &Parked,
+        judgement: &Judgement,
+        is_complete: bool,
+    ) {
+        let Some(failed_checks) = &judgement.checks_without_parked else { return };
+        let sentence = format!(
+            "{} in a dead-letter queue ({}), so the data was compared with a run without that work",
+            counted(parked.messages.len(), "message waits", "messages wait"),
+            Vec::from_iter(parked.queues.iter().cloned()).join(", ")
+        );
+        self.data.get_or_insert_default().add_remark("parked work", sentence.clone(), true);
+
+        let has_difference = !judgement.differences.is_empty() || !judgement.undecided.is_empty();
+        if has_difference || !judgement.damaged.is_empty() || !is_complete {
+            return;
+        }
+        record.invariants.amend(|result| {
+            if result.finding.source == Source::Check && result.is_violated() && failed_checks.contains(&result.name) {
+                let evidence = format!("{sentence}. The check fails in that run too, and the data agree");
+                result.excuse(ExcuseKind::ParkedWork.because(&evidence));
+                result.finding.circumstances.push(evidence);
+            }
+        });
+    }
+
+    /// Returns false only if the links show that no process has written to the gap's server.
+    fn may_have_changed(&self, gap: &Gap) -> bool {
+        let flow = &self.observations.flow;
+        let mut calls =
+            self.calls().filter(|it| it.server.process == gap.store || it.server.group == gap.store).peekable();
+        let has_own_dump = self.scenario.application.data.dumps.contains_key(&gap.store);
+        has_own_dump || flow.is_truncated || calls.peek().is_none() || calls.any(Call::may_write)
+    }
+
+    /// Notes why no data was compared. Returns a result unless there is no sign of any data.
+    fn not_compared(&mut self, reason: &NotCompared) -> Option<InvariantResult> {
+        self.remark("data", finding::describe_not_compared(reason));
+
+        let Observations { data, flow, file_writers, .. } = self.observations;
+        let is_exact = self.scenario.application.data.is_exact;
+        let may_have_data = match reason {
+            // Without `exact`, the user has chosen a mode in which the rules for requests apply.
+            NotCompared::RealTime => is_exact,
+            NotCompared::NotIsolated | NotCompared::Unreadable(_) => true,
+            _ => {
+                let is_stored = |table: &ferret_outcome::Table| table.kind != ferret_outcome::TableKind::Messages;
+                let has_rows = matches!(data, Some(Ok(data)) if data.outcome.tables.values().any(is_stored));
+                is_exact || has_rows || !file_writers.is_empty() || flow.calls.iter().any(Call::may_write)
+            }
+        };
+        may_have_data.then(|| finding::not_compared(reason, self.scenario))
+    }
+
+    /// Returns whether a fault has had a duration.
+    fn has_outage(&self, record: &RunRecord) -> bool {
+        let lasts = |number| self.scenario.steps.iter().any(|step| step.number == number && step.lasts.is_some());
+        record.faults.iter().any(|fault| fault.bit && lasts(fault.step))
     }
 
     /// Handles a run of which neither the data nor the requests were compared.
@@ -214,7 +294,12 @@ impl<'a> Comparison<'a> {
         self.data = None;
         self.remark(FindingName::Effects.name(), format!("{} was not checked, because {why}", FindingName::Effects));
 
-        let why = format!("{why}. To run without this check, remove it from `[expect]`");
+        let keys = if self.scenario.application.data.is_exact {
+            "`[expect]`, and remove `compare-data`"
+        } else {
+            "`[expect]`"
+        };
+        let why = format!("{why}. To run without this check, remove it from {keys}");
         (self.severity() == Some(Severity::Fail))
             .then(|| holds(FindingName::Effects, requests::PROMISE, 0, "messages").undecided(why))
     }
@@ -222,7 +307,8 @@ impl<'a> Comparison<'a> {
     fn add_result(&self, record: &mut RunRecord, mut result: InvariantResult) {
         let is_final = result.is_warning() || result.is_violated() && self.has_lost_unsynced_data(record);
         if !is_final {
-            result.apply(severity_rules(self.scenario, true));
+            let configured = self.severity().map(|severity| (FindingName::Effects, severity)).into_iter().collect();
+            result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
         }
         record.invariants.push(result);
     }
@@ -258,7 +344,8 @@ impl<'a> Comparison<'a> {
         let Some(Ok(data)) = &self.observations.data else { return Vec::new() };
         let unasked = self.calls().filter(|it| it.may_write() && !data.outcome.servers.contains(&it.server.process));
         let groups = std::collections::BTreeSet::from_iter(unasked.map(|call| call.server.group.as_str()));
-        let is_ignored = |group: &str| self.scenario.application.data.ignored.iter().any(|name| name == group);
+        let ignored = &self.scenario.application.data.ignored;
+        let is_ignored = |group: &str| ignored.iter().any(|pattern| wildcard::matches(pattern, group));
         groups.into_iter().filter(|group| !self.is_read(group) && !is_ignored(group)).collect()
     }
 
@@ -268,7 +355,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn severity(&self) -> Option<Severity> {
-        self.scenario.expect.severities.get(&FindingName::Effects).copied()
+        effects_severity(self.scenario)
     }
 
     fn remark(&mut self, subject: &str, text: String) {

@@ -17,6 +17,14 @@ pub(super) fn blocked_until(record: &RunRecord) -> Option<u64> {
     blocking.map(|fault| fault.ended_ns.unwrap_or(u64::MAX)).max()
 }
 
+/// Returns whether the handler has published its message again in place of the write, as to an error queue.
+pub(super) fn is_passed_on(omission: &Difference, flow: &Flow) -> bool {
+    let Some(&last) = omission.works.last().filter(|_| omission.calls.is_empty()) else { return false };
+    let Some(received) = flow.message_of(&flow.works[last]) else { return false };
+    let mut published = flow.messages.iter().filter(|message| message.work == Some(last));
+    published.any(|it| it.body_hash == received.body_hash || (it.id.is_some() && it.id == received.id))
+}
+
 /// Gives each failed check the remedy that fits all differences in the handling of its messages.
 pub(super) fn advise_failed_checks(record: &mut RunRecord, differences: &[Difference], runs: &Runs<'_>, flow: &Flow) {
     super::advise_failed_checks(record, |result| {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use ferret_environment::passwords::mask_preview;
 use ferret_flow::{Call, Flow, Outcome};
 use ferret_model::application::MASK;
-use ferret_outcome::{Difference, Judgement, Kind, Row, TableId, TableKind};
-use ferret_record::{Arrow, ArrowKind, DataComparison, DataDifference};
+use ferret_outcome::{Difference, Gap, Judgement, Row, TableId, TableKind};
+use ferret_record::{Arrow, ArrowKind, DataComparison, DataDifference, DataGuess, DataLine};
 use ferret_text::{internal::secret_names::is_secret_name, visible::escape_line};
 use ferret_wire::{Word, words};
 
 const DIFFERENCES_MAX: usize = 20;
+const LINES_MAX: usize = 100;
 const COPIES_MAX: usize = 4;
 const WRITES_MAX: usize = 6;
 const CHARACTERS_MAX: usize = 2_000;
@@ -43,12 +44,14 @@ fn shortened(text: &str) -> String {
 }
 
 pub(super) fn comparison(judgement: &Judgement, flow: &Flow, usual: &Flow) -> DataComparison {
-    let Judgement { differences, undecided, of_repeated_input, of_other_order, harmless, gaps, .. } = judgement;
+    let Judgement { differences, undecided, of_repeated_input, of_other_order, bookkeeping, gaps, .. } = judgement;
     let mut data = DataComparison::default();
     data.rows = judgement.rows as u64;
     data.has_loss_in_files = differences.iter().any(Difference::is_loss_in_file);
 
-    if let Some(reported) = [differences, undecided, of_repeated_input].into_iter().find(|it| !it.is_empty()) {
+    if let Some(reported) =
+        [differences, undecided, of_repeated_input, bookkeeping].into_iter().find(|it| !it.is_empty())
+    {
         data.differences = reported.iter().take(DIFFERENCES_MAX).map(|it| record_of(it, flow, usual)).collect();
         data.omitted = reported.len().saturating_sub(DIFFERENCES_MAX) as u64;
     }
@@ -60,37 +63,44 @@ pub(super) fn comparison(judgement: &Judgement, flow: &Flow, usual: &Flow) -> Da
         );
         data.add_remark(&format!("order of {}", difference.table), text, true);
     }
-    for difference in harmless {
-        let patterns = difference.patterns();
-        let nature = match (difference.table_kind, difference.kind) {
-            (TableKind::Log, _) => "a log",
-            (TableKind::ExpiringKeys, _) => "a cache",
-            (TableKind::Files, Kind::Extra) => "a temporary file",
-            _ => "bookkeeping",
-        };
-        let line = scenario_line("ignore-data", &patterns);
-        let text = format!("{} differs, and counts as {nature}. `{line}` hides this note", patterns.join(", "));
-        data.add_remark(&difference.table.to_string(), text, true);
+    for (table, column) in &judgement.varying {
+        let text = format!("a part of {table}.{column} was not compared, because it varies without faults");
+        data.add_remark(&format!("{table}.{column}"), text, false);
     }
     for gap in gaps {
-        let name = gap.table.as_ref().map_or(gap.store.clone(), |table| format!("{}:{table}", gap.store));
-        data.add_remark(
-            &name,
-            format!("the data of {name} was not compared, because {}", shortened(&gap.reason)),
-            false,
-        );
+        data.add_remark(&gap.pattern(), describe_gap(gap), false);
     }
     data
 }
 
-/// Returns the narrowest line of `[application]` that accepts all these differences.
-pub(super) fn accepting_line(differences: &[Difference]) -> String {
-    let of_tables = BTreeSet::from_iter(differences.iter().filter(|it| it.columns.is_empty()).map(|it| &it.table));
-    let uncovered = differences.iter().filter(|it| it.columns.is_empty() || !of_tables.contains(&it.table));
-    let patterns = BTreeSet::from_iter(uncovered.flat_map(Difference::patterns));
+pub(super) fn describe_gap(gap: &Gap) -> String {
+    format!("the data of {} was not compared, because {}", gap.pattern(), shortened(&gap.reason))
+}
 
-    let key = if differences.iter().all(Difference::may_be_repeated_work) { "may-repeat" } else { "ignore-data" };
-    scenario_line(key, &Vec::from_iter(patterns))
+/// Returns the narrowest entries of `ignore-data` that accept all differences and gaps.
+pub(super) fn lines(judgement: &Judgement, gaps: &[Gap]) -> Vec<DataLine> {
+    let line_of_gap = |gap: &Gap| DataLine::new(gap.pattern(), DataGuess::NotCompared, shortened(&gap.reason), false);
+    let mut lines: Vec<DataLine> = gaps.iter().map(line_of_gap).collect();
+
+    for difference in judgement.differences.iter().chain(&judgement.undecided).chain(&judgement.bookkeeping) {
+        for (index, pattern) in difference.patterns().into_iter().enumerate().take(LINES_MAX) {
+            let mut part = difference.clone();
+            part.columns = difference.columns.get(index).cloned().into_iter().collect();
+            let guess =
+                if difference.bookkeeping.contains(&pattern) { DataGuess::Bookkeeping } else { DataGuess::Damage };
+            lines.push(DataLine::new(pattern, guess, part.describe(), part.may_be_repeated_work()));
+        }
+    }
+
+    let mut lines = DataLine::merged(lines);
+    lines.truncate(LINES_MAX);
+    lines
+}
+
+/// Returns the narrowest line of `[application]` that accepts the difference.
+fn accepting_line(difference: &Difference) -> String {
+    let key = if difference.may_be_repeated_work() { "may-repeat" } else { "ignore-data" };
+    scenario_line(key, &difference.patterns())
 }
 
 /// Returns whether the name of a request, such as `UPDATE orders`, has that of the table.
@@ -100,7 +110,7 @@ pub(super) fn names_table(request: &str, table: &TableId) -> bool {
     unqualified(request) == unqualified(&table.name)
 }
 
-fn scenario_line(key: &str, patterns: &[String]) -> String {
+pub(super) fn scenario_line(key: &str, patterns: &[String]) -> String {
     // A string of JSON is also one of TOML.
     let strings = Vec::from_iter(patterns.iter().map(|pattern| serde_json::json!(pattern).to_string()));
     format!("{key} = [{}]", strings.join(", "))
@@ -108,40 +118,48 @@ fn scenario_line(key: &str, patterns: &[String]) -> String {
 
 fn record_of(difference: &Difference, flow: &Flow, usual: &Flow) -> DataDifference {
     let first_rows = |rows: &[Row]| rows.iter().take(COPIES_MAX).cloned().collect();
-    let identity = difference.identity.iter().filter_map(|column| difference.row().get(column));
-
     let mut record = DataDifference::default();
     record.table = difference.table.to_string();
     record.kind = difference.kind.name().to_owned();
     record.sentence = difference.describe();
-    record.identity = Vec::from_iter(identity.cloned()).join(" ");
+    record.identity = identity(difference);
     record.rows = first_rows(&difference.actual);
     record.without_faults = first_rows(&difference.expected);
     record.columns.clone_from(&difference.columns);
-    record.accepted_by = accepting_line(std::slice::from_ref(difference));
-    record.writes = writes_of(difference, &record.identity, flow, usual).map(arrow).collect();
+    record.accepted_by = accepting_line(difference);
+    record.writes = shown_writes(difference, flow, usual).map(arrow).collect();
     record
 }
 
-/// Returns the writes to the row's table that have the most of its identifying words.
-fn writes_of<'a>(
+fn identity(difference: &Difference) -> String {
+    let values = difference.identity.iter().filter_map(|column| difference.row().get(column));
+    Vec::from_iter(values.cloned()).join(" ")
+}
+
+/// Returns the writes to the row's table that have the most of its identifying words: in the run, and without faults.
+pub(super) fn writes_of_row<'a>(
     difference: &Difference,
-    identity: &str,
     flow: &'a Flow,
     usual: &'a Flow,
-) -> impl Iterator<Item = &'a Call> {
+) -> (Vec<&'a Call>, Vec<&'a Call>) {
     let table = &difference.table;
     let is_candidate = |call: &&Call| call.may_write() && call.server.process == table.store;
-    let identity = BTreeSet::from_iter(words(identity).map(Word::of));
+    let identity = BTreeSet::from_iter(words(&identity(difference)).map(Word::of));
     let score = |call: &Call| {
         let common_words = call.request.values.iter().filter(|word| identity.contains(word)).count();
         (names_table(&call.request.name, table), common_words)
     };
 
     // The writes of other rows must not stand in for one that is missing.
-    let others = if difference.kind == Kind::Missing { &usual.calls[..] } else { &[] };
-    let best = flow.calls.iter().chain(others).filter(is_candidate).map(score).max().filter(|it| *it > (false, 0));
-    let writes = Vec::from_iter(flow.calls.iter().filter(is_candidate).filter(|call| Some(score(call)) == best));
+    let best =
+        flow.calls.iter().chain(&usual.calls).filter(is_candidate).map(score).max().filter(|it| *it > (false, 0));
+    let best_of =
+        |flow: &'a Flow| flow.calls.iter().filter(is_candidate).filter(|it| Some(score(it)) == best).collect();
+    (best_of(flow), best_of(usual))
+}
+
+fn shown_writes<'a>(difference: &Difference, flow: &'a Flow, usual: &'a Flow) -> impl Iterator<Item = &'a Call> {
+    let (writes, _) = writes_of_row(difference, flow, usual);
 
     // A counter has many writes, and those near the fault are the interesting ones.
     let fault = flow.triggered.first().map_or(0, |fault| writes.partition_point(|call| call.sent < fault.at));

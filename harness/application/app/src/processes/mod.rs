@@ -270,7 +270,7 @@ impl Services {
     fn next_stage(&mut self, host: &mut impl Host, index: usize) -> Result<Stage, StartError> {
         let now = self.launcher.recorder.now();
         let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
-        let may_start = may_start && !self.is_early_load(index);
+        let may_start = may_start && !self.is_early_load(index) && self.has_permission(host, index);
         let Group { name, instances, setup, setup_output, probe_output, ready, stage, deadline, .. } =
             &mut self.groups[index];
         let members = &mut self.instances[instances.clone()];
@@ -336,6 +336,12 @@ impl Services {
             }
             _ => stage.clone(),
         })
+    }
+
+    fn has_permission(&self, host: &mut impl Host, index: usize) -> bool {
+        let Group { name, instances, stage, .. } = &self.groups[index];
+        let is_of_application = self.instances[instances.clone()].iter().any(|it| it.spec.role != Role::Helper);
+        !is_of_application || !matches!(stage, Stage::Waiting) || host.may_start(name)
     }
 
     pub fn records(&self) -> Vec<ProcessRecord> {

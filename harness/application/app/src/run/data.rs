@@ -3,15 +3,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use ferret_environment::Variables;
 use ferret_findings::Wait;
 use ferret_ledger::{message::Properties, recording::Recording};
 use ferret_model::application::name_pattern;
-use ferret_outcome::{Gap, Outcome, Part, Row, Table, TableKind};
+use ferret_outcome::{Gap, Outcome, Part, Period, Row, Table, TableKind, digest};
 
-use super::AppRun;
+use super::{AppRun, parking::Parking};
 use crate::Launch;
 
 const QUEUES: &str = "queues";
@@ -31,6 +32,7 @@ pub struct RunData {
     pub failures: Vec<usize>,
     /// The number of distinct messages of each kind that were delivered.
     pub messages: BTreeMap<MessageKind, usize>,
+    pub parking: Parking,
 }
 
 /// One queue can carry several tasks, and a periodic one does not stand for a lost one.
@@ -54,10 +56,24 @@ pub enum NotCompared {
     Unreadable(String),
     #[error("the run without faults gave no data")]
     NoReference,
-    #[error("the faults changed the inputs from {0}. A `[[load]]` always sends the same inputs")]
+    #[error("the faults changed the inputs from {0}")]
     OtherInputs(String),
     #[error("the inputs from {0} were not recorded. They are too many, or links are off")]
     UnseenInputs(String),
+}
+
+impl NotCompared {
+    /// Returns an instruction, without a full stop.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::RealTime => "Use `ferret run` or `ferret explore` in virtual time",
+            Self::NotIsolated => "Start that server as a process or a service of the scenario",
+            Self::NotQuiet => "Give a process that publishes without end `role = \"load\"`",
+            Self::Unreadable(_) => "Leave the store out with `ignore-data`",
+            Self::NoReference => "Make the scenario pass without its steps",
+            Self::OtherInputs(_) | Self::UnseenInputs(_) => "Send the inputs with a `[[load]]`, which repeats each one",
+        }
+    }
 }
 
 #[doc(hidden)]
@@ -81,17 +97,41 @@ impl AppRun<'_> {
             .collect()
     }
 
-    pub fn data(&self, StoredData { parts, servers }: StoredData, failures: Vec<usize>) -> RunData {
+    /// `began` is the Unix time, in seconds, that the processes saw at the start of the run's clock.
+    pub fn data(&self, StoredData { parts, servers }: StoredData, failures: Vec<usize>, began: f64) -> RunData {
         let queues = Queues::of(&self.recorder.read());
         let mask = self.masker();
-        let mut outcome = Outcome { servers, ..Outcome::default() };
+        let unix_time = |at_ns: u64| began + Duration::from_nanos(at_ns).as_secs_f64();
+        let period = Period { began, ended: unix_time(self.recorder.now()) };
+        let failed_checks =
+            self.checks.iter().filter(|run| run.has_failed()).map(|run| run.check.name.clone()).collect();
+
+        let mut outcome = Outcome { servers, period, failed_checks, ..Outcome::default() };
         for part in parts.into_iter().chain(queues.left) {
             outcome.add(part, &mask);
+        }
+        let last_writes = self.last_writes();
+        for (id, table) in &mut outcome.tables {
+            table.written_until = table.written_until.or(last_writes.get(&id.store).copied().map(unix_time));
         }
 
         let masked = |kind: MessageKind| MessageKind { queue: mask(&kind.queue), ..kind };
         let messages = queues.seen.into_iter().map(|(kind, seen)| (masked(kind), seen.len())).collect();
-        RunData { outcome: Arc::new(outcome), failures, messages }
+        RunData { outcome: Arc::new(outcome), failures, messages, parking: Parking::of(&self.recorder.read(), &mask) }
+    }
+
+    /// Returns when each server has finished its last request that may write.
+    fn last_writes(&self) -> BTreeMap<String, u64> {
+        let log = self.links.log.borrow();
+        let mut last_writes = BTreeMap::new();
+        for call in log.calls.iter().filter(|call| call.may_write() && !log.is_truncated()) {
+            let Some(arrived) = call.arrived else { continue };
+            // Without a reply, the server may have worked on the request until the end.
+            let finished = call.reply.as_ref().map_or(self.recorder.now(), |(at, _)| at.at_ns).max(arrived.at_ns);
+            let last = last_writes.entry(call.server.process.clone()).or_default();
+            *last = finished.max(*last);
+        }
+        last_writes
     }
 }
 
@@ -129,12 +169,18 @@ impl Queues {
                 continue;
             }
 
-            // A generated queue belongs to one connection, and the copy of a consumed message is no further work.
-            if name != **queue || consumed.contains(&(delivery.queue, key.clone())) {
+            // The copy of a consumed message is no further work.
+            if consumed.contains(&(delivery.queue, key.clone())) {
                 continue;
             }
             is_truncated |= publish.body.head.is_empty() && publish.body.bytes > 0;
             let mut row = Row::from([("body".to_owned(), String::from_utf8_lossy(&publish.body.head).into_owned())]);
+            if publish.body.bytes > publish.body.head.len() as u64 {
+                row.insert("whole_body".to_owned(), digest(publish.body.bytes, publish.body.hash));
+            }
+            if name != **queue {
+                row.insert("queue".to_owned(), queue.to_string());
+            }
             row.extend(key.id.map(|id| ("message_id".to_owned(), id)));
             let table = Table { store: QUEUES.to_owned(), name, kind: TableKind::Messages, ..Table::default() };
             queues.left.push(Part::Table(Table { rows: vec![row], ..table }));
@@ -142,7 +188,7 @@ impl Queues {
 
         if is_truncated {
             let reason = "the run has too many messages".to_owned();
-            queues.left = vec![Part::Gap(Gap { store: QUEUES.to_owned(), table: None, reason, is_damaged: false })];
+            queues.left = vec![Part::Gap(Gap { store: QUEUES.to_owned(), reason, ..Gap::default() })];
         }
         queues
     }

@@ -208,7 +208,16 @@ impl ProcessFaults {
                 PowerLoss => instance.end_silently(now, Signal::Kill, lasts.then_some(true), "lost power"),
                 Stop => instance.end(now, Signal::Terminate, lasts.then_some(true), "was stopped by a fault"),
                 Pause => instance.owner.signal(Signal::Pause),
-                DiskStall => instance.stall_disk(),
+                DiskStall => {
+                    let is_stalled = instance.stall_disk();
+                    // Its trigger has suspended the process, so that the job could not finish before the stall.
+                    let is_suspended =
+                        self.held.iter().any(|it| it.fault == step.fault && Rc::ptr_eq(&it.owner, &instance.owner));
+                    if is_suspended && instance.paused == 0 {
+                        instance.owner.signal(Signal::Resume);
+                    }
+                    is_stalled
+                }
                 Deploy => instance.ask_for_replacement(),
                 Restart => !instance.is_alive() && instance.state != State::Waiting,
                 _ => true,

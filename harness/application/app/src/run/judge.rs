@@ -63,8 +63,8 @@ pub struct Observations {
     /// Whether the run has continued from a snapshot or a recording of another.
     pub has_reused: bool,
     pub cost: super::RunCost,
-    /// Whether a server's outage has left work in a dead-letter queue. The data is then not compared.
-    pub has_parked_work: bool,
+    /// A sentence about an ack that may have been meant for another message. It can explain lost work.
+    pub stale_tag: Option<String>,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
     /// The flow of the same run with a wait for late work, if the comparison of its data has needed that.
@@ -108,8 +108,10 @@ impl AppRun<'_> {
                 .notes
                 .push("`outside` has no effect in real time, so the processes could reach any server".into());
         }
-        let has_failed_check = self.checks.iter().any(CheckRun::has_failed);
-        application.notes.extend(has_failed_check.then(|| stale_tag_note(recording)).flatten());
+        let stale_tag = stale_tag_note(recording);
+        if self.checks.iter().any(CheckRun::has_failed) {
+            application.notes.extend(stale_tag.clone());
+        }
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
         let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty()).then(|| {
@@ -129,8 +131,7 @@ impl AppRun<'_> {
             raw.found.push(result);
             application.checks.push(record);
         }
-        let parked = outages::revise(&mut raw.found, &ledger, &self.scenario, &raw.faults);
-        application.notes.extend(parked.clone());
+        outages::revise(&mut raw.found, &ledger, &self.scenario, &raw.faults);
         let assertions = self.assertion_results(&raw.faults, interim.is_none());
         for mut result in assertions.invariants {
             result.required &= !has_failed;
@@ -163,7 +164,7 @@ impl AppRun<'_> {
                 events: self.interceptor.events(),
                 frames: self.interceptor.frames(),
                 load_began_ns: self.load_began,
-                has_parked_work: parked.is_some(),
+                stale_tag,
                 flow: if interim.is_none() { self.flow(recording) } else { Flow::default() },
                 ..Observations::default()
             },

@@ -10,6 +10,7 @@ mod judge;
 mod late_work;
 mod limits;
 mod monitoring;
+mod parking;
 mod phases;
 mod processes;
 mod quiet;
@@ -135,6 +136,7 @@ impl<'a> AppRun<'a> {
         let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
         host.watch_policies(PolicyWatch::new(&recorder));
         let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
+        interceptor.withhold(host.withheld_messages());
         let proxy =
             |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };
 

@@ -2,7 +2,7 @@
 //! connections.
 //!
 //! A fault begins only between two ticks. From the moment that its trigger fires until then, the proxy forwards nothing
-//! for the process, and a process that the fault will kill or pause is suspended.
+//! for the process, and a process that the fault will kill, pause or stall is suspended.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,13 +19,17 @@ use ferret_ledger::{
     recording::{Address, Process, Recorder, Time},
     topology::{Exports, Topology, Window},
 };
-use ferret_model::application::{
-    ApplicationTrigger, FrameEvent, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart,
+use ferret_model::{
+    MessageCounter,
+    application::{ApplicationTrigger, FrameEvent, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart},
 };
 use tokio::sync::{Notify, oneshot};
 use warren_platform::NodeId;
 
-use super::relay::{Ending, Relay};
+use super::{
+    relay::{Ending, Relay},
+    withheld::{Withheld, WithheldMessage},
+};
 use crate::{
     machine::{Child, Network, Signal},
     tracker::PendingEvent,
@@ -138,6 +142,7 @@ struct State {
     logged_publishes: Vec<Option<usize>>,
     frames: Vec<FrameEvent>,
     routes: BTreeMap<Rc<Address>, CachedRoute>,
+    withheld: Withheld,
 }
 
 /// A step that waits for an event or for its delay.
@@ -201,6 +206,20 @@ impl Interceptor {
 
     pub fn arm(&self, step: ArmedStep) {
         self.state.borrow_mut().armed.insert(step.fault, WaitingStep { step, seen: 0 });
+    }
+
+    pub fn withhold(&self, messages: Vec<WithheldMessage>) {
+        self.state.borrow_mut().withheld = Withheld::new(messages);
+    }
+
+    /// Returns whether the event is the delivery of a withheld message.
+    pub(super) fn withholds(&self, event: &PendingEvent) -> bool {
+        let (MessageCounter::Delivered, Some(queue), Some(publish)) = (event.kind, event.queue, event.publish) else {
+            return false;
+        };
+
+        let recording = self.recorder.read();
+        self.state.borrow_mut().withheld.contains(publish, &recording.queue(queue).name, &recording)
     }
 
     pub fn is_armed(&self) -> bool {
@@ -334,7 +353,10 @@ impl Interceptor {
         let Some(WaitingStep { step, .. }) = state.armed.remove(&fault) else { return };
         owner.child.borrow().iter().for_each(|child| child.note_trigger(fault));
         if let Some(action) = step.action
-            && matches!(action.fault, ProcessFault::Kill | ProcessFault::PowerLoss | ProcessFault::Pause)
+            && matches!(
+                action.fault,
+                ProcessFault::Kill | ProcessFault::PowerLoss | ProcessFault::Pause | ProcessFault::DiskStall
+            )
             && owner.is_named(action.process.as_deref())
         {
             owner.signal(Signal::Pause);

@@ -9,6 +9,7 @@ pub mod interceptor;
 pub mod relay;
 #[cfg(test)]
 mod tests;
+pub mod withheld;
 
 use std::{
     cell::RefCell,

@@ -1,6 +1,6 @@
 //! Turns values into the text of a cell.
 
-use ferret_outcome::Row;
+use ferret_outcome::{Row, digest};
 use xxhash_rust::xxh3::xxh3_64;
 
 const TEXT_BYTES_MAX: usize = 256 << 10;
@@ -14,19 +14,13 @@ pub(super) fn row<const N: usize>(cells: [(&str, &str); N]) -> Row {
 pub(super) fn of_bytes(bytes: &[u8]) -> String {
     match as_text(bytes) {
         Some(text) if text.len() <= TEXT_BYTES_MAX => text.to_owned(),
-        _ if bytes.len() <= HEX_BYTES_MAX => hex(bytes),
+        _ if bytes.len() <= HEX_BYTES_MAX => ferret_outcome::hex(bytes),
         _ => digest(bytes.len() as u64, xxh3_64(bytes)),
     }
 }
 
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
-}
-
-/// The hash is written in short groups, so that the comparison does not mask it as a random id.
-pub(super) fn digest(size_bytes: u64, hash: u64) -> String {
-    let groups = Vec::from_iter(hash.to_be_bytes().chunks(2).map(hex));
-    format!("{size_bytes} bytes, hash {}", groups.join(" "))
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

@@ -5,23 +5,24 @@ use std::{
     ffi::OsStr,
     fs::{self, File},
     io::{self, BufRead, BufReader, Read},
-    os::unix::fs::FileExt,
 };
 
-use ferret_outcome::{Row, Table, TableKind};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use ferret_outcome::{Row, Table, TableKind, digest};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Output, ReadError, Since, Store,
+    Output, ReadError, Store,
     cell::{self, row},
     inventory::FoundFile,
-    large::{self, FILE_BYTES_MAX, ROWS_MAX},
+    large::{self, FILE_BYTES_MAX},
     pattern, text,
 };
 
 pub(super) const STORE: &str = "files";
-/// If a pattern has more files, the unchanged ones are only counted.
+/// A pattern with more files, or with more than [`FILE_BYTES_MAX`] in all, is large.
 const FILES_MAX: usize = 500;
+/// A longer line of a large file is divided.
+const LINE_BYTES_MAX: u64 = 64 << 10;
 
 pub(super) struct Files<'a>(pub &'a [FoundFile]);
 
@@ -30,50 +31,58 @@ impl Store for Files<'_> {
         STORE
     }
 
-    fn read(&self, since: Since, output: &mut Output) -> Result<(), ReadError> {
+    fn read(&self, output: &mut Output<'_>) -> Result<(), ReadError> {
         let mut patterns: BTreeMap<String, Vec<&FoundFile>> = BTreeMap::new();
         for file in self.0 {
             patterns.entry(pattern::of_file(&file.shown)).or_default().push(file);
         }
 
-        for (name, mut files) in patterns {
-            let mut rows = Vec::new();
-            let count = files.len();
-            if count > FILES_MAX {
-                files.retain(|file| since.has_changed(&file.metadata));
-                rows.push(large::summary((count - files.len()) as u64));
+        for (name, files) in patterns {
+            let metadata = || files.iter().map(|file| &file.metadata);
+            let is_large = files.len() > FILES_MAX || metadata().map(fs::Metadata::len).sum::<u64>() > FILE_BYTES_MAX;
+            let is_untouched = is_large && !metadata().any(|file| output.scope.has_changed(file));
+            let table = Table {
+                name: name.clone(),
+                kind: TableKind::Files,
+                untouched: is_untouched.then(|| hash_of_names(&files)),
+                written_until: metadata().map(large::modified).reduce(f64::max),
+                ..Table::default()
+            };
+            if !output.add(table) {
+                continue;
             }
 
             for file in files {
-                match read_file(file, since, &name, output) {
-                    Ok(content) => rows.extend(content.into_iter().map(|row| with_path(row, file))),
-                    Err(error) => output.add_gap(&name, &ReadError::File(error)),
+                let add_row = |mut row: Row| {
+                    row.insert("path".to_owned(), file.shown.clone());
+                    output.add_row(&name, row);
+                };
+                if let Err(error) = for_each_row(file, add_row) {
+                    output.add_gap(&name, &ReadError::File(error));
                 }
             }
-
-            let lines = rows.iter().filter_map(|row| row.get("line")).map(String::as_str);
-            let kind = if text::is_log(lines) { TableKind::Log } else { TableKind::Files };
-            output.add(Table { name, kind, rows, ..Table::default() });
         }
         Ok(())
     }
 }
 
-fn with_path(mut row: Row, file: &FoundFile) -> Row {
-    row.insert("path".to_owned(), file.shown.clone());
-    row
+fn hash_of_names(files: &[&FoundFile]) -> u64 {
+    files.iter().map(|file| xxh3_64(file.shown.as_bytes())).fold(0, u64::wrapping_add)
 }
 
-fn read_file(file: &FoundFile, since: Since, table: &str, output: &mut Output) -> io::Result<Vec<Row>> {
-    let has_changed = since.has_changed(&file.metadata);
+fn for_each_row(file: &FoundFile, visit: impl FnMut(Row)) -> io::Result<()> {
     if file.metadata.len() > FILE_BYTES_MAX {
-        return if has_changed { read_large_file(file, table, output) } else { Ok(Vec::new()) };
+        return read_large_file(file, visit);
     }
+    read_small_file(file)?.into_iter().for_each(visit);
+    Ok(())
+}
 
+fn read_small_file(file: &FoundFile) -> io::Result<Vec<Row>> {
     let bytes = fs::read(&file.path)?;
     let bytes = decompress(&bytes).unwrap_or(bytes);
     let Some(content) = cell::as_text(&bytes) else {
-        return Ok(vec![row([("content", &cell::digest(bytes.len() as u64, xxh3_64(&bytes)))])]);
+        return Ok(vec![row([("content", &digest(bytes.len() as u64, xxh3_64(&bytes)))])]);
     };
     if content.is_empty() {
         return Ok(vec![Row::new()]);
@@ -89,18 +98,6 @@ fn read_file(file: &FoundFile, since: Since, table: &str, output: &mut Output) -
         // The document `[]` differs from a file that a crash has truncated.
         rows.push(row([("value", content.trim())]));
     }
-
-    let count = rows.len() as u64;
-    if count <= ROWS_MAX {
-        return Ok(rows);
-    }
-    if !has_changed {
-        return Ok(Vec::new());
-    }
-
-    let skipped = count - large::tail_rows(count);
-    rows.splice(..skipped as usize, [large::summary(skipped)]);
-    output.add_gap(table, &ReadError::OnlyTail);
     Ok(rows)
 }
 
@@ -111,31 +108,34 @@ fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     (content.len() as u64 <= FILE_BYTES_MAX).then_some(content)
 }
 
-/// Returns the last lines of text, or the hash of other content. It holds at most [`FILE_BYTES_MAX`] of the file.
-fn read_large_file(file: &FoundFile, table: &str, output: &mut Output) -> io::Result<Vec<Row>> {
-    let mut reader = BufReader::with_capacity(FILE_BYTES_MAX as usize, File::open(&file.path)?);
-    let mut hash = Xxh3::new();
-    let mut count = 0;
-    while let chunk @ [_, ..] = reader.fill_buf()? {
-        hash.update(chunk);
-        count += chunk.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let length = chunk.len();
-        reader.consume(length);
+/// Gives a row for each line of text, and for each block of other content.
+fn read_large_file(file: &FoundFile, mut visit: impl FnMut(Row)) -> io::Result<()> {
+    let is_csv = file.path.extension().is_some_and(|extension| extension == "csv");
+    if is_csv && text::for_each_csv_row(File::open(&file.path)?, &mut visit)? {
+        return Ok(());
     }
 
-    // The first line of the file's end is incomplete.
-    let mut end = vec![0; FILE_BYTES_MAX as usize];
-    reader.into_inner().read_exact_at(&mut end, file.metadata.len() - FILE_BYTES_MAX)?;
-    let lines = end.splitn(2, |byte| *byte == b'\n').nth(1).and_then(cell::as_text);
-    let Some(lines) = lines.filter(|lines| !lines.is_empty()) else {
-        return Ok(vec![row([("content", &cell::digest(file.metadata.len(), hash.digest()))])]);
-    };
+    let mut reader = BufReader::with_capacity(FILE_BYTES_MAX as usize, File::open(&file.path)?);
+    let first_line = reader.fill_buf()?.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let is_text = cell::as_text(first_line).is_some();
 
-    count += u64::from(!lines.ends_with('\n'));
-    let tail = lines.lines().rev().take(large::tail_rows(count) as usize);
-    let mut rows = Vec::from_iter(tail.map(|line| row([("line", line)])));
-    rows.reverse();
-    rows.push(large::summary(count.saturating_sub(rows.len() as u64)));
-    output.add_gap(table, &ReadError::OnlyTail);
-    Ok(rows)
+    let mut offset = 0;
+    loop {
+        let mut bytes = Vec::new();
+        let length = if is_text {
+            reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes)?
+        } else {
+            reader.by_ref().take(FILE_BYTES_MAX).read_to_end(&mut bytes)?
+        };
+        if length == 0 {
+            return Ok(());
+        }
+
+        if is_text {
+            visit(row([("line", cell::of_bytes(&bytes).trim_end_matches(['\r', '\n']))]));
+        } else {
+            visit(row([("offset", &offset.to_string()), ("content", &digest(length as u64, xxh3_64(&bytes)))]));
+        }
+        offset += length;
+    }
 }

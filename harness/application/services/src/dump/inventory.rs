@@ -1,6 +1,7 @@
 //! Finds the files that hold the application's data, and separates SQLite databases from the others.
 //!
-//! It leaves out the files of servers, stubs and tools, and temporary files. It follows no symbolic link.
+//! It leaves out the files of servers and stubs, and the caches that a runtime writes by itself.
+//! It follows no symbolic link.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,17 +13,14 @@ use std::{
 };
 
 use ferret_outcome::Gap;
+use ferret_text::internal::wildcard::matches;
 
 use super::{ReadError, Server, Stub, files, pattern, server::Engine, sqlite};
 
 /// The supervisor has the files of each container in a subfolder of this.
 const CONTAINER_FILES: &str = "/.containers/files";
-const TOOL_FOLDERS: [&str; 7] =
-    ["__pycache__", ".cache", ".npm", "node_modules", ".pytest_cache", ".nyc_output", "node-compile-cache"];
-const IGNORED_SUFFIXES: [&str; 10] =
-    [".pid", ".lock", ".lck", ".tmp", ".temp", ".part", "~", ".profraw", ".gcda", ".pyc"];
-const IGNORED_PREFIXES: [&str; 6] =
-    [ferret_catalog::celery::SCHEDULE_FILE, ".coverage", "covcounters.", "covmeta.", "jacoco", "hsperfdata"];
+/// The interpreters of Python, Java and Node.js own these, and no code of the application writes them.
+const RUNTIME_FOLDERS: [&str; 4] = ["*/__pycache__", "*/hsperfdata_*", "*/node-compile-cache", "*npm/_logs"];
 
 pub(super) struct Inventory<'a> {
     pub files: Vec<FoundFile>,
@@ -101,7 +99,7 @@ impl<'a> Inventory<'a> {
             return self.add_file(database);
         }
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if is_ignored(&name) || !self.skipped.insert(path.to_owned()) {
+        if !self.skipped.insert(path.to_owned()) {
             return;
         }
         if name.ends_with(".rdb") || name.ends_with(".aof") || name.ends_with(".aof.manifest") {
@@ -123,11 +121,10 @@ impl<'a> Inventory<'a> {
     }
 
     fn is_skipped_folder(&mut self, folder: &Path) -> bool {
-        // The application itself may be in a folder such as `.cache`.
         let is_root = self.data.starts_with(folder) || self.working_folder.starts_with(folder);
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        let is_tool = TOOL_FOLDERS.contains(&&*name) || name.starts_with("hsperfdata") || folder.ends_with("npm/_logs");
-        if !is_root && (is_tool || is_temporary_name(&name) || self.skipped.contains(folder)) {
+        let is_cache = RUNTIME_FOLDERS.iter().any(|pattern| matches(pattern, &folder.to_string_lossy()));
+        if !is_root && (is_cache || self.skipped.contains(folder)) {
             return true;
         }
 
@@ -164,26 +161,4 @@ impl<'a> Inventory<'a> {
         let relative = path.strip_prefix(&self.data).or_else(|_| path.strip_prefix(&self.working_folder));
         relative.or(path.strip_prefix(CONTAINER_FILES)).unwrap_or(path).to_string_lossy().into_owned()
     }
-}
-
-fn is_ignored(name: &str) -> bool {
-    let shape = pattern::of_file(name);
-    IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || is_temporary_name(name)
-        // As in `state.json.tmp.4711`.
-        || name.contains(".tmp.")
-        || name.contains(".tmp-")
-        // Node.js writes `coverage-PID-TIME-THREAD.json`.
-        || (shape == "coverage-*.json" && name.matches('-').count() == 3)
-}
-
-/// Recognizes the names that mktemp and the temporary-file libraries of Python and Rust choose.
-fn is_temporary_name(name: &str) -> bool {
-    let Some(rest) = name.trim_start_matches('.').strip_prefix("tmp") else {
-        return false;
-    };
-    let random = rest.trim_start_matches('.').split('.').next().unwrap_or_default();
-    let is_python = random.len() == 8;
-    is_python || (random.len() >= 4 && (pattern::of_key(random) != random || random.contains(char::is_uppercase)))
 }

@@ -1,14 +1,21 @@
 //! Collects the tables of one store, and the reasons why some of its data could not be read.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, mem};
 
-use ferret_outcome::{Gap, Part, Table, TableKind};
+use ferret_outcome::{Extent, Gap, Part, Row, Table, TableId};
 
+use super::large::{Collector, Scope, TABLE_BYTES_MAX};
 use crate::tcp::describe_io;
 
-pub(super) struct Output {
+/// Once the tables of a store have this many bytes, each further one gets a small budget.
+const STORE_BYTES_MAX: usize = 32 << 20;
+const SMALL_TABLE_BYTES_MAX: usize = 256 << 10;
+
+pub(super) struct Output<'a> {
+    pub scope: &'a Scope,
     store: String,
-    tables: BTreeMap<String, Table>,
+    tables: BTreeMap<String, Collector<'a>>,
+    bytes: usize,
     gaps: BTreeMap<String, Gap>,
 }
 
@@ -35,37 +42,47 @@ pub(crate) enum ReadError {
     File(io::Error),
     #[error("Ferret cannot read {0}")]
     Unsupported(String),
-    #[error("it is large, so Ferret only counted its entries")]
-    OnlyCounted,
-    #[error("it is large, so Ferret read only its last entries and counted the others")]
-    OnlyTail,
-    #[error("it is large, so Ferret only counted the rows that were updated in bulk")]
-    BulkUpdate,
 }
 
-impl Output {
-    pub fn new(store: &str) -> Self {
-        Self { store: store.to_owned(), tables: BTreeMap::new(), gaps: BTreeMap::new() }
+impl<'a> Output<'a> {
+    pub fn new(store: &str, scope: &'a Scope) -> Self {
+        Self { scope, store: store.to_owned(), tables: BTreeMap::new(), bytes: 0, gaps: BTreeMap::new() }
     }
 
-    /// Fills in the table's store. Tables with one name are merged, such as the partitions of an SQL table.
-    pub fn add(&mut self, table: Table) {
-        if table.rows.is_empty() {
-            return;
+    /// Adds a table with its rows. Returns false if its further rows are not wanted.
+    ///
+    /// Tables with one name are merged, such as the partitions of an SQL table.
+    pub fn add(&mut self, mut table: Table) -> bool {
+        let id = TableId { store: self.store.clone(), name: table.name.clone() };
+        if self.scope.rules.ignores_table(&id) {
+            return false;
         }
-        let Some(merged) = self.tables.get_mut(&table.name) else {
-            self.tables.insert(table.name.clone(), Table { store: self.store.clone(), ..table });
-            return;
-        };
 
-        if merged.key != table.key {
-            merged.key.clear();
+        let rows = mem::take(&mut table.rows);
+        let is_skipped = table.untouched.is_some() && !self.scope.reads_untouched;
+        if let Some(Collector { table: merged, .. }) = self.tables.get_mut(&id.name) {
+            if merged.key != table.key {
+                merged.key.clear();
+            }
+            merged.untouched = merged.untouched.and(table.untouched);
+            merged.written_until = merged.written_until.zip(table.written_until).map(|(one, other)| one.max(other));
+        } else {
+            let bytes_max = if self.bytes < STORE_BYTES_MAX { TABLE_BYTES_MAX } else { SMALL_TABLE_BYTES_MAX };
+            let extent = if is_skipped { Extent::Skipped } else { Extent::Whole };
+            let table = Table { store: id.store, extent, ..table };
+            self.tables.insert(id.name.clone(), Collector::new(table, bytes_max, &self.scope.rules));
         }
-        // A pattern expires only if all of its keys do.
-        if table.kind == TableKind::Keys {
-            merged.kind = TableKind::Keys;
-        }
-        merged.rows.extend(table.rows);
+
+        rows.into_iter().for_each(|row| self.add_row(&id.name, row));
+        !is_skipped
+    }
+
+    /// Adds a row to a table that has been added.
+    pub fn add_row(&mut self, table: &str, row: Row) {
+        let Some(collector) = self.tables.get_mut(table) else { return };
+        self.bytes -= collector.bytes();
+        collector.push(row);
+        self.bytes += collector.bytes();
     }
 
     /// Keeps one gap for each table. Damage takes precedence over other reasons.
@@ -86,11 +103,16 @@ impl Output {
         Ok(())
     }
 
-    pub fn into_parts(mut self) -> Vec<Part> {
-        for table in self.tables.values_mut() {
-            table.rows.sort();
-        }
-        self.tables.into_values().map(Part::Table).chain(self.gaps.into_values().map(Part::Gap)).collect()
+    pub fn into_parts(self) -> Vec<Part> {
+        let tables = self.tables.into_values().map(Collector::finish);
+        // Some rows of a table that could not be read would look like a loss of the others.
+        let is_complete = |table: &Table| !self.gaps.contains_key(&table.name);
+        let mut parts: Vec<Part> = tables
+            .filter(|table| is_complete(table) && (!table.rows.is_empty() || table.extent != Extent::Whole))
+            .map(Part::Table)
+            .collect();
+        parts.extend(self.gaps.into_values().map(Part::Gap));
+        parts
     }
 }
 
@@ -103,6 +125,7 @@ impl ReadError {
         Gap {
             store: store.to_owned(),
             table: table.map(str::to_owned),
+            column: None,
             reason: self.to_string(),
             is_damaged: matches!(self, Self::Damaged(_)),
         }

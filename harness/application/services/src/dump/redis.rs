@@ -1,25 +1,28 @@
 //! Reads Redis and Valkey, with pipelined commands of RESP2. The keys that have one pattern are one table.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io::{self, BufRead, Write},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ferret_outcome::{Row, Table, TableKind};
+use chrono::DateTime;
+use ferret_outcome::{EXPIRY, Row, Table, TableKind};
 
 use super::{
     Output, ReadError, Server,
     cell::{self, row},
-    large::{self, ROWS_MAX},
     logins::Login,
     pattern,
     server::{Engine, Stream, read_bytes},
 };
 
-/// Redis does not record which keys have changed. A database with more keys is only counted.
-const KEYS_MAX: u64 = 100_000;
-/// A key that lives longer than a week is data, and no cache.
-const CACHE_LIFETIME_MS_MAX: u64 = 7 * 86_400_000;
+/// The names of a database's keys are sorted in memory, so that each run prints the same ends of a large table.
+const NAMES_BYTES_MAX: usize = 256 << 20;
+/// One reply has a whole value.
+const VALUE_ENTRIES_MAX: u64 = 1_000_000;
+/// The values of this many keys are in memory at once.
+const BATCH_KEYS_MAX: usize = 256;
 const NESTING_MAX: usize = 8;
 
 struct Client(Stream);
@@ -46,12 +49,13 @@ enum Type {
 struct Key {
     name: Vec<u8>,
     value_type: Type,
-    expires: bool,
+    /// The time at which it expires.
+    expiry: Option<String>,
     /// Has no rows until the value is read.
     table: Table,
 }
 
-pub(super) fn read(server: &Server, output: &mut Output) -> Result<(), ReadError> {
+pub(super) fn read(server: &Server, output: &mut Output<'_>) -> Result<(), ReadError> {
     let mut client = Client(server.connect(server.socket("redis.sock", "unixsocket").as_deref())?);
     // Unlike INFO, DBSIZE fails while the server loads its data.
     match client.call(&[b"DBSIZE"]) {
@@ -61,20 +65,17 @@ pub(super) fn read(server: &Server, output: &mut Output) -> Result<(), ReadError
 
     // Each database that has keys has a line such as `db0:keys=3,expires=0`.
     for line in client.call(&[b"INFO", b"keyspace"])?.text().lines() {
-        let Some((index, rest)) = line.strip_prefix("db").and_then(|line| line.split_once(":keys=")) else {
+        let Some((index, _)) = line.strip_prefix("db").and_then(|line| line.split_once(":keys=")) else {
             continue;
         };
-        let count = rest.split(',').next().and_then(|count| count.parse().ok()).ok_or(ReadError::Malformed)?;
         let prefix = if index == "0" { String::new() } else { format!("db{index}.") };
-        if count > KEYS_MAX {
-            add_count(format!("{prefix}*"), count, output);
-            continue;
-        }
 
         client.call(&[b"SELECT", index.as_bytes()])?;
-        let names = client.scan(&prefix, output)?;
-        let keys = client.describe(names, &prefix, output)?;
-        client.read_values(keys, output)?;
+        let mut names = client.scan()?.into_iter().peekable();
+        while names.peek().is_some() {
+            let keys = client.describe(names.by_ref().take(BATCH_KEYS_MAX).collect(), &prefix, output)?;
+            client.read_values(keys, output)?;
+        }
     }
     Ok(())
 }
@@ -95,10 +96,10 @@ impl Client {
         Err(ReadError::Login)
     }
 
-    /// Returns the keys to read. The keys of a large pattern are only counted.
-    fn scan(&mut self, prefix: &str, output: &mut Output) -> Result<Vec<Vec<u8>>, ReadError> {
-        // SCAN can return a key twice.
-        let mut patterns: BTreeMap<String, BTreeSet<Vec<u8>>> = BTreeMap::new();
+    /// SCAN can return a key twice.
+    fn scan(&mut self) -> Result<BTreeSet<Vec<u8>>, ReadError> {
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
         let mut cursor = "0".to_owned();
         loop {
             let reply = self.call(&[b"SCAN", cursor.as_bytes(), b"COUNT", b"10000"])?;
@@ -106,27 +107,21 @@ impl Client {
                 return Err(ReadError::Malformed);
             };
             for key in keys.items() {
-                patterns.entry(table_name(prefix, key.bytes())).or_default().insert(key.bytes().to_vec());
+                bytes += size_of::<Vec<u8>>() + key.bytes().len();
+                names.insert(key.bytes().to_vec());
+            }
+            if bytes > NAMES_BYTES_MAX {
+                return Err(ReadError::Unsupported(format!("more than {} keys", names.len())));
             }
 
             cursor = next.text();
             if cursor == "0" {
-                break;
+                return Ok(names);
             }
         }
-
-        let mut names = Vec::new();
-        for (table, keys) in patterns {
-            if keys.len() as u64 > ROWS_MAX {
-                add_count(table, keys.len() as u64, output);
-            } else {
-                names.extend(keys);
-            }
-        }
-        Ok(names)
     }
 
-    fn describe(&mut self, names: Vec<Vec<u8>>, prefix: &str, output: &mut Output) -> Result<Vec<Key>, ReadError> {
+    fn describe(&mut self, names: Vec<Vec<u8>>, prefix: &str, output: &mut Output<'_>) -> Result<Vec<Key>, ReadError> {
         let types = self.pipeline(names.iter().map(|name| encode(&[b"TYPE", name])).collect())?;
         let lifetimes = self.pipeline(names.iter().map(|name| encode(&[b"PTTL", name])).collect())?;
 
@@ -135,17 +130,10 @@ impl Client {
             let table = table_name(prefix, &name);
             match type_name.checked().and_then(|reply| Type::parse(&reply.text())) {
                 Ok(Some(value_type)) => {
-                    let lifetime_ms = lifetime.text().parse::<u64>().ok();
-                    let expires = lifetime_ms.is_some();
-                    let is_cache = lifetime_ms.is_some_and(|it| it <= CACHE_LIFETIME_MS_MAX);
-                    let kind = if is_cache { TableKind::ExpiringKeys } else { TableKind::Keys };
+                    let expiry = lifetime.text().parse().ok().and_then(|left| expiry(Duration::from_millis(left)));
                     let key = value_type.key_columns().iter().map(|column| (*column).to_owned()).collect();
-                    keys.push(Key {
-                        name,
-                        value_type,
-                        expires,
-                        table: Table { name: table, kind, key, ..Table::default() },
-                    });
+                    let table = Table { name: table, kind: TableKind::Keys, key, ..Table::default() };
+                    keys.push(Key { name, value_type, expiry, table });
                 }
                 Ok(None) => {}
                 Err(error) => output.add_gap(&table, &error),
@@ -154,14 +142,13 @@ impl Client {
         Ok(keys)
     }
 
-    fn read_values(&mut self, keys: Vec<Key>, output: &mut Output) -> Result<(), ReadError> {
+    fn read_values(&mut self, keys: Vec<Key>, output: &mut Output<'_>) -> Result<(), ReadError> {
         let lengths = self.pipeline(keys.iter().map(Key::length_command).collect())?;
         let mut small_keys = Vec::new();
         for (key, length) in keys.into_iter().zip(lengths) {
-            let length = length.text().parse().unwrap_or_default();
-            if length > ROWS_MAX {
-                output.add_gap(&key.table.name, &ReadError::OnlyCounted);
-                output.add(key.into_table(vec![large::summary(length)]));
+            let length: u64 = length.text().parse().unwrap_or_default();
+            if length > VALUE_ENTRIES_MAX {
+                output.add_gap(&key.table.name, &ReadError::Unsupported(format!("a value with {length} entries")));
             } else {
                 small_keys.push(key);
             }
@@ -170,7 +157,7 @@ impl Client {
         let values = self.pipeline(small_keys.iter().map(Key::read_command).collect())?;
         for (key, value) in small_keys.into_iter().zip(values) {
             match value.checked().map(|value| key.value_type.rows(&value)) {
-                Ok(rows) => output.add(key.into_table(rows)),
+                Ok(rows) => _ = output.add(key.into_table(rows)),
                 Err(error) => output.add_gap(&key.table.name, &error),
             }
         }
@@ -220,9 +207,7 @@ impl Key {
             if let Some(field) = row.insert("key".to_owned(), cell::of_bytes(&self.name)) {
                 row.insert("field key".to_owned(), field);
             }
-        }
-        if self.expires {
-            rows.iter_mut().for_each(|row| drop(row.insert("ttl".to_owned(), "set".to_owned())));
+            row.extend(self.expiry.clone().map(|expiry| (EXPIRY.to_owned(), expiry)));
         }
         Table { rows, ..self.table }
     }
@@ -326,9 +311,10 @@ fn table_name(prefix: &str, key: &[u8]) -> String {
     format!("{prefix}{}", pattern::of_key(&cell::of_bytes(key)))
 }
 
-fn add_count(name: String, count: u64, output: &mut Output) {
-    output.add_gap(&name, &ReadError::OnlyCounted);
-    output.add(Table { name, kind: TableKind::Keys, rows: vec![large::summary(count)], ..Table::default() });
+/// Returns the time after `left`, rounded to seconds. The dump and the server have one clock.
+fn expiry(left: Duration) -> Option<String> {
+    let time = SystemTime::now().duration_since(UNIX_EPOCH).ok()? + left + Duration::from_millis(500);
+    Some(DateTime::from_timestamp(time.as_secs().try_into().ok()?, 0)?.naive_utc().to_string())
 }
 
 fn encode(words: &[&[u8]]) -> Vec<u8> {

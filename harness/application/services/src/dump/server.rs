@@ -14,7 +14,7 @@ use std::{
 
 pub(super) use ferret_catalog::Engine;
 
-use super::{Output, ReadError, Settings, Since, Store, logins::option_values, mongodb, mysql, postgres, redis};
+use super::{Output, ReadError, Settings, Steps, Store, logins::option_values, mongodb, mysql, postgres, redis};
 use crate::{Error, options::Options, tcp};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,13 +54,21 @@ impl Store for Server<'_> {
         &self.name
     }
 
-    fn read(&self, since: Since, output: &mut Output) -> Result<(), ReadError> {
+    fn read(&self, output: &mut Output<'_>) -> Result<(), ReadError> {
         match self.engine {
-            Some(Engine::Postgres) => postgres::read(self, since, output),
+            Some(Engine::Postgres) => postgres::read(self, output),
             Some(Engine::Redis) => redis::read(self, output),
-            Some(Engine::Mysql) => mysql::read(self, since, output),
-            Some(Engine::Mongodb) => mongodb::read(self, since, output),
+            Some(Engine::Mysql) => mysql::read(self, output),
+            Some(Engine::Mongodb) => mongodb::read(self, output),
             None => Err(ReadError::Unsupported("this kind of server".to_owned())),
+        }
+    }
+
+    fn advance_sequences(&self, steps: &mut Steps) -> Result<(), ReadError> {
+        match self.engine {
+            Some(Engine::Postgres) => postgres::advance_sequences(self, steps),
+            Some(Engine::Mysql) => mysql::advance_sequences(self, steps),
+            Some(Engine::Redis | Engine::Mongodb) | None => Ok(()),
         }
     }
 }

@@ -10,7 +10,7 @@ use ferret_outcome::{Table, TableKind};
 use serde::Deserialize;
 
 use super::{
-    Output, ReadError, Since, Store,
+    Output, ReadError, Store,
     cell::{self, row},
     pattern,
 };
@@ -42,7 +42,7 @@ impl Store for Stub {
         &self.name
     }
 
-    fn read(&self, _: Since, output: &mut Output) -> Result<(), ReadError> {
+    fn read(&self, output: &mut Output<'_>) -> Result<(), ReadError> {
         let records = fs::read(&self.path).map_err(ReadError::File)?;
         let mut used_keys = BTreeSet::new();
         let mut last_writes = BTreeMap::new();

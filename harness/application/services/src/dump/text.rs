@@ -1,15 +1,11 @@
-//! Divides text into rows, and recognizes the lines of a log.
+//! Divides text into rows.
+
+use std::{collections::BTreeSet, io};
 
 use ferret_outcome::Row;
 use serde_json::Value;
 
-use super::cell::row;
-
-const LEVELS: [&str; 9] = ["TRACE", "DEBUG", "INFO", "INFORMATION", "WARN", "WARNING", "ERROR", "FATAL", "CRITICAL"];
-const LEVEL_FIELDS: [&str; 7] = ["level", "levelname", "level_name", "severity", "log.level", "LogLevel", "@l"];
-const MESSAGE_FIELDS: [&str; 6] = ["msg", "message", "Message", "event", "fields", "@mt"];
-/// A level follows at most a time, a process and the name of a logger.
-const PIECES_BEFORE_LEVEL_MAX: usize = 32;
+use super::cell::{of_bytes, row};
 
 /// Divides the text of a file, or the output of a command, into rows.
 ///
@@ -44,19 +40,25 @@ pub(super) fn rows_of_document(text: &str) -> Vec<Row> {
 
 /// Returns `None` unless the text has records, and a header with distinct names.
 pub(super) fn rows_of_csv(text: &str) -> Option<Vec<Row>> {
-    let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
-    let header = reader.headers().ok()?.clone();
-    let names = std::collections::BTreeSet::from_iter(&header);
+    let mut rows = Vec::new();
+    for_each_csv_row(text.as_bytes(), |row| rows.push(row)).ok()?;
+    (!rows.is_empty()).then_some(rows)
+}
+
+/// Returns false, and visits nothing, unless the input has a header with distinct names.
+pub(super) fn for_each_csv_row(input: impl io::Read, mut visit: impl FnMut(Row)) -> io::Result<bool> {
+    let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(input);
+    let Ok(header) = reader.headers().cloned() else { return Ok(false) };
+    let names = BTreeSet::from_iter(&header);
     if names.len() < header.len().max(2) || names.iter().any(|name| name.contains(char::is_numeric)) {
-        return None;
+        return Ok(false);
     }
 
     let column = |index: usize| format!("line.{}", header.get(index).unwrap_or(&index.to_string()));
-    let mut rows = Vec::new();
-    for record in reader.records() {
-        rows.push(record.ok()?.iter().enumerate().map(|(index, cell)| (column(index), cell.to_owned())).collect());
+    for record in reader.byte_records() {
+        visit(record?.iter().enumerate().map(|(index, cell)| (column(index), of_bytes(cell))).collect());
     }
-    (!rows.is_empty()).then_some(rows)
+    Ok(true)
 }
 
 pub(super) fn rows_of_lines(text: &str) -> Vec<Row> {
@@ -66,27 +68,6 @@ pub(super) fn rows_of_lines(text: &str) -> Vec<Row> {
 /// Returns a string without its quotes, and any other value as JSON.
 pub(super) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Returns whether most records look like those of a logging library. A stack trace is part of the record before it.
-pub(super) fn is_log<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
-    let mut log_records = 0;
-    let mut other_records = 0;
-    let mut follows_frame = false;
-    // A record whose message begins on the next line, such as a table, lasts until the next record.
-    let mut is_in_message = false;
-    for line in lines {
-        let is_frame = line.is_empty() || line.starts_with([' ', '\t']) || line.starts_with("Traceback ");
-        let is_exception = follows_frame && log_records > 0;
-        if is_log_record(line) {
-            log_records += 1;
-            is_in_message = line.trim_end().ends_with(" -");
-        } else if !is_frame && !is_exception && !is_in_message {
-            other_records += 1;
-        }
-        follows_frame = is_frame;
-    }
-    log_records > other_records
 }
 
 fn add_leaves(field: &str, value: &Value, rows: &mut Vec<Row>) {
@@ -101,33 +82,4 @@ fn add_leaves(field: &str, value: &Value, rows: &mut Vec<Row>) {
         }
         _ => rows.push(row([("field", field), ("value", &plain(value))])),
     }
-}
-
-fn is_log_record(line: &str) -> bool {
-    if let Ok(Value::Object(fields)) = serde_json::from_str(line) {
-        // The levels of pino and bunyan are numbers.
-        let mut levels = LEVEL_FIELDS.iter().filter_map(|name| fields.get(*name));
-        let has_level = levels.any(|level| level.as_str().map_or(fields.contains_key("pid"), is_level));
-        return has_level && MESSAGE_FIELDS.iter().any(|name| fields.contains_key(*name));
-    }
-    if line.contains("] \"") && line.contains(" HTTP/") {
-        return true;
-    }
-
-    // In a record of data, such as `17,ERROR` or `17 ERROR`, the word is a status: no message follows it.
-    let mut rest = line;
-    for piece in line.split_inclusive(|character: char| !character.is_alphanumeric()).take(PIECES_BEFORE_LEVEL_MAX) {
-        let before = &line[..line.len() - rest.len()];
-        rest = &rest[piece.len()..];
-        let word = piece.trim_end_matches([' ', '\t', ':', ']', '/', '|']);
-        let is_marked = piece.ends_with([':', ']']) || before.ends_with('[') || before.ends_with("level=");
-        if !rest.is_empty() && (LEVELS.contains(&word) || (is_marked && is_level(word))) {
-            return true;
-        }
-    }
-    false
-}
-
-fn is_level(word: &str) -> bool {
-    LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word))
 }

@@ -46,6 +46,8 @@ enum Symptom<'a> {
         name: &'a str,
         kind: &'a str,
     },
+    /// Damaged data. One mistake can leave a row missing after one fault, and wrong after another.
+    Data(Tables<'a>),
     /// Only the user's own words distinguish the failures of a check.
     Check {
         name: &'a str,
@@ -55,11 +57,28 @@ enum Symptom<'a> {
     Other(String),
 }
 
+/// The tables and columns that differ. Two failures agree if they have one in common.
+struct Tables<'a>(Vec<&'a str>);
+
+impl PartialEq for Tables<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        let is_within =
+            |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|it| it.is_empty() || it.starts_with('.'));
+        self.0.iter().any(|own| other.0.iter().any(|other| is_within(own, other) || is_within(other, own)))
+    }
+}
+
 impl<'a> Symptom<'a> {
     fn of(run: &'a RunRecord) -> Self {
         match run.violated().next() {
             Some(result) if is_check(result) => {
                 Self::Check { name: &result.name, words: wording(result.lost.as_deref().unwrap_or_default()) }
+            }
+            Some(result) if !result.finding.data_lines.is_empty() => {
+                // Bookkeeping differs after any fault, so it would join different mistakes.
+                let lines = &result.finding.data_lines;
+                let worst = lines.iter().map(|line| line.guess).max();
+                Self::Data(Tables(lines.iter().filter(|it| Some(it.guess) == worst).map(|it| &*it.pattern).collect()))
             }
             Some(result) => Self::Finding { name: &result.name, kind: &result.finding.kind },
             None => Self::Other(run.reasons().first().map(Reason::key).unwrap_or_default()),
@@ -106,6 +125,11 @@ impl<'a> Signature<'a> {
         // A consumer that cannot take a duplicate fails wherever the duplicate comes from.
         if own.is_repeated && others.is_repeated && !own.is_orderly_stop {
             return true;
+        }
+
+        // The same damage needs the same change, unless the evidence shows two remedies.
+        if matches!(self.symptom, Symptom::Data(_)) && self.group == other.group {
+            return self.has_related_remedy(other).unwrap_or(true);
         }
 
         let shares_finding = self.findings == other.findings || !self.findings.is_disjoint(&other.findings);

@@ -67,6 +67,10 @@ pub(crate) struct ApplicationTable {
     /// Whether a run skips idle time after its faults, and a shutdown that changes no data. By default, only an
     /// exploration of a large application does. With false, no timer is ever late.
     shortcuts: Field<bool>,
+    /// With `exact`, every difference of the data fails the run unless `ignore-data` names it, and data that cannot be
+    /// compared makes the run undecided. With `lenient`, a difference that looks like bookkeeping is a warning, and so
+    /// is such data. Default lenient.
+    compare_data: Field<Name<names::CompareDataName>>,
     /// The data that `app-effects` does not compare: a store, `store:table` or `store:table.column`, with `*` for any
     /// text.
     #[schemars(extend("examples" = [["postgres:outbox.sent_by"]]))]
@@ -262,6 +266,7 @@ impl Checker<'_> {
         }
 
         super::DataRules {
+            is_exact: table.compare_data.name() == Some("exact"),
             ignored: table.ignore_data.value().cloned().unwrap_or_default(),
             may_repeat: table.may_repeat.value().cloned().unwrap_or_default(),
             dumps,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io};
 
 use ferret_model::{Scenario, application::Application};
-use ferret_record::{ApplicationRecord, RunRecord, traffic::Traffic};
+use ferret_record::{ApplicationRecord, DataLine, RunRecord, traffic::Traffic};
 use ferret_reports::{
     CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, Verdict,
 };
@@ -194,6 +194,7 @@ impl Evidence {
             data.add(index, &planned.application);
         }
         record.data_notes = data.differences();
+        record.data_lines = DataLine::of_runs(self.tried().into_iter().map(|it| it.run));
         record.untested = self.plan.untested.iter().chain(&self.left_out).cloned().collect();
 
         // A missing check is the largest gap, and stays first.

@@ -104,7 +104,7 @@ impl<'a> Search<'a> {
         let mut result = self.result_of(&self.evidence.points[index].point, run, observations);
         let planned = &mut self.evidence.points[index];
         if run.verdict() == Verdict::Pass
-            && let Some(gap) = planned.point.outage_gap(run, &observations.flow, observations.has_parked_work)
+            && let Some(gap) = planned.point.outage_gap(&observations.flow)
         {
             planned.outage_gap = Some(gap);
             result.next.retain(|point| !point.prolongs_outage());

@@ -10,6 +10,8 @@ use ferret_record::RunRecord;
 const SLOW: Duration = Duration::from_secs(3);
 /// A shorter phase is not worth shortening.
 const LONG_PHASE: Duration = Duration::from_secs(10);
+/// Ten inputs can cause this many publishes in a pipeline.
+const FEW_PUBLISHES_MAX: u64 = 40;
 
 pub(crate) struct Slowness {
     pub(super) kind: Kind,
@@ -32,7 +34,9 @@ pub(super) enum Kind {
     Quiet,
     Fault,
     LateWork,
-    /// The run is short, and its work is costly.
+    /// The run is short, and has many messages.
+    Messages,
+    /// The run is short, and its few messages are costly.
     Work,
 }
 
@@ -72,7 +76,11 @@ impl Slowness {
 
         let costliest = costs.into_iter().max_by_key(|cost| cost.cpu)?;
         let (phase, kind) = longest_phase(scenario, run, observations);
-        let kind = if phase < LONG_PHASE { Kind::Work } else { kind };
+        let kind = match kind {
+            _ if phase >= LONG_PHASE => kind,
+            _ if observations.ledger.publishes > FEW_PUBLISHES_MAX => Kind::Messages,
+            _ => Kind::Work,
+        };
         let is_helper =
             scenario.application.processes.iter().any(|it| it.name == costliest.name && it.role == Role::Helper);
         Some(Self { kind, cpu, is_helper, process: costliest.name, process_cpu: costliest.cpu, phase })
@@ -109,7 +117,8 @@ impl fmt::Display for Slowness {
             Kind::LateWork => {
                 write!(out, "in {process}. Ferret waited {seconds} s for work to end. Let {process} poll less often")
             }
-            Kind::Work => write!(out, "in {process}. Send fewer messages: ten are enough"),
+            Kind::Work => write!(out, "in {process}"),
+            Kind::Messages => write!(out, "in {process}. Send fewer messages: ten are enough"),
         }
     }
 }

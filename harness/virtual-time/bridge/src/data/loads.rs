@@ -11,9 +11,9 @@ use ferret_services::Receipt;
 const INPUTS_MAX: u64 = 200;
 /// In another order, the inputs are at least this far apart, so that the application handles one at a time.
 const SPACING_MIN: Duration = Duration::from_millis(100);
-/// With another seed, a stub adds this to the numbers in its answers. A stored number is then known to vary.
-const STUB_OFFSET: &str = "1000";
-/// With another seed, the loads begin this much later. A file with a time in whole seconds is then known to vary.
+/// In a shifted reference, a stub adds this to the numbers in its answers. A stored number is then known to be an id.
+const STUB_OFFSET: &str = "10000000";
+/// In a shifted reference, the loads begin this much later. That moves the times of the broker and of monotonic clocks.
 const DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) struct Loads<'a> {
@@ -72,7 +72,7 @@ impl<'a> Loads<'a> {
         }
 
         match process.command.internal_verb() {
-            Some("stub") if self.variant.has_other_seed => add("--offset", STUB_OFFSET),
+            Some("stub") if self.variant.is_shifted => add("--offset", STUB_OFFSET),
             Some("request") => {
                 add("--receipts", "true");
                 let receipts = Rc::clone(self.receipts.entry(&process.name).or_default());
@@ -115,7 +115,7 @@ impl<'a> Loads<'a> {
     }
 
     fn is_delayed(&self) -> bool {
-        self.variant.has_other_seed && !self.inputs.is_empty()
+        self.variant.is_shifted && !self.inputs.is_empty()
     }
 
     fn spacing(&self) -> Duration {

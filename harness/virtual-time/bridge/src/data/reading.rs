@@ -1,24 +1,19 @@
 //! Runs the commands that read the stores. The simulation has ended, so this file steps the supervisor itself.
 
-use std::{collections::BTreeSet, ffi::OsString, io, os::unix::ffi::OsStrExt, path::Path, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use ferret_app::internal::StoredData;
 use ferret_model::Scenario;
 use ferret_outcome::{Gap, Part, Table};
-use ferret_supervisor::{
-    Event, ProcessId, Signal,
-    internal::{Program, Session},
-};
-use serde_json::json;
+use ferret_supervisor::{Event, ProcessId, Signal, internal::Program};
 
+use super::commands::Stores;
 use crate::programs::{KeptServer, Programs};
 
 /// In virtual time.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(120);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-const OUTPUT_MEBIBYTES_MAX: usize = 128;
-/// Linux limits one variable to 128 KiB.
-const SETTINGS_BYTES_MAX: usize = 120 << 10;
+const OUTPUT_MEBIBYTES_MAX: usize = 256;
 
 /// The time after a run, in which only its stores are alive.
 pub(crate) struct Epilogue<'a> {
@@ -48,42 +43,27 @@ impl<'a> Epilogue<'a> {
         Self { programs, servers: programs.kept_servers(), now: programs.now() }
     }
 
-    /// `dumps` are the scenario's own commands. Large data counts only if it has changed after the Unix time `since`.
+    /// `dumps` are the scenario's own commands. A large table that has not changed after the Unix time `since` is read
+    /// only with `reads_untouched`.
     pub fn read(
         &mut self,
         scenario: &Scenario,
         data_folder: &Path,
         since: Duration,
+        reads_untouched: bool,
         dumps: Vec<Program>,
     ) -> Result<StoredData, DumpError> {
-        let mut data = StoredData::default();
-        let mut words = Vec::from([ferret_services::program(), "internal", "dump"].map(OsString::from));
-        let mut add = |name: &str, value: OsString| words.extend([name.into(), value]);
-        add("--since", since.as_secs_f64().to_string().into());
-
-        let paths = self.programs.call(Session::written_paths);
-        let list = Vec::from_iter(paths.iter().map(|path| path.as_os_str().as_bytes())).join(&0);
-        add("--files", self.programs.call(|supervisor| supervisor.add_file("written-files", &list))?.into());
-
-        for stub in scenario.application.processes.iter().filter(|it| it.command.internal_verb() == Some("stub")) {
-            add("--stub", (&stub.name).into());
-            data.servers.insert(stub.name.clone());
-        }
-        for KeptServer { name, store, addresses, .. } in &self.servers {
-            let Some(store) = store else { continue };
-            add("--server", name.into());
-            add("--program", (&store.path).into());
-            add("--pid", store.pid.to_string().into());
-            addresses.iter().for_each(|address| add("--address", address.to_string().into()));
-            data.servers.insert(name.clone());
-        }
-
-        let env = [
-            ("FERRET_DATA".to_owned(), data_folder.display().to_string()),
-            ("FERRET_DUMP_SETTINGS".to_owned(), self.settings(&data.servers)),
+        let rules = &scenario.application.data;
+        let mut options = vec![
+            ("--since", since.as_secs_f64().to_string()),
+            ("--untouched", reads_untouched.to_string()),
+            ("--exact", rules.is_exact.to_string()),
         ];
-        let folder = scenario.working_directory();
-        let program = Program { name: "the dump".to_owned(), words, env: env.into(), folder, container: None };
+        options.extend(rules.ignored.iter().map(|pattern| ("--ignore", pattern.clone())));
+
+        let stores = Stores { programs: self.programs, servers: &self.servers, scenario, data_folder };
+        let mut data = StoredData { servers: stores.names(), parts: Vec::new() };
+        let program = stores.command("dump", "the dump", &options)?;
         for line in self.run(program)?.lines() {
             data.parts.push(serde_json::from_str(line)?);
         }
@@ -112,26 +92,8 @@ impl<'a> Epilogue<'a> {
                 let rows = ferret_services::rows_of_text(&text);
                 Part::Table(Table { store: name.clone(), name, rows, ..Table::default() })
             }
-            Err(error) => Part::Gap(Gap { store: name, table: None, reason: error.to_string(), is_damaged: false }),
+            Err(error) => Part::Gap(Gap { store: name, reason: error.to_string(), ..Gap::default() }),
         }
-    }
-
-    /// Returns the words and the variables of the run's commands, in which the dump finds its logins.
-    fn settings(&self, servers: &BTreeSet<String>) -> String {
-        let mut programs = self.programs.started();
-        programs.sort_by_key(|program| !servers.contains(&program.name));
-
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        for Program { name, words, env, .. } in programs {
-            let words = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
-            let entry = json!({ "name": name, "words": words, "env": env }).to_string();
-            if bytes + entry.len() <= SETTINGS_BYTES_MAX {
-                bytes += entry.len() + 1;
-                entries.push(entry);
-            }
-        }
-        format!("[{}]", entries.join(","))
     }
 
     fn run(&mut self, program: Program) -> Result<String, DumpError> {

@@ -21,15 +21,26 @@ pub struct KeptServer {
 impl Programs {
     /// Keeps the process `name` if it is a known store. With `is_wanted`, it is kept in any case.
     pub fn keep_server(&self, name: &str, is_wanted: bool) {
-        let state = &mut *self.state.borrow_mut();
-        let mut running = state.processes.iter().filter(|(_, it)| it.is_of_scenario && it.exit.is_none());
-        let Some((&id, _)) = running.find(|(_, it)| it.launch.name == name) else { return };
+        let server =
+            self.running_processes().into_iter().find(|(_, own)| own == name).map(|(id, own)| self.inspect(id, own));
+        self.state.borrow_mut().kept.extend(server.filter(|server| server.store.is_some() || is_wanted));
+    }
 
+    pub fn running_stores(&self) -> Vec<KeptServer> {
+        let servers = self.running_processes().into_iter().map(|(id, name)| self.inspect(id, name));
+        servers.filter(|server| server.store.is_some()).collect()
+    }
+
+    fn running_processes(&self) -> Vec<(ProcessId, String)> {
+        let state = self.state.borrow();
+        let running = state.processes.iter().filter(|(_, process)| process.is_of_scenario && process.exit.is_none());
+        running.map(|(id, process)| (*id, process.launch.name.clone())).collect()
+    }
+
+    fn inspect(&self, id: ProcessId, name: String) -> KeptServer {
         let Inspection { processes, addresses, .. } = self.call(|supervisor| supervisor.inspect(id));
         let store = processes.into_iter().find(|process| ferret_services::is_store_program(&process.path));
-        if store.is_some() || is_wanted {
-            state.kept.push(KeptServer { name: name.to_owned(), id, store, addresses });
-        }
+        KeptServer { name, id, store, addresses }
     }
 
     pub fn kept_servers(&self) -> Vec<KeptServer> {

@@ -105,7 +105,7 @@ impl Files {
     pub fn written_paths(&self) -> Vec<PathBuf> {
         let written = self.regular_files_of_layer().filter(|(_, metadata)| self.times.is_written(metadata));
         let paths = written.map(|(path, _)| path).filter(|path| self.layer.iter().all(|it| it.may_hold_data(path)));
-        paths.filter(|path| !is_bytecode(path) && !self.results.is_coverage(path)).collect()
+        paths.filter(|path| !is_bytecode(path)).collect()
     }
 
     /// Copies the layer's regular files into `folder`, with their whole paths. A container's begin with its name.

@@ -24,8 +24,6 @@ use crate::{
 
 /// The containers' `/sys`.
 const SYSTEM: &str = "/.containers/sys";
-/// The files in these folders of a container are not the application's data.
-const SCRATCH_FOLDERS: [&str; 6] = ["/etc", "/run", "/var/cache", "/var/lock", "/var/log", "/var/run"];
 
 /// Adds the containers' mount points to the skeleton, which the supervisor reaches at `skeleton`.
 pub(super) fn write_skeleton(skeleton: &Path, containers: &[Container]) -> io::Result<()> {
@@ -86,19 +84,13 @@ impl Layer {
         Some(self.view(name)?.container.owners.get(&inner).copied().unwrap_or_default())
     }
 
-    /// Returns false for the system files of a container, and for those that only a server's container has.
+    /// Returns false for the files that a container loses at a restart, and for those that only a server's has.
     pub fn may_hold_data(&self, path: &Path) -> bool {
         if container_path(path).is_none() {
             return true;
         }
 
-        self.views.iter().filter(|view| !view.container.is_server && !is_in_tmpfs(path)).any(|view| {
-            let Some(inner) = view.find(path) else { return false };
-            let is_in_volume = view.mounts[1..].iter().any(|mount| {
-                path.starts_with(&mount.source) && !SCRATCH_FOLDERS.iter().any(|it| mount.target == Path::new(it))
-            });
-            is_in_volume || !SCRATCH_FOLDERS.iter().any(|folder| inner.starts_with(folder))
-        })
+        !is_in_tmpfs(path) && self.views.iter().any(|view| !view.container.is_server && view.find(path).is_some())
     }
 
     /// Empties the container's tmpfs mounts, except for the mount points and the files that the caller has put there.

@@ -1,9 +1,11 @@
 //! The state of one proxied connection. It forwards commands, and applies the faults of connections. It does no I/O.
 //!
 //! `publishes` has the faults that refuse or delay a publish, and `consumers` those that end a consumer.
+//! `withholding` serves the references of a run with dead letters.
 
 mod consumers;
 mod publishes;
+mod withholding;
 
 use std::{cell::RefCell, mem, rc::Rc, task::Waker};
 
@@ -221,6 +223,10 @@ impl Relay {
             }
         }
         let events = self.tracker.events_of(from, &command.frames);
+        if events.first().is_some_and(|event| interceptor.withholds(event)) {
+            self.consume_in_place_of_client(command);
+            return true;
+        }
         if !mem::replace(&mut command.is_counted, true) {
             let frame = command.method().filter(|_| from == Side::Broker).and_then(|(_, it)| FrameEvent::name_of(it));
             let must_wait = match frame {

@@ -56,14 +56,24 @@ impl Client {
 
     /// Runs a command that opens a cursor, and returns all of its documents.
     pub fn documents(&mut self, database: &str, fields: &[(&str, Value)]) -> Result<Vec<Value>, ReadError> {
-        let mut reply = self.call(database, fields)?;
         let mut documents = Vec::new();
+        self.for_each_document(database, fields, |document| documents.push(document.clone()))?;
+        Ok(documents)
+    }
+
+    pub fn for_each_document(
+        &mut self,
+        database: &str,
+        fields: &[(&str, Value)],
+        mut visit: impl FnMut(&Value),
+    ) -> Result<(), ReadError> {
+        let mut reply = self.call(database, fields)?;
         loop {
             let cursor = &reply["cursor"];
             let batch = cursor["firstBatch"].as_array().or(cursor["nextBatch"].as_array());
-            documents.extend_from_slice(batch.ok_or(ReadError::Malformed)?);
+            batch.ok_or(ReadError::Malformed)?.iter().for_each(&mut visit);
             if cursor["id"] == 0 {
-                return Ok(documents);
+                return Ok(());
             }
 
             let namespace = plain(&cursor["ns"]);

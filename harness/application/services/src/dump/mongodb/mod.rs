@@ -7,12 +7,7 @@ use ferret_outcome::{Row, Table};
 use serde_json::{Value, json};
 
 use self::client::Client;
-use super::{
-    Output, ReadError, Server, Since,
-    large::{self, ROWS_MAX},
-    server::Engine,
-    text::plain,
-};
+use super::{Output, ReadError, Server, large::ROWS_MAX, server::Engine, text::plain};
 
 const ADMIN: &str = "admin";
 const SYSTEM_DATABASES: [&str; 2] = ["config", "local"];
@@ -22,7 +17,7 @@ struct Collection<'a> {
     name: &'a str,
 }
 
-pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result<(), ReadError> {
+pub(super) fn read(server: &Server, output: &mut Output<'_>) -> Result<(), ReadError> {
     let mut client = Client(server.connect(Some(&server.service_folder.join("mongodb.sock")))?);
     let databases = match list_databases(&mut client, false) {
         Err(ReadError::Login) => log_in(server, &mut client, output)?,
@@ -33,7 +28,7 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
         for entry in client.documents(database, &[("listCollections", json!(1)), ("nameOnly", json!(true))])? {
             let collection = Collection { database, name: &plain(&entry["name"]) };
             if entry["type"] != "view" && !collection.name.starts_with("system.") {
-                let result = collection.read(&mut client, since, output);
+                let result = collection.read(&mut client, output);
                 output.add_result(&collection.namespace(), result)?;
             }
         }
@@ -42,7 +37,7 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
 }
 
 /// Returns the databases that the account may read.
-fn log_in(server: &Server, client: &mut Client, output: &mut Output) -> Result<Vec<String>, ReadError> {
+fn log_in(server: &Server, client: &mut Client, output: &mut Output<'_>) -> Result<Vec<String>, ReadError> {
     // An account is in `admin`, or in the database that its URL names.
     let mut sources = vec![ADMIN];
     for url in server.settings.urls(Engine::Mongodb) {
@@ -84,21 +79,21 @@ impl Collection<'_> {
         format!("{}.{}", self.database, self.name)
     }
 
-    fn read(&self, client: &mut Client, since: Since, output: &mut Output) -> Result<(), ReadError> {
-        let mut table = Table { name: self.namespace(), key: vec!["_id".to_owned()], ..Table::default() };
+    fn read(&self, client: &mut Client, output: &mut Output<'_>) -> Result<(), ReadError> {
+        let name = self.namespace();
         let is_large = !self.find(client, &[("skip", json!(ROWS_MAX)), ("limit", json!(1))])?.is_empty();
-        if !is_large {
-            table.rows = self.find(client, &[])?;
-        } else if self.has_changed(client, since).unwrap_or(true) {
-            let count = self.count(client)?;
-            let limit = large::tail_rows(count);
-            table.rows = self.find(client, &[("sort", json!({"$natural": -1})), ("limit", json!(limit))])?;
-            table.rows.push(large::summary(count - limit));
-            output.add_gap(&table.name, &ReadError::OnlyTail);
-        }
+        let is_untouched = is_large && !self.has_changed(client, output.scope.since).unwrap_or(true);
 
-        output.add(table);
-        Ok(())
+        if !output.add(Table {
+            name: name.clone(),
+            key: vec!["_id".to_owned()],
+            untouched: is_untouched.then_some(0),
+            ..Table::default()
+        }) {
+            return Ok(());
+        }
+        let command = [("find", json!(self.name))];
+        client.for_each_document(self.database, &command, |document| output.add_row(&name, row_of(document)))
     }
 
     fn find(&self, client: &mut Client, options: &[(&str, Value)]) -> Result<Vec<Row>, ReadError> {
@@ -106,17 +101,10 @@ impl Collection<'_> {
         Ok(client.documents(self.database, &command)?.iter().map(row_of).collect())
     }
 
-    /// The command `count` would use an estimate, which is wrong after a crash.
-    fn count(&self, client: &mut Client) -> Result<u64, ReadError> {
-        let command = [("aggregate", json!(self.name)), ("pipeline", json!([{"$count": "n"}])), ("cursor", json!({}))];
-        let result = client.documents(self.database, &command)?;
-        result.first().and_then(|total| total["n"].as_u64()).ok_or(ReadError::Malformed)
-    }
-
     /// Returns `false` only if the oplog reaches back to `since`, and has no later write to the collection.
-    fn has_changed(&self, client: &mut Client, since: Since) -> Result<bool, ReadError> {
+    fn has_changed(&self, client: &mut Client, since: f64) -> Result<bool, ReadError> {
         let oplog = Collection { database: "local", name: "oplog.rs" };
-        let start = json!({"$date": (since.unix_seconds * 1000.0) as i64});
+        let start = json!({"$date": (since * 1000.0) as i64});
         if oplog.find(client, &[("filter", json!({"wall": {"$lt": start}})), ("limit", json!(1))])?.is_empty() {
             return Ok(true);
         }
@@ -124,7 +112,7 @@ impl Collection<'_> {
         // The bound on `ts` lets the server skip the older entries. A transaction has its writes in `applyOps`.
         let namespace = self.namespace();
         let writes = json!({
-            "ts": {"$gte": {"$timestamp": since.unix_seconds as i64 - 1}},
+            "ts": {"$gte": {"$timestamp": since as i64 - 1}},
             "wall": {"$gte": start},
             "$or": [{"ns": namespace}, {"o.applyOps.ns": namespace}, {"o.to": namespace}],
         });

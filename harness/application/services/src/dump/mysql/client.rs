@@ -77,6 +77,13 @@ impl Client {
 
     /// Returns the result as a table without a name.
     pub fn query(&mut self, sql: &str) -> Result<Table, ReadError> {
+        let mut rows = Vec::new();
+        let table = self.for_each_row(sql, |row| rows.push(row))?;
+        Ok(Table { rows, ..table })
+    }
+
+    /// Returns a table that has only its key and its generated columns.
+    pub fn for_each_row(&mut self, sql: &str, mut visit: impl FnMut(Row)) -> Result<Table, ReadError> {
         self.sequence = 0;
         self.send(&[&[COM_QUERY], sql.as_bytes()].concat())?;
         let mut table = Table::default();
@@ -97,7 +104,7 @@ impl Client {
         }
 
         while let Some(packet) = self.receive_until_eof()? {
-            table.rows.push(parse_row(Fields(&packet), &columns)?);
+            visit(parse_row(Fields(&packet), &columns)?);
         }
         Ok(table)
     }

@@ -8,8 +8,8 @@ use ferret_outcome::Table;
 
 use self::client::Client;
 use super::{
-    Output, ReadError, Server, Since,
-    large::{self, ROWS_MAX},
+    Output, ReadError, Server, Steps, cell,
+    large::{ROWS_MAX, Scope},
     logins::{Login, system_user},
     server::{Engine, database_prefix},
 };
@@ -20,6 +20,8 @@ const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance
 const DEFAULT_DATABASE: &str = "test";
 const SETTINGS: &str = "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = 'NO_BACKSLASH_ESCAPES', autocommit = 1,
     lock_wait_timeout = 2";
+const COUNTERS: &str = "SELECT table_schema AS db, table_name AS name, auto_increment AS next
+    FROM information_schema.tables WHERE auto_increment IS NOT NULL ORDER BY 1, 2";
 
 struct Session {
     client: Client,
@@ -35,7 +37,7 @@ struct Relation {
     file: PathBuf,
 }
 
-pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result<(), ReadError> {
+pub(super) fn read(server: &Server, output: &mut Output<'_>) -> Result<(), ReadError> {
     let Session { mut client, databases } = log_in(server)?;
     client.query(SETTINGS)?;
     let folder = server.file(client.values("SELECT @@datadir")?.concat());
@@ -69,8 +71,23 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
                 source: format!("{}.{}", quoted(database, '`'), quoted(&table, '`')),
                 file: folder.join(database).join(format!("{table}.ibd")),
             };
-            let result = read_table(&mut client, &relation, since, output);
+            let result = read_table(&mut client, &relation, output);
             output.add_result(&relation.name, result)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn advance_sequences(server: &Server, steps: &mut Steps) -> Result<(), ReadError> {
+    let mut client = log_in(server)?.client;
+    client.query(SETTINGS)?;
+    for table in client.query(COUNTERS)?.rows {
+        let [database, name] = ["db", "name"].map(|column| cell::text(&table, column));
+        if !SYSTEM_DATABASES.contains(&database) {
+            let source = format!("{}.{}", quoted(database, '`'), quoted(name, '`'));
+            let value = cell::number(&table, "next") + steps.next();
+            // This fails if an open transaction has used the table.
+            let _ = client.query(&format!("ALTER TABLE {source} AUTO_INCREMENT = {value}"));
         }
     }
     Ok(())
@@ -104,37 +121,20 @@ fn log_in(server: &Server) -> Result<Session, ReadError> {
     sessions.into_iter().max_by_key(|session| session.databases.len()).ok_or(ReadError::Login)
 }
 
-fn read_table(client: &mut Client, relation: &Relation, since: Since, output: &mut Output) -> Result<(), ReadError> {
+fn read_table(client: &mut Client, relation: &Relation, output: &mut Output<'_>) -> Result<(), ReadError> {
     let Relation { name, source, .. } = relation;
     let probe = client.query(&format!("SELECT * FROM {source} LIMIT 1 OFFSET {ROWS_MAX}"))?;
-    if probe.rows.is_empty() {
-        output.add(Table { name: name.clone(), ..client.query(&format!("SELECT * FROM {source}"))? });
-        return Ok(());
-    }
-    if !has_changed(client, relation, since)? {
-        return Ok(());
-    }
+    let is_untouched = !probe.rows.is_empty() && !has_changed(client, relation, output.scope)?;
 
-    let count = client.values(&format!("SELECT count(*) FROM {source}"))?.concat();
-    let count: u64 = count.parse().map_err(|_| ReadError::Malformed)?;
-    let mut rows = Vec::new();
-    if let Some(column) = probe.generated.first() {
-        let order = quoted(column, '`');
-        let limit = large::tail_rows(count);
-        rows = client.query(&format!("SELECT * FROM {source} ORDER BY {order} DESC LIMIT {limit}"))?.rows;
-        output.add_gap(name, &ReadError::OnlyTail);
-    } else {
-        output.add_gap(name, &ReadError::OnlyCounted);
+    if output.add(Table { name: name.clone(), rows: Vec::new(), untouched: is_untouched.then_some(0), ..probe }) {
+        client.for_each_row(&format!("SELECT * FROM {source}"), |row| output.add_row(name, row))?;
     }
-
-    rows.push(large::summary(count.saturating_sub(rows.len() as u64)));
-    output.add(Table { name: name.clone(), rows, ..probe });
     Ok(())
 }
 
 /// Returns `false` only if the table's file proves that it is unchanged.
-fn has_changed(client: &mut Client, relation: &Relation, since: Since) -> Result<bool, ReadError> {
+fn has_changed(client: &mut Client, relation: &Relation, scope: &Scope) -> Result<bool, ReadError> {
     let is_flushed = client.query(&format!("FLUSH TABLES {} FOR EXPORT", relation.source)).is_ok();
     client.query("UNLOCK TABLES")?;
-    Ok(!is_flushed || fs::metadata(&relation.file).map_or(true, |file| since.has_changed(&file)))
+    Ok(!is_flushed || fs::metadata(&relation.file).map_or(true, |file| scope.has_changed(&file)))
 }

@@ -87,18 +87,23 @@ impl Client {
     }
 
     pub fn query(&mut self, sql: &str) -> Result<Vec<Row>, ReadError> {
+        let mut rows = Vec::new();
+        self.for_each_row(sql, |row| rows.push(row))?;
+        Ok(rows)
+    }
+
+    pub fn for_each_row(&mut self, sql: &str, mut visit: impl FnMut(Row)) -> Result<(), ReadError> {
         self.send(b"Q", sql.as_bytes())?;
 
         let mut columns = Vec::new();
-        let mut rows = Vec::new();
         let mut error = None;
         loop {
             let (tag, body) = self.receive()?;
             match tag {
                 b'T' => columns = parse_columns(Fields(&body))?,
-                b'D' => rows.push(parse_row(Fields(&body), &columns)?),
+                b'D' => visit(parse_row(Fields(&body), &columns)?),
                 b'E' => error = Some(ServerError::parse(Fields(&body))?),
-                b'Z' => return error.map_or(Ok(rows), |error| Err(error.into())),
+                b'Z' => return error.map_or(Ok(()), |error| Err(error.into())),
                 _ => {}
             }
         }

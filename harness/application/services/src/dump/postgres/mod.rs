@@ -1,7 +1,4 @@
 //! Reads the tables and materialized views of PostgreSQL 12 or later.
-//!
-//! Each row names the transaction that wrote it, in `xmin`. Seed data comes from a few large transactions, and the
-//! application's rows come from small ones. So only the rows of small transactions are printed for a large table.
 
 pub(super) mod client;
 mod session;
@@ -12,16 +9,13 @@ use ferret_outcome::{Row, Table};
 
 use self::{client::Client, session::Sessions};
 use super::{
-    Output, ReadError, Server, Since,
+    Output, ReadError, Server, Steps,
     cell::{number, text},
-    large::{self, ROWS_MAX},
+    large::{ROWS_MAX, Scope},
     server::database_prefix,
 };
-use crate::server::postgres::quoted;
 
 const DEFAULT_DATABASE: &str = "postgres";
-/// A transaction that has written this many of a table's rows is a bulk load.
-const BULK_ROWS_MIN: u64 = 100;
 /// Each row takes at least 28 bytes, so a table up to this size cannot be large.
 const SMALL_TABLE_BYTES: u64 = ROWS_MAX * 28;
 
@@ -39,6 +33,7 @@ const COLUMNS: &str = "SELECT attrelid, attnum, attname, attidentity FROM pg_att
 const PRIMARY_KEYS: &str = "SELECT indrelid, indkey, indnkeyatts FROM pg_index WHERE indisprimary";
 /// 1574 is the OID of `nextval`. Unlike `pg_get_expr`, this does not wait for a lock on the table.
 const SERIALS: &str = "SELECT adrelid, adnum FROM pg_attrdef WHERE strpos(adbin::text, ':funcid 1574 ') > 0";
+const SEQUENCES: &str = "SELECT seqrelid, seqstart FROM pg_sequence WHERE seqincrement > 0 ORDER BY 1";
 
 /// The rows of the queries above.
 struct Catalog {
@@ -50,11 +45,33 @@ struct Catalog {
 struct Database<'a> {
     client: Client,
     folder: &'a Path,
-    since: Since,
+    scope: &'a Scope,
     has_checkpoint: bool,
 }
 
-pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result<(), ReadError> {
+pub(super) fn read(server: &Server, output: &mut Output<'_>) -> Result<(), ReadError> {
+    for_each_database(server, |client, folder, prefix| {
+        Database { client, folder, scope: output.scope, has_checkpoint: false }.read(prefix, output)
+    })
+}
+
+pub(super) fn advance_sequences(server: &Server, steps: &mut Steps) -> Result<(), ReadError> {
+    for_each_database(server, |mut client, _, _| {
+        for sequence in client.query(SEQUENCES)? {
+            let [oid, start] = ["seqrelid", "seqstart"].map(|column| text(&sequence, column));
+            let value = format!("coalesce(pg_sequence_last_value({oid}), {start}) + {}", steps.next());
+            // This fails if the sequence has a low maximum.
+            let _ = client.query(&format!("SELECT setval({oid}, {value})"));
+        }
+        Ok(())
+    })
+}
+
+/// `visit` gets a session, the server's folder, and the prefix for the names of the database's tables.
+fn for_each_database(
+    server: &Server,
+    mut visit: impl FnMut(Client, &Path, &str) -> Result<(), ReadError>,
+) -> Result<(), ReadError> {
     let mut sessions = Sessions::new(server);
     let mut first = match sessions.open(DEFAULT_DATABASE)? {
         Some(client) => client,
@@ -69,14 +86,13 @@ pub(super) fn read(server: &Server, since: Since, output: &mut Output) -> Result
         let client = if text(database, "is_current") == "true" { first.take() } else { sessions.open(name)? };
         let client = client.ok_or_else(|| ReadError::Damaged(format!("the database {name} has no folder")))?;
 
-        let prefix = database_prefix(name, &names, DEFAULT_DATABASE);
-        Database { client, folder: &sessions.folder, since, has_checkpoint: false }.read(&prefix, output)?;
+        visit(client, &sessions.folder, &database_prefix(name, &names, DEFAULT_DATABASE))?;
     }
     Ok(())
 }
 
 impl Database<'_> {
-    fn read(&mut self, prefix: &str, output: &mut Output) -> Result<(), ReadError> {
+    fn read(&mut self, prefix: &str, output: &mut Output<'_>) -> Result<(), ReadError> {
         let relations = self.client.query(RELATIONS)?;
         let Some(oid_min) = relations.iter().map(|relation| number(relation, "root")).min() else {
             return Ok(());
@@ -91,33 +107,36 @@ impl Database<'_> {
             // A partition has the name and the key of its root.
             let identity = text(relation, "identity");
             let name = format!("{prefix}{}", identity.strip_prefix("public.").unwrap_or(identity).replace('"', ""));
-            match self.rows(relation, &name, output) {
-                Ok(rows) if rows.is_empty() => {}
-                Ok(rows) => output.add(Table { name, rows, ..catalog.describe(text(relation, "root")) }),
-                Err(error) => output.add_result(&name, Err(error))?,
-            }
+            let table = Table { name: name.clone(), ..catalog.describe(text(relation, "root")) };
+            let result = self.read_table(relation, table, output);
+            output.add_result(&name, result)?;
         }
         Ok(())
     }
 
-    fn rows(&mut self, relation: &Row, name: &str, output: &mut Output) -> Result<Vec<Row>, ReadError> {
+    fn read_table(&mut self, relation: &Row, mut table: Table, output: &mut Output<'_>) -> Result<(), ReadError> {
         // The server extends the file as soon as it needs a page, so the size is exact without a checkpoint.
         let source = text(relation, "source");
         let size_bytes = fs::metadata(self.folder.join(text(relation, "file"))).map_or(u64::MAX, |file| file.len());
         if size_bytes == 0 {
-            return Ok(Vec::new());
+            return Ok(());
         }
 
-        if size_bytes > SMALL_TABLE_BYTES {
-            // This comes first, because reading a row can set its hint bits and so change the file.
-            let has_changed = self.has_changed(relation);
-            let is_large =
-                !self.client.query(&format!("SELECT FROM ONLY {source} OFFSET {ROWS_MAX} LIMIT 1"))?.is_empty();
-            if is_large {
-                return if has_changed { self.recent_rows(relation, name, output) } else { Ok(Vec::new()) };
-            }
+        // The files are examined first, because reading a row can set its hint bits and so change them. The other
+        // partitions of a table may have changed.
+        let is_partition = text(relation, "root") != text(relation, "oid");
+        if size_bytes > SMALL_TABLE_BYTES && !is_partition && !self.has_changed(relation) {
+            let probe = self.client.query(&format!("SELECT FROM ONLY {source} OFFSET {ROWS_MAX} LIMIT 1"))?;
+            table.untouched = (!probe.is_empty()).then_some(0);
         }
-        self.client.query(&format!("SELECT * FROM ONLY {source}"))
+
+        let name = table.name.clone();
+        if !output.add(table) {
+            return Ok(());
+        }
+        // The scan of a large table would otherwise begin where the last one has ended.
+        let query = format!("SET synchronize_seqscans = off; SELECT * FROM ONLY {source}");
+        self.client.for_each_row(&query, |row| output.add_row(&name, row))
     }
 
     /// Returns `false` only if the table's files prove that it is unchanged.
@@ -134,38 +153,7 @@ impl Database<'_> {
             return true;
         };
         let mut others = (1_u32..).map_while(|index| fs::metadata(path.with_extension(index.to_string())).ok());
-        self.since.has_changed(&first) || others.any(|segment| self.since.has_changed(&segment))
-    }
-
-    /// Returns the rows of small transactions, and the count of the others.
-    fn recent_rows(&mut self, relation: &Row, name: &str, output: &mut Output) -> Result<Vec<Row>, ReadError> {
-        let source = text(relation, "source");
-        let oid = number(relation, "oid");
-        let totals = self.client.query(&format!(
-            "SELECT sum(n) AS total, sum(n) FILTER (WHERE small) AS recent,
-                 (array_agg(id) FILTER (WHERE small))[:{ROWS_MAX}] AS ids, min(first) FILTER (WHERE small) AS first,
-                 pg_stat_get_tuples_updated({oid}) AS updated
-             FROM (SELECT xmin AS id, count(*) AS n, count(*) < {BULK_ROWS_MIN} AS small, min(ctid) AS first
-                 FROM ONLY {source} GROUP BY xmin) AS transactions"
-        ))?;
-        let totals = totals.first().ok_or(ReadError::Malformed)?;
-        let recent = number(totals, "recent");
-
-        // Without recent rows, perhaps only hint bits have changed the file. Another run may then leave the table out.
-        if recent == 0 || recent > ROWS_MAX {
-            output.add_gap(name, &ReadError::OnlyCounted);
-            return Ok(vec![large::summary(number(totals, "total"))]);
-        }
-        if number(totals, "updated") >= BULK_ROWS_MIN {
-            output.add_gap(name, &ReadError::BulkUpdate);
-        }
-
-        // New rows are usually at the end of the file, so the bound on `ctid` saves a second full scan.
-        let [first, ids] = ["first", "ids"].map(|column| quoted(text(totals, column), '\''));
-        let query = format!("SELECT * FROM ONLY {source} WHERE ctid >= {first} AND xmin = ANY({ids}::xid[])");
-        let mut rows = self.client.query(&query)?;
-        rows.push(large::summary(number(totals, "total") - recent));
-        Ok(rows)
+        self.scope.has_changed(&first) || others.any(|segment| self.scope.has_changed(&segment))
     }
 }
 

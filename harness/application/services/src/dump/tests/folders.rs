@@ -2,16 +2,17 @@
 
 use std::{fs, os::unix::ffi::OsStrExt};
 
-use ferret_outcome::Part;
+use ferret_outcome::{Extent, Part, Rules, Table};
 use rusqlite::Connection;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::show;
-use crate::dump::{Files, Inventory, Since, Sqlite, Stub, large, read};
+use crate::dump::{Files, Inventory, Scope, Sqlite, Steps, Store, Stub, large::TABLE_BYTES_MAX, read};
 
-const CHANGED: Since = Since { unix_seconds: 0.0 };
-const UNCHANGED: Since = Since { unix_seconds: f64::MAX };
+/// The times at which the load began.
+const CHANGED: f64 = 0.0;
+const UNCHANGED: f64 = f64::MAX;
 
 #[test]
 fn files_of_one_pattern_are_one_table() {
@@ -31,9 +32,10 @@ fn a_csv_file_has_columns_only_with_a_header_and_gzip_is_decompressed() {
 }
 
 #[test]
-fn the_files_of_tools_are_left_out() {
-    let names = ["sdk.jsonl", "a.pid", "tmpab_cdefg", "a.json.tmp.7", "npm/a", "a/__pycache__/b", "tmp/kept"];
-    assert_eq!(lines(&dump(&folder(&names.map(|name| (name, ""))), CHANGED)), ["tmp/kept: path=tmp/kept"]);
+fn only_the_files_of_ferret_and_of_runtimes_are_left_out() {
+    let names = ["sdk.jsonl", "npm/a", "a/__pycache__/b", "a.lock", ".cache/a"];
+    let expected = [".cache/a: path=.cache/a", "a.lock: path=a.lock"];
+    assert_eq!(lines(&dump(&folder(&names.map(|name| (name, ""))), CHANGED)), expected);
 }
 
 #[test]
@@ -44,12 +46,46 @@ fn the_data_of_a_server_that_is_down_is_a_gap() {
 
 #[test]
 fn a_large_file_is_read_only_if_it_has_changed() {
-    for line_bytes in [2, 200] {
-        let data = folder(&[("seed.csv", &("x".repeat(line_bytes) + "\n").repeat(6002))]);
-        assert_eq!(dump(&data, UNCHANGED), []);
+    let data = folder(&[("seed.csv", &("x".repeat(200) + "\n").repeat(6002))]);
+    assert_eq!(only_table(dump(&data, UNCHANGED)).extent, Extent::Skipped);
+    assert_eq!(only_table(dump(&data, CHANGED)).rows.len(), 6002);
+    assert_eq!(only_table(dump_in(&data, &Scope { reads_untouched: true, ..scope(UNCHANGED) })).rows.len(), 6002);
+}
 
-        let [Part::Table(table), Part::Gap(_)] = &dump(&data, CHANGED)[..] else { panic!() };
-        assert_eq!(show(&table.rows[1002..]), "other rows=5000 path=seed.csv");
+#[test]
+fn the_middle_of_a_large_table_is_hashed_without_its_ignored_columns() {
+    let data = folder(&[]);
+    let shop = database(
+        &data,
+        "CREATE TABLE t AS WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)
+         SELECT i, 0 AS left, 0 AS seen, hex(zeroblob(25000)) AS text FROM n LIMIT 400",
+    );
+    let mut scope = scope(CHANGED);
+    scope.rules.ignored = vec!["shop:t.seen".to_owned()];
+    let before = only_table(dump_in(&data, &scope));
+    assert!(before.rows.len() * 50_000 < TABLE_BYTES_MAX + 100_000);
+
+    shop.execute("UPDATE t SET seen = 1 WHERE i = 200", []).unwrap();
+    assert_eq!(only_table(dump_in(&data, &scope)).extent, before.extent);
+    shop.execute("UPDATE t SET left = 1 WHERE i = 200", []).unwrap();
+    assert_ne!(only_table(dump_in(&data, &scope)).extent, before.extent);
+}
+
+#[test]
+fn an_advance_moves_the_ids_that_sqlite_chooses_and_no_others() {
+    for columns in
+        ["id INTEGER PRIMARY KEY, v", "id integer primary key autoincrement, v", "id INTEGER, v, PRIMARY KEY (id)"]
+    {
+        let data = folder(&[]);
+        let open = database(&data, &format!("CREATE TABLE t ({columns}); CREATE TABLE u (k TEXT PRIMARY KEY)"));
+        open.execute("INSERT INTO t (v) VALUES (1)", []).unwrap();
+
+        let mut inventory = Inventory::new(data.path(), data.path(), &[], &[]);
+        inventory.add_folder(data.path());
+        Sqlite(&inventory.databases[0]).advance_sequences(&mut Steps::default()).unwrap();
+
+        open.execute_batch("INSERT INTO t (v) VALUES (2); INSERT INTO t VALUES (7, 3)").unwrap();
+        assert_eq!(lines(&dump(&data, CHANGED)), ["t: id=1 v=1; id=2102 v=2; id=7 v=3"], "{columns}");
     }
 }
 
@@ -63,7 +99,7 @@ fn sqlite_gives_the_committed_rows_of_its_log() {
     );
 
     let [Part::Table(table)] = &dump(&data, CHANGED)[..] else { panic!() };
-    assert_eq!(show(&table.rows), "id=1 v=ff00; id=2");
+    assert_eq!(show(&table.rows), "id=1 v=\\xff00; id=2");
     assert_eq!(table.key, ["id"]);
     assert_eq!(table.generated, ["id"]);
 }
@@ -95,10 +131,8 @@ fn a_large_sqlite_table_is_read_only_if_its_file_has_changed() {
         &data,
         "CREATE TABLE t AS WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n LIMIT 6002",
     );
-    assert_eq!(dump(&data, UNCHANGED), []);
-
-    let [Part::Table(table), Part::Gap(_)] = &dump(&data, CHANGED)[..] else { panic!() };
-    assert_eq!(table.rows[1002..], [large::summary(5000)]);
+    assert_eq!(only_table(dump(&data, UNCHANGED)).extent, Extent::Skipped);
+    assert_eq!(only_table(dump(&data, CHANGED)).rows.len(), 6002);
 }
 
 #[test]
@@ -124,7 +158,7 @@ fn accepted(calls: &[(&str, &str, u16)]) -> Vec<String> {
         records += &format!("{record}\n");
     }
     let data = folder(&[("pay.jsonl", &(records + "{\"incomplete"))]);
-    lines(&read(&Stub::new("pay", data.path()), CHANGED))
+    lines(&read(&Stub::new("pay", data.path()), &scope(CHANGED)))
 }
 
 fn folder(files: &[(&str, &str)]) -> TempDir {
@@ -143,12 +177,25 @@ fn database(folder: &TempDir, statements: &str) -> Connection {
     database
 }
 
-fn dump(data: &TempDir, since: Since) -> Vec<Part> {
+fn scope(since: f64) -> Scope {
+    Scope { since, reads_untouched: false, rules: Rules { is_exact: true, ..Rules::default() } }
+}
+
+fn only_table(mut parts: Vec<Part>) -> Table {
+    let (Some(Part::Table(table)), []) = (parts.pop(), &parts[..]) else { panic!("{parts:?}") };
+    table
+}
+
+fn dump(data: &TempDir, since: f64) -> Vec<Part> {
+    dump_in(data, &scope(since))
+}
+
+fn dump_in(data: &TempDir, scope: &Scope) -> Vec<Part> {
     let mut inventory = Inventory::new(data.path(), data.path(), &[], &[]);
     inventory.add_folder(data.path());
 
-    let mut parts = read(&Files(&inventory.files), since);
-    parts.extend(inventory.databases.iter().flat_map(|file| read(&Sqlite(file), since)));
+    let mut parts = read(&Files(&inventory.files), scope);
+    parts.extend(inventory.databases.iter().flat_map(|file| read(&Sqlite(file), scope)));
     parts.extend(inventory.gaps.into_iter().map(Part::Gap));
     parts
 }

@@ -8,9 +8,8 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::{Value, json};
 
 use super::{
-    Settings, is_store_program, large, pattern, rows_of_text,
+    Settings, is_store_program, pattern, rows_of_text,
     server::{Engine, database_prefix},
-    text,
 };
 
 #[test]
@@ -46,37 +45,6 @@ fn text_is_divided_by_its_form() {
 }
 
 #[test]
-fn a_log_is_recognized() {
-    for log in [
-        "INFO:root:paid",
-        "[2026-01-01 00:00:00,123: WARNING/MainProcess] retry",
-        "time=1 level=info msg=paid",
-        r#"{"level":30,"pid":7,"msg":"paid"}"#,
-        r#"::1 - - [01/Jan/2026 00:00:00] "POST /orders HTTP/1.1" 200 -"#,
-        "ERROR failed\nTraceback (most recent call last):\n  File \"a.py\"\nValueError: 1",
-    ] {
-        assert!(text::is_log(log.lines()), "{log}");
-    }
-}
-
-#[test]
-fn a_table_in_a_message_belongs_to_its_record() {
-    assert!(text::is_log("[12:00] INFO - \n=====\nfile runs\na.py 1".lines()));
-}
-
-#[test]
-fn data_with_a_level_word_is_no_log() {
-    for data in ["17,ERROR,3", "17 ERROR", "mail to info@shop", r#"{"id":1,"level":"critical"}"#, "INFO up\n1\n2", ""] {
-        assert!(!text::is_log(data.lines()), "{data}");
-    }
-}
-
-#[test]
-fn a_repeated_row_does_not_move_the_start_of_the_tail() {
-    assert_eq!(large::tail_rows(1_000_003) + 1, large::tail_rows(1_000_004));
-}
-
-#[test]
 fn logins_come_from_words_urls_and_variables() {
     for command in [
         json!({"words": ["sh", "-c", "setup --username=shop --password 'p@w'; run"]}),
@@ -98,7 +66,6 @@ proptest! {
         pattern::of_file(&text);
         pattern::of_route(&text);
         rows_of_text(&text);
-        text::is_log(text.lines());
         logins(&json!({"words": [text]}));
     }
 }

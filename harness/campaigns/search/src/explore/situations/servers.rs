@@ -1,7 +1,8 @@
 //! Plans the long outages of databases, caches and HTTP services.
 //!
 //! Each handler of messages has its own code for errors, so each gets the outage of 30 s. The outages of minutes are
-//! expensive, and each link gets them once, after the short one has passed.
+//! expensive, and each link gets them once, after the short one has passed. No outage has a limit on retries, because
+//! an application can lose work at any one of them.
 
 use std::{collections::BTreeSet, ops::RangeFrom, time::Duration};
 
@@ -13,14 +14,13 @@ use ferret_model::{
     },
     faults::format_duration,
 };
-use ferret_record::{RunRecord, took};
 
 use super::{FollowUp, LONG_OUTAGE, OUTAGE, Point, SituationPlanner};
 use crate::explore::planner::steady_position;
 
-/// An outage ends after this many retries of one message, which bounds the cost of a retry loop. It leaves room for the
-/// server's restart below RabbitMQ's default delivery limit of 20.
-const RETRIES_MAX: u64 = 10;
+/// An outage is not made ten times as long if its client has made more attempts than this. That bounds the cost of a
+/// retry loop without a pause.
+const ATTEMPTS_MAX: usize = 200;
 
 /// The request at which the outages of its server begin.
 struct Site<'a> {
@@ -41,18 +41,23 @@ impl SituationPlanner<'_> {
         let mut points = Vec::new();
         for (site, row) in sites.iter().zip(rows) {
             let is_first_of_link = links.insert(link(site.call));
-            let down = self.server_down(site, row, Situation::ServerDown, OUTAGE);
-            points.push(match down {
-                Some(down) if is_first_of_link => {
-                    let longer = self.server_down(site, row, Situation::LongServerDown, LONG_OUTAGE);
-                    // A database that shuts down gives its client the same errors as one that is down.
-                    let has_other_errors = matches!(site.call.protocol, Protocol::Http | Protocol::Redis);
-                    let errors = if has_other_errors { self.server_errors(site, row) } else { None };
-                    Some(Point { follow_up: Some(FollowUp::later([longer, errors])), ..down })
+            let mut later = Vec::new();
+            let first = if let Some(down) = self.server_down(site, row, Situation::ServerDown, OUTAGE) {
+                later.push(self.server_down(site, row, Situation::LongServerDown, LONG_OUTAGE));
+                // A database that shuts down gives its client the same errors as one that is down.
+                if matches!(site.call.protocol, Protocol::Http | Protocol::Redis) {
+                    later.push(self.lasting_errors(site, row));
                 }
-                Some(down) => Some(down),
-                None => self.server_errors(site, row),
-            });
+                Some(down)
+            } else if let Some(errors) = self.server_errors(site, row, OUTAGE) {
+                later.push(self.server_errors(site, row, LONG_OUTAGE));
+                Some(errors)
+            } else {
+                self.partition(site, row)
+            };
+
+            let follow_up = (is_first_of_link && !later.is_empty()).then(|| FollowUp::later(later));
+            points.push(first.map(|point| Point { follow_up, ..point }));
         }
 
         let flow = requests.flow;
@@ -77,15 +82,27 @@ impl SituationPlanner<'_> {
         self.outage(site, row, situation, &format!("is down for {}", format_duration(lasts)), step)
     }
 
-    fn server_errors(&self, site: &Site<'_>, row: usize) -> Option<Point> {
+    /// The only outage of a server that is never restarted, and whose protocol Ferret cannot answer.
+    fn partition(&self, site: &Site<'_>, row: usize) -> Option<Point> {
+        let (client, server) = link(site.call);
+        let step = site.step(ProcessAction::on_link(LinkFault::Partition, client, server), OUTAGE);
+        self.outage(site, row, Situation::ServerDown, &format!("is unreachable for {}", format_duration(OUTAGE)), step)
+    }
+
+    fn lasting_errors(&self, site: &Site<'_>, row: usize) -> Option<Point> {
+        let follow_up = Some(FollowUp::later([self.server_errors(site, row, LONG_OUTAGE)]));
+        Some(Point { follow_up, ..self.server_errors(site, row, OUTAGE)? })
+    }
+
+    fn server_errors(&self, site: &Site<'_>, row: usize, lasts: Duration) -> Option<Point> {
         // A deadlock does not last.
         let error = scenario_error(*site.call.request.errors.iter().find(|error| **error != ServerError::Deadlock)?);
         let (client, server) = link(site.call);
         let mut action = ProcessAction::on_link(LinkFault::FailRequest, client, server);
         action.link.error = Some(error);
 
-        let what = format!("answers with {} for {}", error.describe(), format_duration(LONG_OUTAGE));
-        self.outage(site, row, Situation::ServerErrors, &what, site.step(action, LONG_OUTAGE))
+        let what = format!("answers with {} for {}", error.describe(), format_duration(lasts));
+        self.outage(site, row, Situation::ServerErrors, &what, site.step(action, lasts))
     }
 
     fn outage(&self, site: &Site<'_>, row: usize, situation: Situation, what: &str, step: AimedStep) -> Option<Point> {
@@ -101,48 +118,43 @@ impl SituationPlanner<'_> {
 }
 
 impl Point {
-    /// Returns a sentence for the list of what was not tested, if this run of an outage makes a longer one pointless.
-    pub fn outage_gap(&self, run: &RunRecord, flow: &Flow, has_parked_work: bool) -> Option<String> {
-        if has_parked_work {
-            return Some(format!("the data if {}, because work then waits in a dead-letter queue", self.condition));
-        }
-        self.shortened_outage(run).or_else(|| self.crash_loop(flow))
+    /// Returns a sentence for the list of what was not tested, if this run of an outage rules out the longer one.
+    pub fn outage_gap(&self, flow: &Flow) -> Option<String> {
+        let Some(FollowUp::Points(later)) = &self.follow_up else { return None };
+        let longer = later.iter().find(|point| point.prolongs_outage())?;
+        let why = if self.has_crash_loop(flow) {
+            "it only exits and is restarted".to_owned()
+        } else {
+            let attempts = self.attempts(flow);
+            if attempts <= ATTEMPTS_MAX {
+                return None;
+            }
+            format!("it has made {attempts} attempts in {}", format_duration(OUTAGE))
+        };
+        Some(format!("`{}` for {}, because {why}", longer.fault.name(), self.event))
     }
 
     /// A restarted process has forgotten how long it has tried, and each start is expensive.
-    fn crash_loop(&self, flow: &Flow) -> Option<String> {
-        let Some(FollowUp::Points(later)) = &self.follow_up else { return None };
-        let longer = later.iter().find(|point| point.prolongs_outage())?;
-
+    fn has_crash_loop(&self, flow: &Flow) -> bool {
         let own = flow.calls.iter().filter(|call| call.client.group == self.group);
         let clients = BTreeSet::from_iter(own.map(|call| &call.client.process));
         let exits = flow.changes.iter().filter(|change| change.end.is_some() && clients.contains(&change.process));
-        if exits.count() <= clients.len() {
-            return None;
-        }
-        Some(format!("`{}` for {}, because it only exits and is restarted", longer.fault.name(), self.event))
+        exits.count() > clients.len()
     }
 
-    fn shortened_outage(&self, run: &RunRecord) -> Option<String> {
-        let step = self.steps.first().filter(|step| step.max_retries.is_some())?;
-        let fault = run.faults.first()?;
-        let lasted = fault.ended_ns?.checked_sub(fault.began_ns?)?;
-        if Duration::from_nanos(lasted) >= step.lasts? {
-            return None;
-        }
-
-        Some(format!(
-            "more than {} of `{}` for {}, because the outage ends after {RETRIES_MAX} retries of a message, or \
-             thousands of errors. A higher limit on retries can still lose work",
-            took(lasted),
-            self.fault.name(),
-            self.event
-        ))
+    /// Counts the deliveries during the outage, or the requests that it has failed. A refused connection is not seen.
+    fn attempts(&self, flow: &Flow) -> usize {
+        let began_ns = flow.triggered.first().map_or(0, |fault| fault.at.at_ns);
+        let outage = began_ns..began_ns + OUTAGE.as_secs() * 1_000_000_000;
+        let works =
+            flow.works.iter().filter(|work| work.peer.group == self.group && outage.contains(&work.began.at_ns));
+        works.count().max(flow.calls.iter().filter(|call| call.fault.is_some()).count())
     }
 
     /// Returns whether the point only makes the outage of an earlier one longer.
     pub fn prolongs_outage(&self) -> bool {
-        self.situation() == Some(Situation::LongServerDown)
+        let is_of_server = matches!(self.situation(), Some(Situation::LongServerDown | Situation::ServerErrors));
+        is_of_server && self.steps[0].lasts == Some(LONG_OUTAGE)
     }
 }
 
@@ -158,7 +170,7 @@ impl<'a> Site<'a> {
         let filter = filter(self.call);
         let trigger = RequestTrigger { moment: Moment::Before, part: RequestPart::Request, nth: self.nth, filter };
         let step = AimedStep::new(ApplicationTrigger::Request(trigger), action);
-        AimedStep { lasts: Some(lasts), outlasts_load: true, max_retries: Some(RETRIES_MAX), ..step }
+        AimedStep { lasts: Some(lasts), outlasts_load: true, ..step }
     }
 }
 

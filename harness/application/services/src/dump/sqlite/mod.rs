@@ -1,5 +1,7 @@
 //! Reads an SQLite file. Opening it recovers its journal or write-ahead log, as the application's next start would.
 
+mod sequences;
+
 use std::{
     ffi::OsStr,
     fs::{self, File},
@@ -12,7 +14,7 @@ use ferret_outcome::{Row, Table};
 use rusqlite::{Connection, ErrorCode, OpenFlags, types::ValueRef};
 
 use super::{
-    Output, ReadError, Since, Store, cell,
+    Output, ReadError, Steps, Store, cell,
     inventory::FoundFile,
     large::{self, FILE_BYTES_MAX, ROWS_MAX},
 };
@@ -30,18 +32,29 @@ struct Relation {
     is_without_rowid: bool,
 }
 
+/// SQLite knows these only of the whole file.
+#[derive(Clone, Copy)]
+struct Changes {
+    has_changed: bool,
+    written_until: f64,
+}
+
 impl Store for Sqlite<'_> {
     fn name(&self) -> &str {
         &self.0.shown
     }
 
-    fn read(&self, since: Since, output: &mut Output) -> Result<(), ReadError> {
+    fn read(&self, output: &mut Output<'_>) -> Result<(), ReadError> {
         let FoundFile { path, metadata, .. } = self.0;
         let mut wal = path.clone().into_os_string();
         wal.push("-wal");
         // A reader also creates the log, but leaves it empty.
-        let has_changed =
-            since.has_changed(metadata) || fs::metadata(wal).is_ok_and(|wal| wal.len() > 0 && since.has_changed(&wal));
+        let wal = fs::metadata(wal).ok().filter(|wal| wal.len() > 0);
+        let files = || wal.iter().chain([metadata]);
+        let changes = Changes {
+            has_changed: files().any(|file| output.scope.has_changed(file)),
+            written_until: files().map(large::modified).fold(0.0, f64::max),
+        };
 
         // One transaction takes the locks once, and mapping the file saves a system call for each page.
         let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
@@ -62,10 +75,14 @@ impl Store for Sqlite<'_> {
         }
 
         for relation in relations {
-            let result = read_table(&database, &relation, has_changed, output);
+            let result = read_table(&database, &relation, changes, output);
             output.add_result(&relation.name, result)?;
         }
         Ok(())
+    }
+
+    fn advance_sequences(&self, steps: &mut Steps) -> Result<(), ReadError> {
+        Ok(sequences::advance(&Connection::open_with_flags(&self.0.path, OpenFlags::SQLITE_OPEN_READ_WRITE)?, steps)?)
     }
 }
 
@@ -91,18 +108,21 @@ pub(super) fn database_of_side_file(path: &Path) -> Option<&Path> {
 fn read_table(
     database: &Connection,
     relation: &Relation,
-    has_changed: bool,
-    output: &mut Output,
+    changes: Changes,
+    output: &mut Output<'_>,
 ) -> Result<(), ReadError> {
     let name = quoted(&relation.name, '"');
     let is_large = database.prepare(&format!("SELECT 1 FROM {name} LIMIT 1 OFFSET {ROWS_MAX}"))?.exists([])?;
-    if is_large && !has_changed {
-        return Ok(());
-    }
+    let mut table = Table {
+        name: relation.name.clone(),
+        untouched: (is_large && !changes.has_changed).then_some(0),
+        written_until: Some(changes.written_until),
+        ..Table::default()
+    };
 
-    let mut table = Table { name: relation.name.clone(), ..Table::default() };
     let key_query = format!("SELECT * FROM pragma_table_info({}) WHERE pk ORDER BY pk", quoted(&relation.name, '\''));
-    let key = select(database, &key_query)?;
+    let mut key = Vec::new();
+    for_each_row(database, &key_query, |column| key.push(column))?;
     table.key.extend(key.iter().filter_map(|column| column.get("name").cloned()));
     if let [column] = &key[..]
         && column.get("type").is_some_and(|kind| kind.eq_ignore_ascii_case("integer"))
@@ -111,30 +131,17 @@ fn read_table(
         table.generated.clone_from(&table.key);
     }
 
-    let mut query = format!("SELECT * FROM {name}");
-    if is_large {
-        let count: i64 = database.query_row(&format!("SELECT count(*) FROM {name}"), [], |row| row.get(0))?;
-        let count = count.unsigned_abs();
-        if relation.is_without_rowid {
-            query += " LIMIT 0";
-            table.rows.push(large::summary(count));
-            output.add_gap(&table.name, &ReadError::OnlyCounted);
-        } else {
-            query += &format!(" ORDER BY _rowid_ DESC LIMIT {}", large::tail_rows(count));
-            table.rows.push(large::summary(count - large::tail_rows(count)));
-            output.add_gap(&table.name, &ReadError::OnlyTail);
-        }
+    if output.add(table) {
+        for_each_row(database, &format!("SELECT * FROM {name}"), |row| output.add_row(&relation.name, row))?;
     }
-
-    table.rows.extend(select(database, &query)?);
-    output.add(table);
     Ok(())
 }
 
-fn select(database: &Connection, query: &str) -> rusqlite::Result<Vec<Row>> {
+fn for_each_row(database: &Connection, query: &str, mut visit: impl FnMut(Row)) -> rusqlite::Result<()> {
     let mut statement = database.prepare(query)?;
     let columns = Vec::from_iter(statement.column_names().map(str::to_owned));
-    let rows = statement.query_map([], |values| {
+    let mut rows = statement.query([])?;
+    while let Some(values) = rows.next()? {
         let mut row = Row::new();
         for (index, column) in columns.iter().enumerate() {
             let text = match values.get_ref(index)? {
@@ -145,9 +152,9 @@ fn select(database: &Connection, query: &str) -> rusqlite::Result<Vec<Row>> {
             };
             row.insert(column.clone(), text);
         }
-        Ok(row)
-    })?;
-    rows.collect()
+        visit(row);
+    }
+    Ok(())
 }
 
 impl From<rusqlite::Error> for ReadError {
