@@ -28,7 +28,7 @@ pub struct Difference {
     pub(crate) has_new_ids: bool,
     /// Whether references also differ in this way, so that it cannot be judged.
     pub(crate) may_vary: bool,
-    /// Those of its [patterns](Self::patterns) that probably name bookkeeping.
+    /// The [patterns](Self::patterns) that probably name bookkeeping.
     pub bookkeeping: BTreeSet<String>,
 }
 

@@ -42,7 +42,7 @@ pub trait Runs {
     fn note_lasting(&self, _difference: &Difference) {}
 }
 
-/// What the experiments have shown, by the variants of their twins. The runs of a command share it.
+/// The results of the experiments, by the variants of their twins. The runs of a command share them.
 #[derive(Default)]
 pub struct Measurements(pub(crate) Mutex<BTreeMap<Vec<Variant>, Arc<Variation>>>);
 

@@ -83,7 +83,7 @@ fn unmatched(own: &Hashes, other: &Hashes, is_left: bool) -> impl Iterator<Item 
     })
 }
 
-/// Finds rows whose hashes add up to `sum`. Those of the right table count as negative.
+/// Finds rows whose hashes add up to `sum`. The right table's hashes are subtracted.
 fn subset_with_sum(rows: &[Unmatched], sum: u64) -> Option<Vec<&Unmatched>> {
     let tried = if rows.len() <= BOUNDARY_ROWS_MAX { rows.len() } else { 0 };
     let subset = |bits: usize| (0..tried).filter(move |index| bits >> index & 1 == 1).map(|index| &rows[index]);

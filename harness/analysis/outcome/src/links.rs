@@ -107,7 +107,7 @@ fn shared_ids(outcome: &Outcome, variation: &Variation, rules: &Rules) -> BTreeS
     let mut pairs = BTreeSet::new();
     for (id, places) in places {
         let is_sequence = matches!(id, Id::Sequence(_));
-        let targets = places.iter().filter(|to| !ambiguous.contains(*to) && !(is_sequence && to.is_reference));
+        let targets = places.iter().filter(|to| !ambiguous.contains(*to)).filter(|to| !is_sequence || !to.is_reference);
         for to in targets.take(TARGETS_MAX) {
             let sources = places.iter().filter(|from| *from > to || ambiguous.contains(*from));
             pairs.extend(sources.map(|from| (from.clone(), to.clone(), is_sequence)));

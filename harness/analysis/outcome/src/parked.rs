@@ -28,7 +28,7 @@ pub struct Withheld {
     pub position: usize,
 }
 
-/// What the references show about one table.
+/// The comparisons of one table with both references.
 pub(crate) struct Evidence<'a> {
     pub variation: Option<&'a TableVariation>,
     /// How the reference without the messages differs from the usual one.

@@ -91,9 +91,11 @@ impl Simulate for Reworded {
     }
 }
 
-/// Returns the CSS classes of a page's elements, in order. They give the shape of its diagrams.
+/// Returns the CSS classes of a page's elements, in order. They give the shape of its diagrams. A `term` is a word of a
+/// sentence.
 fn classes(page: &str) -> Vec<&str> {
-    page.split(" class=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect()
+    let all = page.split(" class=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    all.filter(|class| *class != "term").collect()
 }
 
 #[test]

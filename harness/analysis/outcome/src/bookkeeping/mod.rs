@@ -54,7 +54,7 @@ impl Guesser<'_> {
         }
     }
 
-    /// Fills in [`Difference::bookkeeping`].
+    /// Fills in [`Difference::bookkeeping`], and moves those columns to the end.
     pub fn sort(&self, difference: &mut Difference) {
         let is_whole_row = self.is_row(difference);
         let patterns = difference.patterns().into_iter().enumerate();
@@ -62,6 +62,9 @@ impl Guesser<'_> {
             is_whole_row || difference.columns.get(*index).is_some_and(|column| self.is_cell(difference, column))
         });
         difference.bookkeeping = guessed.map(|(_, pattern)| pattern).collect();
+
+        let Difference { table, columns, bookkeeping, .. } = difference;
+        columns.sort_by_cached_key(|column| bookkeeping.contains(&format!("{table}.{column}")));
     }
 
     /// Returns whether any difference of the table is probably bookkeeping.

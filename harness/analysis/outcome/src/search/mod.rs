@@ -98,6 +98,8 @@ impl<'a> Search<'a> {
         }
 
         self.add_unknown_ids();
+        // The finding quotes the first differences.
+        self.judgement.differences.sort_by_key(Difference::is_bookkeeping);
         if !self.judgement.differences.is_empty() {
             self.judgement.unused_patterns = self.rules.unused([self.run, self.usual]);
         }
@@ -234,7 +236,7 @@ impl<'a> Search<'a> {
             return self.doubt_tables(Doubt::ParkedWork, |_, _| true);
         };
 
-        // A dead letter whose work is visibly done would be done twice if somebody sent it again.
+        // A dead letter whose work is visibly done is a mistake, because replaying it would repeat the work.
         let is_done = self.open.values().flatten().all(|difference| is_dead_letter(difference, parked));
         let effects = Comparison::new(&without, self.usual, &self.variation, self.rules);
         let is_visible = effects.tables().into_iter().any(|id| !effects.differences(id).is_empty());

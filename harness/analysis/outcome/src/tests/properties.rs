@@ -76,7 +76,7 @@ enum Damage {
     Repetition(u64),
 }
 
-/// What differs between the runs of a correct system.
+/// The values that differ between the runs of a correct system.
 #[derive(Clone, Copy)]
 struct World {
     seconds: f64,

@@ -24,7 +24,7 @@ const CELL_BYTES: usize = 64;
 /// Each document of a collection can have other fields.
 const KNOWN_COLUMNS_MAX: usize = 1000;
 
-/// What the dump reads.
+/// Selects the data that the dump reads.
 pub(super) struct Scope {
     /// The Unix time in seconds at which the load began.
     pub since: f64,
