@@ -2,6 +2,7 @@
 
 use std::{
     cell::RefCell,
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
@@ -19,6 +20,8 @@ use crate::{
 
 /// A stored time can be rounded to seconds.
 const ROUNDING_SECONDS: f64 = 1.0;
+/// In a longer table, a copy with other hidden values is reported as an extra row, and not as a repeated one.
+const SHORT_TABLE_ROWS_MAX: usize = 5000;
 
 pub(crate) struct Comparison<'a> {
     run: &'a Outcome,
@@ -106,20 +109,24 @@ impl<'a> Comparison<'a> {
         self.reference.tables.get(id).or(self.run.tables.get(id))
     }
 
+    fn listed(&self, id: &TableId) -> Listed<'a> {
+        Listed::of(self.run.tables.get(id), self.reference.tables.get(id))
+    }
+
     fn masked(&self, id: &TableId) -> Rc<MaskedTable<'a>> {
         let mut known = self.masked.borrow_mut();
-        let masked = known.entry(id.clone()).or_insert_with(|| {
-            let listed = Listed::of(self.run.tables.get(id), self.reference.tables.get(id));
-            let mut columns = columns_of(listed.left.iter().chain(&listed.right).copied());
-            columns.retain(|column| self.rules.counts_column(id, column));
-            Rc::new(MaskedTable {
-                run: self.variation.mask(id, &listed.left, &columns, self.rules),
-                reference: self.variation.mask(id, &listed.right, &columns, self.rules),
-                has_equal_rest: listed.has_equal_rest,
-                columns,
-            })
-        });
-        Rc::clone(masked)
+        Rc::clone(known.entry(id.clone()).or_insert_with(|| Rc::new(self.mask(id, &self.listed(id)))))
+    }
+
+    fn mask(&self, id: &TableId, listed: &Listed<'a>) -> MaskedTable<'a> {
+        let mut columns = columns_of(listed.left.iter().chain(&listed.right).copied());
+        columns.retain(|column| self.rules.counts_column(id, column));
+        MaskedTable {
+            run: self.variation.mask(id, &listed.left, &columns, self.rules),
+            reference: self.variation.mask(id, &listed.right, &columns, self.rules),
+            has_equal_rest: listed.has_equal_rest,
+            columns,
+        }
     }
 
     fn row_differences(&self, id: &TableId) -> Vec<Difference> {
@@ -127,7 +134,13 @@ impl<'a> Comparison<'a> {
         if self.run.tables.get(id).is_some_and(|own| own.extent == Extent::Skipped) {
             return vec![Difference::of_hashes(id, table, None, large::row_count(Some(table)))];
         }
-        TableComparison { of_outcomes: self, id, table, masked: &self.masked(id) }.differences()
+
+        // Most rows of a long table are seed data. A table whose length varies needs all its rows to find a repeated one.
+        let is_long =
+            table.rows.len() > SHORT_TABLE_ROWS_MAX && self.variation.of(id).is_none_or(|it| it.growth.is_none());
+        let masked =
+            if is_long { Rc::new(self.mask(id, &self.listed(id).without_common_rows())) } else { self.masked(id) };
+        TableComparison { of_outcomes: self, id, table, masked: &masked }.differences()
     }
 
     /// A difference in the rows of the link's target is reported there.
@@ -199,7 +212,7 @@ impl<'a> TableComparison<'_, 'a> {
             if reference.is_empty() {
                 new_rows.extend(run);
             } else if run.len() > reference.len() {
-                differences.push(self.difference(Kind::Repeated, &run, &reference));
+                differences.push(self.difference(Kind::Repeated, &self.duplicates_first(run), &reference));
             } else if run.len() < reference.len() {
                 missing_rows.extend(without_equal_rows(reference, &run));
             } else {
@@ -211,6 +224,19 @@ impl<'a> TableComparison<'_, 'a> {
         differences.extend(self.repeated_content());
         differences.extend(self.hashed_rows());
         differences
+    }
+
+    /// Rows can be equal only because their ids are hidden. Those with the same ids are the real duplicates.
+    fn duplicates_first<'m>(&self, mut rows: Vec<&'m MaskedRow<'a>>) -> Vec<&'m MaskedRow<'a>> {
+        let quoted_ids = |row: &'m MaskedRow<'a>| {
+            Vec::from_iter(row.ids.iter().filter(|(column, ..)| !self.table.key.iter().any(|own| own == column)))
+        };
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for row in &rows {
+            *counts.entry(quoted_ids(row)).or_default() += 1;
+        }
+        rows.sort_by_cached_key(|row| Reverse(counts[&quoted_ids(row)]));
+        rows
     }
 
     fn changed_rows(&self, missing_rows: &[&MaskedRow<'a>], new_rows: &[&MaskedRow<'a>]) -> Vec<Difference> {

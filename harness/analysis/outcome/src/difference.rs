@@ -89,7 +89,11 @@ impl Difference {
                 format!("{place} took effect {} times{for_row}; without faults, {usual}", self.actual.len())
             }
             Kind::Repeated if row.is_empty() => {
-                format!("{place} has a similar {item} {} times; without faults, {usual}", self.actual.len())
+                let example = describe_cells(self.row(), self.row().keys().collect());
+                format!(
+                    "{place} has the {item}{example} or a similar one {} times; without faults, {usual}",
+                    self.actual.len()
+                )
             }
             Kind::Missing => format!("{place} lacks the {item}{row}, which it has without faults"),
             Kind::Extra => format!("{place} has the {item}{row}; without faults it does not"),
@@ -230,18 +234,21 @@ impl Difference {
             columns
                 .extend(row.keys().filter(is_shown).filter(|it| self.table_kind == TableKind::Files || is_common(it)));
         }
-        // An id such as `order-3` says more than an amount or a status.
-        let is_id = |text: &str| text.contains(char::is_numeric) && text.contains(char::is_alphabetic);
-        columns.sort_by_key(|column| !is_id(&row[*column]));
+        describe_cells(row, columns)
+    }
+}
 
-        match columns[..] {
-            [] => String::new(),
-            [column] if row[column].parse::<f64>().is_err() => format!(" {}", quoted(row.get(column))),
-            _ => {
-                let cells =
-                    columns.iter().take(COLUMNS_MAX).map(|column| format!("{column} {}", quoted(row.get(*column))));
-                format!(" ({})", Vec::from_iter(cells).join(", "))
-            }
+fn describe_cells(row: &Row, mut columns: Vec<&String>) -> String {
+    // An id such as `order-3` says more than an amount or a status.
+    let is_id = |text: &str| text.contains(char::is_numeric) && text.contains(char::is_alphabetic);
+    columns.sort_by_key(|column| !is_id(&row[*column]));
+
+    match columns[..] {
+        [] => String::new(),
+        [column] if row[column].parse::<f64>().is_err() => format!(" {}", quoted(row.get(column))),
+        _ => {
+            let cells = columns.iter().take(COLUMNS_MAX).map(|column| format!("{column} {}", quoted(row.get(*column))));
+            format!(" ({})", Vec::from_iter(cells).join(", "))
         }
     }
 }

@@ -37,6 +37,21 @@ impl<'a> Listed<'a> {
         listed
     }
 
+    /// Leaves out the rows of which both tables have the same number.
+    pub fn without_common_rows(mut self) -> Self {
+        let mut surplus: BTreeMap<&Row, isize> = BTreeMap::new();
+        for (rows, sign) in [(&self.left, 1), (&self.right, -1)] {
+            for row in rows {
+                *surplus.entry(row).or_default() += sign;
+            }
+        }
+
+        surplus.retain(|_, count| *count != 0);
+        self.left.retain(|row| surplus.contains_key(row));
+        self.right.retain(|row| surplus.contains_key(row));
+        self
+    }
+
     fn remove_boundary_rows(&mut self, left: &Hashes, right: &Hashes) {
         let mut candidates: BTreeMap<usize, Vec<Unmatched>> = BTreeMap::new();
         for row in unmatched(left, right, true).chain(unmatched(right, left, false)) {

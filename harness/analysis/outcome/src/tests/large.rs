@@ -50,3 +50,12 @@ fn an_untouched_table_is_equal_only_if_the_reference_has_not_touched_it_either()
     assert_eq!(kinds(&System::of(|_| Some(stock(true))), skipped()), []);
     assert_eq!(kinds(&System::of(|_| Some(stock(false))), skipped()), [Kind::Hashed]);
 }
+
+#[test]
+fn a_long_table_has_the_same_differences_as_a_short_one() {
+    let seed: String = (0..6000).map(|number| format!("s{number} 1, ")).collect();
+    let stock = |rest: &str| tables(&format!("stock !id left = {seed}{rest}"));
+    let shop = System::of(|_| Some(stock("a 1, b 1")));
+    assert_eq!(kinds(&shop, stock("b 1, a 1")), []);
+    assert_eq!(kinds(&shop, stock("a 1, a 1, b 0")), [Kind::Repeated, Kind::Different]);
+}

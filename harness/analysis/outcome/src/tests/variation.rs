@@ -186,3 +186,15 @@ fn a_hash_with_a_named_field_and_an_id_is_described() {
     let shop = constant("hashes !key !field value = stats total 3, stats sku-1 2");
     shop.rejects("hashes !key !field value = stats total 4, stats sku-1 2", "value.total of the entry `stats` is 4");
 }
+
+#[test]
+fn a_repeated_row_of_hidden_values_is_quoted_with_the_real_ones() {
+    let shop = with_sequences(
+        "orders #id = 1, 2; mails #id to = 1 #1, 2 #2",
+        "orders #id = 21, 22; mails #id to = 31 #21, 32 #22",
+    );
+    shop.rejects(
+        "orders #id = 1, 2; mails #id to = 1 #1, 2 #2, 3 #2",
+        "the row (id 2, to `#2`) or a similar one 3 times",
+    );
+}

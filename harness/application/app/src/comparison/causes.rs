@@ -87,7 +87,7 @@ impl Causes<'_> {
 
         let mut names = BTreeSet::new();
         let mut kinds = own.iter().chain(&usual).filter(|call| names.insert((&call.client.group, &call.request.name)));
-        let call = kinds.find(|call| count(&own, call) != count(&usual, call))?;
+        let call = kinds.find(|call| call.protocol != Protocol::Other && count(&own, call) != count(&usual, call))?;
         Some(format!(
             "For such a row, {}'s {} took effect {}; without faults, {}",
             call.client.group,

@@ -16,6 +16,9 @@ use super::{
 };
 
 const DEFAULT_DATABASE: &str = "postgres";
+/// A transaction that has written this many of a table's rows is a bulk load.
+const BULK_ROWS_MIN: u64 = 100;
+const TRANSACTIONS_MAX: u64 = 1000;
 /// Each row takes at least 28 bytes, so a table up to this size cannot be large.
 const SMALL_TABLE_BYTES: u64 = ROWS_MAX * 28;
 
@@ -134,8 +137,21 @@ impl Database<'_> {
         if !output.add(table) {
             return Ok(());
         }
-        // The scan of a large table would otherwise begin where the last one has ended.
-        let query = format!("SET synchronize_seqscans = off; SELECT * FROM ONLY {source}");
+        let scan = format!("SELECT * FROM ONLY {source}");
+        if size_bytes <= SMALL_TABLE_BYTES {
+            return self.client.for_each_row(&scan, |row| output.add_row(&name, row));
+        }
+
+        // Seed data comes from a few large transactions, and the application's rows come from small ones. Those rows
+        // are read last, so that they are at the end of the table. A scan would otherwise begin where another has ended.
+        let recent = self.client.query(&format!(
+            "SET synchronize_seqscans = off;
+             SELECT xmin FROM ONLY {source} GROUP BY xmin HAVING count(*) < {BULK_ROWS_MIN}
+             ORDER BY age(xmin) LIMIT {TRANSACTIONS_MAX}"
+        ))?;
+        let ids = Vec::from_iter(recent.iter().map(|row| text(row, "xmin"))).join(",");
+        let is_recent = format!("xmin = ANY('{{{ids}}}'::xid[])");
+        let query = format!("{scan} WHERE NOT {is_recent}; {scan} WHERE {is_recent}");
         self.client.for_each_row(&query, |row| output.add_row(&name, row))
     }
 
