@@ -63,6 +63,9 @@ pub struct DataRemark {
 #[non_exhaustive]
 pub struct DataLine {
     pub pattern: String,
+    /// The pattern of the whole table, if this line names only a column.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
     pub guess: DataGuess,
     /// A sentence about one such difference, with its values.
     pub example: String,
@@ -92,10 +95,11 @@ impl DataGuess {
 
 impl DataLine {
     pub fn new(pattern: String, guess: DataGuess, example: String, may_repeat: bool) -> Self {
-        Self { pattern, guess, example, may_repeat }
+        Self { pattern, table: None, guess, example, may_repeat }
     }
 
-    /// Returns one line for each pattern, with the first example of its worst guess.
+    /// Returns one line for each pattern, with the first example of its worst guess. The line of a table replaces those
+    /// of its columns, unless they look worse.
     pub fn merged(lines: impl IntoIterator<Item = Self>) -> Vec<Self> {
         let mut merged: BTreeMap<String, Self> = BTreeMap::new();
         for line in lines {
@@ -106,7 +110,12 @@ impl DataLine {
             }
             known.may_repeat = may_repeat;
         }
-        merged.into_values().collect()
+
+        let is_covered = |line: &Self| {
+            let of_table = line.table.as_ref().and_then(|table| merged.get(table));
+            of_table.is_some_and(|of_table| of_table.guess >= line.guess)
+        };
+        merged.values().filter(|line| !is_covered(line)).cloned().collect()
     }
 
     /// Returns the lines of all these runs.

@@ -41,6 +41,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_line_of_a_table_replaces_that_of_its_column_unless_that_is_damage() {
+        let count = |guess| {
+            let mut of_column = DataLine::new("db:log.at".to_owned(), guess, String::new(), false);
+            of_column.table = Some("db:log".to_owned());
+            DataLine::merged([
+                of_column,
+                DataLine::new("db:log".to_owned(), DataGuess::Bookkeeping, String::new(), true),
+            ])
+            .len()
+        };
+        assert_eq!(count(DataGuess::Bookkeeping), 1);
+        assert_eq!(count(DataGuess::Damage), 2);
+    }
+
+    #[test]
     fn the_block_is_toml_whatever_the_data_contains() {
         let line = |pattern: &str, guess| DataLine::new(pattern.to_owned(), guess, "a\n] # \"b\"".to_owned(), true);
         let lines = [line("db:a\".b", DataGuess::Damage), line("db:jobs.attempts", DataGuess::Bookkeeping)];

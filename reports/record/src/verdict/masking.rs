@@ -62,7 +62,11 @@ impl InvariantResult {
         texts.extend(lost.iter_mut().chain(explanation).chain(circumstances).chain(messages).chain(&mut output.lines));
         texts.extend(witness.iter_mut().flat_map(|event| [&mut event.who, &mut event.what]));
         texts.extend(advice.iter_mut().flat_map(|advice| advice.evidence.iter_mut().chain(&mut advice.site)));
-        texts.extend(data_lines.iter_mut().flat_map(|line| [&mut line.pattern, &mut line.example]));
+        texts.extend(
+            data_lines
+                .iter_mut()
+                .flat_map(|line| [&mut line.pattern, &mut line.example].into_iter().chain(&mut line.table)),
+        );
         texts.extend(standing.excuses.iter_mut().map(|excuse| &mut excuse.evidence));
         for reference in references {
             match reference {

@@ -88,7 +88,9 @@ pub(super) fn lines(judgement: &Judgement, gaps: &[Gap]) -> Vec<DataLine> {
             part.columns = difference.columns.get(index).cloned().into_iter().collect();
             let guess =
                 if difference.bookkeeping.contains(&pattern) { DataGuess::Bookkeeping } else { DataGuess::Damage };
-            lines.push(DataLine::new(pattern, guess, part.describe(), part.may_be_repeated_work()));
+            let mut line = DataLine::new(pattern, guess, part.describe(), part.may_be_repeated_work());
+            line.table = (!part.columns.is_empty()).then(|| difference.table.to_string());
+            lines.push(line);
         }
     }
 
