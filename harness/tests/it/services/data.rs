@@ -89,6 +89,17 @@ fn bookkeeping_is_a_warning_and_fails_with_exact_until_the_printed_block_is_adde
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn an_exact_run_in_real_time_is_undecided_unless_it_has_checks() {
+    let shop = |rest: &str| {
+        let shop = worker(BILLS, ADD_BILL, &format!("{EXACT}{rest}"));
+        shop.replace("shop.toml", "expect.findings.app-effects = \"fail\"", "")
+    };
+    shop("").expect("ferret live shop.toml", 102, "only in virtual time");
+    shop("[[checks]]\nname = 'done'\ncommand = ['true']").expect("ferret live shop.toml", 0, "Only the checks have");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_minute_that_is_added_twice_fails_and_a_later_write_does_not() {
     let setup = "db.execute('create table if not exists leases (ref unique, until)')";
     let handler = "db.execute('insert into leases values (?1, ?2 + 60) on conflict do update set until = ' \

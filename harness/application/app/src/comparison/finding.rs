@@ -151,10 +151,16 @@ impl DataFinding<'_> {
 pub(super) fn not_compared(reason: &NotCompared, scenario: &Scenario) -> InvariantResult {
     let result = holds(FindingName::Effects, PROMISE, 0, "rows");
     let sentence = describe_not_compared(reason);
-    let result = if scenario.application.data.is_exact {
-        result.undecided(format!("{sentence}. {}, or remove `compare-data` and rely on `[[checks]]`", reason.remedy()))
+    let application = &scenario.application;
+    let remedy = reason.remedy();
+
+    // One scenario serves both modes. Whoever runs it in real time relies on its checks.
+    let result = if *reason == NotCompared::RealTime && !application.checks.is_empty() {
+        result.at_risk(sentence, format!("Only the checks have judged the data. {remedy}"))
+    } else if application.data.is_exact {
+        result.undecided(format!("{sentence}. {remedy}, or remove `compare-data` and rely on `[[checks]]`"))
     } else {
-        result.at_risk(sentence, format!("{}, or set `app-effects` to `off` and rely on `[[checks]]`", reason.remedy()))
+        result.at_risk(sentence, format!("{remedy}, or set `app-effects` to `off` and rely on `[[checks]]`"))
     };
     with_kind(result, "not-compared")
 }

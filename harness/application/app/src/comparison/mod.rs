@@ -277,7 +277,8 @@ impl<'a> Comparison<'a> {
 
     /// Handles a run of which neither the data nor the requests were compared.
     fn unchecked(&mut self, record: &RunRecord) -> Option<InvariantResult> {
-        let is_asked_for = self.severity().is_some_and(|severity| severity != Severity::Off);
+        let configured = self.scenario.expect.severities.get(&FindingName::Effects).copied();
+        let is_asked_for = configured.is_some_and(|severity| severity != Severity::Off);
         let is_unobserved = is_asked_for && !self.observations.flow.has_links;
         let has_data = matches!(self.observations.data, Some(Ok(_)));
         if (has_data && is_decided(record)) || (self.calls().next().is_none() && !is_unobserved) {
@@ -300,7 +301,7 @@ impl<'a> Comparison<'a> {
             "`[expect]`"
         };
         let why = format!("{why}. To run without this check, remove it from {keys}");
-        (self.severity() == Some(Severity::Fail))
+        (configured == Some(Severity::Fail))
             .then(|| holds(FindingName::Effects, requests::PROMISE, 0, "messages").undecided(why))
     }
 
