@@ -135,7 +135,7 @@ impl<'a> Comparison<'a> {
             return vec![Difference::of_hashes(id, table, None, large::row_count(Some(table)))];
         }
 
-        // Most rows of a long table are seed data. A table whose length varies needs all its rows to find a repeated one.
+        // Most rows of a long table are seed data. If its length varies, all rows are needed to find a repeated one.
         let is_long =
             table.rows.len() > SHORT_TABLE_ROWS_MAX && self.variation.of(id).is_none_or(|it| it.growth.is_none());
         let masked =
@@ -242,10 +242,12 @@ impl<'a> TableComparison<'_, 'a> {
     fn changed_rows(&self, missing_rows: &[&MaskedRow<'a>], new_rows: &[&MaskedRow<'a>]) -> Vec<Difference> {
         let Table { key, generated, .. } = self.table;
         let has_key = !key.is_empty() && key.iter().all(|column| self.is_shown(column) && !generated.contains(column));
+        let has_key = has_key && !differ_only_in_new_keys(missing_rows, new_rows, key);
         let key = if has_key { &key[..] } else { &[] };
         let missing_cells: Vec<&Row> = missing_rows.iter().map(|row| &row.cells).collect();
         let new_cells: Vec<&Row> = new_rows.iter().map(|row| &row.cells).collect();
-        let mut pairing = Pairing::of(&missing_cells, &new_cells, key, generated).completed();
+        let weak_columns = if has_key { generated.clone() } else { [&generated[..], &self.table.key].concat() };
+        let mut pairing = Pairing::of(&missing_cells, &new_cells, key, &weak_columns).completed();
         pairing.similar.sort_unstable();
 
         let mut differences = Vec::new();
@@ -397,6 +399,20 @@ impl<'a> TableComparison<'_, 'a> {
             bookkeeping: BTreeSet::new(),
         }
     }
+}
+
+/// Returns whether the same rows have other keys, as after a gap in a counter.
+fn differ_only_in_new_keys(missing: &[&MaskedRow<'_>], new: &[&MaskedRow<'_>], key: &[String]) -> bool {
+    let sorted_cells = |rows: &[&MaskedRow<'_>], of_key: bool| {
+        let mut rows: Vec<Row> = rows.iter().map(|row| row.cells.clone()).collect();
+        rows.iter_mut().for_each(|row| row.retain(|column, _| key.contains(column) == of_key));
+        rows.sort();
+        rows
+    };
+
+    let contents = sorted_cells(missing, false);
+    let has_same_contents = contents.iter().all(|row| !row.is_empty()) && contents == sorted_cells(new, false);
+    has_same_contents && sorted_cells(missing, true) != sorted_cells(new, true)
 }
 
 /// Returns as many of `rows` as `others` lacks. It prefers those that `others` does not have with the same real values.

@@ -19,17 +19,17 @@ pub(crate) fn data_block(lines: &[DataLine]) -> String {
     let mut text = "\nIf a difference is intended, add its line under [application]:\nignore-data = [\n".to_owned();
     for (guess, lines) in groups {
         text += &format!("  # {}\n", guess.heading());
-        for line in lines {
+        for line in &lines {
             text += &format!("  {},  # {}\n", quoted(&line.pattern), escape_line(&line.example));
         }
-    }
-    text += "]\n";
 
-    let growing: Vec<String> = lines.iter().filter(|line| line.may_repeat).map(|line| quoted(&line.pattern)).collect();
-    if !growing.is_empty() {
-        text += &format!("# To allow only more rows or greater numbers: may-repeat = [{}]\n", growing.join(", "));
+        let growing: Vec<String> = lines.iter().filter(|it| it.may_repeat).map(|it| quoted(&it.pattern)).collect();
+        if !growing.is_empty() {
+            text +=
+                &format!("  # or, to allow only more rows or greater numbers: may-repeat = [{}]\n", growing.join(", "));
+        }
     }
-    text
+    text + "]\n"
 }
 
 fn quoted(pattern: &str) -> String {

@@ -34,7 +34,7 @@ fn an_outage_loses_a_message_that_is_acked_but_not_one_that_is_requeued_or_parke
 #[ignore = "second tier: real processes"]
 fn a_parked_message_does_not_excuse_a_lost_one() {
     let shop = mailer("{ before = { request = 1 }, kill = { process = 'mail' }, for = '30s' }");
-    shop.expect("ON_ERROR=park ferret run shop.toml", 0, "The check fails in that run too");
+    shop.expect("ON_ERROR=park ferret run shop.toml", 0, "The check also fails without the parked messages");
 
     // The check still fails without the parked message, so only the data shows the loss.
     let parks_first = shop.replace("worker.py", r#"== "park":"#, r#"== "park" and order == "m-1":"#);

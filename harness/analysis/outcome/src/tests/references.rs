@@ -170,3 +170,17 @@ fn a_key_may_be_left_only_if_the_reference_has_outlasted_it() {
     shop.accepts("cache !key value ttl = k 1 2026-01-01~00:00:12");
     shop.rejects("cache !key value ttl = k 1 2026-01-01~00:02:00", "has the entry `k`");
 }
+
+#[test]
+fn a_gap_in_a_counter_is_a_difference_of_the_key_alone() {
+    let mut shop = constant("tickets !id order = 1 a, 2 b, 3 c");
+    let differences = shop.judge("tickets !id order = 1 a, 3 b, 4 c").differences;
+    assert!(
+        differences.len() == 2 && differences.iter().all(|it| it.patterns() == ["db:tickets.id"]),
+        "{differences:?}"
+    );
+
+    shop.rules.ignored = vec!["db:tickets.id".into()];
+    shop.accepts("tickets !id order = 1 a, 3 b, 4 c");
+    shop.rejects("tickets !id order = 1 a, 4 c", "lacks");
+}

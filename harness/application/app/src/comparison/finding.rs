@@ -1,5 +1,7 @@
 //! Makes the finding `app-effects` from the differences of the data, and from the data that was not compared.
 
+use std::collections::BTreeSet;
+
 use ferret_findings::{counted, holds};
 use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Doubt, Gap, Judgement};
@@ -138,8 +140,11 @@ impl DataFinding<'_> {
     fn explanation(&self, differences: &[Difference], reason: Option<&str>) -> String {
         let mut sentences = Vec::from_iter(reason.map(str::to_owned));
         sentences.extend(differences[1..].iter().take(SHOWN - 1).map(|it| format!("Also, {}", it.describe())));
-        if differences.len() == 1 && reason.is_none() {
+        let patterns: BTreeSet<String> = differences.iter().flat_map(Difference::patterns).collect();
+        if differences.len() == 1 && patterns.len() == 1 && reason.is_none() {
             sentences.push("That is the only difference that counts".to_owned());
+        } else if differences.len() == 1 && patterns.len() > 1 {
+            sentences.push(format!("In all, {} columns of that row differ", patterns.len()));
         } else if differences.len() > SHOWN {
             sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
         }

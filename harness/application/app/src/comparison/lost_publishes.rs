@@ -22,7 +22,9 @@ impl Comparison<'_> {
         let Some(Baseline { flow, data: Some((usual, _)) }) = self.baseline else { return };
 
         // Equal data says nothing about a message whose work leaves no data, or only data that is ignored.
-        let ignores_data = has_gaps || !self.scenario.application.data.ignored.is_empty();
+        // The results of Celery, which `ferret init` leaves out, never count as the work of a message.
+        let is_own = |pattern: &String| !ferret_catalog::celery::IGNORED_DATA.contains(&pattern.as_str());
+        let ignores_data = has_gaps || self.scenario.application.data.ignored.iter().any(is_own);
         for (kind, count) in &usual.messages {
             let has_all = data.messages.get(kind).is_some_and(|own| own >= count);
             if !has_all && (ignores_data || self.may_hide_loss || !is_each_message_written(&kind.queue, flow)) {

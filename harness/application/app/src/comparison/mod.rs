@@ -226,7 +226,7 @@ impl<'a> Comparison<'a> {
             counted(parked.messages.len(), "message waits", "messages wait"),
             Vec::from_iter(parked.queues.iter().cloned()).join(", ")
         );
-        self.data.get_or_insert_default().add_remark("parked work", sentence.clone(), true);
+        self.data.get_or_insert_default().add_remark("parked work", sentence, true);
 
         let has_difference = !judgement.differences.is_empty() || !judgement.undecided.is_empty();
         if has_difference || !judgement.damaged.is_empty() || !is_complete {
@@ -234,7 +234,7 @@ impl<'a> Comparison<'a> {
         }
         record.invariants.amend(|result| {
             if result.finding.source == Source::Check && result.is_violated() && failed_checks.contains(&result.name) {
-                let evidence = format!("{sentence}. The check fails in that run too, and the data agree");
+                let evidence = "The check also fails without the parked messages, and the data agree".to_owned();
                 result.excuse(ExcuseKind::ParkedWork.because(&evidence));
                 result.finding.circumstances.push(evidence);
             }

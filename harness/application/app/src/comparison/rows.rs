@@ -64,7 +64,7 @@ pub(super) fn comparison(judgement: &Judgement, flow: &Flow, usual: &Flow) -> Da
         data.add_remark(&format!("order of {}", difference.table), text, true);
     }
     for (table, column) in &judgement.varying {
-        let text = format!("a part of {table}.{column} was not compared, because it varies without faults");
+        let text = format!("a part of {table}.{column} varies without faults, so only the rest of it was compared");
         data.add_remark(&format!("{table}.{column}"), text, false);
     }
     for gap in gaps {
@@ -88,7 +88,8 @@ pub(super) fn lines(judgement: &Judgement, gaps: &[Gap]) -> Vec<DataLine> {
             part.columns = difference.columns.get(index).cloned().into_iter().collect();
             let guess =
                 if difference.bookkeeping.contains(&pattern) { DataGuess::Bookkeeping } else { DataGuess::Damage };
-            let mut line = DataLine::new(pattern, guess, part.describe(), part.may_be_repeated_work());
+            let mut line =
+                DataLine::new(pattern, guess, part.describe(), part.may_be_repeated_work() && !part.is_of_time);
             line.table = (!part.columns.is_empty()).then(|| difference.table.to_string());
             lines.push(line);
         }

@@ -143,7 +143,7 @@ impl Database<'_> {
         }
 
         // Seed data comes from a few large transactions, and the application's rows come from small ones. Those rows
-        // are read last, so that they are at the end of the table. A scan would otherwise begin where another has ended.
+        // are read last, so that they are at its end. By default, a scan begins where another one has ended.
         let recent = self.client.query(&format!(
             "SET synchronize_seqscans = off;
              SELECT xmin FROM ONLY {source} GROUP BY xmin HAVING count(*) < {BULK_ROWS_MIN}
