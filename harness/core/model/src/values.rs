@@ -263,6 +263,17 @@ pub mod names {
         };
     }
 
+    /// Unlike the other types of this module, no release has made it public.
+    pub(crate) struct CompareDataName;
+
+    impl Names for CompareDataName {
+        const WHAT: &'static str = "kind of comparison";
+
+        fn all() -> Vec<&'static str> {
+            vec!["exact", "lenient"]
+        }
+    }
+
     names! {
         SabotageName, "planted bug", Sabotage::ALL.into_iter().map(Sabotage::name).collect();
         ClientName, "client", ClientKind::ALL.into_iter().map(ClientKind::name).collect();
@@ -279,7 +290,6 @@ pub mod names {
         TemporaryName, "kind of temporary queue", temporary::Kind::ALL.map(temporary::Kind::name).to_vec();
         StallName, "kind of stall", vec!["sync", "all"];
         RestartName, "restart policy", vec!["never", "on-failure", "always"];
-        CompareDataName, "kind of comparison", vec!["exact", "lenient"];
         RoleName, "role", vec!["service", "load", "helper", "job"];
         ServiceKindName, "kind of service", [&ferret_catalog::Store::ALL.map(|it| it.descriptor().name)[..], &["http"]].concat();
         RequestErrorName, "error", crate::application::RequestError::ALL.map(|error| error.name()).to_vec();
