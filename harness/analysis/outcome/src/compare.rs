@@ -226,7 +226,7 @@ impl<'a> TableComparison<'_, 'a> {
         differences
     }
 
-    /// Rows can be equal only because their ids are hidden. Those with the same ids are the real duplicates.
+    /// Masking can make different rows equal. The real duplicates also have the same ids, and come first.
     fn duplicates_first<'m>(&self, mut rows: Vec<&'m MaskedRow<'a>>) -> Vec<&'m MaskedRow<'a>> {
         let quoted_ids = |row: &'m MaskedRow<'a>| {
             Vec::from_iter(row.ids.iter().filter(|(column, ..)| !self.table.key.iter().any(|own| own == column)))

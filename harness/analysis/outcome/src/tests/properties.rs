@@ -218,7 +218,7 @@ impl Design {
             ids.push(Row::from([("id".to_owned(), id.to_string()), ("of".to_owned(), message.to_string())]));
         }
 
-        // The second table has no damage of its own.
+        // Only the first table is damaged.
         if matches!(damage, Damage::Repetition(_)) {
             ids.pop();
         }

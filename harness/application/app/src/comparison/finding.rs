@@ -159,7 +159,7 @@ pub(super) fn not_compared(reason: &NotCompared, scenario: &Scenario) -> Invaria
     let application = &scenario.application;
     let remedy = reason.remedy();
 
-    // One scenario serves both modes. Whoever runs it in real time relies on its checks.
+    // A scenario can run in both modes. In real time, its checks decide the verdict.
     let result = if *reason == NotCompared::RealTime && !application.checks.is_empty() {
         result.at_risk(sentence, format!("Only the checks have judged the data. {remedy}"))
     } else if application.data.is_exact {

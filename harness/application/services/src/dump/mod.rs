@@ -1,5 +1,5 @@
 //! The verb `dump` prints the data that a run has left, one [`Part`] a line. The verb `advance` makes the sequences of
-//! the same stores skip numbers, so that a reference shows which values come from them.
+//! the same stores skip numbers, so that a reference shows which values are ids.
 //!
 //! The dump runs when the application's processes are gone. The servers still run and are discarded afterwards, so a
 //! reader may change them. Each kind of store has one file that implements [`Store`]. All of them follow three rules:
@@ -105,6 +105,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Error> {
 
 /// A sequence that cannot be advanced only makes the comparison stricter, so that is no error.
 pub(crate) fn advance(options: &Options) -> Result<(), Error> {
+    // The command runs under the supervisor, so this is virtual time.
     thread::sleep(MIGRATION_TIME);
     let mut steps = Steps::default();
     for_each_store(options, &mut |store| _ = store.advance_sequences(&mut steps)).map(drop)

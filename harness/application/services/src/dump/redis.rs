@@ -311,7 +311,8 @@ fn table_name(prefix: &str, key: &[u8]) -> String {
     format!("{prefix}{}", pattern::of_key(&cell::of_bytes(key)))
 }
 
-/// Returns the time after `left`, rounded to seconds. The dump and the server have one clock.
+/// Returns the time after `left`, rounded to seconds. The dump reads the supervisor's virtual clock, as the server
+/// does.
 fn expiry(left: Duration) -> Option<String> {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).ok()? + left + Duration::from_millis(500);
     Some(DateTime::from_timestamp(time.as_secs().try_into().ok()?, 0)?.naive_utc().to_string())

@@ -127,7 +127,7 @@ impl<'a> Signature<'a> {
             return true;
         }
 
-        // The same damage needs the same change, unless the evidence shows two remedies.
+        // Failures of one group in the same table are one cause, unless their remedies differ.
         if matches!(self.symptom, Symptom::Data(_)) && self.group == other.group {
             return self.has_related_remedy(other).unwrap_or(true);
         }

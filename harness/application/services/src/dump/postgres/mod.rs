@@ -142,7 +142,7 @@ impl Database<'_> {
             return self.client.for_each_row(&scan, |row| output.add_row(&name, row));
         }
 
-        // Seed data comes from a few large transactions, and the application's rows come from small ones. Those rows
+        // A few large transactions write the seed data, and small ones write the application's rows. Those rows
         // are read last, so that they are at its end. By default, a scan begins where another one has ended.
         let recent = self.client.query(&format!(
             "SET synchronize_seqscans = off;
