@@ -60,6 +60,7 @@ struct SlowRun {
     duration: u64,
     quiet: u64,
     length: f64,
+    publishes: u64,
     is_first: bool,
 }
 
@@ -72,6 +73,7 @@ fn reason(slow: SlowRun) -> String {
     run.virtual_seconds = slow.length;
 
     let mut observations = Observations { has_reused: true, ..Observations::default() };
+    observations.ledger.publishes = slow.publishes;
     let start_cpu = Duration::from_secs(slow.start_cpu);
     let worker = ProcessCost { name: "worker".to_owned(), start_cpu, cpu: Duration::from_secs(10) };
     observations.cost.processes = vec![worker, ProcessCost::default()];
@@ -84,7 +86,12 @@ fn a_slow_run_names_its_process_and_its_setting() {
     assert!(reason(SlowRun { duration: 60, length: 62.0, ..SlowRun::default() }).contains("60 s: lower `duration`"));
     assert!(reason(SlowRun { quiet: 30, length: 35.0, ..SlowRun::default() }).contains("30 s: lower `quiet`"));
     assert!(reason(SlowRun { duration: 10, length: 310.0, ..SlowRun::default() }).contains("waited 300 s"));
-    assert!(reason(SlowRun { duration: 60, length: 3.0, ..SlowRun::default() }).contains("fewer messages"));
+}
+
+#[test]
+fn fewer_messages_are_advised_only_for_a_run_with_many() {
+    assert!(reason(SlowRun { length: 3.0, publishes: 500, ..SlowRun::default() }).contains("fewer messages"));
+    assert!(reason(SlowRun { length: 3.0, publishes: 10, ..SlowRun::default() }).ends_with("in worker"));
 }
 
 #[test]
