@@ -65,13 +65,16 @@ fn a_later_failing_seed_of_a_sweep_has_the_same_trace_in_a_new_process() {
 #[test]
 #[ignore = "second tier: real processes"]
 fn an_application_that_cannot_be_saved_gets_the_same_verdicts_and_one_note() {
-    let obstacle = "import ctypes; assert ctypes.CDLL(None).inotify_init() >= 0";
-    for (statement, count) in [(obstacle, 1), ("log = open('own.log', 'a')", 0)] {
+    let obstacle = "import os; os.openpty()";
+    let watcher = "import ctypes; c = ctypes.CDLL(None); assert c.inotify_add_watch(c.inotify_init(), b'.', 512) == 1";
+    let metrics = "import socket; udp = socket.socket(type=socket.SOCK_DGRAM); udp.sendto(b'up', ('127.0.0.1', 8125))";
+    let harmless = format!("log = open('own.log', 'a'); {watcher}; {metrics}");
+    for (statement, count) in [(obstacle, 1), (&harmless, 0)] {
         let shop = Shop::with("").replace("shop.py", "main(sys", &format!("{statement}; main(sys"));
         let line = "ferret run shop.toml --swarm --seeds 1..4";
         let Sweep { runs, notes } = shop.sweep(line, 0);
         assert_eq!(runs, shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 0).runs);
-        assert!(notes.len() == count && notes.iter().all(|note| note.contains("inotify")), "{notes:?}");
+        assert!(notes.len() == count && notes.iter().all(|note| note.contains("/dev/ptmx")), "{notes:?}");
     }
 }
 

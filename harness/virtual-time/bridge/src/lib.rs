@@ -33,7 +33,7 @@ pub use self::compat::*;
 pub mod internal {
     pub use ferret_rabbitmq::planted::{PATCHES, Patch};
     pub use ferret_rabbitmq_nodes::{Clusters, InstallationError, PlantError, plant};
-    pub use ferret_supervisor::internal::{Counts, NoLayer, Reuse, Snapshots};
+    pub use ferret_supervisor::internal::{CallCost, CallKind, Counts, NoLayer, Reuse, Snapshots, take_call_costs};
 
     pub use crate::{
         builtin::run_builtin,

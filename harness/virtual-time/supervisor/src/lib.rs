@@ -59,6 +59,7 @@ mod sockets;
 mod stacks;
 mod supervisor;
 mod support;
+mod tally;
 mod terminal;
 mod wait;
 
@@ -70,6 +71,7 @@ pub mod internal {
         container::{Container, ContainerUser, Mount, MountSource, Ownership},
         disk::{Disk, PowerLoss, SyncOutcome},
         files::{FileUsage, FileWriters, ResultFile, WrittenFiles},
+        guest::effort::Effort,
         guest::launch::NoLayer,
         hosts::{HostTable, Lookups},
         kernel::PageStore,
@@ -81,6 +83,7 @@ pub mod internal {
         supervisor::inspection::{Executable, Inspection},
         supervisor::{Isolation, Setup, Snapshot, SnapshotError, TimedWait},
         support::{Unsupported, check_support},
+        tally::{CallCost, CallKind, take_call_costs},
     };
 }
 

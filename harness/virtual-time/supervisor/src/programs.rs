@@ -6,6 +6,7 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -17,7 +18,7 @@ use crate::{
     ProcessId,
     clock::{Clock, Nanos},
     container::identity::Identity,
-    guest::{Caller, GuestPtr, PAGE_MIN, Pid, Tracee, memory::GuestType, sys},
+    guest::{Caller, FileId, GuestPtr, PAGE_MIN, Pid, Tracee, file_id, memory::GuestType, sys},
     kernel::{Handle, Obstacle, Restored, Saver},
     report::Report,
 };
@@ -72,12 +73,16 @@ pub(crate) struct Command<O = File> {
     folder: PathBuf,
     main: Pid,
     output: Option<O>,
+    /// The id of that pipe, once it has been needed.
+    output_id: OnceLock<Option<FileId>>,
     random: Pcg64Mcg,
     /// The last inode number that it has given to a file.
     last_inode: u64,
     shares_descriptors: bool,
     watches_files: bool,
     gets_kernel_signals: bool,
+    /// Whether it has created a `signalfd`.
+    pub reads_signals: bool,
     /// A call of it whose effect no snapshot can save.
     pub unsaved_call: Option<&'static str>,
     /// Its calls that do not count towards a turn. Nearly all of them access files.
@@ -133,11 +138,13 @@ impl Programs {
             folder: Path::new(".").join(folder).canonicalize().unwrap_or_else(|_| folder.clone()),
             main,
             output: Some(output),
+            output_id: OnceLock::new(),
             random: random_of_start(name, ordinal, self.seed),
             last_inode: (hash_of_start(name, ordinal, 0) % INODES_PER_COMMAND) * INODES_PER_COMMAND,
             shares_descriptors: false,
             watches_files: false,
             gets_kernel_signals: false,
+            reads_signals: false,
             unsaved_call: None,
             file_accesses: 0,
             exited_cpu_time: Duration::ZERO,
@@ -269,11 +276,13 @@ impl<O> Command<O> {
             folder: self.folder.clone(),
             main: self.main,
             output: self.output.as_ref().map(map).transpose()?,
+            output_id: OnceLock::new(),
             random: self.random.clone(),
             last_inode: self.last_inode,
             shares_descriptors: self.shares_descriptors,
             watches_files: self.watches_files,
             gets_kernel_signals: self.gets_kernel_signals,
+            reads_signals: self.reads_signals,
             unsaved_call: self.unsaved_call,
             file_accesses: self.file_accesses,
             exited_cpu_time: Duration::ZERO,
@@ -342,6 +351,12 @@ impl Command {
         let mut bytes = vec![0; length.min(RANDOM_BYTES_MAX) as usize];
         self.random.fill_bytes(&mut bytes);
         tracee.write_bytes(buffer, &bytes).map(|()| bytes.len() as i64)
+    }
+
+    /// Returns whether `file` is the pipe for its output.
+    pub fn prints_to(&self, file: FileId) -> bool {
+        let Some(pipe) = &self.output else { return false };
+        *self.output_id.get_or_init(|| pipe.metadata().ok().as_ref().map(file_id)) == Some(file)
     }
 
     /// Empties the output pipe into the report.

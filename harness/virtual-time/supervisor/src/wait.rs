@@ -7,14 +7,14 @@ use crate::{
     files::PipeOpen,
     guest::{
         Caller, FileId, GuestPtr, Sysno, Tracee,
-        abi::Time,
+        abi::{PollEntry, Time},
         arch::Registers,
         call::{Timeout, Transfer, Unit, WaitKind},
         failure,
         tracee::proc_field,
     },
     kernel::Restored,
-    readiness::Probe,
+    readiness::Interest,
 };
 
 /// A blocking call in progress.
@@ -29,8 +29,10 @@ pub(crate) struct Wait {
     pub pipe: Option<PipeOpen>,
     /// Whether it waits for a socket that leads outside the supervisor.
     pub outside: bool,
-    /// See [`Self::kept_probes`].
-    pub probes: OnceCell<Option<Vec<Probe>>>,
+    /// See [`Self::interests`].
+    pub interests: OnceCell<Option<Vec<Interest>>>,
+    /// The argument of `poll`, once it has been read.
+    pub poll_entries: OnceCell<Vec<PollEntry>>,
 }
 
 /// A [`Wait`] without its thread.
@@ -102,7 +104,8 @@ impl SavedWait {
             progress,
             pipe: None,
             outside: false,
-            probes: OnceCell::new(),
+            interests: OnceCell::new(),
+            poll_entries: OnceCell::new(),
         })
     }
 }
@@ -125,7 +128,8 @@ impl Wait {
             progress: None,
             pipe: None,
             outside: false,
-            probes: OnceCell::new(),
+            interests: OnceCell::new(),
+            poll_entries: OnceCell::new(),
         })
     }
 

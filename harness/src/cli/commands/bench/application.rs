@@ -17,6 +17,7 @@ use ferret_text::internal::toml_writer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::calls::CallCosts;
 use crate::cli::{
     runner::{
         cpu_meter::CpuMeter,
@@ -62,6 +63,8 @@ pub(crate) struct Measurements {
     with_snapshots: Measurement,
     two_jobs: Measurement,
     retry: Measurement,
+    /// Those of the exploration without snapshots.
+    calls: CallCosts,
 }
 
 /// The cost of a set of runs.
@@ -99,8 +102,11 @@ pub(crate) fn measure<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrup
     let python = output_of(command).map_err(|why| Skipped::NoPython(why.to_string()))?;
     let bench = Bench { simulate, interrupt, seed, python };
     let timelines = bench.plan_exploration()?;
+    let (without_snapshots, calls) =
+        CallCosts::of(|| bench.time("explore-no-snapshots", SHOP, &timelines, Reuse::Nothing, 1));
     Ok(Measurements {
-        without_snapshots: bench.time("explore-no-snapshots", SHOP, &timelines, Reuse::Nothing, 1)?,
+        without_snapshots: without_snapshots?,
+        calls,
         with_snapshots: bench.time("explore", SHOP, &timelines, Reuse::Everything, 1)?,
         two_jobs: bench.time("explore-two-jobs", SHOP, &timelines, Reuse::Everything, 2)?,
         retry: bench.time("retry", RETRY, &vec![Vec::new(); RETRY_RUNS], Reuse::Nothing, 1)?,
@@ -201,6 +207,7 @@ impl Measurements {
         rows.extend(self.all().map(Measurement::row));
         rows.push(format!("snapshots: {:.2}x the failure points per CPU minute", self.snapshot_speedup()));
         rows.push(format!("two jobs: {:.2}x the failure points per minute of wall time", self.two_jobs_speedup()));
+        rows.extend(self.calls.rows());
         rows
     }
 
@@ -208,6 +215,7 @@ impl Measurements {
         let mut objects = self.all().map(Measurement::json).to_vec();
         objects.push(json!({ "figure": "application-snapshots", "speedup": self.snapshot_speedup() }));
         objects.push(json!({ "figure": "application-two-jobs", "speedup": self.two_jobs_speedup() }));
+        objects.extend(self.calls.json());
         objects
     }
 }

@@ -1,6 +1,7 @@
 //! `ferret bench`: measures the speed of the simulator, of its most expensive checker, and of runs with processes.
 
 mod application;
+mod calls;
 mod checker;
 mod memory;
 mod simulation;
@@ -43,7 +44,8 @@ one at a time. Use an idle machine and a release build.
 
 `explore` and `retry` need python3 and virtual time, and are skipped without them. They divide
 the CPU time of a run between Ferret (the cluster, the supervisor and the checkers) and the
-application's processes.";
+application's processes. The last table counts the supervisor's work for each system call of the
+exploration without snapshots. Those counts do not depend on the machine's load.";
 
 /// Measure the speed of the simulator on this machine
 #[derive(Debug, Args)]

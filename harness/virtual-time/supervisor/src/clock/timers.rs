@@ -249,6 +249,11 @@ impl Timers {
         self.find(Key::Descriptor(file)).map(|index| mem::take(&mut self.timers[index].expirations))
     }
 
+    /// Returns whether the pipe `file` stands for a `timerfd`.
+    pub fn is_timer(&self, file: FileId) -> bool {
+        self.find(Key::Descriptor(file)).is_some()
+    }
+
     pub fn save(&self, saver: &mut Saver) -> Result<SavedTimers, Obstacle> {
         let timers = self.timers.iter().map(|timer| timer.map_pipe(|pipe| saver.keep(pipe)));
         timers.collect::<Result<_, _>>().map(SavedTimers)

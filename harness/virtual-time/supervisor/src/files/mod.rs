@@ -125,6 +125,8 @@ pub(crate) struct Files {
     pending_syncs: Vec<PendingSync>,
     writers: Writers,
     usage: FileUsage,
+    /// The paths that programs have given to inotify.
+    watched: BTreeSet<PathBuf>,
 }
 
 /// Where the changes of a path are stored.
@@ -155,6 +157,7 @@ pub(crate) struct SavedFiles {
     pending_syncs: Vec<PendingSync>,
     writers: Writers,
     usage: FileUsage,
+    watched: BTreeSet<PathBuf>,
 }
 
 impl Files {
@@ -184,6 +187,7 @@ impl Files {
             pending_syncs: Vec::new(),
             writers: Writers::default(),
             usage: FileUsage::default(),
+            watched: BTreeSet::new(),
         })
     }
 
@@ -220,6 +224,18 @@ impl Files {
         self.usage.clone()
     }
 
+    pub fn watched(&self) -> &BTreeSet<PathBuf> {
+        &self.watched
+    }
+
+    /// Records the path of the caller's `inotify_add_watch`.
+    pub fn note_watch(&mut self, caller: &Caller) -> io::Result<()> {
+        let at = PathAt { base: libc::AT_FDCWD, path: caller.pointer(1) };
+        let last = if caller.args[2] as u32 & libc::IN_DONT_FOLLOW == 0 { LastLink::Follow } else { LastLink::Keep };
+        self.watched.extend(self.root.locate(caller, at, last)?);
+        Ok(())
+    }
+
     pub fn save(&self) -> SavedFiles {
         SavedFiles {
             compiled_modules: self.compiled_modules,
@@ -236,6 +252,7 @@ impl Files {
             pending_syncs: self.pending_syncs.clone(),
             writers: self.writers.clone(),
             usage: self.usage.clone(),
+            watched: self.watched.clone(),
         }
     }
 
@@ -247,6 +264,7 @@ impl Files {
         self.has_named_pipes |= saved.has_named_pipes;
         self.writers.adopt(&saved.writers, restored);
         self.usage.adopt(&saved.usage);
+        self.watched.extend(saved.watched.iter().cloned());
         self.results.adopt(&saved.results);
         self.compiled_modules += saved.compiled_modules;
 

@@ -56,25 +56,24 @@ impl Mapping<'_> {
 
 impl Tracee {
     /// Prepares the range of the `madvise` or `mremap` at whose entry the thread has stopped.
-    pub(super) fn prepare_memory_call(&self) -> io::Result<()> {
-        if self.borrowed.borrow().0.is_empty() {
+    pub(super) fn prepare_memory_call(&self, registers: Registers) -> io::Result<()> {
+        if self.process.borrowed.borrow().0.is_empty() {
             return Ok(());
         }
 
-        let registers = Registers::load(self.tid)?;
         let [start, length, advice, ..] = registers.args();
         let end = start.checked_add(length).and_then(|end| end.checked_next_multiple_of(page_size()));
         let range = start..end.unwrap_or(start);
         let is_remap = registers.number() == Sysno::mremap as u64;
         let is_harmless = !is_remap && HARMLESS_ADVICE.contains(&(advice as i32));
-        if is_harmless || !start.is_multiple_of(page_size()) || !self.borrowed.borrow().overlaps(&range) {
+        if is_harmless || !start.is_multiple_of(page_size()) || !self.process.borrowed.borrow().overlaps(&range) {
             return Ok(());
         }
 
         let text = self.proc_file("maps");
         let mut mappings = parse_mappings(&text)?;
         mappings.retain(|mapping| !intersection(&mapping.addresses, &range).is_empty());
-        self.borrowed.borrow_mut().remove(&range);
+        self.process.borrowed.borrow_mut().remove(&range);
 
         // `mremap` needs one mapping, which the original had.
         if is_remap && mappings.iter().any(Mapping::is_borrowed) && are_one_area(&mappings, &range) {

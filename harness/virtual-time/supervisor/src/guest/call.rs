@@ -40,13 +40,18 @@ pub(crate) enum Call {
     GetAffinity,
     GetCpu,
     /// Sends a signal to the process or thread with this inner id. An id below 1 can mean any process.
-    Kill(i32),
+    Kill {
+        target: i32,
+        signal: i32,
+    },
     ExitThread,
     ExitProcess,
     /// Creates a descriptor that another command can make ready.
     Share,
     /// Adds an inotify watch.
     Watch,
+    /// Creates a `signalfd`.
+    ReadSignals,
     /// Asks for `SIGIO`.
     SetOwner,
     /// Creates or finds a System V object.
@@ -73,6 +78,15 @@ pub(crate) enum AttributeChange {
 pub(crate) struct NewOwner {
     pub user: u32,
     pub group: u32,
+}
+
+/// How a call affects what the supervisor knows of threads and descriptors.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum SideEffect {
+    None,
+    EndsThreads,
+    ReplacesDescriptors,
+    SetsFlags,
 }
 
 /// What a call can observe or change.

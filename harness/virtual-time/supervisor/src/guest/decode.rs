@@ -6,7 +6,8 @@ use super::{
     Caller, GuestPtr, Sysno,
     call::{
         Args, AttributeChange, Buffers, Call, ClockCall, FileCall, NewOwner, NewSize, PathAt, Placement, Position,
-        Reach, Rename, SocketCall, StatLayout, SystemVCall, Timeout, TimerCall, Transfer, Unit, WaitKind, failure,
+        Reach, Rename, SideEffect, SocketCall, StatLayout, SystemVCall, Timeout, TimerCall, Transfer, Unit, WaitKind,
+        failure,
     },
 };
 
@@ -40,12 +41,13 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
         msync if args[2] as i32 & libc::MS_SYNC != 0 => Call::Sync,
         sched_getaffinity => Call::GetAffinity,
         getcpu => Call::GetCpu,
-        kill | tkill | rt_sigqueueinfo => Call::Kill(args[0] as i32),
-        tgkill | rt_tgsigqueueinfo => Call::Kill(args[1] as i32),
-        pidfd_send_signal => Call::Kill(0),
+        kill | tkill | rt_sigqueueinfo => Call::Kill { target: args[0] as i32, signal: args[1] as i32 },
+        tgkill | rt_tgsigqueueinfo => Call::Kill { target: args[1] as i32, signal: args[2] as i32 },
+        pidfd_send_signal => Call::Kill { target: 0, signal: args[1] as i32 },
         exit => Call::ExitThread,
         exit_group => Call::ExitProcess,
         pidfd_open => Call::Share,
+        signalfd | signalfd4 => Call::ReadSignals,
         inotify_add_watch => Call::Watch,
         fcntl if matches!(args[1] as i32, libc::F_SETOWN | F_SETOWN_EX) => Call::SetOwner,
         ioctl if matches!(args[1] as u32, FIOSETOWN | SIOCSPGRP) => Call::SetOwner,
@@ -70,6 +72,18 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
             .or_else(|| decode_file(call, args))
             .or_else(|| decode_socket(call))
             .unwrap_or(Call::Plain),
+    }
+}
+
+/// Returns what the supervisor must expect while the kernel executes a call that was left to it.
+pub(crate) fn side_effect(number: u64, args: &Args) -> SideEffect {
+    use Sysno::*;
+    match Sysno::new(number as usize) {
+        Some(execve | execveat | exit | exit_group) => SideEffect::EndsThreads,
+        Some(dup2 | dup3 | close_range) => SideEffect::ReplacesDescriptors,
+        Some(fcntl) if args[1] as i32 == libc::F_SETFL => SideEffect::SetsFlags,
+        Some(ioctl) if args[1] as u32 == libc::FIONBIO as u32 => SideEffect::SetsFlags,
+        _ => SideEffect::None,
     }
 }
 

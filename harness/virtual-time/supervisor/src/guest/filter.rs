@@ -1,15 +1,18 @@
 //! The seccomp filter, which decides the calls that stop for the supervisor.
 
-use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SECCOMP_RET_ALLOW, SECCOMP_RET_TRACE, sock_filter};
+use libc::{
+    BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SECCOMP_RET_ALLOW, SECCOMP_RET_TRACE, sock_filter,
+};
 
 use super::{
     arch::{Sysno, native_number},
+    descriptors::WATCHED_END,
     vdso::UNTRACED_RETURN,
 };
 use crate::container::identity::FREQUENT_CALLS;
 
 /// Frequent calls that neither block nor depend on time. They do not stop.
-const UNTRACED: [Sysno; 22] = {
+const UNTRACED: [Sysno; 21] = {
     use Sysno::*;
     [
         brk,
@@ -21,7 +24,6 @@ const UNTRACED: [Sysno; 22] = {
         rt_sigreturn,
         sigaltstack,
         lseek,
-        close,
         dup,
         fadvise64,
         epoll_ctl,
@@ -50,14 +52,14 @@ const UNTRACED_REQUESTS: [(Sysno, u32); 5] = [
 const NUMBER: u32 = 0;
 const ADDRESS_LOW: u32 = 8;
 const ADDRESS_HIGH: u32 = 12;
+const FIRST_ARGUMENT: u32 = 16;
 const SECOND_ARGUMENT: u32 = 24;
 
-/// The event message of a stop that only [prepares memory](super::borrowed).
-pub(super) const MEMORY_CALL: u32 = 1;
-
-/// The word of `struct seccomp_data` at `offset` has this `value`.
+/// A comparison of the word of `struct seccomp_data` at `offset` with `value`.
 struct Condition {
     offset: u32,
+    /// `BPF_JEQ` or `BPF_JGE`.
+    test: u32,
     value: u32,
 }
 
@@ -68,35 +70,34 @@ pub(super) fn filter(has_containers: bool) -> Vec<sock_filter> {
         filter.extend(allow(&[is_call(call)]));
     }
     for (call, request) in UNTRACED_REQUESTS {
-        filter.extend(allow(&[is_call(call), Condition { offset: SECOND_ARGUMENT, value: request }]));
+        filter.extend(allow(&[is_call(call), equals(SECOND_ARGUMENT, request)]));
     }
-    let is_batch = Condition { offset: ADDRESS_LOW, value: UNTRACED_RETURN as u32 };
-    filter.extend(allow(&[is_batch, Condition { offset: ADDRESS_HIGH, value: (UNTRACED_RETURN >> 32) as u32 }]));
-    for call in [Sysno::madvise, Sysno::mremap] {
-        filter.extend(rule(&[is_call(call)], SECCOMP_RET_TRACE | MEMORY_CALL));
-    }
+    let is_unwatched = Condition { offset: FIRST_ARGUMENT, test: BPF_JGE, value: WATCHED_END };
+    filter.extend(allow(&[is_call(Sysno::close), is_unwatched]));
+    let is_batch = [equals(ADDRESS_LOW, UNTRACED_RETURN as u32), equals(ADDRESS_HIGH, (UNTRACED_RETURN >> 32) as u32)];
+    filter.extend(allow(&is_batch));
     filter.push(instruction(BPF_RET, SECCOMP_RET_TRACE));
     filter
 }
 
 fn is_call(call: Sysno) -> Condition {
-    Condition { offset: NUMBER, value: native_number(call) as u32 }
+    equals(NUMBER, native_number(call) as u32)
 }
 
+fn equals(offset: u32, value: u32) -> Condition {
+    Condition { offset, test: BPF_JEQ, value }
+}
+
+/// Returns the instructions that let a call pass if all `conditions` hold.
 fn allow(conditions: &[Condition]) -> Vec<sock_filter> {
-    rule(conditions, SECCOMP_RET_ALLOW)
-}
-
-/// Returns the instructions that give a call this `action` if all `conditions` hold.
-fn rule(conditions: &[Condition], action: u32) -> Vec<sock_filter> {
     let mut instructions = Vec::new();
     for (index, condition) in conditions.iter().enumerate() {
         let remaining_instructions = 2 * (conditions.len() - index) as u8 - 1;
         instructions.push(instruction(BPF_LD | BPF_W | BPF_ABS, condition.offset));
         instructions
-            .push(sock_filter { jf: remaining_instructions, ..instruction(BPF_JMP | BPF_JEQ, condition.value) });
+            .push(sock_filter { jf: remaining_instructions, ..instruction(BPF_JMP | condition.test, condition.value) });
     }
-    instructions.push(instruction(BPF_RET, action));
+    instructions.push(instruction(BPF_RET, SECCOMP_RET_ALLOW));
     instructions
 }
 

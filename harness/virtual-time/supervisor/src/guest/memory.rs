@@ -4,7 +4,7 @@
 
 use std::{io, marker::PhantomData, sync::LazyLock};
 
-use super::{Tracee, sys};
+use super::{Tracee, abi::IoVector, sys};
 
 /// The smallest page size of any kernel. It divides [`page_size`].
 pub(crate) const PAGE_MIN: u64 = 4096;
@@ -109,13 +109,29 @@ impl Tracee {
         sys::read_memory(self.tid, start.address, &mut bytes).map(|()| bytes)
     }
 
+    /// Returns the concatenation of `buffers`. The caller limits their size.
+    pub fn read_gathered(&self, buffers: &[IoVector]) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; buffers.iter().map(|buffer| buffer.length as usize).sum()];
+        sys::read_gathered(self.tid, buffers, &mut bytes).map(|()| bytes)
+    }
+
     /// Reads a C string, up to about the longest path.
     pub fn read_string(&self, start: GuestPtr<u8>) -> io::Result<Vec<u8>> {
-        let mut bytes = self.read_bytes(start, (PAGE_MIN - start.address % PAGE_MIN) as usize)?;
-        if !bytes.contains(&0) {
-            bytes.extend(self.read_bytes(start.element(bytes.len() as u64), PAGE_MIN as usize)?);
+        /// Few paths are longer.
+        const FIRST_BYTES: u64 = 256;
+
+        let mut bytes = Vec::new();
+        while bytes.len() as u64 <= PAGE_MIN {
+            let next = start.element(bytes.len() as u64);
+            let wanted = if bytes.is_empty() { FIRST_BYTES } else { PAGE_MIN };
+            let part = self.read_bytes(next, wanted.min(PAGE_MIN - next.address % PAGE_MIN) as usize)?;
+            if let Some(end) = part.iter().position(|byte| *byte == 0) {
+                bytes.extend(&part[..end]);
+                break;
+            }
+            bytes.extend(part);
         }
-        Ok(bytes.into_iter().take_while(|byte| *byte != 0).collect())
+        Ok(bytes)
     }
 
     /// Writes a value. A null pointer is an omitted output argument, and is ignored.

@@ -9,6 +9,8 @@ pub(crate) mod batch;
 pub(crate) mod borrowed;
 pub(crate) mod call;
 pub(crate) mod decode;
+pub(crate) mod descriptors;
+pub(crate) mod effort;
 pub(crate) mod exports;
 mod filter;
 pub(crate) mod launch;

@@ -13,7 +13,11 @@ use std::{
 
 use libc::{c_long, iovec};
 
-use super::{abi::TimerSignalInfo, memory::GuestType};
+use super::{
+    abi::{IoVector, TimerSignalInfo},
+    effort,
+    memory::GuestType,
+};
 
 /// A process or thread id. Unless it is called "inner", it belongs to the supervisor's pid namespace.
 pub(crate) type Pid = i32;
@@ -60,6 +64,7 @@ pub(crate) struct Descriptor {
 }
 
 fn check(result: c_long) -> io::Result<c_long> {
+    effort::note_own_call();
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
@@ -84,6 +89,7 @@ pub(crate) fn may_have_signal(tid: Pid) -> bool {
         // `struct ptrace_peeksiginfo_args`: an offset of 64 bits, the flags and the number of signals.
         let args = [0, 0, queue, 1];
         let mut info = [0_u8; size_of::<libc::siginfo_t>()];
+        effort::note_own_call();
         // SAFETY: the kernel reads `args`, and writes at most one `siginfo_t`.
         unsafe { libc::ptrace(PEEK_SIGNALS as _, tid, args.as_ptr(), info.as_mut_ptr()) != 0 }
     })
@@ -123,6 +129,15 @@ pub(crate) fn read_memory(tid: Pid, address: u64, bytes: &mut [u8]) -> io::Resul
     complete(unsafe { libc::process_vm_readv(tid, &local, 1, &remote, 1, 0) }, bytes.len())
 }
 
+/// Fills `bytes` with the concatenation of `sources`, which has at most `UIO_MAXIOV` elements.
+pub(crate) fn read_gathered(tid: Pid, sources: &[IoVector], bytes: &mut [u8]) -> io::Result<()> {
+    let local = iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    let to_vector = |source: &IoVector| iovec { iov_base: source.start.address() as _, iov_len: source.length as _ };
+    let remote: Vec<_> = sources.iter().map(to_vector).collect();
+    // SAFETY: the kernel writes only to `bytes`.
+    complete(unsafe { libc::process_vm_readv(tid, &local, 1, remote.as_ptr(), remote.len() as _, 0) }, bytes.len())
+}
+
 pub(crate) fn write_memory(tid: Pid, address: u64, bytes: &[u8]) -> io::Result<()> {
     let local = iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
     let remote = iovec { iov_base: address as _, iov_len: bytes.len() };
@@ -146,12 +161,13 @@ fn complete(result: isize, length: usize) -> io::Result<()> {
     if check(result as c_long)? as usize == length { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EFAULT)) }
 }
 
-/// Waits for a child or tracee of the calling thread, and returns its id and wait status.
-pub(crate) fn wait_any() -> io::Result<(Pid, i32)> {
+/// Waits for one tracee of the calling thread, or for any child or tracee. Returns its id and wait status.
+pub(crate) fn wait(tid: Option<Pid>) -> io::Result<(Pid, i32)> {
+    let tid = tid.unwrap_or(-1);
     loop {
         let mut status = 0;
         // SAFETY: the kernel writes only to `status`.
-        match check(unsafe { libc::waitpid(-1, &mut status, libc::__WALL | libc::__WNOTHREAD) }.into()) {
+        match check(unsafe { libc::waitpid(tid, &mut status, libc::__WALL | libc::__WNOTHREAD) }.into()) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => return Ok((result? as Pid, status)),
         }
@@ -201,6 +217,14 @@ pub(crate) fn signal_descriptor(mask: u64) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
+/// Sets the watch descriptor that an inotify instance gives out next.
+pub(crate) fn set_next_watch(instance: BorrowedFd, descriptor: i32) -> io::Result<()> {
+    const INOTIFY_IOC_SETNEXTWD: u32 = 0x4004_4900;
+    // SAFETY: the argument is the number itself, so the call accesses no memory.
+    let result = unsafe { libc::ioctl(instance.as_raw_fd(), INOTIFY_IOC_SETNEXTWD as _, descriptor as usize) };
+    check(result.into()).map(drop)
+}
+
 /// Reads a `SOL_SOCKET` option of at most 16 bytes.
 pub(crate) fn socket_option(socket: BorrowedFd, option: i32) -> io::Result<Vec<u8>> {
     let mut value = vec![0; 16];
@@ -226,9 +250,10 @@ pub(crate) fn thread_cpu_time() -> Duration {
     read_clock(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// Returns the real monotonic time. The C library's clock may be virtual on this thread.
+/// Returns the real monotonic time. The C library's clock may be virtual on this thread, but rustix reads the vDSO.
 pub(crate) fn real_time() -> Duration {
-    read_clock(libc::CLOCK_MONOTONIC)
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Returns the real CPU time of a process, or zero if it no longer exists.

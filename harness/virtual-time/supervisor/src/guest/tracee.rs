@@ -23,7 +23,8 @@ use super::{
     arch::{Registers, Sysno},
     borrowed::Borrowed,
     call::{Args, RESTART, failure},
-    filter::MEMORY_CALL,
+    descriptors::Descriptors,
+    effort,
     sys::{self, Pid, Request, WordRequest},
     watchdog::Watchdog,
 };
@@ -48,6 +49,7 @@ thread_local! {
 pub(crate) struct Tracer {
     statuses: Rc<Statuses>,
     pub watchdog: Watchdog,
+    pub descriptors: Descriptors,
 }
 
 impl Tracer {
@@ -55,7 +57,7 @@ impl Tracer {
     pub fn new(stop: Arc<AtomicBool>) -> io::Result<Rc<Self>> {
         let statuses = STATUSES.with_borrow(Weak::upgrade).unwrap_or_default();
         STATUSES.set(Rc::downgrade(&statuses));
-        Ok(Rc::new(Self { statuses, watchdog: Watchdog::start(stop)? }))
+        Ok(Rc::new(Self { statuses, watchdog: Watchdog::start(stop)?, descriptors: Descriptors::default() }))
     }
 }
 
@@ -79,26 +81,41 @@ pub(crate) struct Tracee {
     pub pid: Pid,
     pub tracer: Rc<Tracer>,
     /// Shared by all clones.
-    last_stop: Rc<Cell<Stop>>,
-    /// The `pidfd` of its process, once that has been needed.
-    process: Rc<OnceCell<OwnedFd>>,
+    thread: Rc<ThreadState>,
     /// Shared by the threads of a process.
-    pub borrowed: Rc<RefCell<Borrowed>>,
+    pub process: Rc<ProcessState>,
     /// `None` unless the process is in a container.
     pub view: Option<Rc<View>>,
 }
 
+struct ThreadState {
+    last_stop: Cell<Stop>,
+    /// The registers with which the thread has reached its last call.
+    entry: Cell<Option<Registers>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ProcessState {
+    /// Opened when it is first needed.
+    pidfd: OnceCell<OwnedFd>,
+    pub borrowed: RefCell<Borrowed>,
+    /// Whether it is known to have one thread, and is not the first process of the run.
+    is_alone: Cell<bool>,
+}
+
+/// The threads whose statuses a wait accepts. A wait for any makes the kernel look at all of them.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Awaited {
+    /// The resumed thread, unless the kernel reports its death only after others are reaped.
+    Own,
+    /// The thread may end other threads, and wait until they are reaped.
+    Any,
+}
+
 impl Tracee {
     pub fn new(pid: Pid, tid: Pid, tracer: &Rc<Tracer>) -> Self {
-        Self {
-            tid,
-            pid,
-            tracer: Rc::clone(tracer),
-            last_stop: Rc::new(Cell::new(Stop::Idle)),
-            process: Rc::default(),
-            borrowed: Rc::default(),
-            view: None,
-        }
+        let thread = Rc::new(ThreadState { last_stop: Cell::new(Stop::Idle), entry: Cell::new(None) });
+        Self { tid, pid, tracer: Rc::clone(tracer), thread, process: Rc::default(), view: None }
     }
 
     pub fn is_main_thread(&self) -> bool {
@@ -106,7 +123,7 @@ impl Tracee {
     }
 
     pub fn last_stop(&self) -> Stop {
-        self.last_stop.get()
+        self.thread.last_stop.get()
     }
 
     /// Returns the thread's id as programs see it.
@@ -116,17 +133,22 @@ impl Tracee {
 
     /// Returns whether the thread has stopped after the entry of a call and before its exit.
     pub fn is_in_call(&self) -> bool {
-        matches!(self.last_stop.get(), Stop::CallEntry | Stop::Spawned { .. } | Stop::Exec)
+        matches!(self.thread.last_stop.get(), Stop::CallEntry | Stop::Spawned { .. } | Stop::Exec)
     }
 
     /// Runs the thread to its next stop. `signal` is delivered, unless it is 0.
     pub fn resume(&self, request: Request, signal: i32) -> io::Result<Stop> {
+        self.resume_awaiting(request, signal, Awaited::Own)
+    }
+
+    /// Like [`Self::resume`]. A thread that executes `execve` or `exit_group` needs [`Awaited::Any`].
+    pub fn resume_awaiting(&self, request: Request, signal: i32, awaited: Awaited) -> io::Result<Stop> {
         sys::ptrace(request, self.tid, signal)?;
         self.watched(|| {
             loop {
-                match self.next_stop()? {
+                match self.next_stop(awaited)? {
                     Stop::Idle => {}
-                    Stop::CallEntry if self.event_message()? == MEMORY_CALL.into() => self.prepare_memory_call()?,
+                    Stop::CallEntry if self.prepare_unseen_call()? => {}
                     stop => return Ok(stop),
                 }
                 sys::ptrace(request, self.tid, 0)?;
@@ -134,8 +156,29 @@ impl Tracee {
         })
     }
 
+    /// At the entry of a call, handles those that the scheduler does not see. Returns false for any other.
+    fn prepare_unseen_call(&self) -> io::Result<bool> {
+        let registers = Registers::load(self.tid)?;
+        match Sysno::new(registers.number() as usize) {
+            Some(Sysno::close) => self.tracer.descriptors.note_close(registers.args()[0] as u32),
+            Some(Sysno::madvise | Sysno::mremap) => self.prepare_memory_call(registers)?,
+            _ => {
+                self.thread.entry.set(Some(registers));
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     pub fn wait(&self) -> io::Result<Stop> {
-        self.watched(|| self.next_stop())
+        self.watched(|| self.next_stop(Awaited::Any))
+    }
+
+    /// Forgets the threads and the memory of the previous program.
+    pub fn after_exec(&self) {
+        self.process.borrowed.take();
+        self.process.is_alone.set(true);
+        self.tracer.descriptors.clear();
     }
 
     fn watched(&self, wait: impl FnOnce() -> io::Result<Stop>) -> io::Result<Stop> {
@@ -149,13 +192,14 @@ impl Tracee {
         sys::ptrace_word(WordRequest::EventMessage, self.tid, 0)
     }
 
-    fn next_stop(&self) -> io::Result<Stop> {
-        let status = self.next_status()?;
+    fn next_stop(&self, awaited: Awaited) -> io::Result<Stop> {
+        effort::note_stop();
+        let status = self.next_status(awaited)?;
         if !libc::WIFSTOPPED(status) {
             self.tracer.statuses.borrow_mut().insert(self.tid, status);
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
         }
-        self.last_stop.set(match status >> 16 {
+        self.thread.last_stop.set(match status >> 16 {
             0 if libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80 => Stop::CallExit,
             0 => Stop::Signal(libc::WSTOPSIG(status)),
             libc::PTRACE_EVENT_SECCOMP => Stop::CallEntry,
@@ -164,17 +208,20 @@ impl Tracee {
             libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_CLONE => Stop::Spawned { vfork: false },
             _ => Stop::Idle,
         });
-        Ok(self.last_stop.get())
+        Ok(self.thread.last_stop.get())
     }
 
-    /// Waits for any thread, because the kernel reports a main thread's death only after the others are reaped.
-    fn next_status(&self) -> io::Result<i32> {
+    fn next_status(&self, awaited: Awaited) -> io::Result<i32> {
         let mut statuses = self.tracer.statuses.borrow_mut();
         if let Some(status) = statuses.remove(&self.tid) {
             return Ok(status);
         }
+
+        // The kernel reports a main thread's death only after the others are reaped.
+        let is_independent = !self.is_main_thread() || self.process.is_alone.get();
+        let only = (awaited == Awaited::Own && is_independent).then_some(self.tid);
         loop {
-            let (tid, status) = sys::wait_any()?;
+            let (tid, status) = sys::wait(only)?;
             // A thread that calls `execve` takes the id of the main thread.
             if tid == self.tid || (tid == self.pid && status >> 16 == libc::PTRACE_EVENT_EXEC) {
                 return Ok(status);
@@ -186,7 +233,7 @@ impl Tracee {
     /// Waits for the death of a thread that is dying, and returns its wait status.
     pub fn reap(&self) -> i32 {
         loop {
-            match self.next_status() {
+            match self.next_status(Awaited::Any) {
                 Ok(status) if libc::WIFSTOPPED(status) => {}
                 status => return status.unwrap_or(libc::SIGKILL),
             }
@@ -221,7 +268,13 @@ impl Tracee {
         let tid = self.event_message()? as Pid;
         let is_thread = fs::exists(format!("/proc/{}/task/{tid}", self.pid))?;
         let mut child = Tracee::new(if is_thread { self.pid } else { tid }, tid, &self.tracer);
-        child.borrowed = if is_thread { Rc::clone(&self.borrowed) } else { Rc::new(RefCell::clone(&self.borrowed)) };
+        if is_thread {
+            self.process.is_alone.set(false);
+            child.process = Rc::clone(&self.process);
+        } else {
+            let borrowed = self.process.borrowed.clone();
+            child.process = Rc::new(ProcessState { pidfd: OnceCell::new(), borrowed, is_alone: Cell::new(true) });
+        }
         child.view.clone_from(&self.view);
         child.wait().map(|_| child)
     }
@@ -247,17 +300,9 @@ impl Tracee {
         format!("/proc/{}/fd/{}", self.tid, fd as i32)
     }
 
-    pub fn fd_id(&self, fd: u64) -> Option<FileId> {
-        fs::metadata(self.fd_path(fd)).ok().as_ref().map(file_id)
-    }
-
     /// Returns the `O_` flags of a descriptor.
     pub fn fd_flags(&self, fd: u64) -> i32 {
         proc_field(&self.proc_file(&format!("fdinfo/{}", fd as i32)), "flags:", 8) as i32
-    }
-
-    pub fn is_blocking(&self, fd: u64) -> bool {
-        self.fd_flags(fd) & libc::O_NONBLOCK == 0
     }
 
     /// Returns the open descriptors of the thread's process, in ascending order.
@@ -272,14 +317,15 @@ impl Tracee {
 
     /// Duplicates one of the process's descriptors into this process. Some containers refuse that.
     pub fn duplicate(&self, fd: u64) -> io::Result<OwnedFd> {
-        let process = match self.process.get() {
+        let process = match self.process.pidfd.get() {
             Some(process) => process,
             None => {
                 let pid = rustix::process::Pid::from_raw(self.pid).expect("a process id is positive");
                 let opened = pidfd_open(pid, PidfdFlags::empty())?;
-                self.process.get_or_init(|| opened)
+                self.process.pidfd.get_or_init(|| opened)
             }
         };
+        effort::note_own_call();
         Ok(pidfd_getfd(process, fd as i32, PidfdGetfdFlags::empty())?)
     }
 
@@ -328,6 +374,12 @@ impl Caller {
         Ok(Self { tracee, registers, args: registers.args() })
     }
 
+    /// Like [`Self::new`] for a thread that [`Tracee::resume`] has just left at an entry. This needs no system call.
+    pub fn arrived(tracee: Tracee) -> Self {
+        let registers = tracee.thread.entry.get().expect("the thread has reached a call");
+        Self { tracee, registers, args: registers.args() }
+    }
+
     /// Returns an argument as a pointer.
     pub fn pointer<T>(&self, index: usize) -> GuestPtr<T> {
         GuestPtr::new(self.args[index])
@@ -355,7 +407,9 @@ impl Caller {
     /// Executes the call in `registers` with an interrupt pending. Where the call would sleep, it returns as if a
     /// signal had arrived.
     pub fn attempt(&self, registers: Registers) -> io::Result<i64> {
-        registers.store(self.tid)?;
+        if registers != self.registers {
+            registers.store(self.tid)?;
+        }
         sys::ptrace(Request::Interrupt, self.tid, 0)?;
         self.execute()
     }
@@ -375,6 +429,9 @@ impl Caller {
 
     /// Makes the thread execute another call, and returns the result. The thread is then at the entry again.
     pub fn inject(&self, call: Sysno, args: &[u64]) -> io::Result<i64> {
+        if matches!(call, Sysno::close | Sysno::close_range | Sysno::dup3 | Sysno::fcntl) {
+            self.tracer.descriptors.clear();
+        }
         self.registers.with_call(call, args).store(self.tid)?;
         let result = self.execute()?;
         self.reenter().map(|()| result)

@@ -17,12 +17,15 @@ use rustix::{
     event::{EventfdFlags, epoll, eventfd},
     fs::{Mode, OFlags, SeekFrom, fcntl_setfl, fstat, open, seek},
     io::ioctl_fionread,
+    net::{AddressFamily, sockopt::socket_domain},
     pipe::{SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, tee},
 };
 
 use super::{
     Obstacle, Saver,
+    real_sockets::RealSocket,
     unix_sockets::{Binding, UnixSockets},
+    watches::{self, Watches},
 };
 use crate::guest::{
     FileId, Tracee, file_id,
@@ -62,6 +65,8 @@ enum Kind {
     },
     Pipe,
     Socket,
+    RealSocket(RealSocket),
+    Watcher(Watches),
     /// Its entries name descriptors, so a process's table has them.
     Epoll,
     Event {
@@ -134,8 +139,12 @@ impl Saver<'_> {
                 self.state.descriptions.pipes.insert(file, Pipe::save(fd, link)?);
                 Kind::Pipe
             }
+            watches::LINK_NAME => Kind::Watcher(Watches::save(fd, info, self.names.watched, self.init)?),
+            _ if name.starts_with("socket:") && socket_domain(fd)? != AddressFamily::UNIX => {
+                Kind::RealSocket(RealSocket::save(fd)?)
+            }
             _ if name.starts_with("socket:") => {
-                self.state.descriptions.sockets.add(fd, file, info, self.socket_names)?;
+                self.state.descriptions.sockets.add(fd, file, info, self.names.sockets)?;
                 Kind::Socket
             }
             _ if target.is_absolute() && (is_ordinary_file || is_stateless_device) => {
@@ -163,7 +172,7 @@ impl Descriptions {
     }
 
     pub fn has_sockets(&self) -> bool {
-        self.descriptions.iter().any(|description| matches!(description.kind, Kind::Socket))
+        self.descriptions.iter().any(|description| matches!(description.kind, Kind::Socket | Kind::RealSocket(_)))
     }
 
     pub fn is_epoll(&self, Handle(index): Handle) -> bool {
@@ -191,6 +200,8 @@ impl Descriptions {
                     open(own_path(pipes[file][0].as_fd()), flags, Mode::empty())?
                 }
                 Kind::Socket => sockets.remove(file).expect("a socket has one description"),
+                Kind::RealSocket(socket) => socket.create()?,
+                Kind::Watcher(_) => watches::new_instance()?,
                 Kind::Epoll => epoll::create(epoll::CreateFlags::CLOEXEC)?,
                 Kind::Event { count, is_semaphore } => {
                     let mode = if *is_semaphore { EventfdFlags::SEMAPHORE } else { EventfdFlags::empty() };
@@ -208,11 +219,21 @@ impl Descriptions {
         Ok(Opened(opened))
     }
 
+    /// Call this after the last change of a file.
+    pub fn restore_watches(&self, init: &Init, opened: &Opened) -> io::Result<()> {
+        for (description, fd) in self.descriptions.iter().zip(&opened.0) {
+            if let Kind::Watcher(watches) = &description.kind {
+                watches.restore(fd.as_fd(), init)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the id of the copy of each pipe and socket.
     pub fn new_ids(&self, opened: &Opened) -> io::Result<BTreeMap<FileId, FileId>> {
         let mut ids = BTreeMap::new();
         for (description, fd) in self.descriptions.iter().zip(&opened.0) {
-            if matches!(description.kind, Kind::Pipe | Kind::Socket) {
+            if matches!(description.kind, Kind::Pipe | Kind::Socket | Kind::RealSocket(_)) {
                 let status = fstat(fd)?;
                 ids.insert(description.file, (status.st_dev, status.st_ino));
             }

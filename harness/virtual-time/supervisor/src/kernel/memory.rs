@@ -222,7 +222,7 @@ impl Memory {
         batch.require(Sysno::close_range, &[0, 1 + files.len() as u64]);
         batch.run(tracee)?;
 
-        tracee.borrowed.replace(Borrowed(self.mapped.iter().map(|mapped| mapped.addresses.clone()).collect()));
+        tracee.process.borrowed.replace(Borrowed(self.mapped.iter().map(|mapped| mapped.addresses.clone()).collect()));
         Ok(())
     }
 

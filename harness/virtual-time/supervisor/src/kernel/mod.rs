@@ -12,7 +12,9 @@
 //! | [`tree`] | one folder of those |
 //! | [`settings`] | priorities and other numbers of a thread |
 //! | [`descriptions`] | open files, pipes, and descriptors for events |
-//! | [`unix_sockets`] | sockets, including those that stand for TCP |
+//! | [`unix_sockets`] | Unix sockets, including those that stand for TCP |
+//! | [`real_sockets`] | UDP and netlink sockets |
+//! | [`watches`] | inotify |
 //! | [`system_v`] | System V shared memory and semaphores |
 //! | [`pages`] | the contents of memory and files |
 //! | [`page_files`] | the contents of memory that copies map |
@@ -24,23 +26,26 @@ mod obstacle;
 mod page_files;
 mod pages;
 mod process;
+mod real_sockets;
 mod settings;
 mod system_v;
 mod table;
 mod thread;
 mod tree;
 mod unix_sockets;
+mod watches;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fs, io,
     os::fd::{AsFd, OwnedFd},
+    path::PathBuf,
 };
 
 pub use self::pages::PageStore;
 pub(crate) use self::{
     descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, settings::changes_unsaved_state,
-    system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames,
+    system_v::SystemVUse, tree::Tree, unix_sockets::SocketNames, watches::IdleWatchers,
 };
 use self::{
     descriptions::{Descriptions, Opened},
@@ -67,8 +72,15 @@ pub(crate) struct KernelState {
 pub(crate) struct Saver<'a> {
     init: &'a Init,
     store: &'a PageStore,
-    socket_names: &'a SocketNames,
+    names: Names<'a>,
     state: KernelState,
+}
+
+/// The names that the supervisor knows, and the kernel does not show.
+pub(crate) struct Names<'a> {
+    pub sockets: &'a SocketNames,
+    /// The paths that programs have given to inotify.
+    pub watched: &'a BTreeSet<PathBuf>,
 }
 
 /// A process to save.
@@ -88,12 +100,7 @@ pub(crate) struct Restored {
 
 impl<'a> Saver<'a> {
     /// Saves the files and the System V objects.
-    pub fn new(
-        init: &'a Init,
-        store: &'a PageStore,
-        socket_names: &'a SocketNames,
-        system_v: SystemVUse,
-    ) -> Result<Self, Obstacle> {
+    pub fn new(init: &'a Init, store: &'a PageStore, names: Names<'a>, system_v: SystemVUse) -> Result<Self, Obstacle> {
         let state = KernelState {
             next_id: init.next_id().map_err(Obstacle::NoIds)?,
             processes: Vec::new(),
@@ -101,7 +108,7 @@ impl<'a> Saver<'a> {
             descriptions: Descriptions::default(),
             system_v: SystemVObjects::save(init, store, system_v)?,
         };
-        Ok(Self { init, store, socket_names, state })
+        Ok(Self { init, store, names, state })
     }
 
     /// Saves a process, after its parent.
@@ -148,6 +155,7 @@ impl KernelState {
         self.system_v.restore_removals(init)?;
         init.replace_next_id(self.next_id)?;
         let mut files = self.files.restore_attributes(init)?;
+        self.descriptions.restore_watches(init, &opened)?;
         files.extend(self.descriptions.new_ids(&opened)?);
         Ok(Restored { threads, files, opened })
     }

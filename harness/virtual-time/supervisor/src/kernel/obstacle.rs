@@ -25,6 +25,8 @@ pub(crate) enum Obstacle {
     Zombie,
     #[error("a socket is connected to a program that is not one of the processes")]
     OutsidePeer,
+    #[error("a process has sent a UDP datagram to another")]
+    Datagram,
     #[error("a connection is being established")]
     Handshake,
     #[error("a thread is starting, ending, or opening a named pipe")]

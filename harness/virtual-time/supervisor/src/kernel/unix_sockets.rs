@@ -103,9 +103,12 @@ struct Socket {
     used_room: usize,
     /// The sizes of its latest writes, newest first. They are known only for the supervisor's sockets.
     writes: Vec<usize>,
-    /// The value of each of [`OPTIONS`].
-    options: Vec<Vec<u8>>,
+    options: SocketOptions,
 }
+
+/// The values of those [`OPTIONS`] that a socket's family has.
+#[derive(Clone)]
+pub(super) struct SocketOptions(Vec<(i32, Vec<u8>)>);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Peer {
@@ -135,9 +138,6 @@ pub(super) struct Binding {
 impl UnixSockets {
     /// `info` is the socket's `fdinfo`.
     pub fn add(&mut self, fd: BorrowedFd, file: FileId, info: &str, names: &SocketNames) -> Result<(), Obstacle> {
-        if sockopt::socket_domain(fd)? != AddressFamily::UNIX {
-            return Err(Obstacle::Resource("a UDP or netlink socket"));
-        }
         let kind = sockopt::socket_type(fd)?;
         let is_listening = sockopt::socket_acceptconn(fd)?;
         let events = ready_events(fd, PollFlags::IN | PollFlags::PRI)?;
@@ -164,7 +164,7 @@ impl UnixSockets {
             (.., Some(path)) => Name::Path(Binding { path: path.to_vec(), inode, is_listening }),
             _ => Name::None,
         };
-        let options = OPTIONS.iter().map(|option| sys::socket_option(fd, *option)).collect::<io::Result<_>>()?;
+        let options = SocketOptions::of(fd)?;
         self.0.insert(
             file,
             Socket { kind, peer, name, is_listening, shutdown, unread, used_room, writes: Vec::new(), options },
@@ -228,9 +228,20 @@ impl UnixSockets {
     }
 }
 
-impl Socket {
-    fn configure(&self, fd: BorrowedFd, prefix: &str) -> io::Result<()> {
-        for (option, value) in OPTIONS.into_iter().zip(&self.options) {
+impl SocketOptions {
+    pub fn of(fd: BorrowedFd) -> io::Result<Self> {
+        let mut values = Vec::new();
+        for option in OPTIONS {
+            match sys::socket_option(fd, option) {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+                value => values.push((option, value?)),
+            }
+        }
+        Ok(Self(values))
+    }
+
+    pub fn apply(&self, fd: BorrowedFd) -> io::Result<()> {
+        for &(option, ref value) in &self.0 {
             if sys::socket_option(fd, option)? == *value {
                 continue;
             }
@@ -242,6 +253,13 @@ impl Socket {
                 _ => sys::set_socket_option(fd, option, value)?,
             }
         }
+        Ok(())
+    }
+}
+
+impl Socket {
+    fn configure(&self, fd: BorrowedFd, prefix: &str) -> io::Result<()> {
+        self.options.apply(fd)?;
         let name = match &self.name {
             Name::Emulated(rest) => [prefix.as_bytes(), rest].concat(),
             Name::Abstract(name) => name.clone(),

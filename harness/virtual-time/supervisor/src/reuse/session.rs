@@ -232,6 +232,15 @@ impl Session {
         Error::Unavailable(reason)
     }
 
+    /// Gives up a run whose snapshot lacks something. The other runs of the application would need it too.
+    fn give_up_copies(&mut self, obstacle: &Obstacle) -> Reply {
+        if let Some(Sharing { cache, application, .. }) = self.sharing.take() {
+            cache.switch_off(&application, obstacle.to_string());
+        }
+        let error = self.abandon(obstacle.to_string());
+        Reply::Failed(self.failure.insert(error).clone())
+    }
+
     /// Discards what the cache has of the application, unless an interruption explains the failure.
     fn distrust_cache(&mut self, reason: String) {
         if let Some(sharing) = self.sharing.take().filter(|_| !self.is_stopped()) {
@@ -252,6 +261,9 @@ impl Session {
         };
         let supervisor = self.supervisor.as_mut().expect("the session has caught up");
         let reply = from_image.unwrap_or_else(|| request.apply(supervisor));
+        if let Err(obstacle) = supervisor.check_complete() {
+            return self.give_up_copies(&obstacle);
+        }
         if supervisor.outside_change().is_some()
             && let Err(obstacle) = supervisor.check_self_contained()
             && let Some(report) = self.report_outside_change.take()

@@ -6,7 +6,12 @@ use super::{Group, Scheduler, wakeups::Parked};
 use crate::{
     ProcessId,
     clock::{Deadline, Nanos},
-    guest::{Pid, Sysno, Tracee, call::Args, decode::call_name, watchdog::BUSY_MAX},
+    guest::{
+        Pid, Sysno, Tracee,
+        call::{Args, SideEffect},
+        decode::{call_name, side_effect},
+        watchdog::BUSY_MAX,
+    },
     log::{Log, ThreadName},
     wait::Wait,
 };
@@ -63,6 +68,11 @@ impl Thread {
     /// Names the thread's last call in a message.
     pub fn last_call_name(&self) -> String {
         call_name(self.last_call)
+    }
+
+    /// Returns the side effect of the thread's last call, which the kernel may not have executed yet.
+    pub fn side_effect(&self) -> SideEffect {
+        side_effect(self.last_call, &self.last_args)
     }
 
     /// Returns the call in which the thread is parked.

@@ -92,18 +92,27 @@ impl Scheduler {
 
     /// Cancels the retries of the calls whose descriptors are not ready, so that those threads are not drawn.
     pub fn cancel_idle_retries(&mut self) {
-        let mut retries = Vec::new();
-        let mut calls = Vec::new();
-        for thread in &mut self.threads {
-            if let State::Parked(Parked { wait, retry: retry @ true, .. }) = &mut thread.state
-                && let Some(probes) = wait.kept_probes()
+        let mut indices = Vec::new();
+        let mut waits = Vec::new();
+        for (index, thread) in self.threads.iter().enumerate() {
+            // A thread with a signal runs anyway, and its descriptors must not be polled.
+            if let State::Parked(parked) = &thread.state
+                && parked.retry
+                && !thread.signalled
+                && parked.wait.is_polled()
             {
-                retries.push(retry);
-                calls.push(probes);
+                indices.push(index);
+                waits.push(&*parked.wait);
             }
         }
-        if !calls.is_empty() {
-            retries.into_iter().zip(are_idle(&calls)).for_each(|(retry, is_idle)| *retry = !is_idle);
+        if waits.is_empty() {
+            return;
+        }
+
+        for (index, is_idle) in indices.into_iter().zip(are_idle(&waits)) {
+            if let State::Parked(parked) = &mut self.threads[index].state {
+                parked.retry = !is_idle;
+            }
         }
     }
 

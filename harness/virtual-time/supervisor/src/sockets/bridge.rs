@@ -143,9 +143,12 @@ impl Sockets {
         // Otherwise the size of the read would depend on where the ring buffer wraps around.
         end.sent.make_contiguous();
         let count = end.sent.read(buffer)?;
+        let is_throttled = end.is_throttled;
         self.bridge.note_data(id);
-        self.update(id);
-        self.relay_changes();
+        if is_throttled {
+            self.update(id);
+            self.relay_changes();
+        }
         Ok(count)
     }
 
@@ -158,9 +161,7 @@ impl Sockets {
         if count == 0 && !bytes.is_empty() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        end.received.extend(&bytes[..count]);
-        self.update(id);
-        self.relay_changes();
+        self.receive(id, &bytes[..count]);
         Ok(count)
     }
 

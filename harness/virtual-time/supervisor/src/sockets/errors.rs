@@ -83,6 +83,13 @@ impl Sockets {
         Ok(())
     }
 
+    /// Returns whether the kernel's result of a read from the socket `file` is final, and the relay need not follow it.
+    pub fn has_plain_reads(&self, file: FileId) -> bool {
+        let Some(id) = self.find(file) else { return !self.outside.has_contacts() };
+        let has_no_backlog = self.relay.ends.get(&id).is_some_and(|end| end.received.is_empty());
+        has_no_backlog && self[id].is_connected() && self[id].error.is_none()
+    }
+
     pub fn has_error(&self, file: FileId) -> bool {
         self.find(file).is_some_and(|id| self[id].error.is_some())
     }

@@ -145,7 +145,8 @@ impl Sockets {
 
     fn filter_datagram(&mut self, context: &Context, datagram: &Datagram, peer: SocketAddr) -> io::Result<Option<i64>> {
         if self.outside.is_bound_port(peer) {
-            return Ok(None);
+            // The datagram of a copy must not reach the original.
+            return Ok((!self.outside.note_inner_datagram(peer)).then_some(failure(libc::ECONNREFUSED)));
         }
 
         // A resolver gives up at once after an error, but would wait for the answer to a dropped query.

@@ -35,6 +35,7 @@ use crate::{
         memory::{field, guest_structs},
         sys,
     },
+    kernel::Restored,
     programs::Context,
     readiness::{Interest, epoll_registrations},
     report::NOTES_MAX,
@@ -57,6 +58,11 @@ pub(crate) struct Outside {
     bound: BTreeSet<Endpoint>,
     /// The absolute paths among them.
     bound_paths: BTreeSet<PathBuf>,
+    /// Whether a program has sent a datagram to the UDP port of another. No snapshot is taken after that.
+    has_inner_datagrams: bool,
+    /// The UDP ports that were bound before a snapshot. The sockets of this copy have other ones.
+    moved_ports: BTreeSet<u16>,
+    has_missed_datagram: bool,
     /// Until this time, a program is assumed to be polling an outside socket between sleeps.
     polling_until: Nanos,
     /// The real time at which virtual time last advanced.
@@ -123,6 +129,23 @@ impl Outside {
         self.is_bound(&Endpoint::UdpPort(peer.port())) && is_local(peer.ip())
     }
 
+    /// Records that a program sends a datagram to `peer`. Returns whether it can be delivered.
+    pub(super) fn note_inner_datagram(&mut self, peer: SocketAddr) -> bool {
+        let is_moved = self.moved_ports.contains(&peer.port());
+        self.has_inner_datagrams = true;
+        self.has_missed_datagram |= is_moved;
+        !is_moved
+    }
+
+    pub(super) fn has_inner_datagrams(&self) -> bool {
+        self.has_inner_datagrams
+    }
+
+    /// Returns whether a program of this copy has sent a datagram to a port that only the original has.
+    pub fn has_missed_datagram(&self) -> bool {
+        self.has_missed_datagram
+    }
+
     pub(super) fn was_bound_name(&self, name: &str) -> bool {
         match name.strip_prefix('@') {
             Some(name) => self.is_bound(&Endpoint::Abstract(name.into())),
@@ -135,12 +158,19 @@ impl Outside {
     }
 
     /// Returns the state for a copy of programs that have no contacts, once the copy has bound its sockets.
-    pub(super) fn restore(&self, init: &Init) -> Self {
+    pub(super) fn restore(&self, init: &Init, restored: &Restored) -> Self {
         let mut bound = self.bound.clone();
         bound.retain(|endpoint| !matches!(endpoint, Endpoint::File(_)));
         let files = self.bound_paths.iter().flat_map(|path| init.reach(path).metadata());
         bound.extend(files.map(|metadata| Endpoint::File(Some(file_id(&metadata)))));
-        Self { bound, bound_paths: self.bound_paths.clone(), ..Self::default() }
+        let port_of = |endpoint: &Endpoint| if let Endpoint::UdpPort(port) = endpoint { Some(*port) } else { None };
+        Self {
+            moved_ports: bound.iter().filter_map(port_of).collect(),
+            bound,
+            bound_paths: self.bound_paths.clone(),
+            datagrams: restored.files(&self.datagrams),
+            ..Self::default()
+        }
     }
 
     pub fn bound_paths(&self) -> &BTreeSet<PathBuf> {
@@ -158,11 +188,11 @@ impl Outside {
     /// Returns whether a call waits for a socket that leads outside.
     pub fn is_watched_by(&self, wait: &Wait) -> bool {
         let is_outside = |fd| wait.caller.fd_id(fd).is_some_and(|file| self.sockets.contains(&file));
-        let leads_outside = |Interest { fd, .. }| match wait.kind {
+        let leads_outside = |&Interest { fd, .. }: &Interest| match wait.kind {
             WaitKind::Epoll => epoll_registrations(&wait.caller, fd).iter().any(|it| is_outside(it.fd)),
             _ => is_outside(fd),
         };
-        self.has_contacts() && wait.interests().into_iter().any(leads_outside)
+        self.has_contacts() && wait.interests().unwrap_or_default().iter().any(leads_outside)
     }
 
     /// Records that a call returns without having found its descriptors ready.

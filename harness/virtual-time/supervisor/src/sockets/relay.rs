@@ -22,7 +22,11 @@ use rustix::{
 };
 
 use super::{Phase, Sockets};
-use crate::{ConnectionId, guest::FileId, readiness::ready_events};
+use crate::{
+    ConnectionId,
+    guest::{FileId, effort},
+    readiness::ready_events,
+};
 
 /// The buffers of a connection between programs, unless they set `SO_SNDBUF` or `SO_RCVBUF`. Linux's loopback
 /// connections grow to about this size.
@@ -51,6 +55,8 @@ pub(super) struct End<S = UnixStream> {
     pub sent: VecDeque<u8>,
     /// Whether the program sends nothing after `sent`.
     pub has_sent_all: bool,
+    /// Whether the program's socket may hold bytes for which there was no room.
+    pub is_throttled: bool,
     /// Bytes for the program that do not fit into its socket yet.
     pub received: VecDeque<u8>,
     /// The sizes of the writes to `stream`, newest first. Each takes room of its own, so a snapshot must repeat them.
@@ -90,6 +96,7 @@ impl Relay {
             padding,
             sent: VecDeque::new(),
             has_sent_all: false,
+            is_throttled: false,
             received: VecDeque::new(),
             writes: VecDeque::new(),
             receiving: Receiving::Open,
@@ -109,6 +116,7 @@ impl Relay {
         if self.ends.is_empty() {
             return Vec::new();
         }
+        effort::note_own_call();
         let mut events = Vec::with_capacity(self.ends.len());
         retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&Timespec::default())))
             .expect("the epoll descriptor is valid");
@@ -133,6 +141,7 @@ impl<S> End<S> {
             padding: self.padding,
             sent: self.sent.clone(),
             has_sent_all: self.has_sent_all,
+            is_throttled: self.is_throttled,
             received: self.received.clone(),
             writes: self.writes.clone(),
             receiving: self.receiving,
@@ -149,11 +158,13 @@ impl End {
 
     /// Moves up to `limit` bytes from the program's socket into `sent`. Returns their number.
     fn take_sent(&mut self, limit: usize) -> usize {
+        effort::note_own_call();
         let mut bytes = Vec::new();
         match (&self.stream).take(limit as u64).read_to_end(&mut bytes) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             _ => self.has_sent_all |= bytes.len() < limit,
         }
+        self.is_throttled = bytes.len() == limit;
         let padding = self.padding.min(bytes.len());
         self.padding -= padding;
         self.sent.extend(&bytes[padding..]);
@@ -164,6 +175,7 @@ impl End {
     fn deliver(&mut self) -> bool {
         let before = self.received.len();
         while !self.received.is_empty() {
+            effort::note_own_call();
             match send(&self.stream, self.received.as_slices().0, SendFlags::NOSIGNAL) {
                 Ok(count) => {
                     self.received.drain(..count);
@@ -210,6 +222,40 @@ impl Sockets {
         self.forward(id);
         if let Peer::Program(peer) = peer {
             self.forward(peer);
+        }
+    }
+
+    /// Returns the size of the largest write to `file` that can bypass its Unix socket. The relay must be up to date.
+    pub fn room_for_copy(&self, file: FileId) -> usize {
+        let Some(id) = self.find(file).filter(|id| self[*id].is_connected() && self[*id].error.is_none()) else {
+            return 0;
+        };
+        let Some(end) = self.relay.ends.get(&id) else { return 0 };
+        let is_open = end.peer != Peer::Closed && !end.has_sent_all && !end.is_closed;
+        if !is_open || end.is_throttled || end.padding > 0 {
+            return 0;
+        }
+        self.room(id)
+    }
+
+    /// Passes on `bytes` as if the program had written them to `file`. They must fit into [`Self::room_for_copy`].
+    pub fn send_copy(&mut self, file: FileId, bytes: &[u8]) {
+        let id = self.find(file).expect("the socket has room");
+        match self.end(id).peer {
+            Peer::Program(peer) => self.receive(peer, bytes),
+            Peer::Caller | Peer::Closed => {
+                self.end(id).sent.extend(bytes);
+                self.bridge.note_data(id);
+            }
+        }
+    }
+
+    /// Gives `bytes` to the program of socket `id`. The relay must be up to date.
+    pub(super) fn receive(&mut self, id: ConnectionId, bytes: &[u8]) {
+        let end = self.end(id);
+        end.received.extend(bytes);
+        if end.deliver() {
+            self.wake(id);
         }
     }
 

@@ -31,6 +31,9 @@ pub(crate) struct SavedSockets {
 impl Sockets {
     /// Checks what can be known before the kernel's state is read.
     pub fn check_savable(&self) -> Result<(), Obstacle> {
+        if self.outside.has_inner_datagrams() {
+            return Err(Obstacle::Datagram);
+        }
         let is_handshaking = |(id, end): (&ConnectionId, &End)| end.padding > 0 || self[*id].phase == Phase::Connecting;
         if self.relay.ends.iter().any(is_handshaking) { Err(Obstacle::Handshake) } else { Ok(()) }
     }
@@ -77,7 +80,7 @@ impl Sockets {
         let timeouts =
             timeouts.filter_map(|((file, direction), time)| Some(((restored.file(*file)?, *direction), *time)));
         self.timeouts = timeouts.collect();
-        self.outside = saved.outside.restore(init);
+        self.outside = saved.outside.restore(init, restored);
         self.firewall = saved.firewall.clone();
         for (id, end) in &saved.ends {
             self.relay.insert(*id, end.with_stream(restored.descriptor(&end.stream)?))?;

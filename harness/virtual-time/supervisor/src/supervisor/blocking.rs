@@ -11,15 +11,14 @@ use crate::{
     guest::{
         Caller, Sysno,
         abi::{SemaphoreOperation, Usage},
-        arch::{EpollEvent, is_plain_epoll_wait},
         call::{RESTART, RESTART_WITHOUT_HANDLER, Timeout, Unit, WaitKind, would_sleep},
         failure,
-        memory::to_bytes,
-        sys::Request,
+        sys::{self, Request},
         tracee::Stop,
     },
+    readiness::{Polled, write_events},
     scheduler::Wakeup,
-    wait::Wait,
+    wait::{FileKind, Wait},
 };
 
 impl Supervisor {
@@ -64,17 +63,23 @@ impl Supervisor {
             return wait.caller.answer(result).map(|()| true);
         }
         let expired = wait.deadline.is_some_and(|deadline| self.clock.reach(deadline));
-        let needs_attempt = match wakeup {
-            None if self.programs.is_dedicated && is_plain_epoll_wait(&wait.caller) => {
-                wait.kept_probes();
-                !wait.would_still_sleep()
+        let polled = match wakeup {
+            Some(Wakeup { signalled: true, .. }) => Polled::Unknown,
+            Some(Wakeup { retry: true, .. }) if wait.is_emulated() => Polled::Unknown,
+            _ if wait.is_emulated() => Polled::Idle,
+            // The scheduler has just found the descriptor ready.
+            Some(Wakeup { retry: true, .. }) if !matches!(wait.kind, WaitKind::Epoll | WaitKind::Poll) => {
+                Polled::Unknown
             }
-            None => !wait.is_emulated(),
-            Some(Wakeup { signalled: true, .. }) => true,
-            Some(Wakeup { retry, .. }) if wait.is_emulated() => retry,
-            Some(_) => !wait.would_still_sleep(),
+            Some(_) => wait.poll()?,
+            None if wait.only_polls() && !self.may_read_signal(&wait.caller) => wait.poll()?,
+            None => Polled::Unknown,
         };
-        if needs_attempt {
+        if let Polled::Finished(result) = polled {
+            self.add_socket_errors(wait, result)?;
+            return wait.caller.answer(result).map(|()| true);
+        }
+        if matches!(polled, Polled::Unknown) {
             let result = loop {
                 let result = self.attempt(wait)?;
                 if would_sleep(result) {
@@ -100,8 +105,14 @@ impl Supervisor {
         Ok(expired)
     }
 
+    /// Returns whether a `signalfd` of the caller may be ready.
+    fn may_read_signal(&self, caller: &Caller) -> bool {
+        self.programs.command(self.scheduler.current().command()).reads_signals && sys::may_have_signal(caller.tid)
+    }
+
     fn attempt(&mut self, wait: &Wait) -> io::Result<i64> {
         if let Some(progress) = wait.progress {
+            self.relay_is_stale |= progress.kind == FileKind::Socket || progress.transfer.source.is_some();
             return self.attempt_transfer(wait, progress);
         }
         let result = match (wait.kind, &wait.pipe) {
@@ -117,20 +128,28 @@ impl Supervisor {
         let caller = &wait.caller;
         match wait.kind {
             WaitKind::Transfer => return self.after_transfer(wait, result),
-            WaitKind::Accept if result >= 0 => self.sockets.after_accept(caller, result as u64)?,
+            WaitKind::Accept if result >= 0 => {
+                self.relay_is_stale = true;
+                self.sockets.after_accept(caller, result as u64)?;
+            }
             WaitKind::Connect if result == 0 => {
                 let context = self.programs.context(caller, &self.clock, &mut self.report);
                 self.sockets.outside_mut().after_connect(&context)?;
             }
-            WaitKind::Poll if result > 0 => self.sockets.add_poll_errors(caller)?,
-            WaitKind::Epoll if result > 0 => {
-                sort_events(caller, result as usize)?;
-                self.sockets.add_epoll_errors(caller, result as usize)?;
-            }
+            WaitKind::Epoll if result > 1 => write_events(caller, caller.read_array(caller.pointer(1), result as _)?)?,
             WaitKind::Child { usage } if result >= 0 => caller.write(usage, Usage::default())?,
             _ => {}
         }
-        Ok(Some(result))
+        self.add_socket_errors(wait, result).map(|()| Some(result))
+    }
+
+    /// Corrects the output of a call that has polled descriptors.
+    fn add_socket_errors(&self, wait: &Wait, result: i64) -> io::Result<()> {
+        match wait.kind {
+            WaitKind::Poll if result > 0 => self.sockets.add_poll_errors(&wait.caller),
+            WaitKind::Epoll if result > 0 => self.sockets.add_epoll_errors(&wait.caller, result as usize),
+            _ => Ok(()),
+        }
     }
 
     /// Lets the kernel restart the call. Returns true if a signal interrupts it instead.
@@ -185,16 +204,6 @@ impl Supervisor {
         };
         caller.answer(result).map(|()| Flow::Counted)
     }
-}
-
-/// Sorts the results of `epoll_wait`. The kernel's order depends on earlier events, which a snapshot does not save.
-fn sort_events(caller: &Caller, count: usize) -> io::Result<()> {
-    if count < 2 {
-        return Ok(());
-    }
-    let mut events = caller.read_array::<EpollEvent>(caller.pointer(1), count)?;
-    events.sort_by_key(|event| (event.data, event.events));
-    caller.write_bytes(caller.pointer(1), &to_bytes(&events))
 }
 
 fn has_semaphore_undo(caller: &Caller) -> bool {

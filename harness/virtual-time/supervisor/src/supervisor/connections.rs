@@ -1,12 +1,13 @@
 //! The interface for ports, and for the caller's end of bridged connections.
 
-use std::{collections::BTreeSet, io};
+use std::{collections::BTreeSet, io, mem};
 
 use super::Supervisor;
 use crate::{
     ConnectionId, ProcessId,
     hosts::{HostTable, Lookups},
     sockets::{Dial, Handshake, LinkEnds, Sockets, TcpTimeouts},
+    tally::CallKind,
 };
 
 impl Supervisor {
@@ -135,7 +136,7 @@ impl Supervisor {
     /// # Errors
     /// `WouldBlock` if there are none, and `NotConnected` after [`Supervisor::close`].
     pub fn read(&mut self, id: ConnectionId, buffer: &mut [u8]) -> io::Result<usize> {
-        self.change_sockets(|sockets| sockets.read(id, buffer))
+        self.transfer_for_caller(|sockets| sockets.read(id, buffer))
     }
 
     /// Sends bytes to the program, and returns how many fitted into its socket.
@@ -144,7 +145,7 @@ impl Supervisor {
     /// `WouldBlock` if the socket is full, `BrokenPipe` if the program has closed it, and `NotConnected` after
     /// [`Supervisor::close`].
     pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
-        self.change_sockets(|sockets| sockets.write(id, bytes))
+        self.transfer_for_caller(|sockets| sockets.write(id, bytes))
     }
 
     /// Closes a connection as TCP does. The program reads the remaining bytes and then the end of the stream. If it has
@@ -153,13 +154,24 @@ impl Supervisor {
         self.change_sockets(|sockets| sockets.close(id));
     }
 
+    fn transfer_for_caller<T>(&mut self, transfer: impl FnOnce(&mut Sockets) -> T) -> T {
+        self.tally.resume();
+        self.update_sockets();
+        let result = self.change_sockets(transfer);
+        self.tally.add_work(CallKind::Scheduling);
+        result
+    }
+
     /// Passes on the programs' writes, reads and closes since the last call, and retries the waits that they affect.
     pub(super) fn update_sockets(&mut self) {
-        self.change_sockets(Sockets::relay_changes);
+        let may_have_closed = self.descriptors().take_closed();
+        if mem::take(&mut self.relay_is_stale) || may_have_closed {
+            self.change_sockets(Sockets::relay_changes);
+        }
     }
 
     /// Calls `change`, and retries the waits that it affects.
-    fn change_sockets<T>(&mut self, change: impl FnOnce(&mut Sockets) -> T) -> T {
+    pub(super) fn change_sockets<T>(&mut self, change: impl FnOnce(&mut Sockets) -> T) -> T {
         let result = change(&mut self.sockets);
         let wakeups = self.sockets.take_wakeups();
         if !wakeups.is_empty() {

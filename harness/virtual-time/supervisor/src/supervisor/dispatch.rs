@@ -16,6 +16,7 @@ use crate::{
     hosts::answer_uname,
     log::LoggedCall,
     sockets::socket_path,
+    tally::CallKind,
     wait::Outcome,
 };
 
@@ -31,7 +32,10 @@ impl Supervisor {
             return Ok(Flow::Yield);
         }
         self.log.enter_call(self.scheduler.current().name(), LoggedCall { number, fd: descriptor(caller, call) });
-        self.handle(caller, call).or_else(|error| caller.answer_bad_argument(error).map(|()| Flow::Counted))
+        let flow =
+            self.handle(caller, call).or_else(|error| caller.answer_bad_argument(error).map(|()| Flow::Counted))?;
+        self.tally.add_call(CallKind::of_call(call, flow == Flow::Quiet));
+        Ok(flow)
     }
 
     fn handle(&mut self, caller: &Caller, call: Call) -> io::Result<Flow> {
@@ -62,6 +66,7 @@ impl Supervisor {
             }
             Call::Socket(SocketCall::GetOption) if asks_for_peer(caller) => self.show_peer(caller)?,
             Call::Socket(call) => {
+                self.relay_is_stale = true;
                 if matches!(call, SocketCall::Bind)
                     && let Some(path) = socket_path(caller)
                 {
@@ -82,7 +87,7 @@ impl Supervisor {
             Call::Wait(kind, timeout) => return self.wait_call(caller, kind, timeout),
             Call::Futex => return self.futex(caller),
             Call::Yield => return caller.answer(0).map(|()| Flow::Yield),
-            Call::Kill(target) => return self.send_signal(caller, target),
+            Call::Kill { target, signal } => return self.send_signal(caller, target, signal),
             Call::Unsupported => return Err(io::Error::other("the call is not supported")),
             Call::Skip(result) => caller.answer(result)?,
             Call::Random => {
@@ -110,7 +115,14 @@ impl Supervisor {
                 u64::try_from(caller.execute()?).into_iter().for_each(|id| self.system_v.note(call, id))
             }
             Call::Share => context.command.note_shared_descriptor(),
-            Call::Watch => context.command.note_file_watch(),
+            Call::Watch => {
+                context.command.note_file_watch();
+                self.files.note_watch(caller)?;
+            }
+            Call::ReadSignals => {
+                context.command.reads_signals = true;
+                return Ok(Flow::Quiet);
+            }
             Call::SetOwner => context.command.note_kernel_signals(),
         }
         Ok(Flow::Counted)
@@ -140,10 +152,12 @@ impl Supervisor {
         }
     }
 
-    fn send_signal(&mut self, caller: &Caller, target: Pid) -> io::Result<Flow> {
+    fn send_signal(&mut self, caller: &Caller, target: Pid, signal: i32) -> io::Result<Flow> {
         let receiver = self.scheduler.find(target).map(|tracee| tracee.pid);
         self.scheduler.note_signal(|thread| target < 1 || Some(thread.tracee().pid) == receiver);
-        caller.execute().map(|_| Flow::Killed)
+        caller.execute()?;
+        // Any other signal stops its receiver before it has an effect.
+        Ok(if signal == libc::SIGKILL { Flow::Killed } else { Flow::Yield })
     }
 }
 

@@ -37,7 +37,7 @@ impl Supervisor {
     pub(super) fn after_exec(&mut self) -> io::Result<()> {
         self.scheduler.after_exec(&mut self.log);
         let tracee = self.scheduler.current().tracee().clone();
-        tracee.borrowed.take();
+        tracee.after_exec();
         self.programs.process(tracee.pid).after_exec();
         self.files.after_exec(&tracee);
         self.timers.after_exec(tracee.pid);
@@ -117,6 +117,8 @@ impl Supervisor {
 
     /// Waits for all dying threads and removes them. This ends the current turn.
     pub(super) fn reap_dead(&mut self) {
+        // The copies would keep the files of dead processes open.
+        self.descriptors().clear();
         let mut exits = Vec::new();
         while let Some(thread) = self.scheduler.remove_dying() {
             let tracee = thread.tracee();

@@ -2,7 +2,7 @@
 //!
 //! - [`step`] runs the threads in turns.
 //! - [`dispatch`] passes each system call to its part.
-//! - [`blocking`] and [`transfer`] attempt the calls that can block.
+//! - [`blocking`] and [`transfer`] attempt the calls that can block. [`quick`] has those that need no attempt.
 //! - [`lifecycle`] informs the parts of new programs and of deaths.
 //! - [`connections`] is the interface for ports and connections.
 //! - [`durability`] handles syncs, and is the interface for disks.
@@ -19,6 +19,7 @@ pub(crate) mod inspection;
 mod isolation;
 mod lifecycle;
 pub(crate) mod prelude;
+mod quick;
 mod saving;
 mod stacks;
 mod step;
@@ -51,6 +52,7 @@ use crate::{
     files::Files,
     guest::{
         affinity::Pinned,
+        descriptors::Descriptors,
         launch::{Init, Launched},
         tracee::Tracer,
     },
@@ -61,6 +63,7 @@ use crate::{
     scheduler::{Scheduler, Timeouts},
     sockets::Sockets,
     support::check_support,
+    tally::{CallCost, CallKind, Tally},
 };
 
 /// The settings of a supervisor that creates its own data folder.
@@ -92,10 +95,13 @@ pub struct Supervisor {
     clock: Clock,
     timers: Timers,
     sockets: Sockets,
+    /// Whether a program may have changed a TCP socket since the last relay, other than by closing a descriptor.
+    relay_is_stale: bool,
     files: Files,
     programs: Programs,
     report: Report,
     log: Log,
+    tally: Tally,
     system_v: SystemVUse,
     data: DataFolder,
     setup: Setup,
@@ -117,6 +123,8 @@ pub struct TimedWait {
 enum Flow {
     /// The call counts towards the length of the turn.
     Counted,
+    /// Like [`Self::Counted`], but the call is left to the kernel. It must be executed before another thread runs.
+    Begun,
     /// The call does not count. The number of file accesses depends on caches, so it should not affect the schedule.
     Quiet,
     /// The turn ends.
@@ -183,7 +191,9 @@ impl Supervisor {
             timers: Timers::default(),
             files,
             sockets: Sockets::new()?,
+            relay_is_stale: false,
             programs: Programs::new(setup.start_seed),
+            tally: Tally::new(),
             system_v: SystemVUse::default(),
             data,
             setup: setup.clone(),
@@ -194,6 +204,10 @@ impl Supervisor {
             report,
             log,
         })
+    }
+
+    fn descriptors(&self) -> &Descriptors {
+        &self.init.caller().tracer.descriptors
     }
 
     /// Returns the path of [`Config::data`] as programs see it.
@@ -248,8 +262,7 @@ impl Supervisor {
 
     /// Prepares the supervisor for a server that Ferret configures itself. Call it before the first command.
     ///
-    /// Commands then get only the variables that the caller gives them. The scheduler does not draw a thread whose
-    /// descriptors are not ready. That is faster, but stored seeds of applications depend on those draws.
+    /// Commands then get only the variables that the caller gives them.
     #[doc(hidden)]
     pub fn dedicate(&mut self) {
         self.programs.is_dedicated = true;
@@ -326,6 +339,12 @@ impl Supervisor {
     /// Returns the real CPU time that the programs have used.
     pub fn cpu_time(&self) -> Duration {
         self.programs.cpu_time()
+    }
+
+    /// Returns the work that the calls of one kind have taken.
+    #[doc(hidden)]
+    pub fn call_cost(&self, kind: CallKind) -> CallCost {
+        self.tally.cost(kind)
     }
 
     /// Kills the programs, and returns the real CPU time that they have used.

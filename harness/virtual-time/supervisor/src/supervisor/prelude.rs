@@ -89,6 +89,7 @@ impl Supervisor {
             None => self.launch(&start.program, start.ordinal, Some(seed)),
         };
         if let Ok(command) = started {
+            self.tally.resume();
             if let Err(error) = self.run_prelude(start, command, observe) {
                 self.failure = self.failure.take().or(self.recover(&error).err());
             }
@@ -114,7 +115,7 @@ impl Supervisor {
             }
             let stop = self.run_to_stop()?.stop;
             if stop == Stop::CallEntry {
-                let caller = Caller::new(self.scheduler.current().tracee().clone())?;
+                let caller = Caller::arrived(self.scheduler.current().tracee().clone());
                 let call = decode(caller.registers.number(), &caller.args);
                 let is_private = self.is_private(start, &caller, call);
                 if !is_private || matches!(call, Call::Socket(SocketCall::Create)) {

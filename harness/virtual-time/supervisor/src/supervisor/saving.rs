@@ -7,7 +7,7 @@ use crate::{
     ProcessId,
     clock::{Clock, SavedTimers, Timers},
     files::SavedFiles,
-    kernel::{KernelState, LiveProcess, Obstacle, PageStore, Saver, SystemVUse},
+    kernel::{IdleWatchers, KernelState, LiveProcess, Names, Obstacle, PageStore, Saver, SystemVUse},
     layer::read_mount_table,
     programs::{Programs, SavedPrograms},
     report::Report,
@@ -24,6 +24,7 @@ pub struct Snapshot {
     scheduler: SavedScheduler,
     programs: SavedPrograms,
     sockets: SavedSockets,
+    has_unwatched_descriptors: bool,
     files: SavedFiles,
     system_v: SystemVUse,
     report: Report,
@@ -59,6 +60,11 @@ impl Supervisor {
         }
     }
 
+    /// Fails if this is a copy, and its programs have needed something that the snapshot lacks.
+    pub(crate) fn check_complete(&self) -> Result<(), Obstacle> {
+        if self.sockets.outside().has_missed_datagram() { Err(Obstacle::Datagram) } else { Ok(()) }
+    }
+
     /// Saves the supervisor and its programs. They continue as if nothing had happened.
     ///
     /// # Errors
@@ -75,8 +81,12 @@ impl Supervisor {
         let save_thread = |thread: &Thread| thread.save().map_err(|obstacle| obstacle.in_command(name_of(thread)));
         let threads = self.scheduler.threads().map(save_thread).collect::<Result<_, _>>()?;
 
-        let socket_names = self.sockets.names();
-        let mut saver = Saver::new(&self.init, store, &socket_names, self.system_v)?;
+        let is_watcher = |thread: &&Thread| {
+            thread.tracee().is_main_thread() && self.programs.command(thread.command()).watches_files()
+        };
+        let _watchers = IdleWatchers::of(self.scheduler.threads().filter(is_watcher).map(Thread::tracee))?;
+        let names = Names { sockets: &self.sockets.names(), watched: self.files.watched() };
+        let mut saver = Saver::new(&self.init, store, names, self.system_v)?;
         for main in self.scheduler.threads().filter(|thread| thread.tracee().is_main_thread()) {
             let pid = main.tracee().pid;
             let threads = self.scheduler.threads().map(Thread::tracee).filter(|tracee| tracee.pid == pid).collect();
@@ -89,6 +99,7 @@ impl Supervisor {
             scheduler: self.scheduler.save(threads),
             programs: self.programs.save(&mut saver)?,
             sockets: self.sockets.save(&mut saver)?,
+            has_unwatched_descriptors: self.descriptors().has_unwatched.get(),
             files: self.files.save(),
             system_v: self.system_v,
             report: self.report.clone(),
@@ -111,6 +122,8 @@ impl Supervisor {
         copy.timers = Timers::restore(&snapshot.timers, &restored)?;
         copy.sockets.restore(&snapshot.sockets, &restored, &copy.init)?;
         copy.files.adopt(&snapshot.files, &restored);
+        copy.descriptors().clear();
+        copy.descriptors().has_unwatched.set(snapshot.has_unwatched_descriptors);
         copy.clock = snapshot.clock.clone();
         copy.system_v = snapshot.system_v;
         copy.report = snapshot.report.clone();
@@ -124,6 +137,7 @@ impl Supervisor {
         self.scheduler.adopt(&snapshot.scheduler, &restored);
         self.sockets.skip_closed(&snapshot.sockets, command);
         self.files.adopt(&snapshot.files, &restored);
+        self.descriptors().clear();
         self.clock = snapshot.clock.clone();
         self.report.adopt(&snapshot.report, command);
         Ok(command)

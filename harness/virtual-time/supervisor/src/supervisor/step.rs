@@ -10,11 +10,13 @@ use crate::{
     guest::{
         Caller, Tracee,
         arch::{call_result, emulate_counter},
+        call::SideEffect,
         spin_loop,
         sys::Request,
-        tracee::{Stop, proc_field},
+        tracee::{Awaited, Stop, proc_field},
         watchdog::{BUSY_MAX, Limit, SLICE, Verdict},
     },
+    tally::CallKind,
 };
 
 /// The cost of a new program, in calls.
@@ -37,7 +39,9 @@ impl Supervisor {
     /// If the run was stopped or a program cannot continue. All programs are killed, and later steps fail too.
     pub fn step(&mut self, now: Duration) -> Result<Step, Error> {
         if self.failure.is_none() {
+            self.tally.resume();
             self.failure = self.run(now).err();
+            self.tally.add_work(CallKind::Scheduling);
         }
         self.log.flush();
         if let Some(error) = self.failure.clone() {
@@ -63,9 +67,7 @@ impl Supervisor {
             if self.report.ends_step() {
                 return Ok(());
             }
-            if self.programs.is_dedicated {
-                self.scheduler.cancel_idle_retries();
-            }
+            self.scheduler.cancel_idle_retries();
             if !self.scheduler.choose(now, &mut self.log) {
                 let has_outside = self.sockets.outside().has_contacts();
                 if self.scheduler.start_audit(now, &self.programs, has_outside, &mut self.log) {
@@ -117,22 +119,28 @@ impl Supervisor {
     }
 
     fn turn(&mut self) -> io::Result<()> {
-        if let Some((wait, wakeup)) = self.scheduler.unpark()
-            && !self.continue_wait(wait, Some(wakeup))?
-        {
-            return Ok(());
+        self.tally.add_work(CallKind::Scheduling);
+        if let Some((wait, wakeup)) = self.scheduler.unpark() {
+            let kind = CallKind::of_wait(wait.kind);
+            let has_progressed = self.continue_wait(wait, Some(wakeup))?;
+            self.tally.add_work(kind);
+            if !has_progressed {
+                return Ok(());
+            }
         }
+
         let mut calls_left = u64::from(self.scheduler.begin_turn(&mut self.log));
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
             let Arrival { stop, clock_reads } = self.run_to_stop()?;
-            flow = self.handle_stop(stop)?;
+            flow = self.begin_stop(stop)?;
             calls_left = match flow {
                 Flow::Quiet => calls_left.saturating_sub(clock_reads),
-                Flow::Counted => calls_left.saturating_sub(clock_reads + 1),
+                Flow::Counted | Flow::Begun => calls_left.saturating_sub(clock_reads + 1),
                 Flow::Yield | Flow::Killed => 0,
             };
         }
+        self.finish_call(flow)?;
         self.update_sockets();
         self.scheduler.retry_after_turn(&self.programs, self.files.has_named_pipes());
         if flow == Flow::Killed {
@@ -155,7 +163,14 @@ impl Supervisor {
     pub(super) fn run_to_stop(&mut self) -> io::Result<Arrival> {
         let tracee = self.scheduler.current().tracee().clone();
         self.init.vdso.publish(&self.clock.state());
-        let stop = self.resume(&tracee);
+        let side_effect = self.scheduler.current().side_effect();
+        if side_effect == SideEffect::ReplacesDescriptors {
+            self.descriptors().clear();
+        } else if side_effect == SideEffect::SetsFlags {
+            self.descriptors().clear_flags();
+        }
+        let awaited = if side_effect == SideEffect::EndsThreads { Awaited::Any } else { Awaited::Own };
+        let stop = self.resume(&tracee, awaited);
         let clock_reads = self.init.vdso.reads();
         if clock_reads > 0 {
             self.clock.note_reads(clock_reads);
@@ -167,13 +182,28 @@ impl Supervisor {
 
     /// Handles the current thread's stop, and charges it.
     pub(super) fn handle_stop(&mut self, stop: Stop) -> io::Result<Flow> {
+        let flow = self.begin_stop(stop)?;
+        self.finish_call(flow).map(|()| flow)
+    }
+
+    /// Executes a call that was left to the kernel, because the thread does not continue at once.
+    fn finish_call(&mut self, flow: Flow) -> io::Result<()> {
+        if flow == Flow::Begun {
+            self.scheduler.current().tracee().run_to(Request::UntilCallExit, Stop::CallExit)?;
+            self.tally.add_work(CallKind::Transfer);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::handle_stop`], but the caller must resume the thread or call [`Self::finish_call`].
+    fn begin_stop(&mut self, stop: Stop) -> io::Result<Flow> {
         let flow = self.pass_on(stop)?;
         match flow {
             Flow::Quiet => {
                 self.scheduler.charge_quiet(self.clock.now());
                 self.programs.command_mut(self.scheduler.current().command()).file_accesses += 1;
             }
-            Flow::Counted | Flow::Yield | Flow::Killed => self.charge(1),
+            Flow::Counted | Flow::Begun | Flow::Yield | Flow::Killed => self.charge(1),
         }
         Ok(flow)
     }
@@ -181,7 +211,7 @@ impl Supervisor {
     fn pass_on(&mut self, stop: Stop) -> io::Result<Flow> {
         let tracee = self.scheduler.current().tracee().clone();
         match stop {
-            Stop::CallEntry => self.dispatch(&Caller::new(tracee)?),
+            Stop::CallEntry => self.dispatch(&Caller::arrived(tracee)),
             Stop::Signal(libc::SIGSEGV) if emulate_counter(tracee.tid, || self.clock.read(libc::CLOCK_MONOTONIC))? => {
                 self.log.note(self.scheduler.current().name(), "reads the cycle counter");
                 Ok(Flow::Counted)
@@ -201,13 +231,13 @@ impl Supervisor {
     /// Runs the current thread to its next stop, and logs the result with which it leaves its call.
     ///
     /// The log may need an extra stop at the exit of the call. That stop is not returned, so it uses no budget.
-    fn resume(&mut self, tracee: &Tracee) -> io::Result<Stop> {
+    fn resume(&mut self, tracee: &Tracee, awaited: Awaited) -> io::Result<Stop> {
         let signal = self.scheduler.take_signal();
         let thread = self.scheduler.current().name();
         if self.log.awaits_result(thread) {
             if tracee.is_in_call() {
                 // A signal is only delivered from a signal stop, so there is none to pass on here.
-                match tracee.resume(Request::UntilCallExit, 0)? {
+                match tracee.resume_awaiting(Request::UntilCallExit, 0, awaited)? {
                     Stop::CallExit => {}
                     stop => return Ok(stop),
                 }
@@ -215,7 +245,7 @@ impl Supervisor {
             self.log.leave_call(thread, call_result(tracee)?);
         }
 
-        let stop = tracee.resume(Request::Continue, signal)?;
+        let stop = tracee.resume_awaiting(Request::Continue, signal, awaited)?;
         let watchdog = &tracee.tracer.watchdog;
         if stop == Stop::Signal(libc::SIGSTOP)
             && watchdog.is_preempting()

@@ -1,10 +1,10 @@
 //! Reads and writes.
 //!
-//! A descriptor is identified through `/proc` at each call, so `dup`, `fork` and descriptor passing need no tracking.
+//! A descriptor is identified through `/proc`, so `dup`, `fork` and descriptor passing need no tracking.
 //! An attempt cuts a large blocking write short. The supervisor continues it until all bytes are written.
 
 use std::{
-    fs, io,
+    io,
     os::unix::fs::{FileTypeExt, MetadataExt},
 };
 
@@ -16,7 +16,7 @@ use crate::{
         Caller, Sysno,
         abi::{IoVector, MessageHeader},
         call::{Buffers, Transfer, WaitKind, would_sleep},
-        failure, file_id,
+        failure,
         memory::field,
     },
     nonblocking::{self, can_block},
@@ -30,9 +30,10 @@ const RANDOM_DEVICES: [u64; 2] = [libc::makedev(1, 8), libc::makedev(1, 9)];
 
 impl Supervisor {
     pub(super) fn transfer(&mut self, caller: &Caller, transfer: Transfer) -> io::Result<Flow> {
-        let Ok(metadata) = fs::metadata(caller.fd_path(transfer.fd)) else { return Ok(Flow::Quiet) };
+        let Some(description) = caller.describe(transfer.fd) else { return Ok(Flow::Quiet) };
+        let metadata = &description.metadata;
         let kind = metadata.file_type();
-        let file = file_id(&metadata);
+        let file = description.file();
         let is_random = kind.is_char_device() && RANDOM_DEVICES.contains(&metadata.rdev());
         if is_random && !transfer.writes {
             let command = self.programs.command_mut(self.scheduler.current().command());
@@ -42,11 +43,9 @@ impl Supervisor {
             }
             return caller.answer(count).map(|()| Flow::Counted);
         }
-        let source_can_block = || {
-            let source = transfer.source.and_then(|fd| fs::metadata(caller.fd_path(fd)).ok());
-            source.as_ref().is_some_and(can_block)
-        };
-        if !can_block(&metadata) && !source_can_block() {
+        let source_can_block =
+            || transfer.source.and_then(|fd| caller.describe(fd)).is_some_and(|source| can_block(&source.metadata));
+        if !can_block(metadata) && !source_can_block() {
             if transfer.writes && kind.is_file() {
                 if !self.files.is_private(file) {
                     let lengths = buffers(caller, transfer.buffers)?.into_iter().map(|buffer| buffer.length);
@@ -54,13 +53,16 @@ impl Supervisor {
                 }
                 self.files.note_write(file, &self.clock);
                 self.record_assertions(caller, transfer)?;
-                self.track_write(caller, transfer, &metadata)?;
+                self.track_write(caller, transfer, metadata)?;
             } else if kind.is_file() && transfer.buffers == Buffers::Single {
-                self.files.read_file(caller, &metadata)?;
+                self.files.read_file(caller, metadata)?;
             }
             return Ok(Flow::Quiet);
         }
 
+        if let Some(flow) = self.transfer_quickly(caller, transfer, &description)? {
+            return Ok(flow);
+        }
         if transfer.writes && kind.is_socket() {
             let context = self.programs.context(caller, &self.clock, &mut self.report);
             if let Some(result) = self.sockets.before_send(&context, transfer, file)? {
@@ -68,7 +70,7 @@ impl Supervisor {
             }
         }
 
-        let terminal = Terminal::of(&metadata);
+        let terminal = Terminal::of(metadata);
         let kind = match terminal {
             Some(_) => FileKind::Terminal,
             None if kind.is_socket() => FileKind::Socket,
@@ -212,7 +214,9 @@ impl Supervisor {
                     self.sockets.relay_urgent_byte(file);
                 }
             }
-            (true, FileKind::Pipe) => self.programs.command_mut(command).collect_output(&mut self.report),
+            (true, FileKind::Pipe) if self.programs.command(command).prints_to(file) => {
+                self.programs.command_mut(command).collect_output(&mut self.report);
+            }
             (true, FileKind::Terminal) => terminal::flush(&self.scheduler.processes_of(command)),
             (true, FileKind::Regular) => self.files.note_write(file, &self.clock),
             (false, FileKind::Pipe) => {

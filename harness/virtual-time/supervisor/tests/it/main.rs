@@ -12,6 +12,7 @@ macro_rules! replays {
     )+};
 }
 
+mod descriptors;
 mod disk;
 mod driver;
 mod files;

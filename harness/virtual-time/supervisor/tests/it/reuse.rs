@@ -127,7 +127,7 @@ fn runs_that_create_a_file_outside_the_data_folder_share_their_start_up() {
 fn a_program_that_does_not_repeat_its_recording_voids_the_run() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("input");
-    let script = format!("libc.inotify_init(); print(open({path:?}).read()); time.sleep(2)");
+    let script = format!("os.openpty(); print(open({path:?}).read()); time.sleep(2)");
     let cache = Arc::default();
     fs::write(&path, "one").unwrap();
     assert_eq!(sweep_run(&cache, &script, 1, Reuse::Everything), ("one\n".to_owned(), false));
@@ -135,6 +135,19 @@ fn a_program_that_does_not_repeat_its_recording_voids_the_run() {
     fs::write(&path, "two").unwrap();
     assert!(sweep_run(&cache, &script, 3, Reuse::Everything).1);
     assert_eq!(sweep_run(&cache, &script, 3, Reuse::Everything), ("two\n".to_owned(), false));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_datagram_to_a_port_of_the_original_voids_the_run_of_a_copy() {
+    let script = "
+sum(range(5_000_000)); udp = socket.socket(type=socket.SOCK_DGRAM); udp.bind(('127.0.0.1', 0)); own = udp.getsockname()
+time.sleep(2); udp.sendto(b'ok', own); print(udp.recv(9).decode())";
+    let cache = Arc::default();
+    assert_eq!(sweep_run(&cache, script, 1, Reuse::Everything), ("ok\n".to_owned(), false));
+    assert!(sweep_run(&cache, script, 2, Reuse::Everything).1);
+    assert_eq!(sweep_run(&cache, script, 2, Reuse::Everything), ("ok\n".to_owned(), false));
+    assert_eq!(cache.take_reasons(), ["a process has sent a UDP datagram to another"]);
 }
 
 /// Starts `script` twice beside the server, at each of these times. Each run has its own seed. Returns the outputs, and

@@ -335,6 +335,30 @@ if os.getuid() == 0: os.setgroups([5]); os.setgid(65534); os.setuid(65534)
 open('own', 'w')
 wait(); print(os.getresuid(), os.getresgid(), os.getgroups(), os.stat('own').st_uid)";
 
+    a_file_watcher_keeps_its_watches_and_sees_nothing_of_the_snapshot: "
+CREATE, OPENED_OR_CHANGED = 256, 63
+os.mkdir('a'); os.mkdir('b'); open('file', 'w').write('x'); os.symlink('b', 'link')
+watcher = libc.inotify_init1(os.O_NONBLOCK); epoll = select.epoll(); epoll.register(watcher, select.EPOLLIN)
+def watch(path, mask): return libc.inotify_add_watch(watcher, path, mask)
+assert [watch(b'a', CREATE), watch(b'link', CREATE), watch(b'file', OPENED_OR_CHANGED), watch(b'.', 512)] == [1, 2, 3, 4]
+libc.inotify_rm_watch(watcher, 1); libc.inotify_rm_watch(watcher, 4); os.read(watcher, 999)
+wait()
+assert not epoll.poll(0)
+os.mkdir('a/unseen'); os.mkdir('b/new'); assert epoll.poll(1)
+assert struct.unpack('iIII3s13x', os.read(watcher, 999))[::4] == (2, b'new') and watch(b'a', CREATE) == 5
+open('file'); assert os.read(watcher, 999)[0] == 3";
+
+    udp_and_netlink_sockets_keep_their_peers_and_options: "
+fresh, bound, connected = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(3)]
+fresh.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1); fresh.setblocking(False)
+bound.bind(('127.0.0.1', 0)); connected.connect(('127.0.0.1', 8125))
+notices = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW); notices.bind((0, 1 << 6))
+wait()
+assert fresh.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST) and fresh.getsockname() == ('0.0.0.0', 0)
+fails(BlockingIOError, os.read, fresh.fileno(), 9)
+assert bound.getsockname()[0] == '127.0.0.1' and connected.getpeername() == ('127.0.0.1', 8125)
+assert notices.getsockname()[1] == 1 << 6";
+
     sqlite_finds_its_own_database: "
 import sqlite3
 database = sqlite3.connect('db', isolation_level=None); database.execute('pragma journal_mode = wal')
@@ -349,9 +373,13 @@ database.execute('insert into t values (2)'); assert database.execute('select x 
 #[ignore = "second tier: real processes"]
 fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
     let cases = [
-        ("libc.inotify_init()", "in process `app`, the open file `anon_inode:inotify` cannot be saved"),
-        ("udp = socket.socket(type=socket.SOCK_DGRAM)", "a UDP or netlink socket cannot be saved"),
-        ("os.openpty()", "the open file `/dev/ptmx` cannot be saved"),
+        ("libc.inotify_add_watch(libc.inotify_init(), b'.', 256); os.mkdir('a')", "an unread event of a file watcher"),
+        ("os.mkdir('a'); libc.inotify_add_watch(libc.inotify_init(), b'a', 256); os.rename('a', 'b')", "a moved or"),
+        (
+            "u = socket.socket(type=socket.SOCK_DGRAM); u.bind(('127.0.0.1', 0)); u.sendto(b'x', u.getsockname())",
+            "a process has sent a UDP datagram to another",
+        ),
+        ("os.openpty()", "in process `app`, the open file `/dev/ptmx` cannot be saved"),
         ("child(lambda: None)", "its parent has not waited for it"),
         ("libc.msgget(0, 0o600)", "a System V message queue"),
         ("signal.pthread_sigmask(signal.SIG_BLOCK, [1]); os.kill(os.getpid(), 1)", "a signal is pending"),

@@ -18,7 +18,7 @@ pub(crate) use syscalls::x86_64::Sysno;
 use self::aarch64 as native;
 pub(crate) use self::native::{
     CALL_INSTRUCTION, EpollEvent, HAS_COHERENT_CODE, PAGE_MAX, PROCESSOR, SHARED_START, Stat, address_end,
-    is_plain_epoll_wait, native_number, prepare_program,
+    native_number, prepare_program,
     registers::{ExtendedRegisters, Registers, call_result, emulate_counter},
 };
 #[cfg(not(target_arch = "aarch64"))]

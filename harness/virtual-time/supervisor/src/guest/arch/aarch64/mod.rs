@@ -89,11 +89,6 @@ pub(crate) fn address_end() -> u64 {
     sys::auxiliary_value(libc::AT_RANDOM).next_power_of_two()
 }
 
-/// The C library's `epoll_wait` is an `epoll_pwait` without a signal mask.
-pub(crate) fn is_plain_epoll_wait(caller: &Caller) -> bool {
-    caller.registers.number() == Sysno::epoll_pwait as u64 && caller.args[4] == 0
-}
-
 /// Traps the counter again, and replaces the random keys of pointer authentication with fixed ones.
 ///
 /// Signed return addresses are then equal in every run, and are valid in the copy of a snapshot.

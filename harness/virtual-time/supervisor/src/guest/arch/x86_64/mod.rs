@@ -56,11 +56,6 @@ pub(crate) fn address_end() -> u64 {
     0x7fff_ffff_f000
 }
 
-/// Returns whether the call is that of the C library's `epoll_wait`.
-pub(crate) fn is_plain_epoll_wait(caller: &Caller) -> bool {
-    caller.registers.number() == Sysno::epoll_wait as u64
-}
-
 /// Sets the CPU state of a program that has not run yet. On x86-64, it inherits all of that from the init process.
 pub(crate) fn prepare_program(_: &Caller) -> io::Result<()> {
     Ok(())
