@@ -65,6 +65,22 @@ fn the_budget_interrupts_a_start_that_never_ends() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_process_that_fails_at_its_start_ends_the_run_at_once() {
+    let shop = Shop::with("[[processes]]\nname = 'broken'\ncommand = ['sh', '-c', 'echo no such table; exit 3']");
+    let shop = shop.replace("shop.toml", "\"2s\"", "'100s'").replace("shop.py", "\"5\"", "'9999'");
+    shop.expect("ferret run shop.toml", 100, "no such table");
+    let record = shop.record();
+    assert!(record["virtual_seconds"].as_f64().unwrap() < 10.0, "{}", record["virtual_seconds"]);
+    assert!(record["application"]["stacks"].as_array().is_none_or(Vec::is_empty));
+
+    // A failure that does not decide the verdict lets the run continue.
+    let shop =
+        Shop::with("[[processes]]\nname = 'broken'\ncommand = ['false']\n[expect]\nfindings.app-command = 'warn'");
+    shop.run("ferret run shop.toml", 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn live_output_is_masked_and_does_not_change_the_trace() {
     let shop = Shop::with(
         "[[processes]]\nname = 'talker'\nrole = 'job'\ncommand = ['sh', '-c', 'echo with $DB_PASSWORD']\n\

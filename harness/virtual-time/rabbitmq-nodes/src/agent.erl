@@ -10,7 +10,8 @@ spawn(fun() ->
     {ok, Socket} = gen_tcp:connect({127, 0, 0, 1}, Port, [binary, {packet, 4}]),
     Send = fun(Letter, Payload) -> gen_tcp:send(Socket, [Letter, Payload]) end,
     Lines = fun(Text) -> binary:split(Text, <<"\n">>, [global, trim_all]) end,
-    Load = fun(Modules) -> lists:foreach(fun code:ensure_loaded/1, Modules) end,
+    %% Each load copies the VM's table of functions, so one load of many modules is much cheaper.
+    Load = fun code:ensure_modules_loaded/1,
 
     %% RabbitMQ searches every folder of its plugins for each module that it loads, so it gets only those it needs.
     LinkPlugins = fun(Installed, Folder) ->
@@ -54,6 +55,12 @@ spawn(fun() ->
         ($L, Modules) ->
             Load([binary_to_atom(Module) || Module <- Lines(Modules)]),
             <<>>;
+        ($A, _) ->
+            Load([list_to_atom(filename:basename(File, ".beam"))
+                  || Application <- [rabbit, rabbit_common, ra, aten, ranch, khepri],
+                     Folder <- [code:lib_dir(Application)], is_list(Folder),
+                     File <- filelib:wildcard("ebin/*.beam", Folder)]),
+            <<>>;
         ($B, NodeName) ->
             os:putenv("RABBITMQ_NODENAME", binary_to_list(NodeName)),
             os:putenv("ERL_INETRC", os:getenv("FERRET_INETRC")),
@@ -64,8 +71,6 @@ spawn(fun() ->
             spawn(fun() -> Watch([]) end),
             <<>>;
         ($M, _) ->
-            [Load(Modules) || Application <- [rabbit, rabbit_common, ra, aten, ranch],
-                              {ok, Modules} <- [application:get_key(Application, modules)]],
             lists:sort([[atom_to_binary(Module), $\n] || {Module, _} <- code:all_loaded()]);
         ($T, Request) ->
             {ok, [ProbePort, MessagesMax], Source} = io_lib:fread("~d ~d", binary_to_list(Request)),

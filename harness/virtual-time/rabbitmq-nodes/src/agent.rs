@@ -20,11 +20,13 @@ use tokio::{
 pub(super) const SOURCE: &str = include_str!("agent.erl");
 
 pub(super) enum Request<'a> {
+    /// Loads all modules of the broker itself, and of the libraries that serve its clients.
+    LoadBroker,
     /// Loads these modules, one on each line.
     LoadModules(&'a str),
     /// Boots RabbitMQ with this node name.
     Boot(&'a str),
-    /// Loads the modules that serve clients, and lists all loaded modules.
+    /// Lists all loaded modules.
     ListModules,
     /// Compiles and starts the probe for Ra. The text has its two arguments, and then its source.
     StartProbe(&'a str),
@@ -57,6 +59,7 @@ pub(super) enum Message {
 impl Request<'_> {
     pub fn encode(&self, number: u32) -> Vec<u8> {
         let (letter, payload) = match *self {
+            Self::LoadBroker => (b'A', ""),
             Self::LoadModules(modules) => (b'L', modules),
             Self::Boot(name) => (b'B', name),
             Self::ListModules => (b'M', ""),

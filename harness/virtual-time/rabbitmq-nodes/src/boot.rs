@@ -1,6 +1,6 @@
 //! Boots a cluster, and sends it the requests of an administrator.
 //!
-//! The boot does not depend on the run's seed, clients or timeline. So the runs of a command repeat the calls of the
+//! The boot does not depend on the run's seed, clients, timeline or tick. So the runs of a command repeat the calls of the
 //! first one, and continue from its snapshots.
 
 use std::{
@@ -12,6 +12,7 @@ use std::{
 
 use ferret_app::internal::{DeclaredDefinitions, TestDefinitions};
 use ferret_engine::{Backend, Faults, Halt, PhaseResult};
+use ferret_events::{Nanos, nanos};
 use ferret_model::Scenario;
 use ferret_rabbitmq::{features::is_at_least_4, policies};
 use ferret_run::internal::{ExternalBroker, SimBackend};
@@ -32,6 +33,8 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time in which the nodes finish their work after the last boot, and after an import.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// The boot acts only at multiples of this, so it is the same with every tick that divides it.
+const BOOT_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// Boots the nodes, and waits until they form one cluster.
@@ -44,8 +47,7 @@ impl Cluster {
         self.world.get_or_init(|| WorldAccess { clock: Box::new(backend.clock()), wake_signal: backend.wake_signal() });
         let run = &scenario.run;
         let plugins = self.installation.settings.enabled_plugins();
-        let key =
-            format!("{} {plugins} {:?}", self.configuration, (scenario.cluster.nodes, run.net, run.disk, run.tick));
+        let key = format!("{} {plugins} {:?}", self.configuration, (scenario.cluster.nodes, run.net, run.disk));
         // Parallel runs wait for the first boot, so that they can continue from it.
         let gate = self.shared.gate(key);
         let lock = || without_watchdog(|| gate.lock().unwrap_or_else(PoisonError::into_inner));
@@ -54,9 +56,11 @@ impl Cluster {
         for node in scenario.cluster.node_ids() {
             self.last_started.set(node);
             self.wait_for_boot(backend, node, stop).await?;
+            self.align(backend, stop).await?;
             if self.modules.get().is_none() {
                 let modules = self.complete(backend, node, &Request::ListModules, stop).await?;
                 self.modules.get_or_init(|| modules.unwrap_or_default());
+                self.align(backend, stop).await?;
             }
         }
         backend.wait(stop, SETTLE_TIME, Faults::Off, |_| false).await.map_err(simulation_error)?;
@@ -65,6 +69,7 @@ impl Cluster {
             let node = NodeId(scenario.cluster.nodes);
             return Err(Error::NoCluster { log: self.log_excerpt(node) }.into());
         }
+        self.align(backend, stop).await?;
         self.for_each_session(|NodeId(node), session| {
             // RabbitMQ does not sync some files of its first boot. A power loss is meant to hit an established cluster.
             session.write_back();
@@ -72,6 +77,16 @@ impl Cluster {
         });
         first_boot.iter_mut().for_each(|has_booted| **has_booted = true);
         Ok(())
+    }
+
+    /// Waits for the next multiple of [`BOOT_INTERVAL`].
+    async fn align(&self, backend: &mut SimBackend<'_>, stop: &AtomicBool) -> PhaseResult<Error> {
+        let Nanos(now) = backend.clock()();
+        let left = Duration::from_nanos(now.next_multiple_of(nanos(BOOT_INTERVAL)) - now);
+        if left.is_zero() {
+            return Ok(());
+        }
+        backend.wait(stop, left, Faults::Off, |_| false).await.map_err(simulation_error)
     }
 
     /// Waits until a node that has been started accepts clients.

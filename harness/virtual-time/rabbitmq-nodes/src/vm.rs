@@ -122,14 +122,14 @@ pub(super) fn start(session: &mut Session, installation: &Installation, modules:
         _ => None,
     })?;
     stepper.session.accept(agent);
-    stepper.load(agent, "")?;
+    stepper.load(agent, &Request::LoadBroker)?;
     let probe = match Visibility::of(&installation.version).messages_max() {
         Some(messages_max) => stepper.start_probe(agent, messages_max)?,
         None => None,
     };
-    // The first node does not know the modules yet, and the others branch off here.
+    // The first node does not know the further modules yet, and the others branch off here.
     stepper.session.branch(1);
-    stepper.load(agent, modules)?;
+    stepper.load(agent, &Request::LoadModules(modules))?;
     Ok(Vm { command, agent, probe, mapper_port, peer_ports })
 }
 
@@ -141,9 +141,9 @@ struct Stepper<'a> {
 }
 
 impl Stepper<'_> {
-    fn load(&mut self, agent: ConnectionId, modules: &str) -> Result<(), VmError> {
+    fn load(&mut self, agent: ConnectionId, request: &Request<'_>) -> Result<(), VmError> {
         // The list is far smaller than the connection's buffer.
-        self.session.write(agent, &Request::LoadModules(modules).encode(0))?;
+        self.session.write(agent, &request.encode(0))?;
         self.run_until(|session, event| reply_in(&event, session, agent).map(drop))
     }
 

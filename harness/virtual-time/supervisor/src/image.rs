@@ -43,6 +43,7 @@ pub(crate) fn build(setup: &Setup, start: &Start, store: &PageStore) -> Built {
 fn run_alone(setup: &Setup, start: &Start, store: &PageStore) -> Built {
     let Some(ids) = &start.ids else { return Built::default() };
     let Ok(mut supervisor) = Supervisor::with_own_data(setup) else { return Built::default() };
+    supervisor.imitate_run(start);
     let mut image = None;
     let mut saved_calls = 0;
     let mut observe = |supervisor: &Supervisor, Pause { calls, is_last }| {
@@ -54,7 +55,7 @@ fn run_alone(setup: &Setup, start: &Start, store: &PageStore) -> Built {
         // A socket has a port of the run.
         let fits_any_run = |it: &Snapshot| !it.kernel().has_sockets() && ids.contains(&it.kernel().next_id());
         if let Some(mut snapshot) = supervisor.snapshot(store).ok().filter(fits_any_run) {
-            snapshot.forget_tree();
+            snapshot.keep_temporary_files();
             image = Some(snapshot);
             saved_calls = calls;
         }

@@ -108,6 +108,10 @@ impl Log {
         });
     }
 
+    pub fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns whether the log has the entry of the thread's call, and not yet its result.
     pub fn awaits_result(&self, thread: &ThreadName) -> bool {
         self.0.as_ref().is_some_and(|writer| writer.calls.contains_key(&thread.number))

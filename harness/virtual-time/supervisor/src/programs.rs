@@ -83,6 +83,8 @@ pub(crate) struct Command<O = File> {
     gets_kernel_signals: bool,
     /// Whether it has created a `signalfd`.
     pub reads_signals: bool,
+    /// The entries that its prelude has created in `TMPDIR`.
+    pub temporary_files: BTreeSet<PathBuf>,
     /// A call of it whose effect no snapshot can save.
     pub unsaved_call: Option<&'static str>,
     /// Its calls that do not count towards a turn. Nearly all of them access files.
@@ -145,6 +147,7 @@ impl Programs {
             watches_files: false,
             gets_kernel_signals: false,
             reads_signals: false,
+            temporary_files: BTreeSet::new(),
             unsaved_call: None,
             file_accesses: 0,
             exited_cpu_time: Duration::ZERO,
@@ -267,6 +270,12 @@ impl Programs {
     }
 }
 
+impl SavedPrograms {
+    pub fn temporary_files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.commands.iter().flat_map(|command| &command.temporary_files)
+    }
+}
+
 impl<O> Command<O> {
     fn map_output<T, E>(&self, map: impl FnOnce(&O) -> Result<T, E>) -> Result<Command<T>, E> {
         Ok(Command {
@@ -283,6 +292,7 @@ impl<O> Command<O> {
             watches_files: self.watches_files,
             gets_kernel_signals: self.gets_kernel_signals,
             reads_signals: self.reads_signals,
+            temporary_files: self.temporary_files.clone(),
             unsaved_call: self.unsaved_call,
             file_accesses: self.file_accesses,
             exited_cpu_time: Duration::ZERO,

@@ -118,7 +118,10 @@ impl Wait {
     /// The thread must have no pending signal. A poll of a `signalfd` looks at Ferret's signals, and an epoll instance
     /// would then drop its event.
     pub fn poll(&self) -> io::Result<Polled> {
-        let Some(probes) = self.probes() else { return Ok(Polled::Unknown) };
+        let mut probes = Vec::new();
+        if self.add_probes(&mut probes).is_none() {
+            return Ok(Polled::Unknown);
+        }
         if self.kind == WaitKind::Epoll {
             return take_events(&self.caller, &probes[0]);
         }
@@ -152,8 +155,8 @@ impl Wait {
         self.caller.write_bytes(self.caller.pointer(0), &to_bytes(&entries))
     }
 
-    /// Returns `None` if only an attempt shows whether the call can finish.
-    fn probes(&self) -> Option<Vec<Probe<'_>>> {
+    /// Appends a probe for each interest. Returns `None` if only an attempt shows whether the call can finish.
+    fn add_probes<'a>(&'a self, probes: &mut Vec<Probe<'a>>) -> Option<()> {
         let is_decided_by_poll = match self.progress {
             // A write can succeed although the socket does not count as writable.
             Some(progress) => {
@@ -167,12 +170,12 @@ impl Wait {
         }
 
         let owner = &self.caller.tracee;
-        let probe = |&Interest { fd, events }: &Interest| {
+        for &Interest { fd, events } in self.interests().filter(|all| all.len() <= PROBES_MAX)? {
             let description = owner.describe(fd)?;
             description.copy(owner)?;
-            Some(Probe { owner, description, events })
-        };
-        self.interests().filter(|all| all.len() <= PROBES_MAX)?.iter().map(probe).collect()
+            probes.push(Probe { owner, description, events });
+        }
+        Some(())
     }
 }
 
@@ -232,13 +235,11 @@ pub(crate) fn write_events(caller: &Caller, mut events: Vec<EpollEvent>) -> io::
 
 /// Returns for each of `waits` whether it is certain to sleep. This takes one system call.
 pub(crate) fn are_idle(waits: &[&Wait]) -> Vec<bool> {
-    let mut probes = Vec::new();
+    let mut probes = Vec::with_capacity(2 * waits.len());
     let mut ranges = Vec::with_capacity(waits.len());
     for wait in waits {
         let start = probes.len();
-        let own = wait.probes();
-        ranges.push(own.as_ref().map(|own| start..start + own.len()));
-        probes.extend(own.into_iter().flatten());
+        ranges.push(wait.add_probes(&mut probes).map(|()| start..probes.len()));
     }
 
     let Ok(ready) = poll_probes(&probes) else { return vec![false; waits.len()] };

@@ -25,6 +25,8 @@ pub enum CallKind {
     /// A call on a path or a regular file.
     File,
     Other,
+    /// A call that was answered inside the program.
+    Local,
     /// The choice of threads, and the relay of connections. It has no calls of its own.
     Scheduling,
 }
@@ -44,7 +46,8 @@ pub(crate) struct Tally {
 }
 
 impl CallKind {
-    pub const ALL: [Self; 6] = [Self::Futex, Self::Poll, Self::Transfer, Self::File, Self::Other, Self::Scheduling];
+    pub const ALL: [Self; 7] =
+        [Self::Futex, Self::Poll, Self::Transfer, Self::File, Self::Other, Self::Local, Self::Scheduling];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -53,6 +56,7 @@ impl CallKind {
             Self::Transfer => "transfer",
             Self::File => "file",
             Self::Other => "other",
+            Self::Local => "local",
             Self::Scheduling => "scheduling",
         }
     }
@@ -100,6 +104,10 @@ impl Tally {
     pub fn add_work(&mut self, kind: CallKind) {
         let now = Effort::of_thread();
         self.costs[kind as usize].effort += now - mem::replace(&mut self.mark, now);
+    }
+
+    pub fn add_local_calls(&mut self, count: u64) {
+        self.costs[CallKind::Local as usize].calls += count;
     }
 
     /// Like [`Self::add_work`], for a new call.

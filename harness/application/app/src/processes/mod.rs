@@ -24,7 +24,7 @@ use ferret_proxy::{
         interceptor::{Interceptor, Owner},
     },
 };
-use ferret_record::{ProcessRecord, QuotedOutput};
+use ferret_record::{ProcessLife, ProcessRecord, QuotedOutput};
 
 use self::{
     instance::{Crash, FaultState, Instance, State},
@@ -35,6 +35,8 @@ use crate::host::Host;
 /// The time for a group's setup and start.
 const READY_TIMEOUT: Time = 120 * SECOND;
 const PROBE_INTERVAL: Time = 100 * MILLISECOND;
+/// A process that fails within this time has failed at its start.
+const START_LIFE_MAX: Time = 10 * SECOND;
 const PORT_PREFIX: &str = "FERRET_PORT_";
 
 /// Why the application could not start. Each `output` is a sentence with the last lines of output, or empty.
@@ -56,6 +58,10 @@ pub enum StartError {
 }
 
 impl StartError {
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::Timeout { .. } | Self::Unhealthy { .. })
+    }
+
     pub fn output(&self) -> QuotedOutput {
         match self {
             Self::Spawn(_) => QuotedOutput::default(),
@@ -252,6 +258,26 @@ impl Services {
             }
         }
         self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, faults));
+    }
+
+    /// Gives up the start if a server has failed for good, and none of its lives has got as far as the broker. Without
+    /// `ready`, its group does not notice that. Call this only while no fault has begun.
+    pub fn notice_failed_start(&mut self) {
+        if self.start_failure.is_some() {
+            return;
+        }
+
+        let is_short = |life: &ProcessLife| life.to_ns.is_some_and(|end| end - life.from_ns <= START_LIFE_MAX);
+        for instance in &self.instances {
+            let Some(failure) = &instance.failure else { continue };
+            let is_server = matches!(instance.spec.role, Role::Service | Role::Helper) && instance.attached.is_none();
+            let has_connected = self.launcher.recorder.read().clients.contains(&instance.owner.name);
+            if is_server && !has_connected && instance.lives.iter().all(is_short) {
+                let output = instance.failure_output.clone();
+                self.start_failure = Some(StartError::ProcessFailed { failure: failure.clone(), output });
+                return;
+            }
+        }
     }
 
     /// Returns when the passing of time alone can change the state of a process. A start is polled at every tick.

@@ -30,7 +30,8 @@ use std::{
 pub(crate) use ferret_engine::BUILTIN_CLIENTS;
 use ferret_engine::{BuiltinClients, Faults, PhaseResult, WorkloadState};
 use ferret_events::{Nanos, nanos};
-use ferret_model::Scenario;
+use ferret_model::{Scenario, findings::Severity};
+use ferret_record::FindingName;
 
 pub use self::{
     cost::{ProcessCost, RunCost},
@@ -246,6 +247,9 @@ impl<'a> AppRun<'a> {
                 false => FaultState::None,
             };
             self.services.poll(host, faults_now);
+            if self.fails_on_exit() && host.scheduler().started_faults().next().is_none() {
+                self.services.notice_failed_start();
+            }
             self.report_progress(host.scheduler());
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
@@ -284,6 +288,11 @@ impl<'a> AppRun<'a> {
         self.is_complete &= !self.stop.load(Ordering::Relaxed) || self.serves();
         let cannot_be_tested = self.services.start_failure.is_some() || self.recorder.read().amqp_1_client.is_some();
         self.is_complete && !cannot_be_tested
+    }
+
+    /// Returns whether `app-command` decides the verdict.
+    fn fails_on_exit(&self) -> bool {
+        self.scenario.expect.severities.get(&FindingName::Command).is_none_or(|severity| *severity == Severity::Fail)
     }
 
     fn serves(&self) -> bool {

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     host::Host,
     processes::{
+        StartError,
         instance::{Instance, State},
         launcher::spawn,
     },
@@ -61,7 +62,10 @@ impl<H: Host> Workload<H> for AppRun<'_> {
             self.services.fail_unfinished_loads();
         }
         if !self.scenario.application.processes.is_empty() {
-            host.note_end();
+            // The stacks of the other processes would cost a replay, and would not explain an exit.
+            if self.services.start_failure.as_ref().is_none_or(StartError::is_timeout) {
+                host.note_end();
+            }
             self.conclusion = Some(self.conclude());
         }
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));

@@ -109,6 +109,7 @@ impl AppRun<'_> {
         if let Some(error) = &self.services.start_failure {
             failure = Some(error.to_string());
             result.finding.output = error.output();
+            result.finding.subjects.clients.extend(self.failed_instance().map(|it| it.owner.name.clone()));
         } else if let Some(instance) = self.failed_instance() {
             failure.clone_from(&instance.failure);
             result.finding.output = instance.failure_output.clone();

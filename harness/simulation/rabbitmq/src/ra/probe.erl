@@ -47,7 +47,7 @@ patterns(MessagesMax) ->
       [{['_', Acknowledgement, '_', '_', '_'], [], [{message, ['$1', '$2', '$3']}]},
        {['_', {reply, {request_vote_result, '$1', '$2'}}, '_', '_', '_'], ['$2'], [{message, ['$1']}]}]}].
 
-%% Replicas has the id and the last status of each process that is a replica of a queue.
+%% Replicas has the id, as JSON, and the last status of each process that is a replica of a queue.
 serve(Socket, Unsent, Replicas) ->
     Timeout = case Unsent of [] -> infinity; _ -> 0 end,
     receive
@@ -56,7 +56,7 @@ serve(Socket, Unsent, Replicas) ->
                 try
                     handle(Pid, {Kind, Function}, Value, Replicas)
                 catch
-                    _:_ -> {[#{failed => #{function => Function}}], Replicas}
+                    _:_ -> {[line(#{failed => #{function => Function}})], Replicas}
                 end,
             serve(Socket, lists:reverse(Lines, Unsent), NewReplicas);
         {'DOWN', _, process, Channel, _} ->
@@ -64,21 +64,23 @@ serve(Socket, Unsent, Replicas) ->
         _ ->
             serve(Socket, Unsent, Replicas)
     after Timeout ->
-        gen_tcp:send(Socket, [[rabbit_json:encode(Line), $\n] || Line <- lists:reverse(Unsent)]),
+        gen_tcp:send(Socket, iolist_to_binary(lists:reverse(Unsent))),
         serve(Socket, [], Replicas)
     end.
 
 handle(_, {call, start_cluster}, Configurations, Replicas) ->
-    {[#{declared => #{replicas => [Id || #{uid := Id} <- Configurations]}}], Replicas};
+    {[line(#{declared => #{replicas => [Id || #{uid := Id} <- Configurations]}})], Replicas};
 handle(Pid, {call, recover}, Server, Replicas) ->
     case ra_server:machine(Server) of
         {machine, rabbit_fifo, #{queue_resource := {resource, VirtualHost, queue, Queue}}} ->
-            Id = ra_server:uid(Server),
+            Id = json(ra_server:uid(Server)),
             Fields = [maps:get(Key, Server) || Key <- [current_term, voted_for, log, cluster, cluster_index_term]],
             {Name, _} = ra_server:id(Server),
-            Started = #{id => Id, name => Name, vhost => VirtualHost, queue => Queue,
-                        status => status([recover | Fields]), state => queue_state(maps:get(machine_state, Server))},
-            {[#{started => Started}], Replicas#{Pid => {Id, none}}};
+            Started = [<<"{\"started\":{\"id\":">>, Id, <<",\"name\":">>, json(Name),
+                       <<",\"vhost\":">>, json(VirtualHost), <<",\"queue\":">>, json(Queue),
+                       <<",\"status\":">>, status_json(status([recover | Fields])),
+                       <<",\"state\":">>, queue_state(maps:get(machine_state, Server)), <<"}}\n">>],
+            {[Started], Replicas#{Pid => {Id, none}}};
         _ ->
             {[], Replicas}
     end;
@@ -92,7 +94,7 @@ handle(Pid, {call, handle_effects}, Fields, Replicas) ->
     Status = status(Fields),
     case maps:get(Pid, Replicas) of
         {_, Status} -> {[], Replicas};
-        {Id, _} -> {[step(Id, #{status => Status})], Replicas#{Pid := {Id, Status}}}
+        {Id, _} -> {[step(Id, {<<"status">>, status_json(Status)})], Replicas#{Pid := {Id, Status}}}
     end;
 %% The last index of the leader's request is kept until the follower has written or answered it.
 handle(Pid, {call, handle_follower}, Last, Replicas) ->
@@ -100,9 +102,9 @@ handle(Pid, {call, handle_follower}, Last, Replicas) ->
     {[], Replicas};
 handle(Pid, {call, handle_effect}, [Term, Index, EntryTerm], Replicas) ->
     {Id, _} = maps:get(Pid, Replicas),
-    Answered = case erase({request, Pid}) of undefined -> null; Last -> Last end,
-    Acknowledgement = #{term => Term, entry => position({Index, EntryTerm}), answers_repeated => Answered},
-    {[step(Id, #{acknowledge => Acknowledgement})], Replicas#{Pid := {Id, none}}};
+    Acknowledgement = [<<"{\"term\":">>, number(Term), <<",\"entry\":">>, numbers(position({Index, EntryTerm})),
+                       <<",\"answers_repeated\":">>, number(erase({request, Pid})), $}],
+    {[step(Id, {<<"acknowledge">>, Acknowledgement})], Replicas#{Pid := {Id, none}}};
 handle(Pid, Event, Value, Replicas) ->
     {Id, _} = maps:get(Pid, Replicas),
     Event =:= {call, write} andalso erase({request, Pid}),
@@ -112,7 +114,7 @@ hold(Channel, {Name, _}) ->
     case get({holding, Channel}) of
         undefined ->
             put({holding, Channel}, monitor(process, Channel)),
-            [#{holding => #{channel => hash(Channel), name => Name}}];
+            [line(#{holding => #{channel => hash(Channel), name => Name}})];
         _ ->
             []
     end;
@@ -125,27 +127,40 @@ release(Channel) ->
             [];
         Monitor ->
             demonitor(Monitor, [flush]),
-            [#{released => #{channel => hash(Channel)}}]
+            [line(#{released => #{channel => hash(Channel)}})]
     end.
 
-step(Id, Step) ->
-    #{step => #{id => Id, step => Step}}.
+line(Report) ->
+    [json(Report), $\n].
+
+json(Term) ->
+    iolist_to_binary(rabbit_json:encode(Term)).
+
+%% Steps are frequent, and the general encoder would take a tenth of a node's time. So they are joined from parts.
+step(Id, {Kind, Value}) ->
+    [<<"{\"step\":{\"id\":">>, Id, <<",\"step\":{\"">>, Kind, <<"\":">>, Value, <<"}}}\n">>].
+
+number(undefined) -> <<"null">>;
+number(Integer) -> integer_to_binary(Integer).
+
+numbers([]) -> <<"[]">>;
+numbers([First | Rest]) -> [$[, number(First), [[$,, number(Next)] || Next <- Rest], $]].
 
 steps({call, Function}, Entries) when Function =:= append; Function =:= write ->
-    [#{append => entry(Entry)} || Entry <- Entries];
+    [{<<"append">>, entry(Entry)} || Entry <- Entries];
 %% Ra derives this command from an entry that it is already applying.
 steps({call, apply_with}, {_, _, {'$usr', _, {machine_version, _, _}, none}}) ->
     [];
 steps({call, apply_with}, {_, Term, Command} = Entry) ->
-    [#{apply => entry(Entry)} | [#{register => Client#{term => Term}} || Client <- registered_by(Command)]];
+    [{<<"apply">>, entry(Entry)} | [{<<"register">>, json(Client#{term => Term})} || Client <- registered_by(Command)]];
 steps({return_from, apply}, Result) ->
-    [#{state => queue_state(element(1, Result))}];
+    [{<<"state">>, queue_state(element(1, Result))}];
 steps({call, apply}, too_long) ->
-    [#{state => null}];
+    [{<<"state">>, <<"null">>}];
 steps({return_from, recover_snapshot}, {#{index := Index, term := Term}, State}) ->
-    [#{install => [Index, Term]}, #{state => queue_state(State)}];
+    [{<<"install">>, numbers([Index, Term])}, {<<"state">>, queue_state(State)}];
 steps({call, handle_effect}, [Term]) ->
-    [#{vote => Term}];
+    [{<<"vote">>, number(Term)}];
 steps(_, _) ->
     [].
 
@@ -157,30 +172,43 @@ registered_by(_) ->
     [].
 
 entry({Index, Term, Command}) ->
-    #{position => [Index, Term], hash => hash(Command)}.
+    [<<"{\"position\":">>, numbers([Index, Term]), <<",\"hash\":">>, number(hash(Command)), $}].
 
 status([Role, Term, Vote, Log, Cluster, {MembersIndex, _}]) ->
     IsVoter = fun({_, #{voter_status := #{membership := Membership}}}) -> Membership =:= voter;
                  (_) -> true
               end,
-    {Voters, Learners} = lists:partition(IsVoter, lists:sort(maps:to_list(Cluster))),
-    #{role => Role,
-      term => Term,
-      vote => node_number(Vote),
-      last => position(ra_log:last_index_term(Log)),
-      synced => position(ra_log:last_written(Log)),
-      snapshot => position(ra_log:snapshot_index_term(Log)),
-      members => #{index => MembersIndex,
-                   voters => [node_number(Member) || {Member, _} <- Voters],
-                   learners => [node_number(Member) || {Member, _} <- Learners]}}.
+    Members = [{Member, IsVoter(Peer)} || {Member, _} = Peer <- maps:to_list(Cluster)],
+    {Role, Term, Vote, position(ra_log:last_index_term(Log)), position(ra_log:last_written(Log)),
+     position(ra_log:snapshot_index_term(Log)), {MembersIndex, Members}}.
+
+status_json({Role, Term, Vote, Last, Synced, Snapshot, Members}) ->
+    [<<"{\"role\":\"">>, atom_to_binary(Role), <<"\",\"term\":">>, number(Term),
+     <<",\"vote\":">>, number(node_number(Vote)), <<",\"last\":">>, numbers(Last), <<",\"synced\":">>, numbers(Synced),
+     <<",\"snapshot\":">>, numbers(Snapshot), <<",\"members\":">>, members_json(Members), $}].
+
+members_json({Index, Members} = Key) ->
+    case get({members, Key}) of
+        undefined ->
+            Sorted = lists:sort(Members),
+            Json = json(#{index => Index,
+                          voters => [node_number(Member) || {Member, true} <- Sorted],
+                          learners => [node_number(Member) || {Member, false} <- Sorted]}),
+            put({members, Key}, Json),
+            Json;
+        Json ->
+            Json
+    end.
 
 position({Index, Term}) when is_integer(Term) -> [max(Index, 0), Term];
 position({Index, _}) -> [max(Index, 0), 0];
 position(undefined) -> [0, 0].
 
 %% The nodes are named n1@localhost, n2@localhost and so on.
-node_number({_, Node}) -> element(1, string:to_integer(tl(atom_to_list(Node))));
-node_number(undefined) -> null.
+node_number({_, Node}) ->
+    list_to_integer(lists:takewhile(fun(Character) -> Character =/= $@ end, tl(atom_to_list(Node))));
+node_number(undefined) ->
+    undefined.
 
 %% The state is a record that begins with the configuration, the messages and their number.
 queue_state(State) ->
@@ -189,9 +217,10 @@ queue_state(State) ->
             #{num_checked_out := Unacked, num_discarded := Waiting, num_discard_checked_out := Forwarded} =
                 rabbit_fifo:overview(State),
             %% Each node makes the first configuration of its replica itself, with its own time of creation.
-            #{hash => hash(setelement(2, State, none)), unacked => Unacked, dead_letters => Waiting + Forwarded};
+            [<<"{\"hash\":">>, number(hash(setelement(2, State, none))), <<",\"unacked\":">>, number(Unacked),
+             <<",\"dead_letters\":">>, number(Waiting + Forwarded), $}];
         false ->
-            null
+            <<"null">>
     end.
 
 hash(Term) ->

@@ -35,7 +35,7 @@ pub(crate) struct ChangedPaths {
     /// These count with everything below them.
     pub entries: BTreeSet<PathBuf>,
     /// The folders whose listing has changed.
-    folders: BTreeSet<PathBuf>,
+    pub(super) folders: BTreeSet<PathBuf>,
 }
 
 impl ChangedPaths {

@@ -90,7 +90,8 @@ impl Files {
         self.writers.sets.clone()
     }
 
-    pub fn end_start_up(&mut self) {
+    pub fn end_start_up(&mut self, clock: &Clock) {
+        self.start_up_end = Some(clock.wall());
         self.writers.end_start_up();
     }
 

@@ -3,6 +3,7 @@
 //! - [`changing`] handles the calls that change a file, and [`status`] those that look for one.
 //! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows. [`bytecode`] adapts Python's caches.
 //! - [`results`] takes files out of the layer, and [`shared`] watches the files outside it.
+//! - [`constant`] finds the files that a prelude may use.
 //! - [`disk`] recognises the calls that wait for a stalled disk.
 //! - [`durability`], [`unsynced`] and [`volume`] record the changes that a power loss can undo.
 //! - [`machines`] and [`rollback`] undo those of some commands, and [`writers`] notes which commands write files.
@@ -15,6 +16,7 @@
 
 mod bytecode;
 mod changing;
+mod constant;
 mod disk;
 mod durability;
 mod fixed;
@@ -39,10 +41,10 @@ mod writers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ffi::{OsStr, OsString},
+    ffi::OsString,
     fs, io,
     os::unix::{
-        ffi::{OsStrExt, OsStringExt},
+        ffi::OsStringExt,
         fs::{FileTypeExt, PermissionsExt},
     },
     path::{Path, PathBuf},
@@ -51,6 +53,7 @@ use std::{
 
 pub(crate) use self::{
     changing::ChangedPaths,
+    constant::{FilesAtStart, Inquiry, is_null_device},
     disk::changes_disk,
     durability::{SyncEnd, WriteMode},
     fixed::describe_memory,
@@ -84,7 +87,7 @@ use crate::{
         failure, file_id,
         launch::{Init, PRIVATE},
     },
-    hosts::{HOSTS_FILE, Hosts},
+    hosts::Hosts,
     kernel::{PrivateDevices, Restored},
     layer::Layer,
     programs::Context,
@@ -119,6 +122,8 @@ pub(crate) struct Files {
     pub compiled_modules: usize,
     /// When the caller last changed the host names.
     hosts_changed_at: Option<Nanos>,
+    /// The wall clock at the end of the start-up.
+    start_up_end: Option<Nanos>,
     volume: Volume,
     /// `None` unless the caller has asked for tracking.
     unsynced: Option<Unsynced>,
@@ -147,6 +152,7 @@ pub(crate) struct SavedFiles {
     changed: ChangedPaths,
     results: Results,
     hosts_changed_at: Option<Nanos>,
+    start_up_end: Option<Nanos>,
     times: FileTimes,
     inodes: BTreeMap<FileId, u64>,
     owners: Owners,
@@ -182,6 +188,7 @@ impl Files {
             shared: SharedFiles::new(),
             compiled_modules: 0,
             hosts_changed_at: None,
+            start_up_end: None,
             volume: Volume { shown: data.to_owned(), reached: init.reach(data), layer: init.layer().cloned() },
             unsynced: None,
             pending_syncs: Vec::new(),
@@ -216,10 +223,6 @@ impl Files {
         self.shared.seen.keys().next().map(PathBuf::as_path)
     }
 
-    pub fn changed_paths(&self) -> &ChangedPaths {
-        &self.changed
-    }
-
     pub fn usage(&self) -> FileUsage {
         self.usage.clone()
     }
@@ -242,6 +245,7 @@ impl Files {
             changed: self.changed.clone(),
             results: self.results.clone(),
             hosts_changed_at: self.hosts_changed_at,
+            start_up_end: self.start_up_end,
             times: self.times.clone(),
             inodes: self.inodes.numbers.clone(),
             owners: self.owners.clone(),
@@ -273,6 +277,7 @@ impl Files {
             self.changed.clone_from(&saved.changed);
             self.owners.clone_from(&saved.owners);
         }
+        self.start_up_end = self.start_up_end.or(saved.start_up_end);
         if let Some(time) = saved.hosts_changed_at {
             self.note_new_hosts(time);
         }
@@ -283,25 +288,6 @@ impl Files {
         for (pid, importer) in &saved.importers {
             self.importers.insert(restored.thread(*pid).pid, importer.clone());
         }
-    }
-
-    /// Returns whether reading the path `at` shows nothing that another process of the run can have changed.
-    pub fn is_constant(&self, caller: &Caller, at: PathAt, changed: &ChangedPaths) -> bool {
-        let Ok(path) = read_path(caller, at) else { return false };
-        // The call is about a descriptor, which has passed this check when it was opened.
-        if path.as_os_str().is_empty() {
-            return true;
-        }
-        let path = absolute(caller, at.base, &path);
-        let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
-        let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
-
-        let may_vary = |path: &Path| {
-            self.is_fresh(path) || changed.affect(&caller.path_of_run(path.to_owned())) || path == Path::new(HOSTS_FILE)
-        };
-        let mut has_varying_link = false;
-        let resolved = self.root.for_process(caller).follow(&path, &mut |link| has_varying_link |= may_vary(link));
-        !shows_processes && !has_varying_link && !may_vary(&path) && !may_vary(&resolved)
     }
 
     /// The program resolves the names of `hosts`.

@@ -36,15 +36,15 @@ pub(super) struct FileTimes {
     changed: BTreeMap<FileId, Times>,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Times {
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Times {
     accessed: Shown,
     modified: Shown,
     changed: Shown,
 }
 
 /// The source of one time in a `stat` result.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Shown {
     /// The time is from before the run.
     #[default]
@@ -70,9 +70,28 @@ pub(super) struct Status<'a> {
     pub born: Option<&'a mut Time>,
 }
 
+impl Times {
+    /// Returns whether the file has last changed at or before `end`, and no program has chosen its times.
+    pub fn are_before(self, end: Nanos) -> bool {
+        [self.accessed, self.modified, self.changed].into_iter().all(|shown| match shown {
+            Shown::Earlier => true,
+            Shown::Virtual(time) => time <= end,
+            Shown::Real => false,
+        })
+    }
+}
+
 impl FileTimes {
     pub fn new(start: Nanos) -> Self {
         Self { start, changed: BTreeMap::new() }
+    }
+
+    pub fn of(&self, file: FileId) -> Times {
+        self.changed.get(&file).copied().unwrap_or_default()
+    }
+
+    pub fn set(&mut self, file: FileId, times: Times) {
+        self.changed.insert(file, times);
     }
 
     pub fn note_creation(&mut self, file: FileId, now: Nanos) {
@@ -98,7 +117,7 @@ impl FileTimes {
 
     /// Returns the times of a file for a [`Disk`](crate::disk::Disk). Times from before the run become its start.
     pub fn export(&self, metadata: &fs::Metadata) -> NodeTimes {
-        let times = self.changed.get(&file_id(metadata)).copied().unwrap_or_default();
+        let times = self.of(file_id(metadata));
         let modified = to_nanos(Time { seconds: metadata.mtime() as u64, fraction: metadata.mtime_nsec() as u64 });
         let time = |shown| match (shown, times.modified) {
             (Shown::Virtual(time), _) => time,
@@ -133,7 +152,7 @@ impl FileTimes {
 
     /// Replaces the times in the result of a successful `stat`.
     pub fn patch(&self, status: Status, is_cached_source: impl FnOnce() -> bool) {
-        let times = self.changed.get(&status.file).copied().unwrap_or_default();
+        let times = self.of(status.file);
         let window_start = self.start.saturating_sub(WINDOW);
         let is_regular = status.mode & libc::S_IFMT == libc::S_IFREG;
         let modified = to_nanos(*status.modified);

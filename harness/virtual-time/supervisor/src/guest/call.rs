@@ -94,6 +94,8 @@ pub(crate) enum SideEffect {
 pub(crate) enum Reach {
     /// Only the caller's process, and facts that are constant on one machine.
     Itself,
+    /// The call forks the process.
+    NewProcess,
     /// It also reads this file.
     Path(PathAt),
     Others,

@@ -92,11 +92,12 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
     use Sysno::*;
     let args = caller.args;
     let path = |base: i32, index: usize| Reach::Path(PathAt { base, path: GuestPtr::new(args[index]) });
-    let clones = |flags: u64| if flags & libc::CLONE_THREAD as u64 == 0 { Reach::Others } else { Reach::Itself };
+    let clones = |flags: u64| if flags & libc::CLONE_THREAD as u64 == 0 { Reach::NewProcess } else { Reach::Itself };
     let Some(call) = Sysno::new(caller.registers.number() as usize) else { return Ok(Reach::Others) };
     Ok(match call {
         readlink | statfs | execve => path(libc::AT_FDCWD, 0),
         readlinkat => path(args[0] as i32, 1),
+        fork | vfork => Reach::NewProcess,
         clone => clones(args[0]),
         clone3 => clones(caller.read(caller.pointer(0))?),
         fcntl if matches!(args[1] as i32, libc::F_SETFL | libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => Reach::Itself,
@@ -104,10 +105,17 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
         arch_prctl | prctl | prlimit64 | getrlimit | setrlimit | capget | umask | getppid | getpgrp | getgroups
         | getresuid | getresgid | clock_getres | membarrier | sched_getparam | sched_getscheduler | dup2 | dup3
         | pipe | pipe2 | eventfd2 | epoll_create | epoll_create1 => Reach::Itself,
-        getuid | geteuid | getgid | getegid => Reach::Itself,
+        getuid | geteuid | getgid | getegid | close_range | setsid => Reach::Itself,
         setuid | setgid | setresuid | setresgid | setgroups if caller.view.is_some() => Reach::Itself,
         _ => Reach::Others,
     })
+}
+
+impl Caller {
+    /// Decodes a [`FileCall::Create`] further.
+    pub fn creates_folder(&self) -> bool {
+        matches!(Sysno::new(self.registers.number() as usize), Some(Sysno::mkdir | Sysno::mkdirat))
+    }
 }
 
 /// Decodes a [`FileCall::ChangeEntry`] further. Returns `None` if it creates a hard link.

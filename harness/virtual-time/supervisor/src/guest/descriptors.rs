@@ -25,7 +25,7 @@ const ENTRIES_MAX: usize = 512;
 pub(crate) struct Descriptors {
     /// By number, and then by process.
     entries: RefCell<BTreeMap<(u32, Pid), Rc<Description>>>,
-    may_have_closed: Cell<bool>,
+    has_closed: Cell<bool>,
     /// Whether a program has used a descriptor whose `close` does not stop.
     pub has_unwatched: Cell<bool>,
 }
@@ -43,13 +43,13 @@ impl Descriptors {
     /// Call this before the kernel executes `close`, because a copy would keep the file open.
     pub(super) fn note_close(&self, fd: u32) {
         self.entries.borrow_mut().extract_if((fd, Pid::MIN)..=(fd, Pid::MAX), |_, _| true).for_each(drop);
-        self.may_have_closed.set(true);
+        self.has_closed.set(true);
     }
 
     /// Records that any descriptor may have been closed or replaced.
     pub fn clear(&self) {
         self.entries.borrow_mut().clear();
-        self.may_have_closed.set(true);
+        self.has_closed.set(true);
     }
 
     /// Records that `O_NONBLOCK` may have changed for any descriptor.
@@ -57,9 +57,22 @@ impl Descriptors {
         self.entries.borrow().values().for_each(|description| description.is_blocking.set(None));
     }
 
-    /// Returns whether a program may have closed a descriptor since the last call.
-    pub fn take_closed(&self) -> bool {
-        self.may_have_closed.take() || self.has_unwatched.get()
+    /// Returns whether a program may have closed a descriptor since [`Self::forget_closes`].
+    pub fn may_have_closed(&self) -> bool {
+        self.has_closed.get() || self.has_unwatched.get()
+    }
+
+    pub fn forget_closes(&self) {
+        self.has_closed.set(false);
+    }
+
+    /// Visits the known descriptors of one process.
+    pub fn for_each_of(&self, process: Pid, mut visit: impl FnMut(u32, &Description)) {
+        for (&(fd, pid), description) in &*self.entries.borrow() {
+            if pid == process {
+                visit(fd, description);
+            }
+        }
     }
 }
 
@@ -104,6 +117,10 @@ impl Description {
     /// Returns a descriptor of Ferret's for the same open file. Some containers refuse that.
     pub fn copy(&self, owner: &Tracee) -> Option<BorrowedFd<'_>> {
         self.copy.get_or_init(|| owner.duplicate(self.fd).ok()).as_ref().map(AsFd::as_fd)
+    }
+
+    pub fn is_known_nonblocking(&self) -> bool {
+        self.is_blocking.get() == Some(false)
     }
 
     pub fn is_blocking(&self, owner: &Tracee) -> bool {

@@ -7,7 +7,7 @@ use libc::{
 use super::{
     arch::{Sysno, native_number},
     descriptors::WATCHED_END,
-    vdso::UNTRACED_RETURN,
+    vdso::{LOCAL_RETURN, UNTRACED_RETURN},
 };
 use crate::container::identity::FREQUENT_CALLS;
 
@@ -63,7 +63,7 @@ struct Condition {
     value: u32,
 }
 
-/// Builds a filter that stops at every call except the [`UNTRACED`] ones, and those of a [batch](super::batch).
+/// Builds a filter that stops at every call except the [`UNTRACED`] ones, and those of the shared memory.
 pub(super) fn filter(has_containers: bool) -> Vec<sock_filter> {
     let mut filter = Vec::new();
     for call in UNTRACED.into_iter().filter(|call| !has_containers || !FREQUENT_CALLS.contains(call)) {
@@ -74,8 +74,9 @@ pub(super) fn filter(has_containers: bool) -> Vec<sock_filter> {
     }
     let is_unwatched = Condition { offset: FIRST_ARGUMENT, test: BPF_JGE, value: WATCHED_END };
     filter.extend(allow(&[is_call(Sysno::close), is_unwatched]));
-    let is_batch = [equals(ADDRESS_LOW, UNTRACED_RETURN as u32), equals(ADDRESS_HIGH, (UNTRACED_RETURN >> 32) as u32)];
-    filter.extend(allow(&is_batch));
+    for address in [UNTRACED_RETURN, LOCAL_RETURN] {
+        filter.extend(allow(&[equals(ADDRESS_LOW, address as u32), equals(ADDRESS_HIGH, (address >> 32) as u32)]));
+    }
     filter.push(instruction(BPF_RET, SECCOMP_RET_TRACE));
     filter
 }

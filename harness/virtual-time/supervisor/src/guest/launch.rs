@@ -51,7 +51,7 @@ const KEPT_CAPABILITIES: [u32; 8] = [0, 1, 2, 3, 4, 27, 18, CAP_SYS_ADMIN];
 pub(crate) struct Init {
     process: InitProcess,
     pub exports: Exports,
-    pub vdso: Vdso,
+    pub vdso: Rc<Vdso>,
     pub has_namespaces: bool,
     pub has_fixed_addresses: bool,
     pub traps_counter: bool,
@@ -105,7 +105,8 @@ impl Init {
         let traps_counter = init.inject(Sysno::prctl, &TRAP_COUNTER)? >= 0;
         let has_namespaces = process.namespaces != 0;
         let exports = Exports::new(has_namespaces.then_some(init.pid))?;
-        let vdso = Vdso::new(&exports)?;
+        let vdso = Rc::new(Vdso::new(&exports)?);
+        tracer.vdso.replace(Rc::downgrade(&vdso));
         let has_vdso = vdso.map(init)?;
         Ok(Self { process, exports, vdso, has_namespaces, has_fixed_addresses, traps_counter, has_vdso, layer: None })
     }

@@ -14,6 +14,7 @@ pub(crate) mod effort;
 pub(crate) mod exports;
 mod filter;
 pub(crate) mod launch;
+pub(crate) mod local_calls;
 pub(crate) mod maps;
 pub(crate) mod memory;
 pub(crate) mod spin_loop;

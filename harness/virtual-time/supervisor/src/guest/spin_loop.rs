@@ -7,7 +7,13 @@
 
 use std::io;
 
-use super::{Tracee, arch::Registers, sys::Request, tracee::Stop};
+use super::{
+    PAGE_MIN, Tracee,
+    arch::Registers,
+    sys::Request,
+    tracee::Stop,
+    vdso::{IMAGE, LOCAL_CALL},
+};
 
 /// The number of instructions in the longest loop that is recognised.
 const LOOP_LENGTH_MAX: usize = 2048;
@@ -33,6 +39,13 @@ fn step_to_fixed_instruction(tracee: &Tracee) -> io::Result<Option<Stop>> {
     }
 
     for _ in 0..remaining_steps(&addresses) {
+        if let Some(stop) = step(tracee)? {
+            return Ok(Some(stop));
+        }
+    }
+
+    // A local call keeps its state in memory that the next thread uses too.
+    while (LOCAL_CALL..IMAGE + PAGE_MIN).contains(&Registers::load(tracee.tid)?.instruction()) {
         if let Some(stop) = step(tracee)? {
             return Ok(Some(stop));
         }

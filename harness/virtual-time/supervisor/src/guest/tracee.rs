@@ -4,7 +4,7 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File, Metadata},
     io,
     ops::Deref,
@@ -26,6 +26,7 @@ use super::{
     descriptors::Descriptors,
     effort,
     sys::{self, Pid, Request, WordRequest},
+    vdso::Vdso,
     watchdog::Watchdog,
 };
 use crate::container::View;
@@ -50,6 +51,8 @@ pub(crate) struct Tracer {
     statuses: Rc<Statuses>,
     pub watchdog: Watchdog,
     pub descriptors: Descriptors,
+    /// Set once the shared memory exists.
+    pub(super) vdso: RefCell<Weak<Vdso>>,
 }
 
 impl Tracer {
@@ -57,7 +60,12 @@ impl Tracer {
     pub fn new(stop: Arc<AtomicBool>) -> io::Result<Rc<Self>> {
         let statuses = STATUSES.with_borrow(Weak::upgrade).unwrap_or_default();
         STATUSES.set(Rc::downgrade(&statuses));
-        Ok(Rc::new(Self { statuses, watchdog: Watchdog::start(stop)?, descriptors: Descriptors::default() }))
+        Ok(Rc::new(Self {
+            statuses,
+            watchdog: Watchdog::start(stop)?,
+            descriptors: Descriptors::default(),
+            vdso: RefCell::default(),
+        }))
     }
 }
 
@@ -92,6 +100,7 @@ struct ThreadState {
     last_stop: Cell<Stop>,
     /// The registers with which the thread has reached its last call.
     entry: Cell<Option<Registers>>,
+    uses_sockets: Cell<bool>,
 }
 
 #[derive(Default)]
@@ -99,6 +108,8 @@ pub(crate) struct ProcessState {
     /// Opened when it is first needed.
     pidfd: OnceCell<OwnedFd>,
     pub borrowed: RefCell<Borrowed>,
+    /// The addresses of the calls that have been considered for a [patch](Caller::patch_call_site).
+    pub(super) call_sites: RefCell<BTreeSet<u64>>,
     /// Whether it is known to have one thread, and is not the first process of the run.
     is_alone: Cell<bool>,
 }
@@ -114,7 +125,11 @@ pub(crate) enum Awaited {
 
 impl Tracee {
     pub fn new(pid: Pid, tid: Pid, tracer: &Rc<Tracer>) -> Self {
-        let thread = Rc::new(ThreadState { last_stop: Cell::new(Stop::Idle), entry: Cell::new(None) });
+        let thread = Rc::new(ThreadState {
+            last_stop: Cell::new(Stop::Idle),
+            entry: Cell::new(None),
+            uses_sockets: Cell::new(false),
+        });
         Self { tid, pid, tracer: Rc::clone(tracer), thread, process: Rc::default(), view: None }
     }
 
@@ -124,6 +139,15 @@ impl Tracee {
 
     pub fn last_stop(&self) -> Stop {
         self.thread.last_stop.get()
+    }
+
+    /// Returns whether the table of sockets is worth filling for this thread's local calls.
+    pub fn uses_sockets(&self) -> bool {
+        self.thread.uses_sockets.get()
+    }
+
+    pub fn note_socket_use(&self) {
+        self.thread.uses_sockets.set(true);
     }
 
     /// Returns the thread's id as programs see it.
@@ -160,7 +184,10 @@ impl Tracee {
     fn prepare_unseen_call(&self) -> io::Result<bool> {
         let registers = Registers::load(self.tid)?;
         match Sysno::new(registers.number() as usize) {
-            Some(Sysno::close) => self.tracer.descriptors.note_close(registers.args()[0] as u32),
+            Some(Sysno::close) => {
+                self.tracer.descriptors.note_close(registers.args()[0] as u32);
+                self.tracer.vdso.borrow().upgrade().inspect(|vdso| vdso.withdraw_sockets());
+            }
             Some(Sysno::madvise | Sysno::mremap) => self.prepare_memory_call(registers)?,
             _ => {
                 self.thread.entry.set(Some(registers));
@@ -177,6 +204,7 @@ impl Tracee {
     /// Forgets the threads and the memory of the previous program.
     pub fn after_exec(&self) {
         self.process.borrowed.take();
+        self.process.call_sites.take();
         self.process.is_alone.set(true);
         self.tracer.descriptors.clear();
     }
@@ -273,7 +301,7 @@ impl Tracee {
             child.process = Rc::clone(&self.process);
         } else {
             let borrowed = self.process.borrowed.clone();
-            child.process = Rc::new(ProcessState { pidfd: OnceCell::new(), borrowed, is_alone: Cell::new(true) });
+            child.process = Rc::new(ProcessState { borrowed, is_alone: Cell::new(true), ..ProcessState::default() });
         }
         child.view.clone_from(&self.view);
         child.wait().map(|_| child)

@@ -3,7 +3,8 @@
 //! | Pages | Contents |
 //! |---|---|
 //! | code | `vdso.s`: a replacement for the kernel's vDSO, and the loop that executes a [batch](super::batch) |
-//! | clock | the virtual time, which the vDSO reads without a stop |
+//! | clock | the virtual time for the vDSO, and the tables of [local calls](super::local_calls) |
+//! | journal | the effects of local calls |
 //! | work area | the calls and arguments of a batch |
 #![expect(unsafe_code, reason = "the code page is written in assembly, and the clock page is shared memory")]
 
@@ -13,6 +14,7 @@ use std::{
     ops::Range,
     os::unix::fs::FileExt,
     ptr::{self, NonNull},
+    slice,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
@@ -22,6 +24,7 @@ use super::{
     Caller, GuestPtr, PAGE_MIN, Sysno, Tracee,
     arch::{CALL_INSTRUCTION, PAGE_MAX, Registers, SHARED_START, prepare_program},
     exports::{Export, Exports},
+    local_calls::Tables,
     sys::Request,
     tracee::Stop,
 };
@@ -30,12 +33,19 @@ use super::{
 pub(crate) const SHARED: Range<u64> = SHARED_START..SHARED_START + 0x1e_0000;
 pub(crate) const IMAGE: u64 = SHARED.start;
 const CLOCK: u64 = IMAGE + PAGE_MAX;
-pub(super) const WORK_AREA: Range<u64> = CLOCK + PAGE_MIN..SHARED.end;
+const JOURNAL: u64 = CLOCK + PAGE_MIN;
+pub(super) const JOURNAL_BYTES: u64 = 15 * PAGE_MIN;
+/// The supervisor maps the clock page and the journal.
+const MAPPED_BYTES: usize = (PAGE_MIN + JOURNAL_BYTES) as usize;
+pub(super) const WORK_AREA: Range<u64> = JOURNAL + JOURNAL_BYTES..SHARED.end;
 pub(super) const BATCH_LOOP: u64 = IMAGE + 0x800;
-/// The address that follows the one call instruction whose calls do not stop.
+/// The address that follows the call instruction of a batch. Its calls do not stop.
 pub(super) const UNTRACED_RETURN: u64 = IMAGE + 0x880;
 /// The address that follows the call instruction at the end of a batch.
 const TRACED_RETURN: u64 = IMAGE + 0x900;
+pub(super) const LOCAL_CALL: u64 = IMAGE + 0xa00;
+/// The address that follows the call instruction of local calls. They do not stop either.
+pub(super) const LOCAL_RETURN: u64 = IMAGE + 0xd00;
 
 /// The clocks that the vDSO can read, with one bit for each id.
 const WALL_CLOCKS: u64 = 1 << libc::CLOCK_REALTIME | 1 << libc::CLOCK_REALTIME_COARSE;
@@ -54,7 +64,10 @@ struct ClockPage {
     uptime: AtomicU64,
     read_cost: AtomicU64,
     reads_left: AtomicU64,
+    tables: Tables,
 }
+
+const _: () = assert!(size_of::<ClockPage>() as u64 <= PAGE_MIN);
 
 /// The state of the virtual clocks, in nanoseconds.
 pub(crate) struct ClockState {
@@ -67,23 +80,54 @@ pub(crate) struct ClockState {
     pub read_cost: u64,
 }
 
+/// Assembles the code page from the files of one architecture, with their further operands.
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
-std::arch::global_asm!(
-    include_str!("vdso.s"),
-    #[cfg(target_arch = "aarch64")]
-    include_str!("arch/aarch64/vdso.s"),
-    #[cfg(target_arch = "x86_64")]
-    include_str!("arch/x86_64/vdso.s"),
-    TIME = const CLOCK as usize + offset_of!(ClockPage, time),
-    EPOCH = const CLOCK as usize + offset_of!(ClockPage, epoch),
-    UPTIME = const CLOCK as usize + offset_of!(ClockPage, uptime),
-    READ_COST = const CLOCK as usize + offset_of!(ClockPage, read_cost),
-    FAST_CLOCKS = const MONOTONIC_CLOCKS | WALL_CLOCKS,
-    READS_LEFT = const CLOCK as usize + offset_of!(ClockPage, reads_left),
-    WALL_CLOCKS = const WALL_CLOCKS,
-    BATCH_OFFSET = const BATCH_LOOP - IMAGE,
-    UNTRACED_RETURN_OFFSET = const UNTRACED_RETURN - IMAGE,
-    TRACED_RETURN_OFFSET = const TRACED_RETURN - IMAGE,
+macro_rules! assemble {
+    ($($file:literal),+; $($operand:tt)*) => {
+        std::arch::global_asm!(
+            include_str!("vdso.s"),
+            $(include_str!($file),)+
+            ".org 4096",
+            ".popsection",
+            TIME = const CLOCK as usize + offset_of!(ClockPage, time),
+            EPOCH = const CLOCK as usize + offset_of!(ClockPage, epoch),
+            UPTIME = const CLOCK as usize + offset_of!(ClockPage, uptime),
+            READ_COST = const CLOCK as usize + offset_of!(ClockPage, read_cost),
+            FAST_CLOCKS = const MONOTONIC_CLOCKS | WALL_CLOCKS,
+            READS_LEFT = const CLOCK as usize + offset_of!(ClockPage, reads_left),
+            WALL_CLOCKS = const WALL_CLOCKS,
+            BATCH_OFFSET = const BATCH_LOOP - IMAGE,
+            UNTRACED_RETURN_OFFSET = const UNTRACED_RETURN - IMAGE,
+            TRACED_RETURN_OFFSET = const TRACED_RETURN - IMAGE,
+            $($operand)*
+        );
+    };
+}
+
+#[cfg(target_arch = "aarch64")]
+assemble!("arch/aarch64/vdso.s";);
+
+#[cfg(target_arch = "x86_64")]
+assemble!(
+    "arch/x86_64/vdso.s", "arch/x86_64/local_calls.s";
+    ALLOWANCE = const CLOCK as usize + offset_of!(ClockPage, tables.allowance),
+    LOCAL_CALLS = const CLOCK as usize + offset_of!(ClockPage, tables.calls),
+    EARLIER_READS = const CLOCK as usize + offset_of!(ClockPage, tables.earlier_reads),
+    JOURNAL_LENGTH = const CLOCK as usize + offset_of!(ClockPage, tables.journal_length),
+    SAVED = const CLOCK as usize + offset_of!(ClockPage, tables.saved),
+    WAITER_COUNT = const CLOCK as usize + offset_of!(ClockPage, tables.waiter_count),
+    SOCKET_COUNT = const CLOCK as usize + offset_of!(ClockPage, tables.socket_count),
+    WAITERS = const CLOCK as usize + offset_of!(ClockPage, tables.waiters),
+    SOCKETS = const CLOCK as usize + offset_of!(ClockPage, tables.sockets),
+    READS_MAX = const READS_MAX,
+    WAITERS_MAX = const super::local_calls::WAITERS_MAX,
+    WAKE = const super::local_calls::WAKE,
+    WRITE = const super::local_calls::WRITE,
+    JOURNAL = const JOURNAL,
+    JOURNAL_BYTES = const JOURNAL_BYTES,
+    FUTEX_WAKE_PRIVATE = const libc::FUTEX_WAKE | libc::FUTEX_PRIVATE_FLAG,
+    LOCAL_CALL_OFFSET = const LOCAL_CALL - IMAGE,
+    LOCAL_RETURN_OFFSET = const LOCAL_RETURN - IMAGE,
 );
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
@@ -107,13 +151,12 @@ impl Vdso {
     pub fn new(exports: &Exports) -> io::Result<Self> {
         let export = exports.create("vdso")?;
         export.file.write_all_at(&CODE, 0)?;
-        // Writing the clock page allocates it, so an access to the mapping cannot fail.
-        export.file.write_all_at(&[0; PAGE_MIN as usize], CLOCK - IMAGE)?;
+        // Writing the pages allocates them, so an access to the mapping cannot fail.
+        export.file.write_all_at(&vec![0; MAPPED_BYTES], CLOCK - IMAGE)?;
         export.file.set_len(SHARED.end - SHARED.start)?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses an unused address, so no existing memory changes.
-        let page =
-            unsafe { mmap(ptr::null_mut(), PAGE_MIN as usize, access, MapFlags::SHARED, &export.file, PAGE_MAX) }?;
+        let page = unsafe { mmap(ptr::null_mut(), MAPPED_BYTES, access, MapFlags::SHARED, &export.file, PAGE_MAX) }?;
         Ok(Self { export, clock: NonNull::new(page.cast()).expect("a mapping is not at address zero") })
     }
 
@@ -127,7 +170,7 @@ impl Vdso {
         page.reads_left.store(READS_MAX, Relaxed);
     }
 
-    /// Returns how often the clocks have been read since [`Self::publish`].
+    /// Returns how often the clocks have been read since [`Self::publish`], or since the last local call.
     pub fn reads(&self) -> u64 {
         READS_MAX.saturating_sub(self.page().reads_left.load(Relaxed))
     }
@@ -171,6 +214,16 @@ impl Vdso {
         caller.inject(Sysno::close, &[fd]).map(|_| is_mapped)
     }
 
+    pub(super) fn tables(&self) -> &Tables {
+        &self.page().tables
+    }
+
+    pub(super) fn read_journal(&self, length: usize) -> Vec<u8> {
+        assert!(length as u64 <= JOURNAL_BYTES, "the journal is not that long");
+        // SAFETY: the journal follows the clock page in the mapping. No program runs, so its bytes do not change.
+        unsafe { slice::from_raw_parts(self.clock.as_ptr().cast::<u8>().add(PAGE_MIN as usize), length) }.to_vec()
+    }
+
     fn page(&self) -> &ClockPage {
         // SAFETY: the page stays mapped until the drop. It is aligned, and any bytes are valid atomics.
         unsafe { self.clock.as_ref() }
@@ -190,7 +243,7 @@ pub(crate) fn detach_from_program(tracee: Tracee) -> io::Result<Caller> {
 
 impl Drop for Vdso {
     fn drop(&mut self) {
-        // SAFETY: `new` has mapped this page, and no reference to it outlives `self`.
-        let _ = unsafe { munmap(self.clock.as_ptr().cast(), PAGE_MIN as usize) };
+        // SAFETY: `new` has mapped these pages, and no reference to them outlives `self`.
+        let _ = unsafe { munmap(self.clock.as_ptr().cast(), MAPPED_BYTES) };
     }
 }

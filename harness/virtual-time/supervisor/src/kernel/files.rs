@@ -106,8 +106,8 @@ impl Files {
         Ok(Self { devices, tree, overlays, unnamed: BTreeMap::new(), outside: BTreeMap::new() })
     }
 
-    pub fn forget_tree(&mut self) {
-        self.tree = Tree::default();
+    pub fn keep_temporary_files(&mut self) {
+        self.tree.keep_below(Path::new(TEMPORARY).strip_prefix(PRIVATE).expect("TMPDIR is private"));
         self.overlays.clear();
     }
 

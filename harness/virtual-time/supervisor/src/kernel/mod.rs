@@ -165,9 +165,9 @@ impl KernelState {
         self.files.fill(layer)
     }
 
-    /// Drops the private file system, so that the processes can be added to other programs.
-    pub fn forget_tree(&mut self) {
-        self.files.forget_tree();
+    /// Drops all files but those in `TMPDIR`, so that the processes can be added to other programs.
+    pub fn keep_temporary_files(&mut self) {
+        self.files.keep_temporary_files();
     }
 
     pub fn has_sockets(&self) -> bool {

@@ -111,6 +111,12 @@ impl Tree {
         Ok(())
     }
 
+    /// Drops all entries outside `folder`. The tree must have no hard link, and can then only be restored.
+    pub(super) fn keep_below(&mut self, folder: &Path) {
+        self.entries.retain(|entry| entry.path.starts_with(folder));
+        self.by_file.clear();
+    }
+
     pub(super) fn has_only_root(&self) -> bool {
         self.entries.len() == 1
     }

@@ -25,6 +25,7 @@ use crate::{
     stacks::{Dump, DumpError},
     supervisor::inspection::Inspection,
     supervisor::{Isolation, SnapshotError, TimedWait},
+    tally::{CallCost, CallKind},
 };
 
 /// What the supervisor knows about a run, besides its events.
@@ -269,6 +270,11 @@ impl Session {
     pub fn set_log_time(&mut self, now: Duration) {
         // A run that writes a log is never replayed.
         self.supervisor.iter_mut().for_each(|supervisor| supervisor.set_log_time(now));
+    }
+
+    /// Returns `None` while the run is replayed.
+    pub fn call_cost(&self, kind: CallKind) -> Option<CallCost> {
+        Some(self.supervisor.as_ref()?.call_cost(kind))
     }
 
     /// Returns whether a program has contacted a server outside. No recording goes beyond that.

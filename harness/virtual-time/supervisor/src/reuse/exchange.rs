@@ -175,8 +175,11 @@ impl Request {
             Self::Fail(id, errno) => done(|| supervisor.fail(id, errno)),
             Self::Close(id) => done(|| supervisor.close(id)),
             Self::Read(id, size) => {
-                let mut buffer = vec![0; size];
-                supervisor.read(id, &mut buffer).map(|count| Reply::Bytes(buffer[..count].to_vec()))
+                let mut buffer = vec![0; size.min(supervisor.unread_bytes(id))];
+                supervisor.read(id, &mut buffer).map(|count| {
+                    buffer.truncate(count);
+                    Reply::Bytes(buffer)
+                })
             }
             Self::Write(id, ref bytes) => supervisor.write(id, bytes).map(Reply::Count),
             Self::Timeouts(id) => Ok(Reply::Timeouts(supervisor.timeouts(id))),

@@ -26,6 +26,11 @@ impl Budget {
         counted.max(quiet).max(self.held_until)
     }
 
+    /// Returns the number of further calls after which the command can still make one at `now`.
+    pub fn calls_left(&self, now: Nanos) -> u64 {
+        (now + BURST * CALL_COST).saturating_sub(self.counted.max(now)) / CALL_COST
+    }
+
     pub fn hold_until(&mut self, time: Nanos) {
         self.held_until = time;
     }

@@ -144,6 +144,11 @@ impl Scheduler {
         self.is_current_ready() && self.group(self.current()).budget.available_at() <= now
     }
 
+    /// Returns the number of further calls after which the current thread is still within its budget.
+    pub fn calls_within_budget(&self, now: Nanos) -> u64 {
+        self.group(self.current()).budget.calls_left(now)
+    }
+
     /// Returns whether the current thread is not suspended.
     pub fn is_current_ready(&self) -> bool {
         matches!(self.current().state, State::Ready)
@@ -165,6 +170,11 @@ impl Scheduler {
         thread.last_call = number;
         thread.last_args = args;
         thread.busy = Duration::ZERO;
+    }
+
+    /// Records that the current thread has made a call without a stop.
+    pub fn note_local_call(&mut self) {
+        self.current_mut().busy = Duration::ZERO;
     }
 
     /// Sets the signal that the current thread receives when it resumes.

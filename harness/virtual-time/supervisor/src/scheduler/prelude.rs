@@ -5,20 +5,12 @@ use crate::{ProcessId, clock::Nanos};
 
 impl Scheduler {
     /// Retries the waits that the current thread may have ended. Those of other commands cannot have ended.
-    pub fn retry_within_command(&mut self) {
-        let command = self.current().command;
+    pub fn retry_within(&mut self, command: ProcessId) {
         for (index, thread) in self.threads.iter_mut().enumerate() {
             if let State::Parked(parked) = &mut thread.state {
                 parked.retry |= thread.command == command && parked.wait.is_polled() && Some(index) != self.current;
             }
         }
-    }
-
-    /// Chooses the next thread of the current command that can run, whatever its budget. Returns false if there is
-    /// none.
-    pub fn choose_within_command(&mut self, now: Nanos) -> bool {
-        let command = self.current().command;
-        self.choose_among(now, |thread| thread.command == command)
     }
 
     /// Returns the number of calls that a command has made in its prelude, which began at `start`.
@@ -29,7 +21,8 @@ impl Scheduler {
     /// Suspends a command until the other programs have reached the `time` that it has seen.
     pub fn end_prelude(&mut self, command: ProcessId, time: Nanos) {
         self.groups[command.0].budget.hold_until(time);
-        self.retry_waits(|owner, wait| owner == command && wait.is_polled());
+        // A process of the prelude may have ended. With an image, the same waits must be retried.
+        self.retry_after_death();
         self.require_audit();
     }
 }

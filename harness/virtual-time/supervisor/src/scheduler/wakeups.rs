@@ -92,8 +92,8 @@ impl Scheduler {
 
     /// Cancels the retries of the calls whose descriptors are not ready, so that those threads are not drawn.
     pub fn cancel_idle_retries(&mut self) {
-        let mut indices = Vec::new();
-        let mut waits = Vec::new();
+        let mut indices = Vec::with_capacity(self.threads.len());
+        let mut waits = Vec::with_capacity(self.threads.len());
         for (index, thread) in self.threads.iter().enumerate() {
             // A thread with a signal runs anyway, and its descriptors must not be polled.
             if let State::Parked(parked) = &thread.state
@@ -119,6 +119,16 @@ impl Scheduler {
     /// Retries the waits that a death may have ended. The kernel changes futexes for `pthread_join` and robust mutexes.
     pub(super) fn retry_after_death(&mut self) {
         self.retry_waits(|_, wait| wait.is_polled() || wait.kind == WaitKind::Futex { shared: true });
+    }
+
+    /// Returns the futex of each thread that a private wake-up of the current process can choose.
+    pub fn private_futex_waiters(&self) -> impl Iterator<Item = GuestPtr<u32>> {
+        let pid = self.current().tracee.pid;
+        self.threads.iter().filter_map(move |thread| {
+            let State::Parked(Parked { wait, woken: false, .. }) = &thread.state else { return None };
+            let is_waiter = thread.tracee.pid == pid && wait.kind == WaitKind::Futex { shared: false };
+            is_waiter.then(|| wait.caller.pointer(0))
+        })
     }
 
     /// Draws up to `limit` threads that wait for a futex of the current process, wakes them, and returns their number.

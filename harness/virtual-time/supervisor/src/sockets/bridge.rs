@@ -152,6 +152,10 @@ impl Sockets {
         Ok(count)
     }
 
+    pub fn unread_bytes(&mut self, id: ConnectionId) -> usize {
+        self.bridged_end(id).map_or(0, |end| end.sent.len())
+    }
+
     pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
         let end = self.bridged_end(id)?;
         if end.is_closed {

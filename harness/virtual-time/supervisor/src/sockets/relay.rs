@@ -240,7 +240,7 @@ impl Sockets {
 
     /// Passes on `bytes` as if the program had written them to `file`. They must fit into [`Self::room_for_copy`].
     pub fn send_copy(&mut self, file: FileId, bytes: &[u8]) {
-        let id = self.find(file).expect("the socket has room");
+        let Some(id) = self.find(file).filter(|id| self.relay.ends.contains_key(id)) else { return };
         match self.end(id).peer {
             Peer::Program(peer) => self.receive(peer, bytes),
             Peer::Caller | Peer::Closed => {

@@ -139,6 +139,11 @@ impl Supervisor {
         self.transfer_for_caller(|sockets| sockets.read(id, buffer))
     }
 
+    /// Returns how many bytes the next [`Self::read`] can return at most.
+    pub(crate) fn unread_bytes(&mut self, id: ConnectionId) -> usize {
+        self.transfer_for_caller(|sockets| sockets.unread_bytes(id))
+    }
+
     /// Sends bytes to the program, and returns how many fitted into its socket.
     ///
     /// # Errors
@@ -164,8 +169,8 @@ impl Supervisor {
 
     /// Passes on the programs' writes, reads and closes since the last call, and retries the waits that they affect.
     pub(super) fn update_sockets(&mut self) {
-        let may_have_closed = self.descriptors().take_closed();
-        if mem::take(&mut self.relay_is_stale) || may_have_closed {
+        if mem::take(&mut self.relay_is_stale) || self.descriptors().may_have_closed() {
+            self.descriptors().forget_closes();
             self.change_sockets(Sockets::relay_changes);
         }
     }

@@ -31,6 +31,7 @@ impl Supervisor {
             self.scheduler.wait_for_disk(&mut self.log);
             return Ok(Flow::Yield);
         }
+        self.note_local_candidate(caller)?;
         self.log.enter_call(self.scheduler.current().name(), LoggedCall { number, fd: descriptor(caller, call) });
         let flow =
             self.handle(caller, call).or_else(|error| caller.answer_bad_argument(error).map(|()| Flow::Counted))?;

@@ -3,11 +3,12 @@
 //! - [`step`] runs the threads in turns.
 //! - [`dispatch`] passes each system call to its part.
 //! - [`blocking`] and [`transfer`] attempt the calls that can block. [`quick`] has those that need no attempt.
+//! - [`local`] lets a thread make calls without a stop.
 //! - [`lifecycle`] informs the parts of new programs and of deaths.
 //! - [`connections`] is the interface for ports and connections.
 //! - [`durability`] handles syncs, and is the interface for disks.
 //! - [`isolation`] has what a run takes from the machine, and what it leaves there.
-//! - [`prelude`] runs the beginning of a restarted program alone.
+//! - [`prelude`] runs the beginning of a restarted program alone. [`privacy`] decides where that ends.
 //! - [`saving`] takes snapshots, and continues from them.
 //! - [`stacks`] makes a process print its stacks.
 
@@ -18,7 +19,9 @@ mod durability;
 pub(crate) mod inspection;
 mod isolation;
 mod lifecycle;
+mod local;
 pub(crate) mod prelude;
+mod privacy;
 mod quick;
 mod saving;
 mod stacks;
@@ -97,6 +100,7 @@ pub struct Supervisor {
     sockets: Sockets,
     /// Whether a program may have changed a TCP socket since the last relay, other than by closing a descriptor.
     relay_is_stale: bool,
+    local_sockets: local::LocalSockets,
     files: Files,
     programs: Programs,
     report: Report,
@@ -192,6 +196,7 @@ impl Supervisor {
             files,
             sockets: Sockets::new()?,
             relay_is_stale: false,
+            local_sockets: local::LocalSockets::default(),
             programs: Programs::new(setup.start_seed),
             tally: Tally::new(),
             system_v: SystemVUse::default(),
@@ -227,7 +232,7 @@ impl Supervisor {
         let seed = xxh3_64_with_seed(b"after the start", seed);
         self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
         self.programs.reseed(seed);
-        self.files.end_start_up();
+        self.files.end_start_up(&self.clock);
     }
 
     /// Starts a command in `folder`, with `env` added to this process's environment. It runs from the next step on.
@@ -262,7 +267,8 @@ impl Supervisor {
 
     /// Prepares the supervisor for a server that Ferret configures itself. Call it before the first command.
     ///
-    /// Commands then get only the variables that the caller gives them.
+    /// Commands then get only the variables that the caller gives them. No fault is aimed at a write of such a server,
+    /// so a write does not end the step. Its most frequent calls then need no stop.
     #[doc(hidden)]
     pub fn dedicate(&mut self) {
         self.programs.is_dedicated = true;

@@ -1,4 +1,4 @@
-//! The *prelude* of a program: its start, up to the first call that could observe or affect another process.
+//! The *prelude* of a program: its start, up to the first call that could observe or affect another command.
 //!
 //! A program that is started with a prelude runs alone until then, as if the machine had preferred it. The prelude has
 //! its own clock, draws and process ids. So it depends only on its [`Start`], and
@@ -10,17 +10,12 @@ use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Flow, Snapshot, Supervisor};
+use super::{Flow, Snapshot, Supervisor, privacy::Privacy};
 use crate::{
     ProcessId,
     clock::Nanos,
-    files::ChangedPaths,
-    guest::{
-        Caller, Pid,
-        call::{Call, FileCall, Reach, SocketCall, WaitKind},
-        decode::{decode, reach_of_plain_call},
-        tracee::Stop,
-    },
+    files::FilesAtStart,
+    guest::{Caller, Pid, Tracee, decode::decode, tracee::Stop},
     programs::{Program, hash_of_start},
 };
 
@@ -29,7 +24,6 @@ const CALLS_MAX: u64 = 200_000;
 /// The ids for preludes. They are below the smallest usual `pid_max`, and above those that most runs reach.
 const IDS: Range<Pid> = 10_000..32_000;
 const IDS_PER_START: Pid = 100;
-const WRITING: i32 = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
 
 /// All that a prelude depends on, besides the supervisor's setup.
 #[derive(Clone, PartialEq)]
@@ -40,8 +34,8 @@ pub(crate) struct Start {
     ordinal: usize,
     /// Free ids for its threads, if there are any.
     pub ids: Option<Range<Pid>>,
-    /// An image is built from the files at the start of the run, so a prelude ends before it sees one of these.
-    changed: ChangedPaths,
+    /// An image is built from the files at the start of the run.
+    pub files: FilesAtStart,
 }
 
 /// A moment of a prelude at which a snapshot can be taken.
@@ -63,12 +57,19 @@ impl Supervisor {
         changed.entries.extend(self.sockets.outside().bound_paths().iter().cloned());
         changed
             .keep_visible(program.container.as_ref().and_then(|name| self.init.layer()?.view(name)).map(AsRef::as_ref));
-        Start { program: program.clone(), time: self.clock.prelude_start(time), ordinal, ids, changed }
+        let files = self.files.at_start(changed);
+        Start { program: program.clone(), time: self.clock.prelude_start(time), ordinal, ids, files }
+    }
+
+    /// Prepares a new supervisor to run the prelude as the run would.
+    pub(crate) fn imitate_run(&mut self, start: &Start) {
+        self.files.show_settled_folders(&start.files);
     }
 
     /// Starts a command, and runs its prelude. That continues from `image`, if there is one.
     ///
-    /// `observe` is called before each new socket, and at the end. If the program cannot continue, the next step fails.
+    /// `observe` is called before each new socket, process or file, and at the end.
+    /// If the program cannot continue, the next step fails.
     pub(crate) fn run_start(
         &mut self,
         start: &Start,
@@ -81,7 +82,8 @@ impl Supervisor {
         let shared_random = self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
         // Where ids cannot be chosen, there are no images either.
         let shared_id = start.ids.as_ref().and_then(|ids| self.init.replace_next_id(ids.start).ok());
-        let started = match image {
+        let has_own_names = |image: &&Snapshot| !image.temporary_files().any(|path| self.files.exists(path));
+        let started = match image.filter(has_own_names) {
             Some(image) => {
                 self.files.prepare_command(&start.program);
                 self.adopt(image)
@@ -108,41 +110,70 @@ impl Supervisor {
         command: ProcessId,
         observe: &mut dyn FnMut(&Self, Pause),
     ) -> io::Result<()> {
-        let calls = |supervisor: &Self| supervisor.scheduler.prelude_calls(command, supervisor.clock.now());
-        while calls(self) < CALLS_MAX && !self.report.has_much_output(command) && !self.setup.stop.load(Relaxed) {
-            if !self.scheduler.is_current_ready() && !self.switch_threads()? {
-                break;
-            }
-            let stop = self.run_to_stop()?.stop;
-            if stop == Stop::CallEntry {
-                let caller = Caller::arrived(self.scheduler.current().tracee().clone());
-                let call = decode(caller.registers.number(), &caller.args);
-                let is_private = self.is_private(start, &caller, call);
-                if !is_private || matches!(call, Call::Socket(SocketCall::Create)) {
-                    // From here, the thread makes the same call again.
-                    caller.registers.rewound().store(caller.tid)?;
-                    if !is_private {
-                        break;
-                    }
-                    observe(self, Pause { calls: calls(self), is_last: false });
-                    caller.registers.store(caller.tid)?;
+        let mut can_run = self.scheduler.is_current_ready() || self.switch_threads(command)?;
+        while can_run && self.may_continue_prelude(command) {
+            let thread = self.scheduler.current().tracee().clone();
+            let must_switch = match self.run_private_call(start, command, observe) {
+                Ok(None) => break,
+                Ok(Some(flow)) => flow == Flow::Yield || !self.scheduler.is_current_ready(),
+                Err(_) if self.has_ended_alone(&thread, command) => {
+                    self.reap_dead();
+                    true
                 }
-            }
-            let flow = self.handle_stop(stop)?;
-            if flow == Flow::Yield || !self.scheduler.is_current_ready() {
-                self.scheduler.retry_within_command();
-                if !self.switch_threads()? {
-                    break;
-                }
+                Err(error) => return Err(error),
+            };
+            if must_switch {
+                self.scheduler.retry_within(command);
+                can_run = self.switch_threads(command)?;
             }
         }
-        observe(self, Pause { calls: calls(self), is_last: true });
+        observe(self, Pause { calls: self.prelude_calls(command), is_last: true });
         Ok(())
     }
 
+    fn prelude_calls(&self, command: ProcessId) -> u64 {
+        self.scheduler.prelude_calls(command, self.clock.now())
+    }
+
+    fn may_continue_prelude(&self, command: ProcessId) -> bool {
+        let is_short = self.prelude_calls(command) < CALLS_MAX && !self.report.has_much_output(command);
+        is_short && !self.setup.stop.load(Relaxed)
+    }
+
+    /// Runs the current thread to its next stop, and handles that. Returns `None` if the prelude ends before it.
+    fn run_private_call(
+        &mut self,
+        start: &Start,
+        command: ProcessId,
+        observe: &mut dyn FnMut(&Self, Pause),
+    ) -> io::Result<Option<Flow>> {
+        let stop = self.run_to_stop(0)?.stop;
+        if stop == Stop::CallEntry {
+            let caller = Caller::arrived(self.scheduler.current().tracee().clone());
+            let privacy = self.privacy(start, &caller, decode(caller.registers.number(), &caller.args));
+            if privacy != Privacy::Private {
+                // From here, the thread makes the same call again.
+                caller.registers.rewound().store(caller.tid)?;
+                if privacy == Privacy::Shared {
+                    return Ok(None);
+                }
+                observe(self, Pause { calls: self.prelude_calls(command), is_last: false });
+                caller.registers.store(caller.tid)?;
+            }
+        }
+        self.handle_stop(stop).map(Some)
+    }
+
+    /// Returns whether `thread` has died, and the command's main process has not.
+    fn has_ended_alone(&self, thread: &Tracee, command: ProcessId) -> bool {
+        let main = self.programs.command(command).main_process();
+        let is_main_alive = self.scheduler.threads().any(|it| it.tracee().tid == main && !it.tracee().is_dying());
+        is_main_alive && thread.is_dying() && thread.tracer.watchdog.verdict().is_none()
+    }
+
     /// Makes the command's next thread current that can run. Returns false if all of them wait.
-    fn switch_threads(&mut self) -> io::Result<bool> {
-        while self.scheduler.choose_within_command(self.clock.now()) {
+    fn switch_threads(&mut self, command: ProcessId) -> io::Result<bool> {
+        while self.scheduler.choose_among(self.clock.now(), |thread| thread.command() == command) {
             if let Some((wait, wakeup)) = self.scheduler.unpark() {
                 self.continue_wait(wait, Some(wakeup))?;
             }
@@ -151,33 +182,5 @@ impl Supervisor {
             }
         }
         Ok(false)
-    }
-
-    /// Returns whether a call neither observes nor affects another process. All of the caller's descriptors come from
-    /// such calls, except the one for its output, which an image keeps.
-    fn is_private(&self, start: &Start, caller: &Caller, call: Call) -> bool {
-        let reach = match call {
-            Call::Plain => reach_of_plain_call(caller).unwrap_or(Reach::Others),
-            Call::File(FileCall::Open(at, flags)) if flags & WRITING == 0 => Reach::Path(at),
-            Call::File(FileCall::Stat(at, _) | FileCall::Access(at)) => Reach::Path(at),
-            Call::Socket(call) => return self.sockets.is_probe(caller, call),
-            Call::Futex => return caller.args[1] as i32 & libc::FUTEX_PRIVATE_FLAG != 0,
-            Call::Transfer(_)
-            | Call::File(FileCall::List)
-            | Call::Wait(WaitKind::Epoll | WaitKind::Poll | WaitKind::Select | WaitKind::Sleep { .. }, _)
-            | Call::Clock(_)
-            | Call::Skip(_)
-            | Call::Random
-            | Call::SystemName
-            | Call::Yield
-            | Call::GetAffinity
-            | Call::GetCpu => Reach::Itself,
-            _ => Reach::Others,
-        };
-        match reach {
-            Reach::Itself => true,
-            Reach::Path(at) => self.files.is_constant(caller, at, &start.changed),
-            Reach::Others => false,
-        }
     }
 }

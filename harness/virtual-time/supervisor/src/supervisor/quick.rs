@@ -14,7 +14,7 @@ use crate::guest::{
 };
 
 /// An empty pipe or Unix socket takes a write of this size in one piece.
-const COPIED_BYTES_MAX: u64 = 64 << 10;
+pub(super) const COPIED_BYTES_MAX: u64 = 64 << 10;
 const PLAIN_READ_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_PEEK | libc::MSG_NOSIGNAL;
 const PLAIN_WRITE_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_MORE | libc::MSG_NOSIGNAL;
 
@@ -65,9 +65,7 @@ impl Supervisor {
         let room = self.sockets.room_for_copy(file) as u64;
         let Some(bytes) = read_written(caller, transfer, room.min(COPIED_BYTES_MAX)) else { return Ok(None) };
         caller.answer(bytes.len() as i64)?;
-        if self.sockets.is_bridged(file) {
-            self.report.end_step();
-        }
+        self.end_step_after_write(file);
         self.change_sockets(|sockets| sockets.send_copy(file, &bytes));
         Ok(Some(Flow::Counted))
     }

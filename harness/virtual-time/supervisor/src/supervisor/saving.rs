@@ -1,6 +1,6 @@
 //! Takes a snapshot of a supervisor, and continues from one.
 
-use std::{io, sync::atomic::Ordering::Relaxed};
+use std::{io, path::PathBuf, sync::atomic::Ordering::Relaxed};
 
 use super::{Setup, Supervisor};
 use crate::{
@@ -157,7 +157,12 @@ impl Snapshot {
         &self.kernel
     }
 
-    pub(crate) fn forget_tree(&mut self) {
-        self.kernel.forget_tree();
+    /// Returns the entries of `TMPDIR` that the prelude has created, also those that it has removed again.
+    pub(crate) fn temporary_files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.programs.temporary_files()
+    }
+
+    pub(crate) fn keep_temporary_files(&mut self) {
+        self.kernel.keep_temporary_files();
     }
 }

@@ -160,7 +160,7 @@ impl Supervisor {
                 }
                 match self.run_one_stop(inspection) {
                     Ok(true) => return Ok(()),
-                    Ok(false) => self.scheduler.retry_within_command(),
+                    Ok(false) => self.scheduler.retry_within(self.scheduler.current().command()),
                     Err(error) => self.recover(&error).map_err(|_| DumpError::NoAnswer)?,
                 }
             }
@@ -176,7 +176,7 @@ impl Supervisor {
                 return Ok(false);
             }
         }
-        let stop = self.run_to_stop()?.stop;
+        let stop = self.run_to_stop(0)?.stop;
         let caller = Caller::new(self.scheduler.current().tracee().clone())?;
         match (stop, decode(caller.registers.number(), &caller.args)) {
             (Stop::Signal(libc::SIGSEGV), _) if caller.registers.instruction() == 0 => Ok(true),

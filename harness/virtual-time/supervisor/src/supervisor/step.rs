@@ -25,8 +25,8 @@ const EXEC_CALLS: u64 = 100;
 /// The end of a thread's run between two stops.
 pub(super) struct Arrival {
     pub stop: Stop,
-    /// The number of reads through the vDSO. Each counts as a call.
-    clock_reads: u64,
+    /// The number of local calls, and of reads through the vDSO.
+    calls: u64,
 }
 
 impl Supervisor {
@@ -132,11 +132,11 @@ impl Supervisor {
         let mut calls_left = u64::from(self.scheduler.begin_turn(&mut self.log));
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
-            let Arrival { stop, clock_reads } = self.run_to_stop()?;
+            let Arrival { stop, calls } = self.run_to_stop(calls_left)?;
             flow = self.begin_stop(stop)?;
             calls_left = match flow {
-                Flow::Quiet => calls_left.saturating_sub(clock_reads),
-                Flow::Counted | Flow::Begun => calls_left.saturating_sub(clock_reads + 1),
+                Flow::Quiet => calls_left.saturating_sub(calls),
+                Flow::Counted | Flow::Begun => calls_left.saturating_sub(calls + 1),
                 Flow::Yield | Flow::Killed => 0,
             };
         }
@@ -159,8 +159,9 @@ impl Supervisor {
         self.programs.process(self.scheduler.current().tracee().pid).add_virtual_cpu_time(time);
     }
 
-    /// Runs the current thread to its next stop, and charges its reads of the clocks on the way.
-    pub(super) fn run_to_stop(&mut self) -> io::Result<Arrival> {
+    /// Runs the current thread to its next stop, and charges its calls on the way. With `calls_left`, the rest of its
+    /// turn, it may make local calls.
+    pub(super) fn run_to_stop(&mut self, calls_left: u64) -> io::Result<Arrival> {
         let tracee = self.scheduler.current().tracee().clone();
         self.init.vdso.publish(&self.clock.state());
         let side_effect = self.scheduler.current().side_effect();
@@ -170,14 +171,23 @@ impl Supervisor {
             self.descriptors().clear_flags();
         }
         let awaited = if side_effect == SideEffect::EndsThreads { Awaited::Any } else { Awaited::Own };
+        self.allow_local_calls(calls_left);
         let stop = self.resume(&tracee, awaited);
-        let clock_reads = self.init.vdso.reads();
+
+        let local = self.init.vdso.end_local_calls();
+        if local.calls > 0 {
+            self.apply_local_calls(&local);
+        }
+        let clock_reads = self.init.vdso.reads() + local.clock_reads;
         if clock_reads > 0 {
             self.clock.note_reads(clock_reads);
-            self.charge(clock_reads);
             self.log.note(self.scheduler.current().name(), format_args!("reads a clock {clock_reads}x"));
         }
-        Ok(Arrival { stop: stop?, clock_reads })
+        let calls = local.calls + clock_reads;
+        if calls > 0 {
+            self.charge(calls);
+        }
+        Ok(Arrival { stop: stop?, calls })
     }
 
     /// Handles the current thread's stop, and charges it.

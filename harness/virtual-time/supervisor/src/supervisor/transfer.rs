@@ -13,7 +13,7 @@ use crate::{
     assertions::{AssertionWrite, AssertionWrites, is_assertion_file},
     clock::Deadline,
     guest::{
-        Caller, Sysno,
+        Caller, FileId, Sysno,
         abi::{IoVector, MessageHeader},
         call::{Buffers, Transfer, WaitKind, would_sleep},
         failure,
@@ -87,9 +87,9 @@ impl Supervisor {
         self.begin_wait(wait).map(|()| Flow::Counted)
     }
 
-    /// Keeps the bytes of a write to a regular file, if that is the file of assertions.
+    /// Keeps the bytes of a write to a regular file, if that is the file of assertions. A broker has none.
     fn record_assertions(&mut self, caller: &Caller, transfer: Transfer) -> io::Result<()> {
-        if !is_assertion_file(caller, transfer.fd, self.data.path()) {
+        if self.programs.is_dedicated || !is_assertion_file(caller, transfer.fd, self.data.path()) {
             return Ok(());
         }
         let thread = self.scheduler.current().name();
@@ -205,9 +205,7 @@ impl Supervisor {
         let command = self.scheduler.current().command();
         match (transfer.writes, kind) {
             (true, FileKind::Socket) => {
-                if self.sockets.is_bridged(file) {
-                    self.report.end_step();
-                }
+                self.end_step_after_write(file);
                 let mut context = self.programs.context(caller, &self.clock, &mut self.report);
                 self.sockets.after_send(&mut context, transfer, file)?;
                 if transfer.flags & libc::MSG_OOB != 0 {
@@ -227,6 +225,13 @@ impl Supervisor {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Lets the caller see a write to the socket `file` before the program continues, so that a fault can follow it.
+    pub(super) fn end_step_after_write(&mut self, file: FileId) {
+        if !self.programs.is_dedicated && self.sockets.is_bridged(file) {
+            self.report.end_step();
+        }
     }
 
     /// Returns whether the rest of a partial transfer is attempted before another thread runs. A TCP connection between

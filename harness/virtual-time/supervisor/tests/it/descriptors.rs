@@ -53,6 +53,42 @@ assert libc.write(s.fileno(), None, 5) == -1 and ctypes.get_errno() == errno.EFA
 s.shutdown(socket.SHUT_WR); fails(BrokenPipeError, s.send, b'x')";
 }
 
+#[test]
+#[ignore = "second tier: real processes"]
+fn local_calls_give_the_same_run_as_stops() {
+    let script = "
+import queue
+s = connect('ECHO'); s.setblocking(False); work = queue.Queue(); seen = []
+def consume():
+    while (item := work.get()) is not None: seen.append((item, time.monotonic_ns()))
+threads = [threading.Thread(target=consume) for _ in range(3)]; [thread.start() for thread in threads]
+for round in range(900):
+    parts = [b'%d' % round, b'', os.urandom(70_000 if round % 300 == 7 else round % 50)]
+    left = os.writev(s.fileno(), parts); work.put(round); received = b''
+    while len(received) < left:
+        try: received += s.recv(left)
+        except BlockingIOError: select.select([s], [], [])
+    assert received == b''.join(parts)
+    if round % 100 == 0:
+        fd = s.fileno(); s.close(); fails(OSError, os.writev, fd, parts); s = connect('ECHO'); s.setblocking(False)
+[work.put(None) for _ in threads]; [thread.join() for thread in threads]; print(seen)";
+    let [(local_calls, without_log), (_, with_log)] = [false, true].map(|has_log| {
+        let mut driver = Driver::with_own_data(3);
+        driver.supervisor.dedicate();
+        if has_log {
+            driver.supervisor.begin_log(driver.data.path()).unwrap();
+        }
+        driver.env.insert("PYTHONHASHSEED".into(), "0".into());
+        let process = driver.python(script);
+        driver.finish(process);
+        (driver.supervisor.call_cost(CallKind::Local).calls, driver.trace)
+    });
+    assert!(without_log == with_log);
+
+    // Only the C library's code for x86-64 is patched.
+    assert!(local_calls > 1_000 || !cfg!(all(target_arch = "x86_64", target_env = "gnu")), "{local_calls}");
+}
+
 /// Returns the further cost of 100 more executions of `statement`.
 fn cost_of(statement: &str, kind: CallKind) -> [u64; 3] {
     let [few, many] = [10, 110].map(|rounds| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
 use ferret_supervisor::{
     Event, ProcessId,
-    internal::{Program, Reuse, Session, Setup, Snapshots},
+    internal::{CallKind, Program, Reuse, Session, Setup, Snapshots},
 };
 
 use crate::driver::{IMPORTS, PYTHON, setup};
@@ -190,6 +190,59 @@ probe = socket.socket(); probe.bind(('127.0.0.1', 0)); print(probe.getsockname()
         outputs[2].lines().filter(|line| line.starts_with("started")).map(|line| line.split(' ').collect()).collect();
     assert!(starts[0][1] != starts[1][1] && starts[0][2] != starts[1][2], "{starts:?}");
     assert!(starts[0][3] == "2" && starts[0][4].starts_with("1767225602.3"), "{starts:?}");
+}
+
+/// Returns the calls on files in the last start of `script` from an image. The start is made three times.
+fn file_calls_after_image(prepare: &str, script: &str) -> u64 {
+    let cache = Arc::<Snapshots>::default();
+    let start = |seed, reuse| {
+        let mut run = Run::new(&cache, 1, reuse);
+        run.start(&format!("{prepare}\n{SERVER}"));
+        run.run_until(500);
+        run.session.reseed(seed);
+        run.run_until(2_300 + seed);
+        let before = run.session.call_cost(CallKind::File).unwrap().calls;
+        run.session.spawn_with_prelude(program(script), Duration::from_millis(2_300)).unwrap();
+        run.run_until(4_000);
+        assert!(run.output.contains("done") && !run.output.contains("Traceback"), "{}", run.output);
+        (run.session.call_cost(CallKind::File).unwrap().calls - before, run.output)
+    };
+    let [.., (calls, output)] = [1, 2, 3].map(|seed| start(seed, Reuse::Everything));
+    assert_eq!(output, start(3, Reuse::Nothing).1);
+    calls
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_reaches_past_children_temporary_files_and_folders_that_the_start_up_has_changed() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let script = format!(
+        "
+import subprocess, tempfile
+own = tempfile.mkdtemp(); log = open(own + '/log', 'w'); unnamed = tempfile.NamedTemporaryFile(); unnamed.close()
+early = subprocess.check_output(['echo', 'child'], stderr=subprocess.DEVNULL), os.stat({folder:?}).st_mtime
+thread = threading.Thread(); thread.start(); thread.join(); os.chdir('/usr')
+if os.fork() == 0:
+    import asyncio, decimal, logging, unittest
+    log.write('written'); log.flush(); time.sleep(1); os._exit(7)
+status = os.wait()
+print('done', early, status, os.listdir(tempfile.gettempdir()), open(own + '/log').read(), os.stat(own + '/..').st_mtime)"
+    );
+    let calls = file_calls_after_image(&format!("open({:?}, 'w')", folder.join("new")), &script);
+    assert!(calls < 40, "{calls}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_is_not_used_if_its_temporary_name_is_taken() {
+    let script = "
+import asyncio
+try: os.mkdir(os.environ['TMPDIR'] + '/lock'); is_first = True
+except FileExistsError: is_first = False
+import decimal, logging, unittest
+print('done', is_first); assert not is_first";
+    assert!(file_calls_after_image("os.mkdir(os.environ['TMPDIR'] + '/lock')", script) > 300);
 }
 
 #[test]

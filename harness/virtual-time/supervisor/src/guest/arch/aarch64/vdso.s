@@ -96,6 +96,3 @@
     mov x8, #173
     svc #0
     udf #0
-
-.org 4096
-.popsection

@@ -96,6 +96,3 @@
     mov eax, 110
     syscall
     ud2
-
-.org 4096
-.popsection
