@@ -146,13 +146,15 @@ impl Wait {
             return Ok(());
         }
 
+        // Another thread may have changed the requests meanwhile. Linux then still writes only the results.
+        let array = self.caller.pointer::<PollEntry>(0);
+        let mut entries = self.caller.read_array(array, given.len())?;
         let mut results = ready.iter();
-        let mut entries = given.to_vec();
-        for entry in &mut entries {
-            let events = interest_of(entry).and_then(|_| results.next());
+        for (entry, original) in entries.iter_mut().zip(given) {
+            let events = interest_of(original).and_then(|_| results.next());
             entry.returned = events.map_or(0, |events| events.bits() as i16);
         }
-        self.caller.write_bytes(self.caller.pointer(0), &to_bytes(&entries))
+        self.caller.write_bytes(array.cast(), &to_bytes(&entries))
     }
 
     /// Appends a probe for each interest. Returns `None` if only an attempt shows whether the call can finish.

@@ -44,6 +44,7 @@ pub(crate) struct SavedWait {
     deadline: Option<Deadline>,
     remainder: Option<Remainder>,
     progress: Option<Progress>,
+    poll_entries: Option<Vec<PollEntry>>,
 }
 
 /// How far a handler has taken its call.
@@ -91,7 +92,7 @@ impl Outcome {
 
 impl SavedWait {
     pub fn restore(&self, tracee: &Tracee, restored: &Restored) -> Box<Wait> {
-        let Self { registers, kind, attempt, deadline, remainder, progress } = *self;
+        let Self { registers, kind, attempt, deadline, remainder, progress, .. } = *self;
         let caller = Caller { tracee: tracee.clone(), registers, args: registers.args() };
         // Another thread may have closed the file. The next attempt then fails.
         let progress = progress.map(|it| Progress { file: restored.file(it.file).unwrap_or_default(), ..it });
@@ -105,7 +106,7 @@ impl SavedWait {
             pipe: None,
             outside: false,
             interests: OnceCell::new(),
-            poll_entries: OnceCell::new(),
+            poll_entries: self.poll_entries.clone().map(OnceCell::from).unwrap_or_default(),
         })
     }
 }
@@ -115,7 +116,9 @@ impl Wait {
     pub fn save(&self) -> Option<SavedWait> {
         let Self { kind, attempt, deadline, remainder, progress, .. } = *self;
         let registers = self.caller.registers;
-        self.pipe.is_none().then_some(SavedWait { registers, kind, attempt, deadline, remainder, progress })
+        let poll_entries = self.poll_entries.get().cloned();
+        let saved = SavedWait { registers, kind, attempt, deadline, remainder, progress, poll_entries };
+        self.pipe.is_none().then_some(saved)
     }
 
     pub fn new(caller: &Caller, kind: WaitKind, deadline: Option<Deadline>) -> Box<Self> {

@@ -272,7 +272,8 @@ impl Services {
             let Some(failure) = &instance.failure else { continue };
             let is_server = matches!(instance.spec.role, Role::Service | Role::Helper) && instance.attached.is_none();
             let has_connected = self.launcher.recorder.read().clients.contains(&instance.owner.name);
-            if is_server && !has_connected && instance.lives.iter().all(is_short) {
+            let has_no_probe = matches!(instance.spec.ready, Ready::Started);
+            if is_server && has_no_probe && !has_connected && instance.lives.iter().all(is_short) {
                 let output = instance.failure_output.clone();
                 self.start_failure = Some(StartError::ProcessFailed { failure: failure.clone(), output });
                 return;

@@ -247,7 +247,7 @@ impl<'a> AppRun<'a> {
                 false => FaultState::None,
             };
             self.services.poll(host, faults_now);
-            if self.fails_on_exit() && host.scheduler().started_faults().next().is_none() {
+            if self.conclusion.is_none() && self.fails_on_exit() && host.scheduler().started_faults().next().is_none() {
                 self.services.notice_failed_start();
             }
             self.report_progress(host.scheduler());

@@ -255,7 +255,7 @@ impl Unsynced {
     pub fn record_write(&mut self, file: Inode, write: Write, origin: Origin) {
         self.note_use(file, origin.machine);
         self.journal.push_write(file, write, origin);
-        // `close` does not stop, so each write soon after the truncation counts as the last one before it.
+        // `close` is not recorded, so each write soon after the truncation counts as the last one before it.
         self.emptied.retain(|_, emptied_at| origin.time < *emptied_at + COMMIT_INTERVAL);
         if self.emptied.contains_key(&file) {
             self.journal.push_change(Change::Flush(file), origin);

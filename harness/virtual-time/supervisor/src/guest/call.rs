@@ -86,6 +86,8 @@ pub(crate) enum SideEffect {
     None,
     EndsThreads,
     ReplacesDescriptors,
+    /// The call creates a descriptor whose `close` does not stop.
+    CreatesUnwatched,
     SetsFlags,
 }
 

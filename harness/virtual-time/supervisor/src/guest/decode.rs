@@ -9,6 +9,7 @@ use super::{
         Reach, Rename, SideEffect, SocketCall, StatLayout, SystemVCall, Timeout, TimerCall, Transfer, Unit, WaitKind,
         failure,
     },
+    descriptors::WATCHED_END,
 };
 
 // Requests that name the receiver of `SIGIO`. The libc crate lacks them.
@@ -80,11 +81,17 @@ pub(crate) fn side_effect(number: u64, args: &Args) -> SideEffect {
     use Sysno::*;
     match Sysno::new(number as usize) {
         Some(execve | execveat | exit | exit_group) => SideEffect::EndsThreads,
+        Some(dup2 | dup3) if args[1] as u32 >= WATCHED_END => SideEffect::CreatesUnwatched,
+        Some(fcntl) if is_duplication(args[1]) && args[2] as u32 >= WATCHED_END => SideEffect::CreatesUnwatched,
         Some(dup2 | dup3 | close_range) => SideEffect::ReplacesDescriptors,
         Some(fcntl) if args[1] as i32 == libc::F_SETFL => SideEffect::SetsFlags,
         Some(ioctl) if args[1] as u32 == libc::FIONBIO as u32 => SideEffect::SetsFlags,
         _ => SideEffect::None,
     }
+}
+
+fn is_duplication(request: u64) -> bool {
+    matches!(request as i32, libc::F_DUPFD | libc::F_DUPFD_CLOEXEC)
 }
 
 /// Classifies a [`Call::Plain`] for a prelude.

@@ -27,6 +27,8 @@ pub(crate) enum Obstacle {
     OutsidePeer,
     #[error("a process has sent a UDP datagram to another")]
     Datagram,
+    #[error("a process uses a UDP port that it has bound, and a copy cannot have the same")]
+    MovedPort,
     #[error("a connection is being established")]
     Handshake,
     #[error("a thread is starting, ending, or opening a named pipe")]

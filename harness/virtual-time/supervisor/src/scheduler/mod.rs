@@ -149,9 +149,9 @@ impl Scheduler {
         self.group(self.current()).budget.calls_left(now)
     }
 
-    /// Returns whether the current thread is not suspended.
+    /// Returns whether there is a current thread, and it is not suspended.
     pub fn is_current_ready(&self) -> bool {
-        matches!(self.current().state, State::Ready)
+        self.current.is_some_and(|index| matches!(self.threads[index].state, State::Ready))
     }
 
     /// Charges calls to the current thread's command, and returns their virtual CPU time.

@@ -231,6 +231,10 @@ impl Sockets {
             (SocketCall::Accept, _) => return Ok(self.accept_call(context, file)),
             (SocketCall::Connect, None) => return self.connect_real(context, file),
             (SocketCall::Bind, None) => self.outside.bind(context)?,
+            (SocketCall::LocalName, None) => {
+                self.outside.note_local_name(file);
+                return Ok(Outcome::Done);
+            }
             (SocketCall::Create, _) | (_, None) => return Ok(Outcome::Done),
             (SocketCall::Connect, Some(id)) => return self.connect_call(context, file, id),
             (SocketCall::Bind, Some(id)) => {

@@ -62,7 +62,10 @@ pub(crate) struct Outside {
     has_inner_datagrams: bool,
     /// The UDP ports that were bound before a snapshot. The sockets of this copy have other ones.
     moved_ports: BTreeSet<u16>,
-    has_missed_datagram: bool,
+    /// The UDP sockets that come from a snapshot.
+    copied: BTreeSet<FileId>,
+    /// Whether a program has used one of those ports, or has asked for the port of such a socket.
+    has_noticed_move: bool,
     /// Until this time, a program is assumed to be polling an outside socket between sleeps.
     polling_until: Nanos,
     /// The real time at which virtual time last advanced.
@@ -133,7 +136,7 @@ impl Outside {
     pub(super) fn note_inner_datagram(&mut self, peer: SocketAddr) -> bool {
         let is_moved = self.moved_ports.contains(&peer.port());
         self.has_inner_datagrams = true;
-        self.has_missed_datagram |= is_moved;
+        self.has_noticed_move |= is_moved;
         !is_moved
     }
 
@@ -141,9 +144,14 @@ impl Outside {
         self.has_inner_datagrams
     }
 
-    /// Returns whether a program of this copy has sent a datagram to a port that only the original has.
-    pub fn has_missed_datagram(&self) -> bool {
-        self.has_missed_datagram
+    /// Records that a program asks for the address of the real socket `file`.
+    pub(super) fn note_local_name(&mut self, file: FileId) {
+        self.has_noticed_move |= self.copied.contains(&file) && !self.moved_ports.is_empty();
+    }
+
+    /// Returns whether a program of this copy may behave differently, because its UDP ports are not the original's.
+    pub fn has_noticed_move(&self) -> bool {
+        self.has_noticed_move
     }
 
     pub(super) fn was_bound_name(&self, name: &str) -> bool {
@@ -163,12 +171,14 @@ impl Outside {
         bound.retain(|endpoint| !matches!(endpoint, Endpoint::File(_)));
         let files = self.bound_paths.iter().flat_map(|path| init.reach(path).metadata());
         bound.extend(files.map(|metadata| Endpoint::File(Some(file_id(&metadata)))));
+        let datagrams = restored.files(&self.datagrams);
         let port_of = |endpoint: &Endpoint| if let Endpoint::UdpPort(port) = endpoint { Some(*port) } else { None };
         Self {
             moved_ports: bound.iter().filter_map(port_of).collect(),
             bound,
             bound_paths: self.bound_paths.clone(),
-            datagrams: restored.files(&self.datagrams),
+            copied: datagrams.keys().copied().collect(),
+            datagrams,
             ..Self::default()
         }
     }

@@ -62,7 +62,7 @@ impl Supervisor {
 
     /// Fails if this is a copy, and its programs have needed something that the snapshot lacks.
     pub(crate) fn check_complete(&self) -> Result<(), Obstacle> {
-        if self.sockets.outside().has_missed_datagram() { Err(Obstacle::Datagram) } else { Ok(()) }
+        if self.sockets.outside().has_noticed_move() { Err(Obstacle::MovedPort) } else { Ok(()) }
     }
 
     /// Saves the supervisor and its programs. They continue as if nothing had happened.
@@ -138,6 +138,7 @@ impl Supervisor {
         self.sockets.skip_closed(&snapshot.sockets, command);
         self.files.adopt(&snapshot.files, &restored);
         self.descriptors().clear();
+        self.descriptors().has_unwatched.update(|own| own || snapshot.has_unwatched_descriptors);
         self.clock = snapshot.clock.clone();
         self.report.adopt(&snapshot.report, command);
         Ok(command)

@@ -165,10 +165,11 @@ impl Supervisor {
         let tracee = self.scheduler.current().tracee().clone();
         self.init.vdso.publish(&self.clock.state());
         let side_effect = self.scheduler.current().side_effect();
-        if side_effect == SideEffect::ReplacesDescriptors {
-            self.descriptors().clear();
-        } else if side_effect == SideEffect::SetsFlags {
-            self.descriptors().clear_flags();
+        match side_effect {
+            SideEffect::ReplacesDescriptors => self.descriptors().clear(),
+            SideEffect::CreatesUnwatched => self.descriptors().has_unwatched.set(true),
+            SideEffect::SetsFlags => self.descriptors().clear_flags(),
+            SideEffect::EndsThreads | SideEffect::None => {}
         }
         let awaited = if side_effect == SideEffect::EndsThreads { Awaited::Any } else { Awaited::Own };
         self.allow_local_calls(calls_left);

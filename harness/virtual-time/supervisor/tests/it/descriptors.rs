@@ -16,7 +16,7 @@ assert s.recv(9) == b'c' and os.read(r, 9) == b''; at(0)";
     every_way_to_close_a_socket_ends_its_connection_at_once: "
 import resource, subprocess
 resource.setrlimit(resource.RLIMIT_NOFILE, (5000, 5000))
-def close_high(fd): os.dup2(fd, 4500); os.close(fd); os.write(4500, b''); time.sleep(0.001); os.close(4500)
+def close_high(fd): os.dup2(fd, 4500); os.close(fd); time.sleep(0.001); os.close(4500)
 listener = socket.create_server(address('PORT'))
 for close in [os.close, lambda fd: os.dup2(0, fd), lambda fd: os.closerange(fd, fd + 1), close_high]:
     client = connect('PORT'); server = listener.accept()[0]

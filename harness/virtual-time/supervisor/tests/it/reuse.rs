@@ -147,7 +147,7 @@ time.sleep(2); udp.sendto(b'ok', own); print(udp.recv(9).decode())";
     assert_eq!(sweep_run(&cache, script, 1, Reuse::Everything), ("ok\n".to_owned(), false));
     assert!(sweep_run(&cache, script, 2, Reuse::Everything).1);
     assert_eq!(sweep_run(&cache, script, 2, Reuse::Everything), ("ok\n".to_owned(), false));
-    assert_eq!(cache.take_reasons(), ["a process has sent a UDP datagram to another"]);
+    assert_eq!(cache.take_reasons(), ["a process uses a UDP port that it has bound, and a copy cannot have the same"]);
 }
 
 /// Starts `script` twice beside the server, at each of these times. Each run has its own seed. Returns the outputs, and
@@ -231,6 +231,15 @@ print('done', early, status, os.listdir(tempfile.gettempdir()), open(own + '/log
     );
     let calls = file_calls_after_image(&format!("open({:?}, 'w')", folder.join("new")), &script);
     assert!(calls < 40, "{calls}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_can_end_with_the_exit_of_a_thread() {
+    let script = "
+import asyncio, _thread
+_thread.start_new_thread(int, ()); time.sleep(1); print('done')";
+    assert!(file_calls_after_image("", script) < 40);
 }
 
 #[test]
