@@ -1,7 +1,7 @@
 //! Boots a cluster, and sends it the requests of an administrator.
 //!
-//! The boot does not depend on the run's seed, clients, timeline or tick. So the runs of a command repeat the calls of the
-//! first one, and continue from its snapshots.
+//! The boot does not depend on the run's seed, clients, timeline or tick. So the runs of a command repeat the calls of
+//! the first one, and continue from its snapshots.
 
 use std::{
     pin::pin,

@@ -14,9 +14,9 @@ s = connect('ECHO'); os.dup2(s.fileno(), w); os.write(w, b'c')
 assert s.recv(9) == b'c' and os.read(r, 9) == b''; at(0)";
 
     every_way_to_close_a_socket_ends_its_connection_at_once: "
-import resource, subprocess
-resource.setrlimit(resource.RLIMIT_NOFILE, (5000, 5000))
-def close_high(fd): os.dup2(fd, 4500); os.close(fd); time.sleep(0.001); os.close(4500)
+import resource
+limit = min(5000, resource.getrlimit(resource.RLIMIT_NOFILE)[1]); resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+def close_high(fd): os.dup2(fd, limit - 1); os.close(fd); time.sleep(0.001); os.close(limit - 1)
 listener = socket.create_server(address('PORT'))
 for close in [os.close, lambda fd: os.dup2(0, fd), lambda fd: os.closerange(fd, fd + 1), close_high]:
     client = connect('PORT'); server = listener.accept()[0]
