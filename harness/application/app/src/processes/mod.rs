@@ -260,7 +260,7 @@ impl Services {
         self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, faults));
     }
 
-    /// Gives up the start if a server has failed for good, and none of its lives has got as far as the broker. Without
+    /// Gives up the start if a server has failed and is not restarted, and has never connected to the broker. Without
     /// `ready`, its group does not notice that. Call this only while no fault has begun.
     pub fn notice_failed_start(&mut self) {
         if self.start_failure.is_some() {
