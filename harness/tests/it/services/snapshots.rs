@@ -70,7 +70,8 @@ fn an_application_that_cannot_be_saved_gets_the_same_verdicts_and_one_note() {
     let metrics = "import socket; udp = socket.socket(type=socket.SOCK_DGRAM); udp.sendto(b'up', ('127.0.0.1', 8125))";
     let harmless = format!("log = open('own.log', 'a'); {watcher}; {metrics}");
     for (statement, count) in [(obstacle, 1), (&harmless, 0)] {
-        let shop = Shop::with("").replace("shop.py", "main(sys", &format!("{statement}; main(sys"));
+        let shop = Shop::with("[application]\noutside = []");
+        let shop = shop.replace("shop.py", "main(sys", &format!("{statement}; main(sys"));
         let line = "ferret run shop.toml --swarm --seeds 1..4";
         let Sweep { runs, notes } = shop.sweep(line, 0);
         assert_eq!(runs, shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 0).runs);

@@ -7,11 +7,16 @@ use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
     fs::{self, Metadata},
+    io::{self, PipeReader},
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     rc::Rc,
 };
 
-use rustix::fs::{OFlags, fcntl_getfl};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    fs::{OFlags, fcntl_getfl},
+    io::{fcntl_dupfd_cloexec, retry_on_intr},
+};
 
 use super::{FileId, Pid, Tracee, effort, file_id};
 
@@ -19,6 +24,8 @@ use super::{FileId, Pid, Tracee, effort, file_id};
 pub(crate) const WATCHED_END: u32 = 4096;
 /// Each entry can hold a descriptor of Ferret's.
 const ENTRIES_MAX: usize = 512;
+/// A child that has not executed its program after this time is not waited for.
+const FORK_TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
 /// The cache of one supervisor.
 #[derive(Default)]
@@ -26,8 +33,16 @@ pub(crate) struct Descriptors {
     /// By number, and then by process.
     entries: RefCell<BTreeMap<(u32, Pid), Rc<Description>>>,
     has_closed: Cell<bool>,
+    /// See [`Self::release`].
+    marker: RefCell<Option<Marker>>,
     /// Whether a program has used a descriptor whose `close` does not stop.
     pub has_unwatched: Cell<bool>,
+}
+
+/// A pipe that every fork with a copy has too.
+struct Marker {
+    reader: PipeReader,
+    writer: OwnedFd,
 }
 
 /// The open file behind a descriptor.
@@ -42,14 +57,41 @@ pub(crate) struct Description {
 impl Descriptors {
     /// Call this before the kernel executes `close`, because a copy would keep the file open.
     pub(super) fn note_close(&self, fd: u32) {
-        self.entries.borrow_mut().extract_if((fd, Pid::MIN)..=(fd, Pid::MAX), |_, _| true).for_each(drop);
+        self.release(self.entries.borrow_mut().extract_if((fd, Pid::MIN)..=(fd, Pid::MAX), |_, _| true));
         self.has_closed.set(true);
     }
 
     /// Records that any descriptor may have been closed or replaced.
     pub fn clear(&self) {
-        self.entries.borrow_mut().clear();
+        self.release(self.entries.take().into_iter());
         self.has_closed.set(true);
+    }
+
+    fn insert(&self, key: (u32, Pid), description: &Rc<Description>) {
+        if self.entries.borrow().len() >= ENTRIES_MAX {
+            self.release(self.entries.take().into_iter());
+        }
+        if self.marker.borrow().is_none() {
+            self.marker.replace(Marker::new());
+        }
+        self.entries.borrow_mut().insert(key, Rc::clone(description));
+    }
+
+    /// Closes the copies of removed entries, in every process.
+    ///
+    /// Another thread of Ferret may be starting a program. Until its `execve`, that child has all of Ferret's
+    /// descriptors, and would keep a closed socket open for a time that varies. It also has the marker, so this waits
+    /// until nobody has that any more.
+    fn release(&self, removed: impl Iterator<Item = ((u32, Pid), Rc<Description>)>) {
+        let copies = removed.filter(|(_, description)| description.copy.get().is_some()).count();
+        if copies == 0 {
+            return;
+        }
+
+        if let Some(Marker { reader, writer }) = self.marker.replace(Marker::new()) {
+            drop(writer);
+            let _ = retry_on_intr(|| poll(&mut [PollFd::new(&reader, PollFlags::IN)], Some(&FORK_TIMEOUT)));
+        }
     }
 
     /// Records that `O_NONBLOCK` may have changed for any descriptor.
@@ -76,6 +118,16 @@ impl Descriptors {
     }
 }
 
+impl Marker {
+    fn new() -> Option<Self> {
+        /// `execve` closes descriptors in ascending order, and should close the marker last.
+        const NUMBER_MIN: i32 = 900;
+
+        let (reader, writer) = io::pipe().ok()?;
+        Some(Self { reader, writer: fcntl_dupfd_cloexec(&writer, NUMBER_MIN).unwrap_or_else(|_| writer.into()) })
+    }
+}
+
 impl Tracee {
     /// Returns `None` if the descriptor is not open.
     pub fn describe(&self, fd: u64) -> Option<Rc<Description>> {
@@ -91,11 +143,7 @@ impl Tracee {
         if fd as u32 >= WATCHED_END {
             cache.has_unwatched.set(true);
         } else if !description.metadata.is_file() && !description.metadata.is_dir() {
-            let mut entries = cache.entries.borrow_mut();
-            if entries.len() >= ENTRIES_MAX {
-                entries.clear();
-            }
-            entries.insert(key, Rc::clone(&description));
+            cache.insert(key, &description);
         }
         Some(description)
     }

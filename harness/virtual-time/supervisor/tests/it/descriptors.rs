@@ -1,8 +1,14 @@
 //! The calls that the supervisor answers from what it remembers of descriptors, and their cost.
 
+use std::{
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+};
+
 use ferret_supervisor::internal::{CallCost, CallKind};
 
-use crate::driver::Driver;
+use crate::driver::{Driver, replay};
 
 replays! {
     a_number_that_is_used_again_refers_to_its_new_file: "
@@ -87,6 +93,26 @@ for round in range(900):
 
     // Only the C library's code for x86-64 is patched.
     assert!(local_calls > 1_000 || !cfg!(all(target_arch = "x86_64", target_env = "gnu")), "{local_calls}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_fork_on_another_thread_does_not_delay_a_close() {
+    let script = "
+for _ in range(1500):
+    r, w = os.pipe(); select.select([], [w], [], 0); os.close(w)
+    assert select.select([r], [], [], 0)[0]; os.close(r)";
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                Command::new("true").status().unwrap();
+            }
+        });
+        let run = scope.spawn(|| replay(1, &[script])).join();
+        is_over.store(true, Relaxed);
+        run.unwrap();
+    });
 }
 
 /// Returns the further cost of 100 more executions of `statement`.
