@@ -73,6 +73,13 @@ fn a_process_that_fails_at_its_start_ends_the_run_at_once() {
     assert!(record["virtual_seconds"].as_f64().unwrap() < 10.0, "{}", record["virtual_seconds"]);
     assert!(record["application"]["stacks"].as_array().is_none_or(Vec::is_empty));
 
+    // The load is over before the sixth failure.
+    let shop = Shop::with("[[processes]]\nname = 'broken'\ncommand = ['false']\nrestart = 'always'");
+    shop.run("ferret run shop.toml", 100);
+    let invariants = shop.record()["invariants"].as_array().cloned().unwrap();
+    let check = invariants.iter().find(|result| result["name"] == "billed-exactly-once").unwrap();
+    assert_eq!(check["verdict"], "undecided");
+
     // A failure that does not decide the verdict lets the run continue.
     let shop =
         Shop::with("[[processes]]\nname = 'broken'\ncommand = ['false']\n[expect]\nfindings.app-command = 'warn'");

@@ -91,6 +91,8 @@ pub struct AppRun<'a> {
     pub needs_attention: Box<dyn Fn() -> bool + 'a>,
     /// False if the run was interrupted.
     pub is_complete: bool,
+    /// False once the checks have begun. A failure of a process then no longer counts as one of the start.
+    may_give_up_start: bool,
     scenario: Scenario,
     attached: Option<Attached<'a>>,
     stop: &'a AtomicBool,
@@ -194,6 +196,7 @@ impl<'a> AppRun<'a> {
             variables,
             needs_attention: Box::new(|| false),
             is_complete: true,
+            may_give_up_start: true,
             faults: ProcessFaults::new(&interceptor, &links, hosts, served),
             quiet: QuietDetector::new(Limits::new(scenario), scenario.expect.fates.clone()),
             checks: Vec::new(),
@@ -247,7 +250,7 @@ impl<'a> AppRun<'a> {
                 false => FaultState::None,
             };
             self.services.poll(host, faults_now);
-            if self.conclusion.is_none() && self.fails_on_exit() && host.scheduler().started_faults().next().is_none() {
+            if self.may_give_up_start && self.fails_on_exit() && host.scheduler().started_faults().next().is_none() {
                 self.services.notice_failed_start();
             }
             self.report_progress(host.scheduler());

@@ -248,6 +248,7 @@ impl AppRun<'_> {
     pub(super) async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         self.wait_until_quiet(host).await?;
 
+        self.may_give_up_start = false;
         self.idle.needs_exact_time = true;
         for check in self.scenario.application.checks.clone() {
             let run = self.run_check(host, check).await?;
