@@ -7,7 +7,7 @@ use std::{env, fs, path::Path};
 use ferret::live::{Broker, Commands, Program};
 use ferret_engine::Support;
 use ferret_model::{
-    Scenario, SwarmKind, TRIGGER_EVENTS,
+    STEP_TRIGGER, Scenario, SwarmKind, TRIGGER_EVENTS,
     application::{LinkFault, ProcessFault},
     faults::{Capability, Fault, GROUPS, Overlap},
 };
@@ -232,7 +232,10 @@ fn faults_page() -> String {
         ("every = \"5s\"", "repeatedly"),
         ("after = { confirmed = 1000 }", "at a count of `published`, `confirmed`, `delivered` or `acked` messages"),
     ];
-    let events = TRIGGER_EVENTS.map(|(event, what)| (format!("when = \"{event}\""), format!("when {what}")));
+    let events = TRIGGER_EVENTS
+        .into_iter()
+        .chain([STEP_TRIGGER])
+        .map(|(event, what)| (format!("when = \"{event}\""), format!("when {what}")));
     for (trigger, what) in schedules.map(|(key, what)| (key.to_owned(), what.to_owned())).into_iter().chain(events) {
         page += &support_row(&format!("`{trigger}`"), &what, &needs_of(&trigger.replace("NODE", "any"), "n1"));
     }
@@ -260,7 +263,7 @@ fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 5] {
     let command = || has_commands.then(String::new);
     let commands = Commands { kill: command(), start: command(), pause: command(), resume: command() };
     [
-        ("simulated Warren", Support::SIMULATION),
+        ("simulated Warren", Support::simulated_warren()),
         ("simulated RabbitMQ", Support::simulated_rabbitmq()),
         ("live Warren", Broker::Warren(Program::new("ferret".into())).support(has_app)),
         ("live RabbitMQ", Broker::RabbitMq(Program::new("rabbitmq-server".into())).support(has_app)),

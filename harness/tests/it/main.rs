@@ -34,6 +34,7 @@ mod long_runs;
 mod manual;
 mod membership;
 mod model_and_maintenance;
+mod operations;
 mod output_dir;
 mod planted;
 mod publisher_faults;

@@ -154,3 +154,13 @@ fn a_triggered_step_picks_a_running_node() {
     }
     assert!(drawn.contains(&"n1".to_owned()) && drawn.contains(&"n3".to_owned()), "{drawn:?}");
 }
+
+#[test]
+fn a_step_waits_for_the_end_of_a_rolling_restart_which_keeps_its_order() {
+    let steps = r#"{ at = "500ms", rolling-restart = { node = ["n3", "n1"], down = "200ms", pause = "500ms" } },
+                   { when = "finished:previous", delay = "100ms", kill = { node = "n2" }, for = "200ms" }"#;
+    let output = TestScenario::with_steps(steps).run();
+    let [first, second, killed] = ["n3", "n1", "n2"].map(|node| down_intervals(&output, node)[0]);
+    assert!(first.1 < second.0, "{first:?} {second:?}");
+    assert!((second.1 + SECOND / 10..second.1 + SECOND).contains(&killed.0), "{second:?} {killed:?}");
+}

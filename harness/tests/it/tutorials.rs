@@ -26,6 +26,12 @@ fn the_services_tutorial_works_as_written() {
     assert!(follow("2-crash-services.md") >= 4);
 }
 
+#[test]
+#[ignore = "needs RABBITMQ_HOME, and an older version in OLDER_RABBITMQ"]
+fn the_upgrade_tutorial_works_as_written_with_rabbitmq() {
+    assert!(follow("5-upgrade.md") >= 2);
+}
+
 /// Returns the number of commands that were run.
 fn follow(page: &str) -> usize {
     let text = fs::read_to_string(workspace_root().join("docs/learn").join(page)).expect("the page exists");

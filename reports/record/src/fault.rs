@@ -28,6 +28,8 @@ pub struct FaultRecord {
     /// The affected processes of the application.
     pub processes: Vec<String>,
     pub lost_writes: LostWrites,
+    /// The commands of RabbitMQ's tools that the step has run.
+    pub commands: Vec<CommandRecord>,
     /// A description of the effect, such as "dropped 1,204 packets", or of the reason for none.
     pub effect: String,
     /// Whether the fault had any effect.
@@ -41,6 +43,32 @@ impl FaultRecord {
     #[must_use]
     pub fn written_at(&self) -> Option<u32> {
         (self.line > 0).then_some(self.line)
+    }
+}
+
+/// One line that ran with RabbitMQ's tools. Passwords are masked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CommandRecord {
+    /// The node on whose machine it ran.
+    pub node: String,
+    pub line: String,
+    /// `None` if it was still running at its timeout, or at the end of the run.
+    pub exit_code: Option<i32>,
+    pub lasted_ns: u64,
+    /// The beginning of its standard output and standard error.
+    pub output: String,
+}
+
+impl CommandRecord {
+    /// Returns a phrase such as "exited with 69 after 0.8 s".
+    pub fn ending(&self) -> String {
+        let seconds = self.lasted_ns as f64 / 1e9;
+        match self.exit_code {
+            Some(code) => format!("exited with {code} after {seconds:.1} s"),
+            None => format!("was still running after {seconds:.1} s"),
+        }
     }
 }
 

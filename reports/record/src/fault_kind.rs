@@ -51,6 +51,7 @@ named! {
     Shrink = "shrink" => Other;
     AddMember = "add-member" => Other;
     RemoveMember = "remove-member" => Other;
+    Runbook = "runbook" => Other;
     Heal = "heal" => Other;
     Stop = "stop" => Stops;
     Deploy = "deploy" => Other;

@@ -60,6 +60,17 @@ fn targets(fault: &FaultRecord) -> Markup {
     }
 }
 
+fn commands(fault: &FaultRecord) -> Markup {
+    html! {
+        @for command in &fault.commands {
+            details open[command.exit_code != Some(0)] {
+                summary { code { (command.line) } " on " (command.node) " " (command.ending()) }
+                pre { (if command.output.is_empty() { "(no output)" } else { &command.output }) }
+            }
+        }
+    }
+}
+
 fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
     let (tone, word) = match (fault.bit, fault.may_miss) {
         (true, false) if fault.unfinished.is_some() => ("bad", "did not finish"),
@@ -81,7 +92,7 @@ fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
             td.what { b { (fault.kind) } " " (prose(description)) }
             td.r { (at(fault.began_ns, "never")) }
             td.r { (at(fault.ended_ns, if fault.began_ns.is_some() { "end" } else { "" })) }
-            td.what { (prose(&fault.effect_text())) (targets(fault)) }
+            td.what { (prose(&fault.effect_text())) (commands(fault)) (targets(fault)) }
             (status_cell(tone, word))
             td {
                 @if let Some(line) = fault.written_at() { a href={ "#" (line_id(number, line)) } { "line " (line) } }

@@ -27,7 +27,7 @@ pub use self::{
     builtin::BuiltinClients,
     clients::WorkloadState,
     evaluate::{
-        BUILTIN_CLIENTS, Clients, Evaluation, Stall, evaluate, evaluate_measured,
+        BUILTIN_CLIENTS, Clients, Evaluation, RUNBOOK, Stall, evaluate, evaluate_measured,
         findings::severity_rules,
         record::{blank_record, replay_command, replay_command_with, sample_record},
         thresholds::{Measured, measured, measured_for_policy, reading, unwatched_queue},

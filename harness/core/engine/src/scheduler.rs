@@ -27,7 +27,7 @@ use ferret_model::{
     resolve,
 };
 use ferret_record::RecordedKind::Known;
-use ferret_record::{FaultRecord, FaultTarget, LostWrites};
+use ferret_record::{CommandRecord, FaultRecord, FaultTarget, LostWrites};
 use warren_platform::NodeId;
 
 use self::{triggers::TriggerTracker, victims::victims};
@@ -62,6 +62,8 @@ pub struct Scheduler {
     due_for_processes: Vec<(u32, DrawnStep)>,
     /// The steps below this fault number have been offered to the workload.
     armed: u32,
+    /// For each fault that has begun and can still finish: the index of its step, and the nodes that it starts.
+    finishing: BTreeMap<u32, (usize, Vec<NodeId>)>,
     heal: Option<u32>,
 }
 
@@ -124,6 +126,7 @@ impl Scheduler {
             outlasting: BTreeMap::new(),
             due_for_processes: Vec::new(),
             armed: 0,
+            finishing: BTreeMap::new(),
             heal: None,
         };
         let mut repetitions: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
@@ -218,13 +221,24 @@ impl Scheduler {
         let mut unmatched = BTreeSet::new();
         let action = step.action.map(|drawn| {
             let target = targets.next().expect("a drawn step has the targets of its written step");
-            let resolved = self.resolve(target, &redirect_any(written, target, drawn, roster), roster);
+            let drawn = redirect_any(written, target, drawn, roster);
+            let mut resolved = self.resolve(target, &drawn, roster);
+            if matches!(written.action, Action::RollingRestart { .. }) {
+                resolved.nodes = self.resolve_in_order(target, &drawn, roster);
+            }
             unmatched.extend(resolved.unresolved.iter().cloned());
             resolved
         });
         let description =
             action.describe(step.lasts, &self.scenario.queues, &roster.members) + &self.trigger_clause(&step);
         self.activate(fault, &step);
+        if let Action::Kill { node }
+        | Action::PowerLoss { node }
+        | Action::Restart { node }
+        | Action::RollingRestart { node, .. } = &action
+        {
+            self.finishing.insert(fault, (step.step, node.nodes.clone()));
+        }
         if action == Action::Heal {
             self.heal = Some(fault);
         }
@@ -276,6 +290,39 @@ impl Scheduler {
         self.active.remove(&fault);
         self.recorder.record(EventKind::FaultEnded { fault });
         self.records[fault as usize].ended_ns = Some(self.recorder.now().0);
+        self.finish_step(fault);
+    }
+
+    /// Lets the steps that wait for this one begin. The fault may last longer.
+    #[doc(hidden)]
+    pub fn finish_step(&mut self, fault: u32) {
+        if let Some((step, started)) = self.finishing.remove(&fault) {
+            self.triggers.end_step(step, started);
+        }
+    }
+
+    /// Keeps the steps that wait for this one from beginning, because it has failed.
+    #[doc(hidden)]
+    pub fn fail_step(&mut self, fault: u32) {
+        self.finishing.remove(&fault);
+    }
+
+    /// Records that a step has left out a part.
+    #[doc(hidden)]
+    pub fn set_unfinished(&mut self, fault: u32, missing: String) {
+        self.fail_step(fault);
+        self.records[fault as usize].unfinished = Some(missing);
+    }
+
+    #[doc(hidden)]
+    pub fn add_command(&mut self, fault: u32, command: CommandRecord) {
+        self.records[fault as usize].commands.push(command);
+    }
+
+    /// Fires the trigger of an event that the history does not have.
+    #[doc(hidden)]
+    pub fn report_event(&mut self, event: TriggerEvent) {
+        self.triggers.fire(event);
     }
 
     /// Records whether a fault had an effect, with a description of the effect or of the reason for none.
@@ -452,6 +499,17 @@ impl Scheduler {
         let followers = |target: &DrawnTarget| resolve(&[*target], leader, replicas);
         let size = self.scenario.cluster.node_ids().count();
         resolve_targets(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
+    }
+
+    /// Returns the nodes in the order of the targets that name them.
+    fn resolve_in_order(&self, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> Vec<NodeId> {
+        let mut ordered = Vec::new();
+        for count in 1..=written.len() {
+            let mut added = self.resolve(&written[..count], drawn, roster).nodes;
+            added.retain(|node| !ordered.contains(node));
+            ordered.extend(added);
+        }
+        ordered
     }
 
     fn leader(&self, queue: usize) -> Option<NodeId> {

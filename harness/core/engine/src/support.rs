@@ -12,19 +12,21 @@ pub struct Support {
 }
 
 impl Support {
-    /// The simulation of Warren has every capability.
+    /// A simulation has every capability that its broker does not rule out.
     pub const SIMULATION: Self = Self { only: None, lacks: Vec::new() };
+
+    #[doc(hidden)]
+    pub fn simulated_warren() -> Self {
+        Self::SIMULATION.without(&[Capability::Runbook], "it needs RabbitMQ's tools")
+    }
 
     /// Returns the capabilities of RabbitMQ in virtual time.
     pub fn simulated_rabbitmq() -> Self {
-        use Capability::{Admin, DiskLayout, FileData, Frames, LogEvents, Maintenance, WallClock, Wipe};
+        use Capability::{DiskLayout, FileData, Frames, WallClock};
         Self::SIMULATION
             .without(&[Frames], "Ferret does not decode the Erlang distribution protocol")
-            .without(&[Wipe], "RabbitMQ does not let a wiped node rejoin under its old name")
             .without(&[FileData, DiskLayout], "in virtual time, only the fsyncs of RabbitMQ use the simulated disk")
             .without(&[WallClock], "in virtual time, RabbitMQ's wall clock cannot move apart from its monotonic clock")
-            .without(&[Admin, Maintenance], "Ferret does not run `rabbitmqctl` in virtual time")
-            .without(&[LogEvents], "RabbitMQ does not report snapshots or log compaction to Ferret")
     }
 
     /// Declares a backend that has just these capabilities.

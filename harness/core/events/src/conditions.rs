@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_platform::NodeId;
 
-use crate::{EventKind, MessageId, Nanos, QueueId};
+use crate::{EventKind, MessageId, Nanos, QueueId, QueueRules};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +31,26 @@ pub struct Conditions {
     /// The effects of the broker's accepted bugs in this run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accepted_effects: Vec<BugEffect>,
+    /// The spares and the removed nodes at the end of a run whose nodes do not report their members.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub absent_nodes: BTreeSet<NodeId>,
+    /// The changes of [`History::rules`](crate::History::rules) during the run, in the order of their times.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rule_changes: Vec<RuleChange>,
+    /// The major and minor version of RabbitMQ with which the nodes began, if the run upgrades them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgraded_from: Option<(u32, u32)>,
+}
+
+/// A policy or an upgrade has given a queue other limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleChange {
+    pub queue: QueueId,
+    /// The queue cannot have had these rules before this time.
+    pub earliest: Nanos,
+    /// When a node was seen to know them. The queue applies them a little later. `None` if it may never do so.
+    pub seen: Option<Nanos>,
+    pub rules: QueueRules,
 }
 
 /// The effect of one occurrence of a known bug on one queue.

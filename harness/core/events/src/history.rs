@@ -113,6 +113,26 @@ impl History {
         self.samples.rebase_time(zero);
     }
 
+    /// Returns the nodes, without those that [`Conditions::absent_nodes`] names.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().copied().filter(|node| !self.conditions.absent_nodes.contains(node))
+    }
+
+    /// Returns the rules that the queues have at any time of the run.
+    pub fn all_rules(&self) -> impl Iterator<Item = &QueueRules> {
+        self.rules.iter().chain(self.conditions.rule_changes.iter().map(|change| &change.rules))
+    }
+
+    /// Returns for each queue the rules that allow every removal which it can make at some time of the run.
+    pub fn most_removing_rules(&self) -> Vec<QueueRules> {
+        let mut all = self.rules.clone();
+        for change in &self.conditions.rule_changes {
+            all.resize_with(self.queues.len(), QueueRules::default);
+            all[change.queue.0 as usize].add_removals_of(&change.rules);
+        }
+        all
+    }
+
     /// Returns the events that the history file has.
     pub fn stored_events(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().filter(|event| event.kind.is_stored())

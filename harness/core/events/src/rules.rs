@@ -50,6 +50,20 @@ impl QueueRules {
         self.dead_letters.into_iter().chain(self.letters_also.iter().copied())
     }
 
+    /// Takes the lower of each limit. The queue then drops messages on overflow if it does so with either rules.
+    pub(crate) fn add_removals_of(&mut self, other: &Self) {
+        fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+            one.into_iter().chain(other).min()
+        }
+        let drops = |rules: &Self| rules.length_max.or(rules.bytes_max).is_some() && !rules.refuses;
+
+        self.refuses = (self.refuses || other.refuses) && !drops(self) && !drops(other);
+        self.ttl_ms = lower(self.ttl_ms, other.ttl_ms);
+        self.length_max = lower(self.length_max, other.length_max);
+        self.bytes_max = lower(self.bytes_max, other.bytes_max);
+        self.delivery_limit = lower(self.delivery_limit, other.delivery_limit);
+    }
+
     /// Returns whether the queue can drop a message that no client has received. A delivery limit allows this too,
     /// because every delivery may have gone to a consumer that had already disconnected.
     pub fn drop_unseen(&self) -> bool {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use super::{
     Spread,
     application::ProcessAction,
-    faults::{Fault, client, clock, cluster, disk, frames, network, process},
+    faults::{
+        Fault, client, clock, cluster, disk, frames, network, process,
+        runbook::{self, RunbookLine},
+    },
 };
 
 /// The action of a timeline step. `N` is the target type: [`super::Target`]s as written in the file, or
@@ -96,6 +99,11 @@ pub enum Action<N> {
     Operate {
         node: N,
         admin_action: AdminAction,
+    },
+    /// An operator runs a line with RabbitMQ's tools on the machine of this node.
+    Runbook {
+        node: N,
+        line: RunbookLine,
     },
     /// A fault of one of the application's processes, or of its connections. The workload injects it, not the backend.
     Process(ProcessAction),
@@ -369,6 +377,7 @@ impl<N> Action<N> {
             Self::Operate { admin_action: AdminAction::Shrink { .. }, .. } => &cluster::SHRINK,
             Self::Operate { admin_action: AdminAction::AddMember, .. } => &cluster::ADD_MEMBER,
             Self::Operate { admin_action: AdminAction::RemoveMember, .. } => &cluster::REMOVE_MEMBER,
+            Self::Runbook { .. } => &runbook::RUNBOOK,
             Self::Process(action) => &action.fault.descriptor().fault,
         }
     }
@@ -415,6 +424,7 @@ impl<N> Action<N> {
             Self::Operate { node, admin_action } => {
                 Action::Operate { node: replace(node), admin_action: *admin_action }
             }
+            Self::Runbook { node, line } => Action::Runbook { node: replace(node), line: line.clone() },
             Self::Process(action) => Action::Process(action.clone()),
         }
     }

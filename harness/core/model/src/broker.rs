@@ -19,6 +19,8 @@ use crate::{
 
 const BROKER_KEY: &str = "broker";
 const VERSION_KEY: &str = "broker-version";
+/// The most nodes that a cluster of RabbitMQ can have, with its spares.
+pub const RABBITMQ_NODES_MAX: u64 = 7;
 
 /// The broker whose nodes run in virtual time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,15 +89,29 @@ impl Scenario {
             return Err(problems.into_sorted());
         }
 
-        let mut scenario = Self { text: text_with_broker(&self.text, &broker), broker, ..self.clone() };
-        let edited = Self::parse_unchecked(&self.path, &scenario.text).expect("only two keys have changed");
-        for step in &mut scenario.steps {
+        Ok(Self { text: text_with_broker(&self.text, &broker), broker, ..self.clone() }.with_moved_steps())
+    }
+
+    /// Returns the scenario with another `[cluster] from`, which is also written into its text.
+    #[must_use]
+    pub fn starting_from(&self, older: &str) -> Self {
+        let mut file: DocumentMut = self.text.parse().expect("the text has been parsed before");
+        file["cluster"]["from"] = toml_edit::value(older);
+        file["cluster"].as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
+        let text = keep_line_numbers(&self.text, file.to_string());
+        Self { text, from: Some(older.to_owned()), ..self.clone() }.with_moved_steps()
+    }
+
+    /// Finds the steps again after an edit of `[cluster]` in the text.
+    fn with_moved_steps(mut self) -> Self {
+        let edited = Self::parse_unchecked(&self.path, &self.text).expect("only keys of `[cluster]` have changed");
+        for step in &mut self.steps {
             if let Some(moved) = edited.steps.iter().find(|moved| moved.number == step.number) {
                 step.span = moved.span.clone();
                 step.line = moved.line;
             }
         }
-        Ok(scenario)
+        self
     }
 
     /// Returns the value of `--broker` that selects this scenario's broker whatever its file says, or `None` if the
@@ -171,16 +187,19 @@ fn check_for_rabbitmq(file: &File, problems: &mut Problems) {
         let help = format!("leave `{key}` out, or use the broker `warren`");
         problems.add(span, format!("`{key}` does not work with RabbitMQ in virtual time"), label, Some(help));
     };
-    let spares = span(&cluster.spares).filter(|_| cluster.spares.or(0) > 0);
     let chaos = span(&file.run.chaos).filter(|_| file.run.chaos.or(0.0) > 0.0);
     let planted = span(&file.sabotage).filter(|_| file.sabotage.name() != Some(Sabotage::SkipSync.name()));
-    refuse("from", span(&cluster.from), "a version of Warren");
-    refuse("spares", spares, "no step can add a RabbitMQ node");
     refuse("chaos", chaos, "only Warren has chaos points");
-    refuse("size", span(&file.run.disk.size), "the disks of RabbitMQ nodes are unlimited");
     refuse("sabotage", planted, "only `skip-sync` can be planted in RabbitMQ");
     refuse("compact-after", span(&cluster.compact_after), "a setting of Warren");
     refuse("backlog", span(&cluster.backlog), "a setting of Warren");
-    refuse("memory", span(&cluster.memory), "a setting of Warren; RabbitMQ's settings go into `rabbitmq-conf`");
+    refuse("memory", span(&cluster.memory), "set `vm_memory_high_watermark.absolute` in `rabbitmq-conf` instead");
+
+    if let Some(span) =
+        span(&cluster.spares).filter(|_| cluster.nodes.or(0) + cluster.spares.or(0) > RABBITMQ_NODES_MAX)
+    {
+        let label = format!("`nodes` and `spares` add up to more than {RABBITMQ_NODES_MAX}");
+        problems.add(span, "too many nodes for RabbitMQ in virtual time", label, Some("lower one of them".to_owned()));
+    }
     check_swarm_for_rabbitmq(file, problems);
 }

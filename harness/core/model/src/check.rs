@@ -178,6 +178,7 @@ impl Checker<'_> {
             publishers: &publishers,
             run: &run,
             joining: BTreeSet::new(),
+            earlier: Vec::new(),
             processes: &application.processes,
             hosts: &application.hosts,
             links: application.links,
@@ -242,6 +243,7 @@ impl Checker<'_> {
 
         self.resolve_dead_letters(&file.queues, &mut scenario, file.cluster.defined_by.0.is_some());
         scenario.expect = self.expect(&file.expect, &scenario);
+        scenario.set_balancer(&file.cluster.connect_through, self.problems);
         self.check_publisher_routes(&file.publishers, &scenario);
         self.check_admin_targets(&file.admins, &scenario);
         self.check_swarm(&file.swarm, &scenario);

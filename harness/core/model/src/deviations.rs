@@ -131,7 +131,7 @@ impl Scenario {
             ("disk.sync", is_live && run.disk.sync != DISK_SYNC),
             ("client", is_live && run.client != ClientKind::Native),
             ("disk.sector", !is_simulated_warren && run.disk.sector != SECTOR),
-            ("disk.size", !is_simulated_warren && run.disk.size != DISK_UNLIMITED),
+            ("disk.size", is_live && run.disk.size != DISK_UNLIMITED),
             ("chaos", !is_simulated_warren && run.chaos > 0.0),
             ("compact-after", !is_simulated_warren && cluster.compact_after != COMPACT_AFTER),
             ("backlog", !is_simulated_warren && cluster.backlog != BACKLOG),

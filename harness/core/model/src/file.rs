@@ -192,10 +192,10 @@ pub(super) struct ClusterTable {
     /// The number of extra nodes that an `add-member` step can add. Default 0.
     #[schemars(range(min = 0, max = 4))]
     pub(super) spares: Field<u64>,
-    /// The commit of an older Warren version that the nodes start with. A `rolling-restart` upgrades them to the
-    /// current version. Only the `ferret-upgrades` program includes an older version: 4a93df2. Default: the current
-    /// version.
-    #[schemars(extend("examples" = ["4a93df2"]))]
+    /// The older version that the nodes start with. A `rolling-restart` upgrades them to the current one. For RabbitMQ,
+    /// it is the folder of an installation, relative to this file's folder, or an image. For Warren, it is a commit
+    /// that the `ferret-upgrades` program includes: 4a93df2. `--from` overrides it. Default: the current version.
+    #[schemars(extend("examples" = ["rabbitmq:3.13", "4a93df2"]))]
     pub(super) from: Field<String>,
     /// The number of log entries after which a queue takes a snapshot and compacts its log. Default 4096.
     /// On an unlimited disk, a lower value also lowers the thresholds for paging, down to 1/64.
@@ -239,6 +239,9 @@ pub(super) struct ClusterTable {
     /// Whether RabbitMQ nodes keep RabbitMQ's own defaults. Otherwise they pause in a minority, and the quorum queues
     /// of built-in clients have no default delivery limit. Default false, or true with `rabbitmq-conf-file`.
     pub(super) rabbitmq_defaults: Field<bool>,
+    /// A helper process with a `port`, such as a load balancer. The publishers, consumers and getters that name no
+    /// `node` connect to it.
+    pub(super) connect_through: Field<String>,
     /// The container image of RabbitMQ nodes in virtual time. Warren ignores it. Default: `FERRET_RABBITMQ_IMAGE`, or
     /// else the installed RabbitMQ.
     #[schemars(extend("examples" = ["rabbitmq:4.2-management"]))]

@@ -57,7 +57,7 @@ use std::path::Path;
 pub use action::{
     Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Reset, StallScope,
 };
-pub use broker::SimulatedBroker;
+pub use broker::{RABBITMQ_NODES_MAX, SimulatedBroker};
 pub use check::line_of;
 pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
 pub use definitions::{DefinitionsSource, expand_definitions, failures, parse_with_definitions, scenario_for};
@@ -85,7 +85,7 @@ pub use subscribers::Subscribers;
 pub use swarm::{Kind as SwarmKind, RequestSpan, Survey, Swarm, chain};
 pub use target::Target;
 pub use text::{ValueError, budget, duration, limit, parse_size};
-pub use trigger::{MessageCounter, Repeat, TRIGGER_EVENTS, Trigger, TriggerEvent};
+pub use trigger::{MessageCounter, Repeat, STEP_TRIGGER, TRIGGER_EVENTS, Trigger, TriggerEvent};
 pub use values::{At, Field, Name, names};
 
 /// The JSON schema of scenario files.

@@ -452,6 +452,8 @@ pub enum AckMode {
 /// One step of the timeline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
+    /// The name by which [`Trigger::Finished`] refers to the step.
+    pub name: Option<String>,
     /// 1-based position in the file.
     pub number: u32,
     /// 1-based line in the file.

@@ -11,7 +11,7 @@ use super::{
         hosts::{ChangeDnsTable, FailDnsTable},
         link::{FailRequestTable, LinkLatencyTable, LinkLossTable, LinkTable, RequestTable},
     },
-    faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, frames, network, process},
+    faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, frames, network, process, runbook},
     trigger::span,
     values::{DurationRangeText, DurationText, EventText, Field, Name, names},
 };
@@ -21,6 +21,8 @@ use super::{
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct StepTable {
+    /// A name by which later steps can wait for this one, with `when = "finished:NAME"`.
+    pub(super) name: Field<String>,
     /// The start time, relative to the start of the load: a duration, or a range for a random time.
     pub(super) at: Field<DurationRangeText>,
     /// Start when a message counter reaches a value, such as `{ confirmed = 1000 }`.
@@ -136,6 +138,8 @@ pub(super) struct StepTable {
     pub(super) remove_member: Field<cluster::MemberTable>,
     /// Take a node out of service for maintenance, and revive it when the step ends.
     pub(super) drain: Field<NodeTable>,
+    /// Run a line of a runbook with RabbitMQ's own tools.
+    pub(super) runbook: Field<runbook::RunbookTable>,
     /// Send SIGTERM to a process of the application.
     pub(super) stop: Field<ProcessTargetTable>,
     /// Break the application's connection just before its next confirm arrives.
@@ -233,6 +237,7 @@ impl StepTable {
             (&cluster::ADD_MEMBER, span(&self.add_member)),
             (&cluster::REMOVE_MEMBER, span(&self.remove_member)),
             (&cluster::DRAIN, span(&self.drain)),
+            (&runbook::RUNBOOK, span(&self.runbook)),
         ]
     }
 }

@@ -12,7 +12,7 @@ use super::{
     step_table::StepTable,
     target::TargetScope,
     text,
-    trigger::StepSchedule,
+    trigger::{PREVIOUS_STEP, StepSchedule},
     values::{At, DurationRangeText, DurationText, Field, OneOrMany},
 };
 use crate::application::Hosts;
@@ -28,6 +28,8 @@ pub(super) struct StepChecker<'a> {
     pub(super) run: &'a Run,
     /// The spare nodes that earlier `add-member` steps have used.
     pub(super) joining: BTreeSet<NodeId>,
+    /// The name of each earlier step, also of an invalid one.
+    pub(super) earlier: Vec<Option<String>>,
     pub(super) processes: &'a [Process],
     pub(super) hosts: &'a Hosts,
     /// The key `links` of `[application]`.
@@ -42,8 +44,19 @@ impl StepChecker<'_> {
                 self.check_restart(&step, &steps);
                 steps.push(step);
             }
+            self.add_name(&table.value.name);
         }
         steps
+    }
+
+    fn add_name(&mut self, name: &Field<String>) {
+        if let Field(Some(at)) = name
+            && (at.value.is_empty() || at.value == PREVIOUS_STEP || self.earlier.contains(&Some(at.value.clone())))
+        {
+            let label = format!("it is empty, `{PREVIOUS_STEP}`, or the name of an earlier step");
+            self.problems.add(&at.span, "invalid name of a step", label, Some("choose another name".into()));
+        }
+        self.earlier.push(name.value().cloned());
     }
 
     fn step(&mut self, position: usize, at: &At<StepTable>) -> Option<Step> {
@@ -76,6 +89,7 @@ impl StepChecker<'_> {
         self.check_process_options(table, &action);
         let StepSchedule { at: begins, trigger, repeat } = begins?;
         Some(Step {
+            name: table.name.value().cloned(),
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
             line: line_of(self.text, at.span.start),
             span: at.span.clone(),

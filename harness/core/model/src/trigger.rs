@@ -28,6 +28,8 @@ pub enum Trigger {
     Request(RequestTrigger),
     /// The proxy has seen this set-up frame of the broker.
     Frame(FrameTrigger),
+    /// The step with this name has finished. `None` stands for the step before this one in the file.
+    Finished(Option<String>),
 }
 
 impl Trigger {
@@ -36,7 +38,7 @@ impl Trigger {
         match self {
             Self::Reached(counter, count) => Some(ProtocolTrigger::after(*counter, *count)),
             Self::Protocol(trigger) => Some(trigger.clone()),
-            Self::Happened(_) | Self::Request(_) | Self::Frame(_) => None,
+            Self::Happened(_) | Self::Request(_) | Self::Frame(_) | Self::Finished(_) => None,
         }
     }
 
@@ -46,7 +48,7 @@ impl Trigger {
             Self::Protocol(trigger) => Some(ApplicationTrigger::Message(trigger.clone())),
             Self::Request(trigger) => Some(ApplicationTrigger::Request(trigger.clone())),
             Self::Frame(trigger) => Some(ApplicationTrigger::Frame(trigger.clone())),
-            Self::Reached(..) | Self::Happened(_) => None,
+            Self::Reached(..) | Self::Happened(_) | Self::Finished(_) => None,
         }
     }
 }
@@ -119,6 +121,14 @@ pub const TRIGGER_EVENTS: [(&str, &str); 7] = [
 const QUEUE_EVENTS: [&str; 4] = ["leader-changed", "redelivered", "snapshot-installed", "compacted"];
 const NODE_EVENTS: [&str; 2] = ["down", "restarted"];
 const CLIENT_EVENT: &str = "reconnected";
+const STEP_EVENT: &str = "finished";
+pub(crate) const PREVIOUS_STEP: &str = "previous";
+
+/// The syntax and description of the trigger that waits for a step. The released [`TRIGGER_EVENTS`] cannot have it.
+pub const STEP_TRIGGER: (&str, &str) = (
+    "finished:STEP",
+    "the step with this `name`, or the `previous` one, has ended, and the nodes that it has started are up",
+);
 
 /// The schedule of a repeated step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,6 +324,10 @@ impl StepChecker<'_> {
     fn event_trigger(&mut self, at: &At<EventText>) -> Option<Trigger> {
         let text = at.value.as_ref();
         let (event, subject) = text.split_once(':').unwrap_or((text, ""));
+        if event == STEP_EVENT {
+            return self.step_trigger(at, subject);
+        }
+
         let trigger_event = if QUEUE_EVENTS.contains(&event) {
             let queue = self.event_queue(at, event, subject)?;
             match event {
@@ -332,7 +346,8 @@ impl StepChecker<'_> {
                 self.report_unknown_subject(at, "client", event, subject, &known)
             })?)
         } else {
-            let known: Vec<&str> = QUEUE_EVENTS.into_iter().chain(NODE_EVENTS).chain([CLIENT_EVENT]).collect();
+            let known: Vec<&str> =
+                QUEUE_EVENTS.into_iter().chain(NODE_EVENTS).chain([CLIENT_EVENT, STEP_EVENT]).collect();
             let help = match (closest(event, known.iter().copied()), subject) {
                 (Some(name), "") => {
                     format!("did you mean `{name}`, followed by `:` and a queue, node or client group?")
@@ -344,6 +359,22 @@ impl StepChecker<'_> {
             return None;
         };
         Some(Trigger::Happened(trigger_event))
+    }
+
+    fn step_trigger(&mut self, at: &At<EventText>, name: &str) -> Option<Trigger> {
+        let mut known: Vec<String> = self.earlier.iter().flatten().cloned().collect();
+        known.extend(self.earlier.last().map(|_| PREVIOUS_STEP.to_owned()));
+        if known.iter().any(|known| known == name) {
+            return Some(Trigger::Finished((name != PREVIOUS_STEP).then(|| name.to_owned())));
+        }
+        if known.is_empty() {
+            let help = Some("give the first step a time, such as `at = \"5s\"`".to_owned());
+            self.problems.add(&at.span, "there is no earlier step to wait for", "this is the first step", help);
+            return None;
+        }
+
+        let known: Vec<&str> = known.iter().map(String::as_str).collect();
+        self.report_unknown_subject(at, "preceding step", STEP_EVENT, name, &known)
     }
 
     fn event_queue(&mut self, at: &At<EventText>, event: &str, queue: &str) -> Option<usize> {

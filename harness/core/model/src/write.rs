@@ -37,6 +37,9 @@ impl Scenario {
         out.push_str("\n[cluster]\n");
         line(out, "nodes", self.cluster.nodes);
         self.broker.write(out);
+        if let Some(balancer) = &self.application.balancer {
+            line(out, "connect-through", quoted(balancer));
+        }
         if self.cluster.spares > 0 {
             line(out, "spares", self.cluster.spares);
         }

@@ -63,6 +63,7 @@ impl Step {
     #[doc(hidden)]
     pub fn to_model(&self) -> model::Step {
         model::Step {
+            name: None,
             number: self.number,
             line: self.line,
             span: self.span.clone(),
@@ -98,6 +99,7 @@ impl Step {
         let Some(written) = self.written_in(parsed) else { return self.to_model() };
         let mut step = self.to_model_with(StepDetails { action: None, ..StepDetails::of(written) });
         step.outlasts_load = written.outlasts_load;
+        step.name.clone_from(&written.name);
         if self.action == written.action.clone().into() {
             step.action = written.action.clone();
             step.max_retries = written.max_retries;
@@ -148,6 +150,7 @@ impl From<model::Trigger> for Trigger {
             model::Trigger::Protocol(trigger) => Self::Reached(trigger.kind, trigger.nth),
             model::Trigger::Request(trigger) => Self::Reached(MessageCounter::Published, trigger.nth),
             model::Trigger::Frame(trigger) => Self::Reached(MessageCounter::Published, trigger.nth),
+            model::Trigger::Finished(_) => Self::Reached(MessageCounter::Published, 1),
             model::Trigger::Happened(event) => Self::Happened(event),
         }
     }

@@ -33,6 +33,21 @@ pub struct Reply {
     pub is_registration: bool,
 }
 
+/// Returns the name that a request looks up.
+#[doc(hidden)]
+pub fn looked_up_name(request: &[u8]) -> Option<&str> {
+    std::str::from_utf8(request.strip_prefix(&[PORT_PLEASE])?).ok()
+}
+
+/// Returns the name and the port that a request registers.
+#[doc(hidden)]
+pub fn registration(request: &[u8]) -> Option<(&str, u16)> {
+    let (port, rest) = request.strip_prefix(&[ALIVE])?.split_first_chunk()?;
+    let (length, rest) = rest.get(NODE_DESCRIPTION.len()..)?.split_first_chunk()?;
+    let name = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
+    Some((std::str::from_utf8(name).ok()?, u16::from_be_bytes(*port)))
+}
+
 impl PortMapper {
     pub fn new(own_port: u16, ports: BTreeMap<String, u16>) -> Self {
         Self { own_port, ports, registrations: 0 }
@@ -42,6 +57,12 @@ impl PortMapper {
     pub fn skip_registrations(&mut self, earlier_starts: u32) {
         const REGISTRATIONS_PER_START: u32 = 1000;
         self.registrations = earlier_starts * REGISTRATIONS_PER_START;
+    }
+
+    /// Resolves one more name.
+    #[doc(hidden)]
+    pub fn add_name(&mut self, name: &str, port: u16) {
+        self.ports.insert(name.to_owned(), port);
     }
 
     /// Answers a request, given without the two bytes of its length.
@@ -83,6 +104,13 @@ mod tests {
         let mut mapper = PortMapper::new(1, BTreeMap::from([("n2".to_owned(), 0x1234)]));
         assert_eq!(mapper.answer(b"zn2").bytes, [119, 0, 0x12, 0x34, 77, 0, 0, 6, 0, 5, 0, 2, b'n', b'2', 0, 0]);
         assert_eq!(mapper.answer(b"zn1").bytes, [119, 1]);
+    }
+
+    #[test]
+    fn the_names_of_requests_are_read() {
+        assert_eq!(registration(b"x\x12\x34H\0\0\x06\0\x05\0\x03cli\0\0"), Some(("cli", 0x1234)));
+        assert_eq!(registration(b"x\x12\x34H\0\0\x06\0\x05\0\x09cli"), None);
+        assert_eq!(looked_up_name(b"zcli"), Some("cli"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use ferret_events::temporary::Kind;
 use ferret_model::{
     QueueKind, Scenario,
-    rabbitmq::{conf, removed_argument},
+    rabbitmq::{MASTER_LOCATOR, conf, removed_argument},
 };
 
 pub fn is_at_least_4(version: &str) -> bool {
@@ -31,8 +31,15 @@ pub fn removed_request(scenario: &Scenario, version: &str) -> Option<String> {
         return None;
     }
 
-    for queue in &scenario.queues {
-        if let Some(argument) = scenario.exported(queue).and_then(|it| removed_argument(&it.arguments)) {
+    let permits = |feature: &str| {
+        let setting = conf::find(&scenario.rabbitmq_conf, &format!("deprecated_features.permit.{feature}"));
+        setting.is_some_and(|setting| setting.value() == "true")
+    };
+
+    for queue in scenario.queues.iter().filter(|queue| queue.kind != QueueKind::Quorum) {
+        if let Some(argument) = scenario.exported(queue).and_then(|it| removed_argument(&it.arguments))
+            && !(argument == MASTER_LOCATOR && permits("queue_master_locator"))
+        {
             let name = &queue.name;
             return Some(format!("queue `{name}` has `{argument}`, which RabbitMQ {version} refuses. Remove it"));
         }
@@ -49,8 +56,8 @@ pub fn removed_request(scenario: &Scenario, version: &str) -> Option<String> {
         ),
         (shares_prefetch, "a shared prefetch (`also`)", "global_qos"),
     ] {
-        let key = format!("deprecated_features.permit.{feature}");
-        if is_used && conf::find(&scenario.rabbitmq_conf, &key).is_none_or(|setting| setting.value() != "true") {
+        if is_used && !permits(feature) {
+            let key = format!("deprecated_features.permit.{feature}");
             return Some(format!("RabbitMQ {version} does not permit {what}. Add `{key} = true` to `rabbitmq-conf`"));
         }
     }
@@ -94,11 +101,20 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn version_4_3_refuses_a_queue_mode() {
-        let mut lazy = with_queue(r#"type = 'classic', exported = '{"arguments": {"x-queue-mode": "lazy"}}'"#);
-        lazy.broker = ferret_model::SimulatedBroker::RabbitMq { version: None };
-        assert!(removed_request(&lazy, "4.3.0-rc.1").is_some());
-        assert_eq!(removed_request(&lazy, "4.2.5"), None);
+    fn version_4_3_refuses_a_master_locator_and_accepts_a_queue_mode() {
+        let with_argument = |argument: &str| {
+            let mut scenario =
+                with_queue(&format!(r#"type = 'classic', exported = '{{"arguments": {{{argument}}}}}'"#));
+            scenario.broker = ferret_model::SimulatedBroker::RabbitMq { version: None };
+            scenario
+        };
+        let mut located = with_argument(r#""x-queue-master-locator": "client-local""#);
+        assert!(removed_request(&located, "4.3.0-rc.1").is_some());
+        assert_eq!(removed_request(&located, "4.2.5"), None);
+        assert_eq!(removed_request(&with_argument(r#""x-queue-mode": "lazy""#), "4.3.0"), None);
+
+        located.rabbitmq_conf = "deprecated_features.permit.queue_master_locator = true".to_owned();
+        assert_eq!(removed_request(&located, "4.3.0"), None);
     }
 
     #[test]

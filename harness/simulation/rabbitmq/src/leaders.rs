@@ -29,6 +29,14 @@ pub struct Row {
     slave_nodes: Vec<String>,
 }
 
+impl Row {
+    /// Returns the queue's name, if it is a replicated queue with a replica on `node`.
+    #[doc(hidden)]
+    pub fn name_if_replicated_on(&self, node: NodeId) -> Option<&str> {
+        self.members.iter().any(|member| node_id(member) == Some(node)).then_some(&self.name)
+    }
+}
+
 /// Keeps a view up to date.
 pub struct Tracker {
     view: View,
@@ -59,6 +67,12 @@ impl Tracker {
     /// Changes the virtual host to which the scenario's queue names refer.
     pub fn prefer_vhost(&mut self, vhost: &str) {
         self.names = QueueNames::new(vhost);
+    }
+
+    /// Returns the virtual host of a queue that the scenario names.
+    #[doc(hidden)]
+    pub fn vhost_of(&self, queue: &str) -> &str {
+        self.names.vhost_of(queue)
     }
 
     /// Returns false if the responding node is in a minority, so that another node should be asked.
@@ -106,7 +120,8 @@ fn election(line: &str) -> Option<Election<'_>> {
 }
 
 /// Parses a name such as `n2@localhost`.
-fn node_id(name: &str) -> Option<NodeId> {
+#[doc(hidden)]
+pub fn node_id(name: &str) -> Option<NodeId> {
     name.strip_prefix('n')?.split('@').next()?.parse().ok().map(NodeId)
 }
 

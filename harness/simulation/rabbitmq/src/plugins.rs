@@ -11,6 +11,7 @@ use crate::datatype::Datatype;
 /// The Erlang application of the broker itself.
 pub(crate) const CORE: &str = "rabbit";
 pub const MANAGEMENT: &str = "rabbitmq_management";
+const SCHEMA_FOLDER: &str = "priv/schema";
 
 /// The folder or `.ez` archive of each Erlang application. Archives are not opened.
 #[derive(Default)]
@@ -59,18 +60,64 @@ impl Catalog {
     pub(crate) fn schema(&self, name: &str) -> Option<Schema> {
         let folder = self.path(name).filter(|path| path.is_dir())?;
         let mut patterns = Vec::new();
-        for file in fs::read_dir(folder.join("priv/schema")).into_iter().flatten().flatten() {
-            // Each key has a term `{mapping, "KEY", …}`.
-            let text = fs::read_to_string(file.path()).ok()?;
-            let mapping = |term: &str| Some((term.split('"').nth(1)?.to_owned(), Datatype::of_mapping(term)));
-            patterns.extend(text.split("{mapping").skip(1).filter_map(mapping));
+        for file in fs::read_dir(folder.join(SCHEMA_FOLDER)).into_iter().flatten().flatten() {
+            if file.path().extension().is_none_or(|extension| extension != "schema") {
+                continue;
+            }
+            let text = read_without_comments(&file.path())?;
+            patterns.extend(mappings(&text, ""));
+            for inclusion in text.split("{include_partial").skip(1) {
+                patterns.extend(self.included_mappings(inclusion)?);
+            }
         }
         Some(Schema(patterns))
     }
+
+    /// Reads the rest of a term `{include_partial, {APPLICATION, "NAME"}, [{prefix, "KEY"}, …]}`, and the file that it
+    /// names.
+    fn included_mappings(&self, inclusion: &str) -> Option<Vec<Mapping>> {
+        let (term, _) = inclusion.split_once("]}.")?;
+        let application = term.split(['{', ',']).nth(2)?.trim();
+        let file = format!("{}.partial", first_string(term)?);
+        let prefix = first_string(term.split_once("{prefix")?.1)?;
+
+        let text = read_without_comments(&self.path(application)?.join(SCHEMA_FOLDER).join(file))?;
+        let mut included = mappings(&text, &format!("{prefix}."));
+        if term.contains("{disable_with") {
+            included.push((prefix.to_owned(), None));
+        }
+        Some(included)
+    }
 }
 
+fn read_without_comments(file: &Path) -> Option<String> {
+    let text = fs::read_to_string(file).ok()?;
+    Some(text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('%')).collect())
+}
+
+/// Returns the key and the aliases of each term `{mapping, "KEY", …, [{alias, "OTHER"}, …]}`.
+fn mappings(text: &str, prefix: &str) -> Vec<Mapping> {
+    let mut found = Vec::new();
+    for term in text.split("{mapping").skip(1) {
+        let options = term.split("]}.").next().unwrap_or(term);
+        let lists = options.split("{alias").skip(1).filter_map(|rest| rest.split('}').next());
+        let aliases = lists.flat_map(|list| list.split('"').skip(1).step_by(2));
+        for key in first_string(term).into_iter().chain(aliases) {
+            found.push((format!("{prefix}{key}"), Datatype::of_mapping(term)));
+        }
+    }
+    found
+}
+
+fn first_string(text: &str) -> Option<&str> {
+    text.split('"').nth(1)
+}
+
+/// A key, and its type if Ferret can check that.
+type Mapping = (String, Option<Datatype>);
+
 /// The keys of one application. A part such as `$name` stands for any part.
-pub(crate) struct Schema(Vec<(String, Option<Datatype>)>);
+pub(crate) struct Schema(Vec<Mapping>);
 
 impl Schema {
     pub(crate) fn defines(&self, key: &str) -> bool {
@@ -89,5 +136,31 @@ impl Schema {
                     .all(|(wanted, part)| wanted.starts_with('$') || wanted == part)
         };
         self.0.iter().filter(move |(pattern, _)| is_match(pattern)).map(|(_, datatype)| datatype.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schema_has_its_aliases_and_the_keys_of_its_included_parts() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let schemas = folder.path().join("rabbit-4.3.0").join(SCHEMA_FOLDER);
+        let schema = r#"{mapping, "new", "rabbit.a", [{datatype, integer}, {alias, "old"}]}.
+                        %% {mapping, "comment", "rabbit.b", []}.
+                        {include_partial, {rabbit, "part"}, [{prefix, "tcp"}, {disable_with, none}]}."#;
+        fs::create_dir_all(&schemas).expect("a folder");
+        fs::write(schemas.join("rabbit.schema"), schema).expect("a file");
+        fs::write(schemas.join("part.partial"), r#"{mapping, "backlog", "backlog", []}."#).expect("a file");
+
+        let schema = Catalog::read(folder.path()).schema(CORE).expect("it can be read");
+        for key in ["new", "old", "tcp", "tcp.backlog"] {
+            assert!(schema.defines(key), "{key}");
+        }
+        for key in ["comment", "backlog", "tcp.old"] {
+            assert!(!schema.defines(key), "{key}");
+        }
+        assert!(schema.datatypes("old").flatten().all(|datatype| !datatype.allows("many")));
     }
 }

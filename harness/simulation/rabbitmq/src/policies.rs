@@ -50,6 +50,11 @@ pub fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<S
             policies.entry(policy_name(queue)).or_insert_with(|| empty_policy(queue))["definition"][key] = value;
         }
     }
+
+    // A policy that a runbook sets has the priority 0 by default, and must win.
+    if scenario.has_runbook() {
+        policies.values_mut().for_each(|policy| policy["priority"] = (-1).into());
+    }
     policies
 }
 

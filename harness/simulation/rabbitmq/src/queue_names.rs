@@ -21,6 +21,11 @@ impl QueueNames {
         }
         selected == vhost
     }
+
+    /// Returns the virtual host of the queue to which the name refers.
+    pub(crate) fn vhost_of(&self, queue: &str) -> &str {
+        self.vhost_by_queue.get(queue).unwrap_or(&self.preferred_vhost)
+    }
 }
 
 #[cfg(test)]

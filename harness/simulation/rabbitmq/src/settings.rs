@@ -31,6 +31,16 @@ pub fn configuration(scenario: &Scenario, of_backend: &[String]) -> String {
     NodeSettings { text, ..NodeSettings::default() }.configuration(scenario, of_backend)
 }
 
+/// Returns the lines with which a node that has no data joins one of `peers`.
+#[doc(hidden)]
+pub fn peer_lines(peers: &[NodeId]) -> String {
+    let mut lines = "cluster_formation.peer_discovery_backend = classic_config\n".to_owned();
+    for peer in peers {
+        lines += &format!("cluster_formation.classic_config.nodes.{} = {}\n", peer.0, node_name(*peer));
+    }
+    lines
+}
+
 /// How the nodes are run.
 #[derive(Clone, Copy)]
 #[doc(hidden)]
@@ -95,7 +105,17 @@ impl NodeSettings {
     /// Returns a node's `rabbitmq.conf`: the user's lines, the defaults that they do not override, and `of_backend`.
     /// The first node creates the cluster, and the others join it.
     pub fn configuration(&self, scenario: &Scenario, of_backend: &[String]) -> String {
-        let sets = |key| conf::find(&self.text, key).is_some();
+        self.own_lines(scenario, of_backend) + &peer_lines(&[NodeId(1)])
+    }
+
+    /// Returns whether the user's settings have this key.
+    pub fn sets(&self, key: &str) -> bool {
+        conf::find(&self.text, key).is_some()
+    }
+
+    /// Returns [`Self::configuration`] without its [`peer_lines`].
+    pub fn own_lines(&self, scenario: &Scenario, of_backend: &[String]) -> String {
+        let sets = |key| self.sets(key);
         let mut lines = vec![self.text.clone()];
 
         let timeout = scenario.cluster.consumer_timeout;
@@ -110,9 +130,7 @@ impl NodeSettings {
         }
 
         lines.extend_from_slice(of_backend);
-        lines.push("cluster_formation.peer_discovery_backend = classic_config".to_owned());
-        lines.push(format!("cluster_formation.classic_config.nodes.1 = {}\n", node_name(NodeId(1))));
-        lines.join("\n")
+        lines.join("\n") + "\n"
     }
 
     /// Returns the file `enabled_plugins`.

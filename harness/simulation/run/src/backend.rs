@@ -132,6 +132,29 @@ impl<'a> SimBackend<'a> {
         progress: &'a Progress,
         broker: Option<Rc<dyn ExternalBroker>>,
     ) -> Self {
+        let has_clients = broker.is_none() && !scenario.has_processes();
+        Self::assemble(scenario, seeds, options, progress, broker, has_clients)
+    }
+
+    /// Builds a cluster of Warren whose clients wait for [`Self::start_clients`].
+    #[doc(hidden)]
+    pub fn build_without_clients(
+        scenario: &Scenario,
+        seeds: RunSeeds,
+        options: &RunOptions,
+        progress: &'a Progress,
+    ) -> Self {
+        Self::assemble(scenario, seeds, options, progress, None, false)
+    }
+
+    fn assemble(
+        scenario: &Scenario,
+        seeds: RunSeeds,
+        options: &RunOptions,
+        progress: &'a Progress,
+        broker: Option<Rc<dyn ExternalBroker>>,
+        has_clients: bool,
+    ) -> Self {
         let scenario = Rc::new(scenario.clone());
         let mut history = empty_history(&scenario);
         let roles = client_roles(&scenario);
@@ -190,11 +213,13 @@ impl<'a> SimBackend<'a> {
             None => nodes::add_nodes(&world, &scenario),
         };
         let is_warren = broker.is_none();
-        let (mut clients, controls) = match has_processes || !is_warren {
-            true => Default::default(),
-            false => machines::add_clients(&world, &scenario, &workload_state, &view),
+        let (mut clients, controls) = if has_clients {
+            machines::add_clients(&world, &scenario, &workload_state, &view)
+        } else {
+            Default::default()
         };
-        let (operator, operator_machine) = machines::add_operator(&world, &scenario);
+        let (operator, operator_machine) =
+            if is_warren { machines::add_operator(&world, &scenario) } else { Default::default() };
         // Register the operator as a client, so that a black hole drops its packets too.
         clients.entry(OPERATOR.to_owned()).or_default().extend(operator_machine);
         for node in scenario.cluster.node_ids() {
@@ -213,7 +238,7 @@ impl<'a> SimBackend<'a> {
         Self {
             progress,
             until: options.until,
-            may_rest: is_warren && idle::may_rest(&scenario),
+            may_rest: is_warren && (has_clients || has_processes) && idle::may_rest(&scenario),
             scenario,
             world,
             recorder,
@@ -267,6 +292,8 @@ impl<'a> SimBackend<'a> {
         }
         if has_acted || !self.skip_idle_ticks(faults, limit) {
             self.step()?;
+        } else {
+            self.nemesis.poll_procedures();
         }
         self.progress.count_advance();
         self.progress.set_virtual_time(self.elapsed().unwrap_or_default());
@@ -286,7 +313,7 @@ impl<'a> SimBackend<'a> {
                 self.nemesis.node_exited(*node);
             }
         }
-        self.nemesis.poll_boots();
+        self.nemesis.poll_external();
         let is_draining = self.workload_state.phase.get() == Phase::Drain;
         if is_draining && self.sees_replicas() && self.replicas.borrow().are_empty() {
             self.recorder.give_up_unseen();
@@ -328,14 +355,18 @@ impl<'a> SimBackend<'a> {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let is_external = !self.sees_replicas();
+        let zero = self.workload_state.load_began.get().unwrap_or_default();
+        let runbook = self.nemesis.external.as_ref().and_then(|external| external.runbook.result(zero));
+        let members = self.members();
         let mut faults = self.nemesis.into_records();
         let mut history = self.recorder.close();
-        if !is_external {
+        if is_external {
+            history.conditions.absent_nodes = self.nodes.keys().copied().filter(|it| !members.contains(it)).collect();
+        } else {
             history.stored_at_end = self.sampler.stored(&self.world);
         }
         self.sampler.sample_rest(&self.world);
         history.samples = self.sampler.finish();
-        let zero = self.workload_state.load_began.get().unwrap_or_default();
         history.rebase_time(zero);
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));
         let mut packets = self.world.take_packets();
@@ -358,6 +389,7 @@ impl<'a> SimBackend<'a> {
             packets,
             load_began: zero,
             machines: self.world.machine_names(),
+            found: Vec::from_iter(runbook),
             from_outside: is_external,
             has_supervised_nodes: is_external,
             ..RawRun::default()
@@ -400,7 +432,7 @@ impl Backend for SimBackend<'_> {
 
     fn end_faults(&mut self) -> Result<(), SimError> {
         self.healed = self.world.now();
-        self.nemesis.heal();
+        self.nemesis.end_load();
         Ok(())
     }
 

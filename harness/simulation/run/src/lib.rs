@@ -45,9 +45,12 @@ pub mod internal {
             management::{Management, ManagementError},
         },
         bare::bare,
-        faults::external::ExternalBroker,
-        machines::{add_clients, add_patient_clients, declare_quorum_queues},
-        nodes::{ReleaseError, release_of},
+        faults::{
+            external::ExternalBroker,
+            tools::{Command, NodeStatus, Operation, Service},
+        },
+        machines::{BALANCER, add_clients, add_patient_clients, balancer_address, declare_quorum_queues},
+        nodes::{ReleaseError, disk_free_limit, release_of},
         runner::run,
     };
 }

@@ -19,7 +19,7 @@ use ferret_workload::{
     publisher_faults::PublisherFaults,
     subscriber::{self, SubscriberPlan},
 };
-use warren_platform::Platform;
+use warren_platform::{NodeId, Platform};
 
 use super::{
     addresses::cluster_address,
@@ -33,6 +33,15 @@ use crate::faults::{Operator, PublisherControls};
 const DRAIN_PREFETCH: u16 = 500;
 /// The outcome of a `basic.get` is recorded as unknown after this time without a reply.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The machine that passes connections on to the scenario's load balancer. No scenario can have this name.
+pub const BALANCER: &str = "the balancer";
+
+/// Each client has its own port, so that the machine knows who connects.
+pub fn balancer_address(client: ClientId) -> String {
+    const FIRST_PORT: u32 = 10_000;
+    format!("{BALANCER}:{}", FIRST_PORT + client.0)
+}
 
 /// Adds the operator's machine to the world, if a step needs one.
 pub fn add_operator(world: &World, scenario: &Scenario) -> (Operator, Option<MachineId>) {
@@ -64,11 +73,14 @@ pub fn add_clients<V: ClientHost>(
         has_processes: scenario.has_processes(),
         queues,
         machines,
+        uses_balancer: scenario.application.balancer.is_some(),
     };
     // Client ids follow this order, which `client_roles` must match.
     let controls = builder.add_publishers();
     builder.add_consumers();
     builder.add_getters();
+    // The final drain must reach each node.
+    builder.uses_balancer = false;
     builder.add_lockers();
     builder.add_subscribers();
     builder.add_seeders();
@@ -147,6 +159,8 @@ struct ClientBuilder<'a, V> {
     view: &'a Rc<RefCell<ClusterView>>,
     client_next: u32,
     has_processes: bool,
+    /// Whether the next clients that name no node connect through the scenario's load balancer.
+    uses_balancer: bool,
     /// The names of the scenario's queues.
     queues: Vec<String>,
     machines: BTreeMap<String, Vec<MachineId>>,
@@ -172,7 +186,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             kind: self.scenario.run.client,
             relies: false,
             until: None,
-            choose: self.placer().selector(placement, member),
+            choose: self.selector(placement, member),
         }
     }
 
@@ -402,6 +416,15 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
         self.add(SETUP_CLIENT, Placement::Spread, move |platform, workload| {
             admin::prepare(platform, plan.clone(), workload)
         });
+    }
+
+    fn selector(&self, placement: Placement, member: u32) -> Rc<dyn Fn(usize) -> (NodeId, String)> {
+        let mut placer = self.placer();
+        if self.uses_balancer && placement == Placement::Spread {
+            let address = balancer_address(ClientId(self.client_next));
+            placer.addresses = Rc::new(move |_| address.clone());
+        }
+        placer.selector(placement, member)
     }
 
     fn placer(&self) -> Placer {

@@ -87,7 +87,7 @@ pub enum ReleaseError {
 /// # Errors
 /// If this program does not include that release.
 pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, ReleaseError> {
-    let Some(name) = &scenario.from else { return Ok(None) };
+    let Some(name) = scenario.from.as_ref().filter(|_| !scenario.uses_rabbitmq()) else { return Ok(None) };
     let releases = RELEASES.get().map_or(&[][..], Vec::as_slice);
     if let Some(release) = releases.iter().find(|release| release.name == name) {
         return Ok(Some(*release));
@@ -133,7 +133,7 @@ fn paging_divisor(scenario: &Scenario) -> u64 {
 }
 
 /// Returns the free disk space below which a node blocks its publishers.
-pub(crate) fn disk_free_limit(scenario: &Scenario) -> u64 {
+pub fn disk_free_limit(scenario: &Scenario) -> u64 {
     match scenario.run.disk.size {
         DISK_UNLIMITED => 0,
         size => size / 4,

@@ -423,6 +423,11 @@ impl World {
         self.machine(machine).upgraded.set(true);
     }
 
+    #[doc(hidden)]
+    pub fn is_upgraded(&self, machine: MachineId) -> bool {
+        self.machine(machine).upgraded.get()
+    }
+
     /// Kills a machine's process, like `SIGKILL`. The kernel closes its sockets, and no disk data is lost.
     pub fn kill(&self, machine: MachineId) {
         self.machine(machine).kill();

@@ -23,7 +23,7 @@ use crate::cli::{
     exit_status::Exit,
     files::{builtin, paths::Selection, reading::read_text},
     runner::{
-        broker::{self, BrokerOption, Refusal},
+        broker::{self, BrokerOption, FromOption, Refusal},
         simulate::Simulate,
     },
     terminal::{
@@ -56,6 +56,9 @@ pub(crate) struct CheckArgs {
 
     #[command(flatten)]
     broker: BrokerOption,
+
+    #[command(flatten)]
+    from: FromOption,
 }
 
 pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut Streams<'_>) -> CommandResult {
@@ -68,6 +71,7 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
         return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
     }
     let mut selection = Selection::read_for_any_clients(&paths);
+    args.from.select(&mut selection);
     args.broker.select(&mut selection);
     if selection.is_empty() {
         return Err(CommandError::NothingFound);

@@ -18,6 +18,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use ferret_bridge::internal::names_rabbitmq;
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
@@ -99,6 +100,8 @@ Examples:
       gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
   ferret gate builtin:rabbitmq --definitions definitions.json --rabbitmq-conf rabbitmq.conf
       Shows which of your queues loses messages or stops, in which failure, and for how long.
+  ferret gate builtin:rabbitmq --definitions definitions.json --from /opt/rabbitmq-4.2
+      Also shows what the upgrade from that version to the installed one does to your queues.
   ferret gate builtin:rabbitmq
       Tests the installed RabbitMQ.
   ferret gate release.toml --annotate github
@@ -143,16 +146,21 @@ pub(crate) struct GateArgs {
     #[arg(value_name = "POLICY")]
     policy: Option<PathBuf>,
 
-    /// Evaluate the existing runs in this folder instead of running the scenarios
-    #[arg(long, value_name = "RUN", conflicts_with_all = ["sabotage", "partition", "jobs"])]
+    /// Evaluate the existing runs in this folder instead of running the scenarios; an installation or an image of
+    /// RabbitMQ stands for --upgrade-from
+    #[arg(long, value_name = "RUN")]
     from: Option<PathBuf>,
+
+    /// With --definitions: also test the upgrade from this installation or image of RabbitMQ
+    #[arg(long, value_name = "OLDER")]
+    upgrade_from: Option<PathBuf>,
 
     /// Execute only every Nth run, starting at the Kth, for `ferret merge`; skips the policy's other checks
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
     partition: Option<Slice>,
 
     /// Use seeds A to B (inclusive) instead of the policy's seeds
-    #[arg(long, value_name = "A..B", value_parser = closed_range, conflicts_with = "from")]
+    #[arg(long, value_name = "A..B", value_parser = closed_range)]
     seeds: Option<SeedRange>,
 
     /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own
@@ -161,7 +169,7 @@ pub(crate) struct GateArgs {
     sabotage: Option<Sabotage>,
 
     /// Stop starting runs after the first run that fails or crosses a threshold of the policy
-    #[arg(long, conflicts_with = "from")]
+    #[arg(long)]
     fail_fast: bool,
     /// Also compare scenarios that were edited after the baseline was saved
     #[arg(long)]
@@ -212,6 +220,29 @@ impl GateArgs {
     pub(crate) fn format(&self) -> MessageFormat {
         self.message_format
     }
+
+    /// `--from` also names an older RabbitMQ, as it does in the other commands.
+    fn stored_runs(&self) -> Option<&Path> {
+        self.from.as_deref().filter(|from| !names_rabbitmq(from))
+    }
+
+    fn older_version(&self) -> Option<&Path> {
+        self.upgrade_from.as_deref().or(self.from.as_deref().filter(|from| names_rabbitmq(from)))
+    }
+
+    fn check_options_of_stored_runs(&self) -> Result<(), UsageError> {
+        let options = [
+            ("--sabotage", self.sabotage.is_some()),
+            ("--partition", self.partition.is_some()),
+            ("--jobs", self.jobs.is_some()),
+            ("--seeds", self.seeds.is_some()),
+            ("--fail-fast", self.fail_fast),
+        ];
+        match options.into_iter().find(|(_, is_given)| *is_given && self.stored_runs().is_some()) {
+            Some((option, _)) => Err(UsageError::OptionWithStoredRuns(option)),
+            None => Ok(()),
+        }
+    }
 }
 
 pub(crate) fn gate<S: Simulate>(
@@ -227,7 +258,7 @@ pub(crate) fn gate<S: Simulate>(
     );
     if let Some(out) = args.out.as_deref().filter(|out| is_refused && out.is_dir()) {
         // An earlier pass would look like the result of this gate. The refusal is the error to report in any case.
-        let _ = Artifacts::remove_reports(out, &Vec::from_iter(args.from.as_deref()));
+        let _ = Artifacts::remove_reports(out, &Vec::from_iter(args.stored_runs()));
     }
     result
 }
@@ -242,8 +273,13 @@ fn run_gate<S: Simulate>(
     let simulate = &args.hold.apply_to(&meter);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
-    let path =
-        args.cluster.policy(args.policy.as_deref())?.or(args.policy.clone()).or(found).ok_or(UsageError::NoPolicy)?;
+    args.check_options_of_stored_runs()?;
+    let path = args
+        .cluster
+        .policy(args.policy.as_deref(), args.older_version())?
+        .or(args.policy.clone())
+        .or(found)
+        .ok_or(UsageError::NoPolicy)?;
     if args.annotate.is_some() && format == MessageFormat::Json {
         return Err(UsageError::AnnotateWithJson.into());
     }
@@ -280,13 +316,13 @@ fn run_gate<S: Simulate>(
     }
     let mut tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
     // Judging existing runs needs neither the brokers nor the application.
-    let tasks_to_run = if args.from.is_some() { &mut [] } else { &mut tasks[..] };
+    let tasks_to_run = if args.stored_runs().is_some() { &mut [] } else { &mut tasks[..] };
     let brokers = entries::brokers(&policy, tasks_to_run, simulate, error_output, streams)?;
     let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
     let mut baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
     let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
     let workers = pool::workers(broker::jobs(args.jobs, all.clone()));
-    let earlier = args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose()?;
+    let earlier = args.stored_runs().map(|from| load_existing_runs(from, &policy)).transpose()?;
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
     let may_stop_early = policy.budget.is_some() || policy.max_fail.is_some();
@@ -294,7 +330,7 @@ fn run_gate<S: Simulate>(
         .map_err(|error| CommandError::PolicyTooLarge { policy: path, error })?;
     let all = all.chain(tasks.iter().map(|task| &task.scenario));
     let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
-    inputs.extend(args.from.as_deref());
+    inputs.extend(args.stored_runs());
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
@@ -319,7 +355,7 @@ fn run_gate<S: Simulate>(
         verbose: false,
     };
     let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
-    let sweep_result = match earlier.zip(args.from.as_deref()) {
+    let sweep_result = match earlier.zip(args.stored_runs()) {
         Some((earlier, from)) => {
             if let Some(note) = existing::unknown_code_note(&earlier, from, &selection.scenarios, &tasks) {
                 writeln!(streams.err, "{note}")?;

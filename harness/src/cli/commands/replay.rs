@@ -17,7 +17,7 @@ use crate::cli::{
     exit_status::Exit,
     files::{build_id::build_id, paths::Selection},
     runner::{
-        broker::{self, BrokerOption},
+        broker::{self, BrokerOption, FromOption},
         interrupt::Interrupt,
         run_thread::{simulate_and_time, simulate_on_new_thread},
         simulate::{RunRequest, Simulate, Simulated},
@@ -75,6 +75,9 @@ pub(crate) struct ReplayArgs {
 
     #[command(flatten)]
     broker: BrokerOption,
+
+    #[command(flatten)]
+    from: FromOption,
 }
 
 fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
@@ -96,6 +99,7 @@ pub(crate) fn replay<S: Simulate>(
         return Err(CommandError::NotOneScenario(args.path.clone()));
     };
     let repro = written.repro.as_ref().ok_or_else(|| UsageError::NotReproducer(args.path.clone()))?;
+    args.from.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;
     args.broker.prepare(&mut selection.scenarios[0], simulate)?;

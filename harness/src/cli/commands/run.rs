@@ -36,7 +36,7 @@ use crate::cli::{
         paths::{NoMatch, Selection},
     },
     runner::{
-        broker::{self, BrokerOption},
+        broker::{self, BrokerOption, FromOption},
         cpu_meter::CpuMeter,
         detection::{ExpectedDetection, MATCHING},
         hold::HoldArg,
@@ -195,6 +195,9 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     broker: BrokerOption,
 
+    #[command(flatten)]
+    from: FromOption,
+
     /// Run every seed twice and compare the events; by default only a sample runs twice. With RabbitMQ, each second
     /// run boots a new cluster
     #[arg(long)]
@@ -327,6 +330,7 @@ pub(crate) fn run<S: Simulate>(
             return Err(NoMatch::new(text, &args.paths).into());
         }
     }
+    args.from.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, format, streams)?;
     for scenario in &mut selection.scenarios {

@@ -35,7 +35,7 @@ use crate::cli::{
         writing::{ensure_writable, write_file},
     },
     runner::{
-        broker::{self, BrokerOption},
+        broker::{self, BrokerOption, FromOption},
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
         pool,
@@ -110,6 +110,9 @@ pub(crate) struct ShrinkArgs {
     #[command(flatten)]
     broker: BrokerOption,
 
+    #[command(flatten)]
+    from: FromOption,
+
     /// The time limit for the search: 90s, 10m, 2h; the default is 60s, or 5m with [[processes]] or RabbitMQ
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
@@ -157,6 +160,7 @@ pub(crate) fn shrink<S: Simulate>(
     streams: &mut Streams<'_>,
 ) -> CommandResult {
     let mut selection = Selection::read(std::slice::from_ref(&args.path));
+    args.from.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;
     let [scenario] = &selection.scenarios[..] else {

@@ -41,6 +41,12 @@ pub(crate) enum UsageError {
     NoSuchFile { option: &'static str, file: PathBuf },
     #[error("the table of queues and failures needs RabbitMQ, because Warren replicates every queue: omit --broker")]
     TableOnWarren,
+    #[error(
+        "an upgrade is a column of the table of your queues: add --definitions FILE, or `cluster.from` in a policy"
+    )]
+    UpgradeWithoutDefinitions,
+    #[error("the argument '--from <RUN>' cannot be used with '{0}'")]
+    OptionWithStoredRuns(&'static str),
     #[error("--annotate cannot be combined with --message-format json: omit one of them")]
     AnnotateWithJson,
     #[error("--sabotage, --seeds and --broker apply to the policy's top-level `scenarios`, and it has none: omit them")]

@@ -62,10 +62,10 @@ fn zone_parser(text: &str) -> Result<String, ArgumentError> {
 
 impl ClusterOptions {
     /// Returns the path of the policy with these options, or `None` if there are none. `policy` is the one that the
-    /// command line names.
-    pub(crate) fn policy(&self, policy: Option<&Path>) -> Result<Option<PathBuf>, UsageError> {
+    /// command line names, and `older` is the version to upgrade from.
+    pub(crate) fn policy(&self, policy: Option<&Path>, older: Option<&Path>) -> Result<Option<PathBuf>, UsageError> {
         if self.definitions.is_none() {
-            return Ok(None);
+            return if older.is_some() { Err(UsageError::UpgradeWithoutDefinitions) } else { Ok(None) };
         }
         if policy.is_some_and(|policy| policy != Path::new(POLICY)) {
             return Err(UsageError::DefinitionsWithPolicy);
@@ -86,6 +86,7 @@ impl ClusterOptions {
             query.append_pair(option, file);
         }
 
+        query.extend_pairs(older.map(|older| ("from", older.to_string_lossy())));
         query.extend_pairs(self.nodes.map(|nodes| ("nodes", nodes.to_string())));
         query.extend_pairs(self.zone.iter().map(|zone| ("zone", zone)));
         query.extend_pairs(self.threshold.iter().map(|limit| (limit.metric.name(), &limit.text)));
@@ -104,7 +105,7 @@ pub(super) fn policy_text(path: &Path) -> Option<String> {
 
     for (key, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
         match key.as_str() {
-            "definitions" => cluster.insert(key, value.into()),
+            "definitions" | "from" => cluster.insert(key, value.into()),
             "rabbitmq-conf" | "enabled-plugins" => cluster.insert(format!("{key}-file"), value.into()),
             "nodes" => cluster.insert(key, value.parse::<i64>().map_or(value.into(), Value::from)),
             "baseline" => policy.insert(key, table("file", value.into())),

@@ -3,7 +3,7 @@
 //! The broker and RabbitMQ's version are written into the scenario's text before any run. Records, generated scenarios
 //! and reproducers therefore have both.
 
-use std::{fs, io, num::NonZeroUsize};
+use std::{fs, io, num::NonZeroUsize, path::Path};
 
 use clap::{Args, ValueEnum};
 use ferret_bridge::internal::{PlantError, SupportError};
@@ -31,6 +31,29 @@ pub(crate) struct BrokerOption {
     /// The broker to run in virtual time, overriding the scenario's `broker` and `broker-version`
     #[arg(long, value_name = "BROKER", value_enum)]
     pub(crate) broker: Option<BrokerName>,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct FromOption {
+    /// Start the nodes with this older installation or image of RabbitMQ, overriding the scenario's `from`
+    #[arg(long, value_name = "OLDER")]
+    from: Option<String>,
+}
+
+impl FromOption {
+    /// Gives each scenario this older version, and so the broker RabbitMQ. Call it before [`BrokerOption::select`].
+    pub(crate) fn select(&self, selection: &mut Selection) {
+        let Some(older) = &self.from else { return };
+        let older = absolute_if_present(Path::new("."), older);
+        selection.change_broker(&SimulatedBroker::RabbitMq { version: None });
+        selection.scenarios.iter_mut().for_each(|scenario| *scenario = scenario.starting_from(&older));
+    }
+}
+
+/// A reproducer or a stored run is read from another folder, so it needs the whole path.
+fn absolute_if_present(folder: &Path, name: &str) -> String {
+    let path = folder.join(name).canonicalize().ok().filter(|_| Path::new(name).is_relative());
+    path.map_or_else(|| name.to_owned(), |path| path.to_string_lossy().into_owned())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -96,6 +119,9 @@ impl BrokerOption {
         }
         let pinned = scenario.with_broker(SimulatedBroker::RabbitMq { version: Some(installed) });
         *scenario = pinned.expect("the scenario is valid for RabbitMQ");
+        if let Some(older) = &scenario.from {
+            *scenario = scenario.starting_from(&absolute_if_present(&scenario.working_directory(), older));
+        }
         Ok(simulate.check_rabbitmq(scenario)?)
     }
 

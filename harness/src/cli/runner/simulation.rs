@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
 
 use ferret_app::internal::Judged;
 use ferret_bridge::internal::{Announcer, Sharing, SupportError};
-use ferret_engine::{RunOutput, progress::Progress};
+use ferret_engine::{RunOutput, Support, progress::Progress};
 use ferret_model::Scenario;
 use ferret_run::{Bare, internal::ReleaseError};
 use ferret_sim::TraceEvent;
@@ -109,10 +109,18 @@ pub(crate) enum CannotSimulate {
     /// The scenario's processes cannot run in virtual time.
     #[error(transparent)]
     Application(#[from] SupportError),
+    #[error("{path}:{line}: `{kind}` is not possible on Warren: {reason}. Add --broker rabbitmq")]
+    Step { path: String, line: u32, kind: &'static str, reason: &'static str },
 }
 
 pub(crate) fn check_support(scenario: &Scenario) -> Result<(), CannotSimulate> {
     ferret_run::internal::release_of(scenario)?;
+    for step in scenario.steps.iter().filter(|_| !scenario.uses_rabbitmq()) {
+        if let Some(reason) = Support::simulated_warren().refusal(&step.needs()) {
+            let path = scenario.path.clone();
+            return Err(CannotSimulate::Step { path, line: step.line, kind: step.action.kind(), reason });
+        }
+    }
     if scenario.has_processes() || scenario.uses_rabbitmq() {
         ferret_bridge::internal::check_support(scenario)?;
     }

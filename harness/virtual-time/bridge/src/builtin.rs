@@ -1,18 +1,19 @@
 //! Runs and evaluates one seed of a scenario whose built-in clients use RabbitMQ.
 
 use std::{
+    mem,
     path::Path,
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use ferret_engine::{
-    BuiltinClients, Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, completed, evaluate,
+    BuiltinClients, Clients, Evaluation, Halt, PhaseResult, RawRun, RunOptions, RunOutput, completed, evaluate,
     progress::{Phase, Progress},
     run_phases,
 };
-use ferret_model::Scenario;
+use ferret_model::{Scenario, faults::format_nodes};
 use ferret_rabbitmq::{
     features::is_at_least_4,
     policies::{default_limit_note, with_default_limit},
@@ -23,7 +24,8 @@ use ferret_rabbitmq_nodes::{
 };
 use ferret_record::{InvariantResult, Reason};
 use ferret_run::internal::{RunSeeds, SimBackend};
-use ferret_supervisor::internal::Reuse;
+use ferret_supervisor::internal::{Reuse, Summary};
+use warren_platform::NodeId;
 
 use crate::{
     error::{Error, node_error, simulation_error},
@@ -52,7 +54,7 @@ pub fn run_builtin(
         check_support(scenario)?;
         let installation = rabbitmq_for(scenario)?.copied_to(home);
         let sharing = Sharing { reuse, ..sharing.clone() };
-        let scenario = with_default_limit(scenario, &installation.version);
+        let scenario = with_default_limit(scenario, &installation.initial().version);
         let trial = Trial { scenario, installation, seed, options: *options, sharing };
         let work = move |stop: &_, progress: &_| {
             let mut guide = guide;
@@ -112,50 +114,119 @@ fn execute(
         };
         if is_complete.map_err(Error::Simulation)? { Ok(()) } else { Err(Halt::Interrupted) }
     });
-    let Remains { logs, leaders, replicas, summaries } = cluster.finish();
-    let programs = combined(summaries);
+    let mut remains = cluster.finish();
+    let programs = combined(mem::take(&mut remains.summaries));
     if programs.must_repeat {
         return Err(Error::Diverged);
     }
     progress.enter(Phase::Judging);
-    let mut booting = backend.booting_nodes();
+    let booting = backend.booting_nodes();
     let mut raw = backend.into_raw_run();
-    let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.version));
+    let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.initial().version));
     let scenario = with_steps.as_ref().unwrap_or(scenario);
-    let mut start_error = None;
-    match completed(result) {
-        Ok(is_complete) => raw.stopped = !is_complete,
-        Err(Error::Simulation(error)) => raw.failure = Some(error),
-        Err(error) => start_error = Some(error),
-    }
-    let is_complete = !raw.stopped && raw.failure.is_none();
-    raw.sampled_leaders = leaders.since(raw.load_began);
-    add_stalled_boots(&mut raw, &logs, &mut booting, scenario);
-    ferret_sim::without_watchdog(|| add_findings(&mut raw, logs, &replicas, scenario));
-    let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
-    let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
-    output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
-    if is_complete {
-        for (node, lasted) in booting {
-            output.record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
-        }
-    }
-    let record = &mut output.record;
-    let untested_limit = default_limit_note(scenario, &output.history).filter(|_| is_at_least_4(&installation.version));
-    record.invariants.extend(untested_limit.map(untested_limit_warning));
-    record.invariants.extend(left_out_warning(scenario, installation));
+
+    let nodes = Some(Nodes { installation, remains, booting });
+    let mut output = FinishedRun { raw, result, nodes, programs: &programs }.evaluate(scenario, seed, options);
     if let Some(contact) = programs.isolation.contacts.first() {
-        abandon(record, Error::Supervisor { reason: format!("the run is not replayable: {contact}") });
+        abandon(&mut output.record, Error::Supervisor { reason: format!("the run is not replayable: {contact}") });
     }
-    start_error.into_iter().for_each(|error| abandon(record, error));
-    let late_wakeups = report_late_wakeups(record, programs.late_wakeups);
-    record.invariants.extend(late_wakeups.into_iter().next().map(late_wakeup_warning));
     Ok(output)
+}
+
+/// A run of the built-in clients that has ended.
+pub(crate) struct FinishedRun<'a> {
+    pub raw: RawRun,
+    pub result: PhaseResult<Error>,
+    /// `None` if the nodes run Warren.
+    pub nodes: Option<Nodes<'a>>,
+    pub programs: &'a Summary,
+}
+
+pub(crate) struct Nodes<'a> {
+    pub installation: &'a Installation,
+    pub remains: Remains,
+    /// The nodes that do not accept clients yet, each with the time since its start.
+    pub booting: Vec<(NodeId, Duration)>,
+}
+
+impl FinishedRun<'_> {
+    pub fn evaluate(self, scenario: &Scenario, seed: u64, options: &RunOptions) -> RunOutput {
+        let Self { mut raw, result, nodes, programs } = self;
+        let mut start_error = None;
+        match completed(result) {
+            Ok(is_complete) => raw.stopped = !is_complete,
+            Err(Error::Simulation(error)) => raw.failure = Some(error),
+            Err(error) => start_error = Some(error),
+        }
+        let is_complete = !raw.stopped && raw.failure.is_none();
+        let (warnings, booting) = nodes.map(|nodes| nodes.add_to(&mut raw, scenario)).unwrap_or_default();
+
+        let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
+        let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
+        output.cpu = ferret_run::thread_cpu().map(|own| own + programs.cpu_time);
+
+        let record = &mut output.record;
+        for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
+            record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
+        }
+        record.invariants.extend(warnings);
+        start_error.into_iter().for_each(|error| abandon(record, error));
+        let late_wakeups = report_late_wakeups(record, programs.late_wakeups.clone());
+        record.invariants.extend(late_wakeups.into_iter().next().map(late_wakeup_warning));
+        output
+    }
+}
+
+impl Nodes<'_> {
+    /// Adds the nodes' findings. Returns the warnings, and the nodes whose unfinished boot no known bug excuses.
+    fn add_to(self, raw: &mut RawRun, scenario: &Scenario) -> (Vec<InvariantResult>, Vec<(NodeId, Duration)>) {
+        let Self { installation, remains, mut booting } = self;
+        let Remains { logs, leaders, replicas, rules, not_upgraded, .. } = remains;
+        raw.sampled_leaders = leaders.since(raw.load_began);
+
+        let initial = installation.initial();
+        raw.history.conditions.upgraded_from = installation.older.is_some().then(|| initial.series());
+        let rerouted = rules.add_to(&mut raw.history, raw.load_began, initial.series(), installation.series());
+        add_stalled_boots(raw, &logs, &mut booting, scenario);
+        ferret_sim::without_watchdog(|| add_findings(raw, logs, &replicas, scenario));
+
+        let untested_limit = default_limit_note(scenario, &raw.history).filter(|_| is_at_least_4(&initial.version));
+        let warnings = [
+            untested_limit.map(untested_limit_warning),
+            rerouted.first().map(|queue| rerouted_warning(queue)),
+            not_upgraded_warning(&not_upgraded, installation),
+            left_out_warning(scenario, installation),
+        ];
+        (warnings.into_iter().flatten().collect(), booting)
+    }
 }
 
 fn untested_limit_warning(explanation: String) -> InvariantResult {
     let promise = "the queues have RabbitMQ's defaults";
     warning("not-checked", promise, "this run did not test the default delivery limit", explanation)
+}
+
+fn rerouted_warning(queue: &str) -> InvariantResult {
+    let explanation =
+        format!("a policy changed the dead-letter settings of `{queue}`, so any queue may get its dead letters");
+    warning(
+        "not-checked",
+        "dead letters reach their queue",
+        "this run did not check where dead letters go",
+        explanation,
+    )
+}
+
+pub(crate) fn not_upgraded_warning(nodes: &[NodeId], installation: &Installation) -> Option<InvariantResult> {
+    if nodes.is_empty() {
+        return None;
+    }
+    let explanation = format!(
+        "{} still had RabbitMQ {} at the end. A node is upgraded by a `rolling-restart`, or when a runbook stops it",
+        format_nodes(nodes),
+        installation.initial().version
+    );
+    Some(warning("not-checked", "every node is upgraded", "this run did not test the whole upgrade", explanation))
 }
 
 fn left_out_warning(scenario: &Scenario, installation: &Installation) -> Option<InvariantResult> {

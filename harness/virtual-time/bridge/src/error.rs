@@ -45,6 +45,8 @@ pub(crate) enum Error {
     Definitions { reason: String },
     #[error("{node} did not accept clients within {timeout:?}, so the application cannot be judged")]
     NodeNotReady { node: NodeId, timeout: Duration },
+    #[error("{helper} has sent or taken messages, so the built-in clients cannot be judged. Remove `connect-through`")]
+    HelperWithMessages { helper: String },
     #[error(transparent)]
     RabbitMq(NodeError),
 }

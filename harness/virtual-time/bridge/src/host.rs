@@ -56,6 +56,8 @@ pub(crate) struct SimHost<'a> {
     advances: Advances,
     pub shortcuts: Shortcuts,
     pub containers: Containers,
+    /// Whether the built-in clients belong to the backend, and not to the application.
+    pub has_own_clients: bool,
     variant: &'a Variant,
     scenario: &'a Scenario,
     declared: DeclaredDefinitions,
@@ -105,6 +107,7 @@ impl<'a> SimHost<'a> {
             advances: Advances::default(),
             shortcuts: Shortcuts::of(scenario),
             containers: Containers::default(),
+            has_own_clients: false,
             variant,
             rabbitmq,
             ports,
@@ -258,6 +261,9 @@ impl Host for SimHost<'_> {
     }
 
     fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), Error> {
+        if self.has_own_clients {
+            return Ok(());
+        }
         let machine = Machine::add(&mut self.backend, "proxy");
         let address = |node: NodeId| format!("proxy:{}", 5672 + node.0);
         for node in self.all_nodes() {
@@ -289,6 +295,7 @@ impl Host for SimHost<'_> {
     }
 
     async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
+        self.backend.wait_for_operator(&self.setup.stop).await.map_err(simulation_error)?;
         for node in self.backend.members() {
             if let Some(cluster) = &self.rabbitmq {
                 cluster.wait_for_boot(&mut self.backend, node, &self.setup.stop).await.map_err(node_error)?;

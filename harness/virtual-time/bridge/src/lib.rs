@@ -3,9 +3,11 @@
 //! `ferret-supervisor` controls the processes' clocks and threads. It is stepped by a task of the simulation
 //! (`ferret-driver`). Each process has a machine in the simulated network, on which its proxy runs behind `tls`.
 //! `ferret-app` drives and judges the run through the `host`, as it does for a live run. A replay can end early with
-//! the stacks of its processes (`stacks`). `builtin` runs the built-in clients against RabbitMQ.
+//! the stacks of its processes (`stacks`). `builtin` runs the built-in clients against RabbitMQ,
+//! and `helper_processes` runs them beside processes.
 
 mod assertions;
+mod balancer;
 mod builtin;
 mod compat;
 mod confirmation;
@@ -13,6 +15,7 @@ mod containers;
 mod cost;
 mod data;
 mod error;
+mod helper_processes;
 mod host;
 mod isolation;
 mod probe;
@@ -32,7 +35,7 @@ pub use self::compat::*;
 #[doc(hidden)]
 pub mod internal {
     pub use ferret_rabbitmq::planted::{PATCHES, Patch};
-    pub use ferret_rabbitmq_nodes::{Clusters, InstallationError, PlantError, plant};
+    pub use ferret_rabbitmq_nodes::{Clusters, InstallationError, PlantError, names_rabbitmq, plant};
     pub use ferret_supervisor::internal::{CallCost, CallKind, Counts, NoLayer, Reuse, Snapshots, take_call_costs};
 
     pub use crate::{

@@ -113,6 +113,7 @@ fn setup() -> Setup {
         stop: Arc::default(),
         has_layer: true,
         containers: Arc::default(),
+        pinned_folders: Vec::new(),
     }
 }
 

@@ -133,6 +133,9 @@ impl RunMaker<'_> {
     fn compare(self, judged: &mut Judged, scenario: &Scenario) {
         let record = &mut judged.output.record;
         let observations = &mut judged.observations;
+        if observations.has_only_helpers {
+            return;
+        }
         // A further run would write to a server outside.
         let is_self_contained = observations.application.replayable != Some(false);
         if !is_self_contained || !needs_reference(record, observations, scenario) {

@@ -28,10 +28,12 @@ use ferret_run::internal::{RunSeeds, SimBackend, release_of};
 use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
 
 use crate::{
+    builtin::not_upgraded_warning,
     containers::Containers,
     cost::run_cost,
     data::Epilogue,
     error::Error,
+    helper_processes,
     host::SimHost,
     isolation::{add_isolation, add_written_files, allowed_servers},
     run::Sharing,
@@ -95,7 +97,7 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
         let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
         let seeds = RunSeeds { start: start_seed(seed), run: seed };
-        let attempt = |reuse| {
+        let attempt = |reuse, is_application: bool| {
             let sharing = Sharing { reuse, ..sharing.clone() };
             let trial = Trial {
                 scenario: containers.complete(scenario.clone()),
@@ -109,12 +111,25 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
                 purpose: purpose.clone(),
                 shortcuts,
             };
-            let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
+            let work = move |stop: &_, progress: &_| {
+                if is_application {
+                    execute(&trial, stop, progress).map(Some)
+                } else {
+                    helper_processes::execute(&trial, stop, progress)
+                }
+            };
             ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
         };
-        let judged = match attempt(if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse }) {
-            Err(Error::Diverged) => attempt(Reuse::Nothing)?,
-            result => result?,
+        let reuse = if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse };
+        let complete = |is_application| match attempt(reuse, is_application) {
+            Err(Error::Diverged) => attempt(Reuse::Nothing, is_application),
+            result => result,
+        };
+        let is_application =
+            !scenario.has_only_helpers() || !matches!(purpose, Purpose::Verdict) || kept_data.is_some();
+        let judged = match complete(is_application && scenario.application.balancer.is_none())? {
+            Some(judged) => judged,
+            None => complete(true)?.expect("an application is always judged"),
         };
         drop(kept_data.map(tempfile::TempDir::keep));
         Ok(judged)
@@ -123,7 +138,7 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
         let clients = Clients::Application { standstills: Vec::new(), stalls: Vec::new() };
         let output = evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
-        judged.output.record.scenario.text = mask_scenario(&scenario.text, &scenario.application);
+        judged.output.record.scenario.text = mask_scenario(&judged.output.record.scenario.text, &scenario.application);
         judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
         abandon(&mut judged.output.record, error);
         judged
@@ -131,20 +146,54 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
 }
 
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
-struct Trial {
-    scenario: Scenario,
+pub(crate) struct Trial {
+    pub scenario: Scenario,
     containers: Containers,
     /// `None` if the nodes run Warren.
-    rabbitmq: Option<Installation>,
+    pub rabbitmq: Option<Installation>,
     /// `None` if the processes may reach any server.
     allowed: Option<Allowed>,
-    seeds: RunSeeds,
-    options: RunOptions,
-    sharing: Sharing,
+    pub seeds: RunSeeds,
+    pub options: RunOptions,
+    pub sharing: Sharing,
     /// The folder that gets a copy of `FERRET_DATA` at the end.
     kept_data: Option<PathBuf>,
     purpose: Purpose,
     shortcuts: Shortcuts,
+}
+
+impl Trial {
+    pub fn new_host<'a>(
+        &'a self,
+        backend: SimBackend<'a>,
+        variant: &'a Variant,
+        cluster: Option<Rc<Cluster>>,
+        stop: &Arc<AtomicBool>,
+    ) -> Result<SimHost<'a>, Error> {
+        let Self { scenario, seeds, sharing, purpose, .. } = self;
+        let setup = Setup {
+            start_seed: seeds.start,
+            run_seed: seeds.run,
+            epoch: purpose.epoch(),
+            stop: Arc::clone(stop),
+            has_layer: true,
+            containers: Arc::clone(&self.containers.all),
+            pinned_folders: Vec::new(),
+        };
+        let mut supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
+        if !matches!(purpose, Purpose::Verdict) || self.shortcuts.skipping == Skipping::EagerUntilLastStep {
+            supervisor.expect_no_branches();
+        }
+
+        let mut host =
+            SimHost::new(backend, scenario, variant, cluster, supervisor, setup, Arc::clone(&sharing.announcer))?;
+        host.shortcuts = self.shortcuts;
+        host.containers.clone_from(&self.containers);
+        if let Some(allowed) = self.allowed.clone() {
+            host.programs.call(|supervisor| supervisor.close_network(allowed));
+        }
+        Ok(host)
+    }
 }
 
 /// The results that are taken from the programs before they are killed.
@@ -159,32 +208,14 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let seed = seeds.run;
     let variant = if let Purpose::Data(variant) = purpose { variant } else { &Variant::default() };
     let stack_point = if let Purpose::Stacks(point) = purpose { Some(point) } else { None };
-    let setup = Setup {
-        start_seed: seeds.start,
-        run_seed: seed,
-        epoch: purpose.epoch(),
-        stop: Arc::clone(stop),
-        has_layer: true,
-        containers: Arc::clone(&trial.containers.all),
-    };
-    let mut supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
-    if !matches!(purpose, Purpose::Verdict) || trial.shortcuts.skipping == Skipping::EagerUntilLastStep {
-        supervisor.expect_no_branches();
-    }
     let cluster = rabbitmq
         .clone()
         .map(|installation| Cluster::new(scenario, installation, seed, &sharing.clusters, sharing.reuse, stop));
     let backend = match &cluster {
-        Some(cluster) => boot_rabbitmq(trial, cluster, stop, progress)?,
+        Some(cluster) => boot_rabbitmq(trial, scenario, cluster, stop, progress)?,
         None => SimBackend::build_with_start_seed(scenario, seeds, options, progress),
     };
-    let mut host =
-        SimHost::new(backend, scenario, variant, cluster.clone(), supervisor, setup, Arc::clone(&sharing.announcer))?;
-    host.shortcuts = trial.shortcuts;
-    host.containers.clone_from(&trial.containers);
-    if let Some(allowed) = trial.allowed.clone() {
-        host.programs.call(|supervisor| supervisor.close_network(allowed));
-    }
+    let mut host = trial.new_host(backend, variant, cluster.clone(), stop)?;
     host.programs.stack_points.borrow_mut().wanted = stack_point.cloned();
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
@@ -197,7 +228,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     });
     let complete_run = if let Ok((run, Ok(true))) = &outcome { Some(run) } else { None };
     let Leftovers { summary, written, data } = end_programs(trial, &mut host, complete_run);
-    let Remains { logs, leaders, replicas, summaries } =
+    let Remains { logs, leaders, replicas, not_upgraded, summaries, .. } =
         cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
     let programs = combined([summary].into_iter().chain(summaries));
     if programs.must_repeat {
@@ -240,6 +271,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         run.evaluate(raw, seed, options, None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
+    output.record.invariants.extend(rabbitmq.as_ref().and_then(|it| not_upgraded_warning(&not_upgraded, it)));
     observations.application.notes.extend(notes);
     observations.file_writers = programs.file_writers;
     observations.used_files.read = programs.file_usage.read;
@@ -317,13 +349,14 @@ fn keep_data(host: &SimHost<'_>, folder: &Path) -> String {
 }
 
 /// Returns a simulation whose RabbitMQ nodes have booted, with the start seed of `trial`.
-fn boot_rabbitmq<'a>(
+pub(crate) fn boot_rabbitmq<'a>(
     trial: &Trial,
+    scenario: &Scenario,
     cluster: &Rc<Cluster>,
     stop: &AtomicBool,
     progress: &'a Progress,
 ) -> Result<SimBackend<'a>, Error> {
-    let Trial { scenario, seeds, options, .. } = trial;
+    let Trial { seeds, options, .. } = trial;
     let boot_seeds = RunSeeds { start: BOOT_SEED, ..*seeds };
     let mut backend = SimBackend::build_with_broker(scenario, boot_seeds, options, progress, Some(cluster.clone()));
     progress.enter(Phase::Starting);

@@ -63,6 +63,9 @@ pub trait Observer {
 
     fn before_step(&self) {}
 
+    /// A step has ended with this reading of the programs' monotonic clock. Its events follow.
+    fn on_step_end(&self, _monotonic_time: Duration) {}
+
     fn after_step(self: &Rc<Self>) {}
 }
 
@@ -97,6 +100,7 @@ impl Driver {
                 Ok(step) => step,
                 Err(error) => return error,
             };
+            observer.on_step_end(changes.monotonic_time);
             for event in step.events {
                 match event {
                     Event::Readable(id) => {

@@ -17,6 +17,9 @@ spawn(fun() ->
     LinkPlugins = fun(Installed, Folder) ->
         filelib:ensure_path(Folder),
         {ok, OfPlugins} = file:read_file("plugin_folders"),
+        %% The links of the last start may be those of another version.
+        {ok, Links} = file:list_dir(Folder),
+        [file:delete(filename:join(Folder, Link)) || Link <- Links],
         [file:make_symlink(filename:join(Installed, Name), filename:join(Folder, Name))
          || Name <- filelib:wildcard("{rabbit,credentials_obfuscation}-*", Installed) ++ Lines(OfPlugins)]
     end,
@@ -25,7 +28,12 @@ spawn(fun() ->
         {resource, VirtualHost, queue, Name} = amqqueue:get_name(Queue),
         Placement = case amqqueue:get_pid(Queue) of
             {_, Leader} ->
-                #{leader => Leader, members => maps:get(nodes, amqqueue:get_type_state(Queue), [])};
+                Members = case amqqueue:get_type_state(Queue) of
+                    #{nodes := Nodes} when is_map(Nodes) -> lists:sort(maps:keys(Nodes));
+                    #{nodes := Nodes} -> Nodes;
+                    _ -> []
+                end,
+                #{leader => Leader, members => Members};
             Pid when is_pid(Pid) ->
                 Mirrors = case erlang:function_exported(amqqueue, get_slave_pids, 1) of
                     true -> amqqueue:get_slave_pids(Queue);
@@ -37,11 +45,41 @@ spawn(fun() ->
         end,
         Placement#{name => Name, vhost => VirtualHost}
     end,
-    Watch = fun Watch(Known) ->
-        timer:sleep(250),
-        Queues = try rabbit_amqqueue:list() catch _:_ -> Known end,
-        Queues =/= Known andalso (catch Send($Q, rabbit_json:encode(lists:map(Row, Queues)))),
-        Watch(Queues)
+    %% Reports each new result of Read. Each has its own process, because some block during a partition.
+    Watch = fun(Kind, Interval, Read, Describe) ->
+        Poll = fun Poll(Known) ->
+            timer:sleep(Interval),
+            Value = try Read() catch _:_ -> Known end,
+            Value =/= Known andalso (catch Send($R, rabbit_json:encode(#{Kind => Describe(Value)}))),
+            Poll(Value)
+        end,
+        spawn(fun() -> Poll(unknown) end)
+    end,
+    Same = fun(Value) -> Value end,
+
+    Service = fun() ->
+        case rabbit:is_running() of
+            true -> case rabbit:is_serving() of true -> serving; false -> drained end;
+            false -> stopped
+        end
+    end,
+    Members = fun() -> [Node || rabbit:is_running(), Node <- lists:sort(rabbit_nodes:list_members())] end,
+    Alarms = fun() -> [Kind || {{resource_limit, Kind, _}, _} <- rabbit_alarm:get_local_alarms()] end,
+    Definition = fun(Queue) ->
+        {resource, VirtualHost, queue, Name} = amqqueue:get_name(Queue),
+        Policy = case rabbit_policy:effective_definition(Queue) of undefined -> []; Keys -> Keys end,
+        Arguments = [{Key, Value} || {Key, Type, Value} <- amqqueue:get_arguments(Queue), Type =/= table, Type =/= array],
+        #{name => Name, vhost => VirtualHost,
+          definition => #{arguments => maps:from_list(Arguments), policy => maps:from_list(Policy)}}
+    end,
+
+    %% The node's files take their part of the space that other processes have left.
+    WriteFreeSpace = fun WriteFreeSpace(Known) ->
+        Usable = receive {usable, Bytes} -> Bytes after 1000 -> Known end,
+        Used = filelib:fold_files(atom_to_list(node()), "", true, fun(File, Sum) -> Sum + filelib:file_size(File) end, 0),
+        file:write_file("free_kilobytes.new", [integer_to_binary(max(0, Usable - Used) div 1024), $\n]),
+        file:rename("free_kilobytes.new", "free_kilobytes"),
+        WriteFreeSpace(Usable)
     end,
 
     Forms = fun Forms(Source) ->
@@ -68,7 +106,21 @@ spawn(fun() ->
             try rabbit:boot() catch _:_ -> erlang:halt(1) end,
             %% The monitor would start a shell every few seconds, to read a figure that never changes.
             rabbit_disk_monitor:set_enabled(false),
-            spawn(fun() -> Watch([]) end),
+            Watch(queues, 250, fun rabbit_amqqueue:list/0, fun(Queues) -> lists:map(Row, Queues) end),
+            <<>>;
+        ($S, _) ->
+            rabbit_disk_monitor:set_enabled(true),
+            Watch(service, 250, Service, Same),
+            Watch(members, 250, Members, Same),
+            Watch(alarms, 250, Alarms, Same),
+            <<>>;
+        ($P, _) ->
+            Watch(definitions, 100, fun rabbit_amqqueue:list/0, fun(Queues) -> lists:map(Definition, Queues) end),
+            <<>>;
+        ($D, Text) ->
+            Usable = binary_to_integer(Text),
+            whereis(ferret_disk) =:= undefined andalso register(ferret_disk, spawn(fun() -> WriteFreeSpace(Usable) end)),
+            ferret_disk ! {usable, Usable},
             <<>>;
         ($M, _) ->
             lists:sort([[atom_to_binary(Module), $\n] || {Module, _} <- code:all_loaded()]);
@@ -76,8 +128,8 @@ spawn(fun() ->
             {ok, [ProbePort, MessagesMax], Source} = io_lib:fread("~d ~d", binary_to_list(Request)),
             {ok, Probe, Code} = compile:forms(Forms(Source), [no_ssa_opt, return_errors]),
             {module, _} = code:load_binary(Probe, "probe.erl", Code),
-            ok = Probe:start(ProbePort, MessagesMax),
-            <<>>;
+            {ok, Visibility} = Probe:start(ProbePort, MessagesMax),
+            Visibility;
         ($N, _) ->
             integer_to_binary(length(rabbit_nodes:list_running()));
         ($I, Definitions) ->

@@ -11,11 +11,12 @@ use std::{
 };
 
 use ferret_driver::Connection;
-use ferret_rabbitmq::leaders::Row;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, split},
     sync::{mpsc, oneshot},
 };
+
+use crate::reports::Report;
 
 pub(super) const SOURCE: &str = include_str!("agent.erl");
 
@@ -30,6 +31,12 @@ pub(super) enum Request<'a> {
     ListModules,
     /// Compiles and starts the probe for Ra. The text has its two arguments, and then its source.
     StartProbe(&'a str),
+    /// Begins to report the node's service, alarms and members, and lets it monitor its disk.
+    WatchStatus,
+    /// Begins to report the arguments and policies of the queues.
+    WatchDefinitions,
+    /// Sets the bytes of the disk that other processes have left for the node.
+    SetUsableSpace(&'a str),
     CountRunningNodes,
     ImportDefinitions(&'a str),
     ExportDefinitions,
@@ -44,16 +51,12 @@ pub(crate) enum AgentError {
     NoAnswer,
 }
 
-type Reply = Result<String, AgentError>;
+pub(super) type Reply = Result<String, AgentError>;
 
 /// A message from the agent.
 pub(super) enum Message {
-    Reply {
-        number: u32,
-        reply: Reply,
-    },
-    /// The queues have changed.
-    Queues(Vec<Row>),
+    Reply { number: u32, reply: Reply },
+    Report(Report),
 }
 
 impl Request<'_> {
@@ -64,6 +67,9 @@ impl Request<'_> {
             Self::Boot(name) => (b'B', name),
             Self::ListModules => (b'M', ""),
             Self::StartProbe(text) => (b'T', text),
+            Self::WatchStatus => (b'S', ""),
+            Self::WatchDefinitions => (b'P', ""),
+            Self::SetUsableSpace(bytes) => (b'D', bytes),
             Self::CountRunningNodes => (b'N', ""),
             Self::ImportDefinitions(json) => (b'I', json),
             Self::ExportDefinitions => (b'E', ""),
@@ -77,8 +83,8 @@ impl Message {
     /// Decodes a message without its length.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (letter, rest) = bytes.split_first()?;
-        if *letter == b'Q' {
-            return serde_json::from_slice(rest).ok().map(Self::Queues);
+        if *letter == b'R' {
+            return serde_json::from_slice(rest).ok().map(Self::Report);
         }
         let (number, payload) = rest.split_first_chunk()?;
         let text = String::from_utf8_lossy(payload).into_owned();
@@ -113,7 +119,7 @@ impl Agent {
     }
 
     /// Passes messages until the connection ends.
-    pub async fn serve(&self, connection: Connection, on_queues: impl Fn(Vec<Row>)) -> io::Result<Infallible> {
+    pub async fn serve(&self, connection: Connection, on_report: impl Fn(Report)) -> io::Result<Infallible> {
         let mut unsent = self.unsent.take().expect("an agent has one connection");
         let (mut reader, mut writer) = split(connection);
         let send = async {
@@ -126,7 +132,7 @@ impl Agent {
                 let mut bytes = vec![0; reader.read_u32().await? as usize];
                 reader.read_exact(&mut bytes).await?;
                 match Message::decode(&bytes) {
-                    Some(Message::Queues(rows)) => on_queues(rows),
+                    Some(Message::Report(report)) => on_report(report),
                     Some(Message::Reply { number, reply }) => {
                         // The caller may have stopped waiting.
                         let _ = self.waiting.borrow_mut().remove(&number).map(|sender| sender.send(reply));

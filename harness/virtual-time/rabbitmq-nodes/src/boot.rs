@@ -46,8 +46,8 @@ impl Cluster {
     ) -> PhaseResult<Error> {
         self.world.get_or_init(|| WorldAccess { clock: Box::new(backend.clock()), wake_signal: backend.wake_signal() });
         let run = &scenario.run;
-        let plugins = self.installation.settings.enabled_plugins();
-        let key = format!("{} {plugins} {:?}", self.configuration, (scenario.cluster.nodes, run.net, run.disk));
+        let server = &self.installation.initial().server;
+        let key = format!("{:?}", (server, &self.initial_files, scenario.cluster.nodes, run.net, run.disk));
         // Parallel runs wait for the first boot, so that they can continue from it.
         let gate = self.shared.gate(key);
         let lock = || without_watchdog(|| gate.lock().unwrap_or_else(PoisonError::into_inner));
@@ -118,7 +118,7 @@ impl Cluster {
         let declared = declared.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
         self.tracker.borrow_mut().prefer_vhost(&declared.vhost);
 
-        let lifts_limit = !scenario.has_processes() && is_at_least_4(&self.installation.version);
+        let lifts_limit = !scenario.has_processes() && is_at_least_4(&self.installation.initial().version);
         let own = policies::without_those_of(declared.file.as_ref(), scenario);
         if let Some(definitions) = policies::definitions(&own, lifts_limit) {
             let imported = self.import(backend, &definitions, stop).await?;

@@ -2,7 +2,8 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
     process::ExitStatus,
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
@@ -10,34 +11,47 @@ use std::{
 };
 
 use ferret_events::{ClusterView, Nanos};
-use ferret_model::{Scenario, chain::Situation};
+use ferret_model::{Action, MachineFault, Scenario, TriggerEvent, chain::Situation};
 use ferret_rabbitmq::{
     LeaderSpans,
-    leaders::{Row, Tracker},
+    leaders::Tracker,
     log::{Crash, Line},
-    ra::{Replicas, Visibility},
+    ra::{LogEvent, Replicas},
 };
-use ferret_run::internal::ExternalBroker;
+use ferret_record::CommandRecord;
+use ferret_run::internal::{Command, ExternalBroker, NodeStatus, Service, disk_free_limit};
 use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH, internal::WakeSignal};
 use ferret_supervisor::internal::{Disk, Reuse, Session, Setup, Summary};
-use warren_platform::{NodeId, Platform};
+use warren_platform::{GroupMembers, Members, NodeId, Platform, Term};
 use warren_types::ROOT;
 
 use super::{
     Clusters,
     agent::{AgentError, Request},
+    command::{self, Commands},
+    files::NodeFiles,
     findings::{LOG_LINES_MAX, NodeLog},
     installation::Installation,
     node::{self, Node},
-    vm::{self, AMQP_PORT, LEAD_TIME, Vm, VmError},
+    reports::{Report, Statuses},
+    rules::ReportedRules,
+    vm::LEAD_TIME,
 };
 
 /// How often a node that waits for its first start looks at its predecessor.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
+/// A node prints this, whatever its log level, when a tool has told its process to exit.
+const HALTING: &str = "Gracefully halting Erlang VM";
+
 pub struct Cluster {
     pub installation: Installation,
-    /// The `rabbitmq.conf` of every node.
-    pub(super) configuration: String,
+    /// The files of a node before and after its upgrade.
+    pub(super) initial_files: NodeFiles,
+    upgraded_files: NodeFiles,
+    /// The scenario's folder, if it has one.
+    pub(super) folder: Option<PathBuf>,
+    queues: Vec<String>,
+    pub(super) watched: Watched,
     pub(super) shared: Arc<Clusters>,
     pub(super) reuse: Reuse,
     stop: Arc<AtomicBool>,
@@ -54,6 +68,9 @@ pub struct Cluster {
     pub(super) tracker: RefCell<Tracker>,
     leaders: RefCell<LeaderSpans>,
     pub(super) replicas: RefCell<Replicas>,
+    statuses: RefCell<Statuses>,
+    rules: RefCell<ReportedRules>,
+    pub(super) commands: RefCell<Commands>,
     summaries: RefCell<Vec<Summary>>,
     failure: OnceCell<String>,
 }
@@ -63,10 +80,41 @@ pub(super) struct WorldAccess {
     pub wake_signal: WakeSignal,
 }
 
+/// The reports that cost time, and that only some scenarios need.
+pub(super) struct Watched {
+    pub status: bool,
+    pub definitions: bool,
+}
+
+impl Watched {
+    fn of(scenario: &Scenario) -> Self {
+        let is_of_operator = |action: &Action<_>| {
+            matches!(
+                action,
+                Action::Operate { .. }
+                    | Action::Runbook { .. }
+                    | Action::Wipe { .. }
+                    | Action::Trouble { trouble: MachineFault::Drain, .. }
+            )
+        };
+        let has_operator = scenario.steps.iter().any(|step| is_of_operator(&step.action));
+        Self { status: has_operator || disk_free_limit(scenario) > 0, definitions: scenario.has_runbook() }
+    }
+}
+
+#[derive(Default)]
 struct NodeState {
     process: Option<Rc<Node>>,
     /// The node's files at the end of its last process.
     disk: Disk,
+    /// What Ferret has put into `disk`.
+    files: Option<NodeFiles>,
+    /// The nodes that it joins without data, if those are not the first node.
+    peers: Option<Vec<NodeId>>,
+    /// The queues of which it had a replica, at the last report of a node before its wipe.
+    replicated_queues: BTreeSet<String>,
+    is_wiped: bool,
+    is_upgraded: bool,
     starts: u32,
     /// Drawn by its last process, for a power loss.
     loss_seed: u64,
@@ -85,7 +133,10 @@ pub struct Remains {
     pub logs: BTreeMap<NodeId, NodeLog>,
     pub leaders: LeaderSpans,
     pub replicas: Replicas,
-    /// One for each start of a node.
+    pub rules: ReportedRules,
+    /// The members that still have the older version, if there is one.
+    pub not_upgraded: Vec<NodeId>,
+    /// One for each start of a node, and for each command.
     pub summaries: Vec<Summary>,
 }
 
@@ -98,34 +149,24 @@ impl Cluster {
         reuse: Reuse,
         stop: &Arc<AtomicBool>,
     ) -> Rc<Self> {
-        let lines = [
-            format!("listeners.tcp.1 = 127.0.0.1:{AMQP_PORT}"),
-            "log.console = true".to_owned(),
-            "log.console.use_colors = off".to_owned(),
-            "log.file = false".to_owned(),
-        ];
-        let configuration = installation.settings.configuration(scenario, &lines);
-        let disk = vm::first_disk(&configuration, &installation.settings);
-        let state = || NodeState {
-            process: None,
-            disk: disk.clone(),
-            starts: 0,
-            loss_seed: 0,
-            clock: None,
-            log: Vec::new(),
-            exits: Vec::new(),
-            first_line: 0,
-        };
         let view = Rc::default();
+        let all_nodes = scenario.cluster.node_ids().chain(scenario.cluster.spare_ids());
         Rc::new(Self {
-            replicas: Replicas::new(Visibility::of(&installation.version)).into(),
+            initial_files: NodeFiles::new(scenario, &installation.initial().settings),
+            upgraded_files: NodeFiles::new(scenario, &installation.settings),
             installation,
-            configuration,
+            folder: Some(scenario.working_directory()).filter(|folder| folder.is_absolute() && folder.is_dir()),
+            queues: scenario.queues.iter().map(|queue| queue.name.clone()).collect(),
+            watched: Watched::of(scenario),
+            replicas: RefCell::default(),
+            statuses: Statuses::new(scenario.cluster.node_ids().collect()).into(),
+            rules: RefCell::default(),
+            commands: RefCell::default(),
             shared: Arc::clone(shared),
             reuse,
             stop: Arc::clone(stop),
             seed,
-            nodes: RefCell::new(scenario.cluster.node_ids().map(|node| (node, state())).collect()),
+            nodes: RefCell::new(all_nodes.map(|node| (node, NodeState::default())).collect()),
             modules: OnceCell::new(),
             last_started: Cell::new(NodeId(1)),
             has_timeline_begun: Cell::new(false),
@@ -140,18 +181,33 @@ impl Cluster {
 
     /// Makes the run's seed decide all further draws of the nodes.
     pub fn begin_timeline(&self) {
-        self.has_timeline_begun.set(true);
+        if self.has_timeline_begun.replace(true) {
+            return;
+        }
         self.for_each_session(|NodeId(node), session| session.reseed(self.seed.wrapping_mul(16).wrapping_add(node)));
+
+        self.nodes.borrow().values().flat_map(|state| &state.process).for_each(|node| node.begin_reports());
+        self.world().wake_signal.raise();
     }
 
     /// Ends the nodes.
     pub fn finish(&self) -> Remains {
+        let mut not_upgraded = self.members();
+        not_upgraded.retain(|node| self.installation.older.is_some() && !self.nodes.borrow()[node].is_upgraded);
+
         let mut logs = BTreeMap::new();
         for (id, NodeState { process, log, exits, first_line, .. }) in self.nodes.take() {
             process.into_iter().for_each(|node| self.add_summary(node.driver.call(Session::finish)));
             logs.insert(id, NodeLog { lines: log, exits, last_start: first_line });
         }
-        Remains { logs, leaders: self.leaders.take(), replicas: self.replicas.take(), summaries: self.summaries.take() }
+        Remains {
+            logs,
+            leaders: self.leaders.take(),
+            replicas: self.replicas.take(),
+            rules: self.rules.take(),
+            not_upgraded,
+            summaries: self.summaries.take(),
+        }
     }
 
     /// Returns the lines of a node's log that best explain why its last start has failed: those from its first error
@@ -185,6 +241,10 @@ impl Cluster {
         }
     }
 
+    pub(super) fn queues_before_wipe(&self, node: NodeId) -> BTreeSet<String> {
+        self.nodes.borrow()[&node].replicated_queues.clone()
+    }
+
     fn process(&self, node: NodeId) -> Option<Rc<Node>> {
         self.nodes.borrow().get(&node)?.process.clone()
     }
@@ -207,25 +267,30 @@ impl Cluster {
 impl Cluster {
     /// The nodes first start one after the other, so that each joins a complete cluster.
     pub(super) async fn wait_for_turn(&self, platform: &SimPlatform) {
-        while self.last_started.get() < platform.node() {
+        while !self.has_timeline_begun() && self.last_started.get() < platform.node() {
             platform.sleep(TURN_INTERVAL).await;
         }
     }
 
-    pub(super) fn new_session(&self) -> Session {
-        let setup = Setup {
+    pub(super) fn setup(&self, installation: &Installation) -> Setup {
+        Setup {
             start_seed: 0,
             run_seed: self.seed,
             epoch: EPOCH - LEAD_TIME,
             stop: Arc::clone(&self.stop),
-            has_layer: self.installation.image.is_some(),
-            containers: self.installation.image.as_ref().map(|it| Arc::clone(&it.containers)).unwrap_or_default(),
-        };
-        Session::new(setup, &self.shared.snapshots, &self.installation.server.to_string_lossy(), self.reuse)
+            has_layer: installation.image.is_some(),
+            containers: installation.image.as_ref().map(|it| Arc::clone(&it.containers)).unwrap_or_default(),
+            pinned_folders: installation.folders_to_pin(),
+        }
     }
 
-    pub(super) fn start_vm(&self, session: &mut Session) -> Result<Vm, VmError> {
-        vm::start(session, &self.installation, self.modules.get().map_or("", String::as_str))
+    pub(super) fn new_session(&self, installation: &Installation) -> Session {
+        Session::new(
+            self.setup(installation),
+            &self.shared.snapshots,
+            &installation.server.to_string_lossy(),
+            self.reuse,
+        )
     }
 
     /// Returns the number of the node's earlier starts.
@@ -244,6 +309,15 @@ impl Cluster {
         state.first_line = state.log.len();
         state.loss_seed = platform.random();
         state.clock = Some(platform.clone());
+        state.is_upgraded = platform.is_upgraded();
+        self.statuses.borrow_mut().begin_life(id);
+
+        let mut files = if state.is_upgraded { &self.upgraded_files } else { &self.initial_files }.clone();
+        files.peers = state.peers.clone().unwrap_or(files.peers);
+        if state.files.as_ref() != Some(&files) {
+            files.write_to(&mut state.disk);
+            state.files = Some(files);
+        }
         state.disk.clone()
     }
 
@@ -256,6 +330,7 @@ impl Cluster {
         }
         self.add_summary(node.driver.call(Session::finish));
         self.replicas.borrow_mut().end_node(id);
+        self.statuses.borrow_mut().end_life(id);
         self.note_leaders();
     }
 
@@ -272,6 +347,9 @@ impl Cluster {
         {
             state.log.push(LogLine { at, machine: platform.machine(), level, text: text.to_owned() });
         }
+        if text == HALTING {
+            self.statuses.borrow_mut().note_halting(platform.node());
+        }
         // A fault can skew the node's own timestamps.
         self.tracker.borrow_mut().read_log_line(platform.node(), &format!("{:020} {text}", at.0));
         self.note_leaders();
@@ -279,6 +357,9 @@ impl Cluster {
 
     /// Notes that a node has exited, although no step has asked it to.
     pub(super) fn add_exit(&self, platform: &SimPlatform, status: ExitStatus) {
+        if self.status(platform.node()).service == Service::Halting && status.success() {
+            return;
+        }
         let mut nodes = self.nodes.borrow_mut();
         let Some(state) = nodes.get_mut(&platform.node()) else { return };
         let line = state.log.len();
@@ -289,9 +370,35 @@ impl Cluster {
         state.log.push(LogLine { at: platform.nanos(), machine: platform.machine(), level: "WARN", text });
     }
 
-    pub(super) fn read_queues(&self, rows: Vec<Row>) {
-        self.tracker.borrow_mut().read_rows(rows);
-        self.note_leaders();
+    pub(super) fn read_report(&self, node: NodeId, report: Report) {
+        match report {
+            Report::Status(report) => {
+                self.statuses.borrow_mut().read(node, report);
+                let members = Members { voters: self.members(), learners: Vec::new() };
+                let cluster = GroupMembers { queue: None, leader: None, term: Term(0), members };
+                self.view.borrow_mut().update_from_status(&[cluster]);
+            }
+            Report::Queues(rows) => {
+                for (id, state) in self.nodes.borrow_mut().iter_mut().filter(|_| self.watched.status) {
+                    let queues = BTreeSet::from_iter(rows.iter().filter_map(|row| row.name_if_replicated_on(*id)));
+                    // The replacement of a node is over once it has its replicas back.
+                    state.is_wiped &= state.process.is_none()
+                        || state.replicated_queues.iter().any(|queue| !queues.contains(queue.as_str()));
+                    if !state.is_wiped {
+                        state.replicated_queues = queues.into_iter().map(str::to_owned).collect();
+                    }
+                }
+                self.tracker.borrow_mut().read_rows(rows);
+                self.note_leaders();
+            }
+            Report::Definitions(queues) => {
+                let now = (self.world().clock)();
+                let earliest = self.commands.borrow().earliest_cause(now);
+                for queue in queues.into_iter().filter(|it| self.tracker.borrow().vhost_of(&it.name) == it.vhost) {
+                    self.rules.borrow_mut().read(node, queue, earliest, now);
+                }
+            }
+        }
     }
 
     pub(super) fn add_summary(&self, summary: Summary) {
@@ -324,6 +431,45 @@ impl ExternalBroker for Cluster {
         let state = nodes.get_mut(&node).expect("the node is a member");
         let now = state.clock.as_ref().map_or(Duration::ZERO, Platform::now);
         state.disk.lose_power(self.seed ^ state.loss_seed, EPOCH + now)
+    }
+
+    fn wipe(&self, node: NodeId) {
+        let mut nodes = self.nodes.borrow_mut();
+        let state = nodes.get_mut(&node).expect("the node is a member");
+        state.disk = Disk::default();
+        state.files = None;
+        state.is_wiped = true;
+    }
+
+    fn prepare_join(&self, node: NodeId, members: &[NodeId]) {
+        let peers = if members.is_empty() { vec![node] } else { members.to_vec() };
+        self.nodes.borrow_mut().get_mut(&node).expect("the node exists").peers = Some(peers);
+    }
+
+    fn run_command(self: Rc<Self>, platform: SimPlatform, command: Command) -> LocalBoxFuture<'static, CommandRecord> {
+        Box::pin(command::run(self, platform, command))
+    }
+
+    fn status(&self, node: NodeId) -> NodeStatus {
+        self.statuses.borrow().of(node)
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.statuses.borrow().members.clone()
+    }
+
+    fn take_events(&self) -> Vec<TriggerEvent> {
+        let index = |queue: &str| self.queues.iter().position(|name| name == queue);
+        let to_trigger = |event| match event {
+            LogEvent::SnapshotInstalled { queue } => index(&queue).map(TriggerEvent::SnapshotInstalled),
+            LogEvent::Compacted { queue } => index(&queue).map(TriggerEvent::Compacted),
+        };
+        self.replicas.borrow_mut().take_log_events().into_iter().filter_map(to_trigger).collect()
+    }
+
+    fn upgrade(&self) -> Option<[String; 2]> {
+        let older = self.installation.older.as_deref()?;
+        Some([older, &self.installation].map(|installation| format!("RabbitMQ {}", installation.version)))
     }
 
     fn view(&self) -> Rc<RefCell<ClusterView>> {

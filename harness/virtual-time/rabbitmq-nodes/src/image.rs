@@ -46,17 +46,16 @@ impl Installation {
 
         let containers = [container_of(CONTAINER_NAME, &image)].into();
         let image = Some(NodeImage { image, containers });
-        Ok(Self { server, plugins, erlang, version, settings: NodeSettings::default(), image })
-    }
-
-    /// Returns the path at which a node finds a file of the installation.
-    pub(super) fn path_for_node(&self, path: &Path) -> PathBuf {
-        let in_image = self.image.as_ref().and_then(|it| path.strip_prefix(&it.image.root).ok());
-        in_image.map_or_else(|| path.to_owned(), |relative| Path::new("/").join(relative))
+        Ok(Self { server, plugins, erlang, version, settings: NodeSettings::default(), image, older: None })
     }
 }
 
 impl NodeImage {
+    /// Returns the path at which a node finds a file of the image.
+    pub(super) fn path_inside(&self, path: &Path) -> PathBuf {
+        path.strip_prefix(&self.image.root).map_or_else(|_| path.to_owned(), |relative| Path::new("/").join(relative))
+    }
+
     /// Leaves out the plugins that only show figures, because they slow every run down.
     pub(super) fn enabled_plugins(&self, has_application: bool) -> BTreeSet<String> {
         let file = self.image.config.env.get("RABBITMQ_ENABLED_PLUGINS_FILE");

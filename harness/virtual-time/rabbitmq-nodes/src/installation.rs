@@ -9,7 +9,10 @@ use ferret_rabbitmq::{
     settings::{InvalidValue, NodeSettings, SettingsError, Usage},
 };
 
-use super::image::{IMAGE_VARIABLE, NodeImage};
+use super::{
+    image::{IMAGE_VARIABLE, NodeImage},
+    upgrade::{self, UpgradeError},
+};
 
 const INSTALL: &str = "micromamba create -p DIR -c conda-forge rabbitmq-server";
 
@@ -25,6 +28,8 @@ pub struct Installation {
     pub settings: NodeSettings,
     /// The container image in which the paths above lie.
     pub image: Option<NodeImage>,
+    /// The installation with which the nodes begin, if the scenario upgrades them to this one.
+    pub older: Option<Box<Self>>,
 }
 
 /// Why a scenario cannot run on the installed RabbitMQ.
@@ -61,6 +66,8 @@ pub enum InstallationError {
     Settings { path: String, reason: SettingsError },
     #[error("{path}: {reason}")]
     InvalidValue { path: String, reason: InvalidValue },
+    #[error("cannot test the upgrade: {0}")]
+    Upgrade(#[from] UpgradeError),
 }
 
 impl Installation {
@@ -75,22 +82,24 @@ impl Installation {
         } else {
             Self::on_machine()?
         };
+        found.if_supported()
+    }
 
-        if !features::is_at_least(&found.version, &[3, 13]) {
-            let version = found.version;
-            return Err(if found.image.is_some() {
-                InstallationError::OldImage(version)
-            } else {
-                InstallationError::TooOld(version)
-            });
+    fn if_supported(self) -> Result<Self, InstallationError> {
+        match self.image {
+            _ if features::is_at_least(&self.version, &[3, 13]) => Ok(self),
+            Some(_) => Err(InstallationError::OldImage(self.version)),
+            None => Err(InstallationError::TooOld(self.version)),
         }
-        Ok(found)
     }
 
     fn on_machine() -> Result<Self, InstallationError> {
         let home = std::env::var_os("RABBITMQ_HOME").filter(|home| !home.is_empty());
         let missing = home.map_or(InstallationError::Missing, |home| InstallationError::WrongHome(home.into()));
-        let server = installation::installed().ok_or(missing)?;
+        Self::with_script(installation::installed().ok_or(missing)?)
+    }
+
+    pub(super) fn with_script(server: PathBuf) -> Result<Self, InstallationError> {
         let incomplete = || InstallationError::Incomplete(server.clone());
         let plugins = installation::plugins(&server).ok_or_else(incomplete)?;
         let version = installation::version(&server).ok_or_else(incomplete)?;
@@ -99,7 +108,7 @@ impl Installation {
         let erlang = erlang.ok_or_else(|| InstallationError::NoErlang(server.clone()))?;
         // The nodes have another working directory.
         let server = server.canonicalize().map_err(|_| incomplete())?;
-        Ok(Self { server, plugins, erlang, version, settings: NodeSettings::default(), image: None })
+        Ok(Self { server, plugins, erlang, version, settings: NodeSettings::default(), image: None, older: None })
     }
 
     /// Returns the copy of this installation in `home`, if there is one.
@@ -108,36 +117,59 @@ impl Installation {
         Self { server: home.join("sbin/rabbitmq-server"), plugins: home.join("plugins"), ..self }
     }
 
-    /// Finds the installation, and checks that it has the version and the features that `scenario` needs.
+    /// Returns the installation with which the nodes begin.
+    pub fn initial(&self) -> &Self {
+        self.older.as_deref().unwrap_or(self)
+    }
+
+    pub(super) fn of_node(&self, is_upgraded: bool) -> &Self {
+        if is_upgraded { self } else { self.initial() }
+    }
+
+    /// Finds the installations, and checks that they have the version and the features that `scenario` needs.
     pub fn for_scenario(scenario: &Scenario) -> Result<Self, InstallationError> {
         let found = Self::find(Some(scenario))?;
-        let path = scenario.path.clone();
         if let SimulatedBroker::RabbitMq { version: Some(wanted) } = &scenario.broker
             && *wanted != found.version
         {
+            let path = scenario.path.clone();
             return Err(InstallationError::OtherVersion { path, wanted: wanted.clone(), installed: found.version });
         }
 
+        let Some(from) = &scenario.from else { return found.with_settings_of(scenario) };
+        let older = Self::named(from, &scenario.working_directory())?.if_supported()?;
+        upgrade::check_path(&older.version, &found.version)?;
+        // An application also has a run without steps.
+        if !upgrade::can_upgrade(scenario) && !scenario.has_processes() {
+            return Err(UpgradeError::NoStep(older.version).into());
+        }
+        let older = Some(Box::new(older.with_settings_of(scenario)?));
+        Ok(Self { older, ..found.with_settings_of(scenario)? })
+    }
+
+    fn with_settings_of(self, scenario: &Scenario) -> Result<Self, InstallationError> {
+        let path = scenario.path.clone();
+
         // An application declares its queues itself.
-        let has_application = scenario.has_processes();
-        let mut refused = features::removed_feature(scenario, &found.version);
+        let has_application = scenario.has_processes() && !scenario.has_only_helpers();
+        let mut refused = features::removed_feature(scenario, &self.version);
         if !has_application {
             refused =
-                refused.or(features::refused_request(scenario)).or(features::removed_request(scenario, &found.version));
+                refused.or(features::refused_request(scenario)).or(features::removed_request(scenario, &self.version));
         }
         if let Some(reason) = refused {
             return Err(InstallationError::Feature { path, reason });
         }
 
         let mut scenario = scenario.clone();
-        if let Some(image) = found.image.as_ref().filter(|_| scenario.rabbitmq.plugins.is_empty()) {
+        if let Some(image) = self.image.as_ref().filter(|_| scenario.rabbitmq.plugins.is_empty()) {
             scenario.rabbitmq.plugins = image.enabled_plugins(has_application);
         }
-        match NodeSettings::new(&scenario, &Catalog::read(&found.plugins), Usage { is_live: false, has_application }) {
+        match NodeSettings::new(&scenario, &Catalog::read(&self.plugins), Usage { is_live: false, has_application }) {
             Ok(NodeSettings { invalid_value: Some(reason), .. }) => {
                 Err(InstallationError::InvalidValue { path, reason })
             }
-            Ok(settings) => Ok(Self { settings, ..found }),
+            Ok(settings) => Ok(Self { settings, ..self }),
             Err(reason) => Err(InstallationError::Settings { path, reason }),
         }
     }

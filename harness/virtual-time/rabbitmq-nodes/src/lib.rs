@@ -3,19 +3,28 @@
 //! - `vm` starts an Erlang VM under a separate supervisor, and `agent` controls it.
 //! - `node` connects a VM to its machine's network, disk and clock.
 //! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster.
+//! - `command` runs the `lines` of an operator. `reports` and `rules` follow their effects.
 //! - `findings` reads the nodes' logs.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
 
 mod agent;
 mod boot;
 mod cluster;
+mod command;
 mod error;
+mod files;
 mod findings;
 mod image;
 mod installation;
+mod lines;
 mod node;
+mod paths;
 mod plant;
+mod ports;
+mod reports;
+mod rules;
 pub mod search;
+mod upgrade;
 mod vm;
 
 use std::{
@@ -32,6 +41,7 @@ pub use self::{
     findings::{NodeLog, add_findings, add_stalled_boots, forgotten_replica_note},
     installation::{Installation, InstallationError},
     plant::{PlantError, plant},
+    upgrade::names_rabbitmq,
 };
 
 /// The usual number of sessions in a run: three nodes and a restart.
@@ -40,13 +50,16 @@ const SESSIONS_PER_RUN: usize = 4;
 /// The boots that the runs of one command share. It must not outlive the command.
 pub struct Clusters {
     snapshots: Arc<Snapshots>,
+    /// The starts of RabbitMQ's tools. They are kept apart, so that they do not displace a boot.
+    tool_snapshots: Arc<Snapshots>,
     /// For each kind of cluster, whether one has booted. The run that boots the first holds the lock.
     gates: Mutex<BTreeMap<String, Arc<Mutex<bool>>>>,
 }
 
 impl Default for Clusters {
     fn default() -> Self {
-        Self { snapshots: Arc::new(Snapshots::for_sessions_per_run(SESSIONS_PER_RUN)), gates: Mutex::default() }
+        let snapshots = || Arc::new(Snapshots::for_sessions_per_run(SESSIONS_PER_RUN));
+        Self { snapshots: snapshots(), tool_snapshots: snapshots(), gates: Mutex::default() }
     }
 }
 

@@ -5,32 +5,38 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
+    collections::{BTreeSet, VecDeque},
     future::pending,
     io,
     os::unix::process::ExitStatusExt,
     rc::Rc,
+    time::Duration,
 };
 
-use ferret_driver::{Connection, Driver, Observer, relay};
+use ferret_driver::{Connection, Driver, Observer};
 use ferret_events::{Nanos, nanos};
-use ferret_rabbitmq::{epmd::PortMapper, settings::node_name};
+use ferret_rabbitmq::{
+    epmd::{self, PortMapper},
+    ra::StepTimes,
+    settings::node_name,
+};
 use ferret_sim::{SimPlatform, without_watchdog};
 use ferret_supervisor::{
     ConnectionId, Event, Signal,
     internal::{Session, SyncOutcome},
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    sync::Notify,
-};
-use warren_platform::{Disk, Listener, NodeId, Platform, Sabotage};
+use tokio::sync::Notify;
+use warren_platform::{Disk, NodeId, Platform, Sabotage};
 
 use super::{
     agent::{Agent, Request},
     cluster::Cluster,
+    ports::{accept_connections, serve_port_mapper},
     vm::{self, DISTRIBUTION_PORT, LEAD_TIME, Vm, VmError},
 };
+
+/// How often the free space of a limited disk is passed on to the node.
+const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Node {
     pub driver: Rc<Driver>,
@@ -41,6 +47,8 @@ pub(super) struct Node {
     platform: SimPlatform,
     vm: Vm,
     mapper: RefCell<PortMapper>,
+    /// The addresses of the tools that the VM has looked up, and has not connected to yet.
+    wanted_tools: RefCell<VecDeque<String>>,
     /// The ports on which the machine accepts connections.
     open_ports: RefCell<BTreeSet<u16>>,
     /// The number of fsyncs that have begun.
@@ -51,6 +59,7 @@ pub(super) struct Node {
     partial_line: RefCell<Vec<u8>>,
     /// The probe's bytes after its last complete report.
     partial_report: RefCell<Vec<u8>>,
+    step_times: RefCell<StepTimes>,
     was_told_to_stop: Cell<bool>,
     exited: Notify,
 }
@@ -58,8 +67,11 @@ pub(super) struct Node {
 /// Runs the node of `platform` until it exits.
 pub(super) async fn run(cluster: Rc<Cluster>, platform: SimPlatform) {
     cluster.wait_for_turn(&platform).await;
-    let mut session = cluster.new_session();
-    let vm = match without_watchdog(|| cluster.start_vm(&mut session)) {
+    let installation = cluster.installation.of_node(platform.is_upgraded());
+    let mut session = cluster.new_session(installation);
+    let vm = match without_watchdog(|| {
+        vm::start(&mut session, installation, cluster.modules.get().map_or("", String::as_str))
+    }) {
         Ok(vm) => vm,
         Err(error) => {
             cluster.add_summary(without_watchdog(|| session.finish()));
@@ -99,7 +111,7 @@ impl Node {
         let id = platform.node();
         let port_of =
             |(peer, port): (&NodeId, &u16)| (peer.to_string(), if *peer == id { DISTRIBUTION_PORT } else { *port });
-        let mut mapper = PortMapper::new(vm.mapper_port, vm.peer_ports.iter().map(port_of).collect());
+        let mut mapper = PortMapper::new(vm.ports.mapper, vm.ports.peers.iter().map(port_of).collect());
         mapper.skip_registrations(cluster.count_start(id));
         let clock = platform.clone();
         Rc::new(Self {
@@ -107,6 +119,8 @@ impl Node {
             agent: Agent::new(),
             has_booted: Cell::new(false),
             mapper: mapper.into(),
+            wanted_tools: RefCell::default(),
+            step_times: RefCell::default(),
             open_ports: RefCell::default(),
             syncs: Cell::new(0),
             stalled_calls: Cell::new(None),
@@ -124,6 +138,7 @@ impl Node {
     /// Gives the VM the node's files, and boots RabbitMQ.
     fn begin(self: &Rc<Self>) {
         let disk = self.cluster.begin_life(self.id, self, &self.platform);
+        self.cluster.replicas.borrow_mut().add_probe(self.id, self.vm.visibility.clone());
         let seed = self.platform.random();
         self.driver.call(|session| {
             if self.cluster.has_timeline_begun() {
@@ -138,17 +153,43 @@ impl Node {
         self.spawn("agent", async |node| {
             let connection = node.connection(node.vm.agent);
             // The connection ends with the VM.
-            let _ = node.agent.serve(connection, |rows| node.cluster.read_queues(rows)).await;
+            let _ = node.agent.serve(connection, |report| node.cluster.read_report(node.id, report)).await;
         });
         self.spawn("boot", async |node| {
             let reply = node.agent.ask(&Request::Boot(&node_name(node.id))).await;
             node.has_booted.set(reply.is_ok());
+            if reply.is_ok() && node.cluster.has_timeline_begun() {
+                node.begin_reports();
+            }
         });
+        self.spawn("free space", async |node| node.follow_free_space().await);
         self.spawn("stop", async |node| {
             node.platform.told_to_stop().await;
             node.was_told_to_stop.set(true);
             node.driver.change(|session| session.signal(node.vm.command, Signal::Terminate));
         });
+    }
+
+    /// Asks for the reports that the scenario needs. A boot that runs share does not have them.
+    pub fn begin_reports(&self) {
+        if self.cluster.watched.status {
+            drop(self.agent.ask(&Request::WatchStatus));
+        }
+        if self.cluster.watched.definitions {
+            drop(self.agent.ask(&Request::WatchDefinitions));
+        }
+    }
+
+    /// Tells the node how much of a limited disk other processes have left.
+    async fn follow_free_space(&self) {
+        let mut known = None;
+        while let Ok(usable @ Some(bytes)) = self.platform.disk().free().await {
+            if self.has_booted.get() && usable != known {
+                known = usable;
+                drop(self.agent.ask(&Request::SetUsableSpace(&bytes.to_string())));
+            }
+            self.platform.sleep(SPACE_INTERVAL).await;
+        }
     }
 
     fn spawn(self: &Rc<Self>, name: &'static str, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
@@ -162,45 +203,32 @@ impl Node {
 
     /// Serves a connection that the VM has opened to one of its bridged ports, or to the address of another node.
     async fn serve_outgoing(&self, port: u16, id: ConnectionId) -> io::Result<()> {
-        if port == self.vm.mapper_port {
-            let connection = self.connection(id);
+        let connection = self.connection(id);
+        if port == self.vm.ports.mapper {
             self.driver.change(|session| session.accept(id));
-            return self.map_port(connection).await;
+            return serve_port_mapper(connection, |request| self.map_port(request)).await;
         }
 
-        let address = match self.vm.peer_ports.iter().find(|(_, of_peer)| **of_peer == port) {
-            Some((peer, _)) => format!("{peer}:{DISTRIBUTION_PORT}"),
-            None => {
-                let dial = self.driver.call(|session| session.dial(id));
-                let peer = dial.and_then(|dial| vm::node_at(dial.server.ip())).ok_or(io::ErrorKind::HostUnreachable)?;
-                format!("{peer}:{port}")
-            }
+        let address = if port == self.vm.ports.tools {
+            self.wanted_tools.borrow_mut().pop_front()
+        } else {
+            self.vm.ports.peer_address(port).or_else(|| {
+                let dial = self.driver.call(|session| session.dial(id))?;
+                Some(format!("{}:{port}", vm::node_at(dial.server.ip())?))
+            })
         };
-        self.connection(id).relay_to(&address).await
+        connection.relay_to(&address.ok_or(io::ErrorKind::HostUnreachable)?).await
     }
 
-    async fn map_port(&self, mut connection: Connection) -> io::Result<()> {
-        let mut request = vec![0; usize::from(connection.read_u16().await?)];
-        connection.read_exact(&mut request).await?;
-        let reply = self.mapper.borrow_mut().answer(&request);
-        connection.write_all(&reply.bytes).await?;
-        if reply.is_registration {
-            connection.read_u8().await?;
+    fn map_port(&self, request: &[u8]) -> epmd::Reply {
+        let mut mapper = self.mapper.borrow_mut();
+        if let Some(name) = epmd::looked_up_name(request)
+            && let Some(address) = self.cluster.commands.borrow().addresses.get(name)
+        {
+            mapper.add_name(name, self.vm.ports.tools);
+            self.wanted_tools.borrow_mut().push_back(address.clone());
         }
-        Ok(())
-    }
-
-    /// Passes the machine's connections to the VM, until it no longer listens. A `close` is not reported, so the first
-    /// connection after it is accepted and then closed.
-    async fn listen(self: &Rc<Self>, port: u16) -> io::Result<()> {
-        let mut listener = self.platform.listen(&format!("{}:{port}", self.id)).await?;
-        loop {
-            let (stream, _) = listener.accept().await?;
-            let id = self.driver.change(|session| session.connect(port))?;
-            self.driver.share_timeouts(id, &stream);
-            let connection = self.connection(id);
-            self.platform.spawn("relay", async { drop(relay(connection, stream).await) });
-        }
+        mapper.answer(request)
     }
 
     async fn sync(&self, ticket: u64) {
@@ -252,7 +280,7 @@ impl Observer for Node {
     fn on_listen(self: &Rc<Self>, port: u16) {
         if self.open_ports.borrow_mut().insert(port) {
             self.spawn("listener", async move |node| {
-                let _ = node.listen(port).await;
+                let _ = accept_connections(&node.driver, &node.platform, port).await;
                 node.open_ports.borrow_mut().remove(&port);
             });
         }
@@ -271,9 +299,15 @@ impl Observer for Node {
 
         let complete = reports.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
         for report in reports[..complete].split_inclusive(|byte| *byte == b'\n') {
-            self.cluster.replicas.borrow_mut().read(self.id, report, self.platform.nanos());
+            if let Some(at) = self.step_times.borrow_mut().date(report) {
+                self.cluster.replicas.borrow_mut().read(self.id, report, at);
+            }
         }
         reports.drain(..complete);
+    }
+
+    fn on_step_end(&self, monotonic_time: Duration) {
+        self.step_times.borrow_mut().add_step(monotonic_time, self.platform.nanos());
     }
 
     fn before_step(&self) {

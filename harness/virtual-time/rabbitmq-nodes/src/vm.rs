@@ -12,56 +12,66 @@ use std::{
 };
 
 use ferret_app::internal::node_address;
-use ferret_rabbitmq::{
-    ra::{PROBE_SOURCE, Visibility},
-    settings::NodeSettings,
-};
+use ferret_model::RABBITMQ_NODES_MAX as NODES_MAX;
+use ferret_rabbitmq::ra::{COMPARED_MESSAGES_MAX, PROBE_SOURCE, Visibility};
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
-    internal::{Disk, HostTable, Program, Session},
+    internal::{HostTable, Program, Session},
 };
 use warren_platform::NodeId;
 
 use super::{
     agent::{self, Message, Request},
+    files::{CONFIGURATION_FILE, PLUGINS_FILE, RESOLVER_FILE},
     image::{CONTAINER_NAME, NodeImage},
     installation::Installation,
+    paths::Paths,
 };
 
 /// The VM's time at which the simulation's time is zero.
 pub(super) const LEAD_TIME: Duration = Duration::from_secs(60);
 pub(super) const AMQP_PORT: u16 = 5672;
 pub(super) const DISTRIBUTION_PORT: u16 = 25672;
-/// The greatest size of a cluster. Every VM has a port for each of these nodes, so that all clusters share one.
-const NODES_MAX: u64 = 7;
+pub(super) const COOKIE: &str = "ferret";
 
 /// Only one thread runs at a time, so further schedulers and pollers would only add switches. A snapshot cannot hold
 /// the second mapping of the JIT compiler's code.
-const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true -start_epmd false \
+pub(super) const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true -start_epmd false \
                             -kernel inet_dist_use_interface {127,0,0,1}";
-const CONFIGURATION_FILE: &str = "rabbitmq.conf";
-const PLUGINS_FILE: &str = "enabled_plugins";
-/// Lists the folders that the agent links for the enabled plugins.
-const PLUGIN_FOLDERS_FILE: &str = "plugin_folders";
 const PROGRAM_NAME: &str = "rabbitmq";
-/// Peer discovery starts a second VM, which must not ask a name server either.
-const RESOLVER_FILE: &str = "inetrc";
-
-/// RabbitMQ runs `df`, whose real figures would make two runs differ. This one reports 64 GiB of free space.
-const DF_SCRIPT: &str = "#!/bin/sh
-echo 'Filesystem 1024-blocks Used Available Capacity Mounted on'
-echo 'disk 134217728 67108864 67108864 50% /'
-";
 
 /// The programs and the bridged ports of a session.
 pub(super) struct Vm {
     pub command: ProcessId,
     pub agent: ConnectionId,
-    /// The reports about Ra. `None` if the probe does not know this version, or could not start.
+    /// The reports about Ra. `None` if the probe cannot read this version.
     pub probe: Option<ConnectionId>,
-    pub mapper_port: u16,
-    /// The port at which this node reaches each node.
-    pub peer_ports: BTreeMap<NodeId, u16>,
+    pub visibility: Visibility,
+    pub ports: Ports,
+}
+
+/// The ports of Ferret to which an Erlang VM connects.
+pub(super) struct Ports {
+    pub mapper: u16,
+    /// Every VM has a port for each possible node, so that all clusters share one snapshot.
+    pub peers: BTreeMap<NodeId, u16>,
+    /// A node sends its part of a listing straight to the tool that has asked another node.
+    pub tools: u16,
+}
+
+impl Ports {
+    pub fn open(session: &mut Session) -> io::Result<Self> {
+        let mapper = session.listen_delayed()?;
+        let open_port = |node| session.listen_delayed().map(|port| (NodeId(node), port));
+        let peers = (1..=NODES_MAX).map(open_port).collect::<io::Result<_>>()?;
+        Ok(Self { mapper, peers, tools: session.listen_delayed()? })
+    }
+
+    /// Returns the address of the node that `port` stands for.
+    pub fn peer_address(&self, port: u16) -> Option<String> {
+        let (peer, _) = self.peers.iter().find(|(_, of_peer)| **of_peer == port)?;
+        Some(format!("{peer}:{DISTRIBUTION_PORT}"))
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,22 +82,6 @@ pub(super) enum VmError {
     Start(#[from] io::Error),
     #[error("Erlang did not start. Its output: {}", output.trim())]
     NoAgent { output: String },
-}
-
-/// Returns the files of a node that has never run.
-pub(super) fn first_disk(configuration: &str, settings: &NodeSettings) -> Disk {
-    let mut disk = Disk::default();
-    disk.add_file(CONFIGURATION_FILE, 0o644, configuration.as_bytes());
-    disk.add_file("bin/df", 0o755, DF_SCRIPT.as_bytes());
-    disk.add_file(PLUGINS_FILE, 0o644, settings.enabled_plugins().as_bytes());
-    let folders = settings.folders.iter().filter_map(|folder| folder.file_name()?.to_str());
-    disk.add_file(PLUGIN_FOLDERS_FILE, 0o644, Vec::from_iter(folders).join("\n").as_bytes());
-    disk.add_file(
-        RESOLVER_FILE,
-        0o644,
-        b"{lookup, [file]}.\n{resolv_conf, \"\"}.\n{host, {127,0,0,1}, [\"localhost\"]}.\n",
-    );
-    disk
 }
 
 /// Gives the VM's host name the address of its node, and bridges every port of the other nodes. The replica of a
@@ -110,11 +104,10 @@ pub(super) fn node_at(address: IpAddr) -> Option<NodeId> {
 pub(super) fn start(session: &mut Session, installation: &Installation, modules: &str) -> Result<Vm, VmError> {
     let data = session.data_folder()?;
     let agent_port = session.listen_delayed()?;
-    let mapper_port = session.listen_delayed()?;
-    let open_port = |node| session.listen_delayed().map(|port| (NodeId(node), port));
-    let peer_ports = (1..=NODES_MAX).map(open_port).collect::<io::Result<_>>()?;
+    let ports = Ports::open(session)?;
+    let paths = installation.paths_in(session)?;
     session.dedicate();
-    let command = session.spawn(program(installation, &data, agent_port, mapper_port))?;
+    let command = session.spawn(program(installation, &paths, &data, agent_port, ports.mapper))?;
 
     let mut stepper = Stepper { session, now: Duration::ZERO, output: Vec::new() };
     let agent = stepper.run_until(|_, event| match event {
@@ -123,14 +116,11 @@ pub(super) fn start(session: &mut Session, installation: &Installation, modules:
     })?;
     stepper.session.accept(agent);
     stepper.load(agent, &Request::LoadBroker)?;
-    let probe = match Visibility::of(&installation.version).messages_max() {
-        Some(messages_max) => stepper.start_probe(agent, messages_max)?,
-        None => None,
-    };
+    let (probe, visibility) = stepper.start_probe(agent)?;
     // The first node does not know the further modules yet, and the others branch off here.
     stepper.session.branch(1);
     stepper.load(agent, &Request::LoadModules(modules))?;
-    Ok(Vm { command, agent, probe, mapper_port, peer_ports })
+    Ok(Vm { command, agent, probe, visibility, ports })
 }
 
 /// Steps a session with a private clock.
@@ -147,9 +137,10 @@ impl Stepper<'_> {
         self.run_until(|session, event| reply_in(&event, session, agent).map(drop))
     }
 
-    fn start_probe(&mut self, agent: ConnectionId, messages_max: i64) -> Result<Option<ConnectionId>, VmError> {
+    fn start_probe(&mut self, agent: ConnectionId) -> Result<(Option<ConnectionId>, Visibility), VmError> {
         let port = self.session.listen_delayed()?;
-        self.session.write(agent, &Request::StartProbe(&format!("{port} {messages_max} {PROBE_SOURCE}")).encode(0))?;
+        let arguments = format!("{port} {COMPARED_MESSAGES_MAX} {PROBE_SOURCE}");
+        self.session.write(agent, &Request::StartProbe(&arguments).encode(0))?;
 
         let mut probe = None;
         let reply = self.run_until(|session, event| {
@@ -159,7 +150,8 @@ impl Stepper<'_> {
             }
             reply_in(&event, session, agent)
         })?;
-        Ok(if matches!(reply, Message::Reply { reply: Ok(_), .. }) { probe } else { None })
+        let visibility = Visibility::of_reply(reply.as_deref().map_err(ToString::to_string));
+        Ok((probe.filter(|_| reply.is_ok()), visibility))
     }
 
     fn run_until<T>(&mut self, mut find: impl FnMut(&mut Session, Event) -> Option<T>) -> Result<T, VmError> {
@@ -186,29 +178,49 @@ impl Stepper<'_> {
 }
 
 /// Reads the agent's reply, if `event` announces one.
-fn reply_in(event: &Event, session: &mut Session, agent: ConnectionId) -> Option<Message> {
+fn reply_in(event: &Event, session: &mut Session, agent: ConnectionId) -> Option<agent::Reply> {
     if *event != Event::Readable(agent) {
         return None;
     }
     let mut reply = vec![0; 1 << 16];
     let length = session.read(agent, &mut reply).ok()?;
-    Message::decode(reply.get(size_of::<u32>()..length)?)
+    match Message::decode(reply.get(size_of::<u32>()..length)?)? {
+        Message::Reply { reply, .. } => Some(reply),
+        Message::Report(_) => None,
+    }
 }
 
-fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_port: u16) -> Program {
+/// Returns the variables of every Erlang VM, whether it is a node or a tool.
+pub(super) fn erlang_variables(
+    installation: &Installation,
+    paths: &Paths,
+    data: &Path,
+    mapper_port: u16,
+) -> BTreeMap<String, String> {
     let file = |name: &str| data.join(name).display().to_string();
+    let scripts = paths.server.parent().unwrap_or(data);
     let variables = [
-        (
-            "PATH",
-            format!("{}:{}:/usr/bin:/bin", file("bin"), installation.path_for_node(&installation.erlang).display()),
-        ),
+        ("PATH", format!("{}:{}:{}:/usr/bin:/bin", file("bin"), paths.erlang.display(), scripts.display())),
         ("HOME", data.display().to_string()),
         ("LANG", "C.UTF-8".to_owned()),
         ("TZ", "UTC0".to_owned()),
-        ("ERL_FLAGS", ERLANG_FLAGS.to_owned()),
         ("ERL_EPMD_ADDRESS", "127.0.0.1".to_owned()),
         ("ERL_EPMD_PORT", mapper_port.to_string()),
         ("ERL_CRASH_DUMP_SECONDS", "0".to_owned()),
+        // Ignore the configuration files of a system-wide RabbitMQ.
+        ("RABBITMQ_CONFIG_FILES", file("none/*.conf")),
+        ("RABBITMQ_ADVANCED_CONFIG_FILE", file("advanced.config")),
+        ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
+    ];
+    let mut env = installation.image.as_ref().map(NodeImage::variables).unwrap_or_default();
+    env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+    env
+}
+
+fn program(installation: &Installation, paths: &Paths, data: &Path, agent_port: u16, mapper_port: u16) -> Program {
+    let file = |name: &str| data.join(name).display().to_string();
+    let variables = [
+        ("ERL_FLAGS", ERLANG_FLAGS.to_owned()),
         // Smaller tables make smaller snapshots.
         ("ERL_MAX_PORTS", "8192".to_owned()),
         ("RABBITMQ_MAX_NUMBER_OF_PROCESSES", "131072".to_owned()),
@@ -222,24 +234,17 @@ fn program(installation: &Installation, data: &Path, agent_port: u16, mapper_por
         ("RABBITMQ_CONFIG_FILE", file(CONFIGURATION_FILE)),
         ("RABBITMQ_ENABLED_PLUGINS_FILE", file(PLUGINS_FILE)),
         ("RABBITMQ_PLUGINS_DIR", file("plugins")),
-        // Ignore the configuration files of a system-wide RabbitMQ.
-        ("RABBITMQ_CONFIG_FILES", file("none/*.conf")),
-        ("RABBITMQ_ADVANCED_CONFIG_FILE", file("advanced.config")),
-        ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
         ("FERRET_INETRC", file(RESOLVER_FILE)),
-        ("FERRET_PLUGINS", installation.path_for_node(&installation.plugins).display().to_string()),
+        ("FERRET_PLUGINS", paths.plugins.display().to_string()),
         ("FERRET_AGENT_PORT", agent_port.to_string()),
     ];
     // Peer discovery passes the cookie on to its VM, which would refuse a second one from `ERL_FLAGS`.
-    let arguments = ["-noinput", "-setcookie", "ferret", "-eval", agent::SOURCE];
-    let mut env = installation.image.as_ref().map(NodeImage::variables).unwrap_or_default();
+    let arguments = ["-noinput", "-setcookie", COOKIE, "-eval", agent::SOURCE];
+    let mut env = erlang_variables(installation, paths, data, mapper_port);
     env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
     Program {
         name: PROGRAM_NAME.to_owned(),
-        words: [installation.path_for_node(&installation.server).into()]
-            .into_iter()
-            .chain(arguments.map(Into::into))
-            .collect(),
+        words: [paths.server.clone().into()].into_iter().chain(arguments.map(Into::into)).collect(),
         env,
         container: installation.image.as_ref().map(|_| CONTAINER_NAME.to_owned()),
         folder: data.to_owned(),

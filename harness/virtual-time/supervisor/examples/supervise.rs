@@ -36,6 +36,7 @@ fn supervise() -> Result<ExitCode, Box<dyn Error>> {
         stop: Arc::default(),
         has_layer: true,
         containers: Arc::default(),
+        pinned_folders: Vec::new(),
     };
     let mut supervisor = Supervisor::with_own_data(&setup)?;
     supervisor.spawn("command", &words, &BTreeMap::new(), &env::current_dir()?)?;

@@ -76,7 +76,7 @@ pub mod internal {
         hosts::{HostTable, Lookups},
         kernel::PageStore,
         programs::{CommandCost, Program},
-        reuse::{Counts, Reuse, Session, Snapshots, SocketChanges, Summary},
+        reuse::{Counts, Reuse, Session, Snapshots, StepDetails, Summary},
         scheduler::Timeouts,
         sockets::{Allowed, Contact, Dial, KeepAlive, LinkEnds, Target, TcpTimeouts},
         stacks::{Dump, DumpError, Runtime},

@@ -86,6 +86,9 @@ struct FaultDetails {
     unfinished: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     targets: Vec<FaultTarget>,
+    /// The commands of RabbitMQ's tools that the step has run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    commands: Vec<crate::CommandRecord>,
 }
 
 impl From<RunRecord> for StoredRecord {
@@ -105,6 +108,7 @@ impl From<RunRecord> for StoredRecord {
             cut_short: fault.is_cut_short,
             unfinished: fault.unfinished.clone(),
             targets: fault.targets.clone(),
+            commands: fault.commands.clone(),
         });
         let details =
             Details { reasons: record.reasons().to_vec(), findings, set_aside, faults: faults.collect(), figures };
@@ -145,6 +149,7 @@ impl From<StoredRecord> for RunRecord {
             fault.is_cut_short = details.cut_short;
             fault.unfinished = details.unfinished;
             fault.targets = details.targets;
+            fault.commands = details.commands;
         }
         record
     }

@@ -33,9 +33,9 @@ const DIFFERENCES: [Difference; 14] = [
     },
     Difference {
         finding: DEPRECATED,
-        topic: "the arguments of version 1 classic queues",
+        topic: "removed arguments of classic queues",
         find: declarations::removed_arguments,
-        advice: "RabbitMQ 4.3 refuses the declaration. Remove the argument",
+        advice: "RabbitMQ 4.3 refuses the declaration. Remove the argument; `x-queue-leader-locator` places a queue",
     },
     Difference {
         finding: DEPRECATED,

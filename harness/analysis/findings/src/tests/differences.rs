@@ -275,9 +275,10 @@ fn only_a_quorum_queue_has_a_consumer_timeout_in_4_3() {
 }
 
 #[test]
-fn queue_modes_and_delayed_exchanges_end_with_4_3() {
+fn master_locators_and_delayed_exchanges_end_with_4_3() {
     let queue = |arguments| depends_on("classic queues", on_warren().change(declare_queue("t", &arguments)), &[]);
-    assert!(queue(json!({ "x-queue-mode": "lazy" })));
+    assert!(queue(json!({ "x-queue-master-locator": "client-local" })));
+    assert!(!queue(json!({ "x-queue-mode": "lazy" })));
     assert!(queue(json!({ "x-queue-version": 1 })));
     assert!(!queue(json!({ "x-queue-version": 2 })));
 

@@ -62,6 +62,8 @@ pub struct Observations {
     pub is_known_failure: bool,
     /// Whether the run has continued from a snapshot or a recording of another.
     pub has_reused: bool,
+    /// Whether the built-in clients were judged, and the processes only helped them.
+    pub has_only_helpers: bool,
     pub cost: super::RunCost,
     /// A sentence about an ack that may have been meant for another message. It can explain lost work.
     pub stale_tag: Option<String>,
@@ -155,7 +157,7 @@ impl AppRun<'_> {
         let mut output = evaluate(Evaluation { scenario: &self.scenario, seed, options, raw, clients });
         output.record.sometimes.extend(assertions.sometimes);
         output.record.replay = ferret_environment::passwords::mask_command(&output.record.replay);
-        output.record.scenario.text = mask_scenario(&self.scenario.text, &self.scenario.application);
+        output.record.scenario.text = mask_scenario(&output.record.scenario.text, &self.scenario.application);
         let mut judged = Judged {
             output,
             observations: Observations {

@@ -5,6 +5,7 @@ mod checks;
 mod cost;
 mod data;
 mod faults;
+mod helper_processes;
 mod idle;
 mod judge;
 mod late_work;

@@ -124,6 +124,7 @@ impl AppRun<'_> {
         let has_connected = |it: &Instance| counts(it) && recording.clients.contains(&it.owner.name);
         let is_connected = match self.scenario.application.processes.is_empty() {
             true => recording.dials > 0,
+            false if self.builtin.is_some() && self.services.under_test().next().is_none() => true,
             false => self.attached.is_some() || instances.iter().any(has_connected),
         };
         result = match (&recording.amqp_1_client, failure) {

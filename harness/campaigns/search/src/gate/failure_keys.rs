@@ -22,6 +22,10 @@ impl Validator<'_> {
         if let Field(Some(At { span, .. })) = &cluster.nodes {
             self.require_table(file, "nodes", span);
         }
+        if let Field(Some(At { value: from, span })) = &cluster.from {
+            self.require_table(file, "from", span);
+            layout.from = Some(from.clone());
+        }
         let Field(Some(At { value: zones, span })) = &cluster.zones else { return layout };
         self.require_table(file, "zones", span);
 

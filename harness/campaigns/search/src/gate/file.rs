@@ -63,6 +63,9 @@ pub(super) struct ClusterTable {
     pub(super) nodes: Field<u64>,
     /// For `builtin:rabbitmq/failures`: the names of the nodes in each zone. The nodes of a zone lose power together.
     pub(super) zones: Field<BTreeMap<String, Vec<String>>>,
+    /// For `builtin:rabbitmq/failures`: the folder or the image of the RabbitMQ that you run today. It adds the column
+    /// `upgrade`.
+    pub(super) from: Field<String>,
 }
 
 /// Scenarios to run on real processes, as `ferret live` does.

@@ -255,7 +255,7 @@ fn advice(plan: &FailurePlan, class: &QueueClass, cells: &[QueueCell]) -> Option
     let is_harmed = |cell: &QueueCell| !cell.is_accepted && (cell.lost > 0 || cell.has_caveat());
     let harmful = plan.failures.iter().zip(cells).filter(|(_, cell)| is_harmed(cell));
     // No queue can serve while all nodes of its cluster are down.
-    let harmful: Vec<_> = harmful.filter(|(it, _)| plan.nodes == 1 || it.node_count(plan.nodes) < plan.nodes).collect();
+    let harmful: Vec<_> = harmful.filter(|(it, _)| plan.nodes == 1 || !it.stops_all_of(plan.nodes)).collect();
     if harmful.is_empty() {
         return None;
     }

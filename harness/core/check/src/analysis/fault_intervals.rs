@@ -57,7 +57,8 @@ impl FaultIntervals {
         }
         // The cluster must tolerate the permanent loss of a node. The outage counts as an ongoing fault only if no
         // majority is left or the run is still in progress.
-        let is_ongoing = is_partial || down.len() * 2 >= history.nodes.len();
+        let members_down = history.members().filter(|node| down.contains_key(node)).count();
+        let is_ongoing = is_partial || members_down * 2 >= history.members().count();
         for (node, since) in down {
             intervals.add_interval([Victim::Node(node)], since, u64::MAX);
             all.push((since, if is_ongoing { u64::MAX } else { since }));

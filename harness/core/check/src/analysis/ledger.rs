@@ -459,6 +459,7 @@ impl<'h> Ledger<'h> {
             EventKind::Observed { observation: Observation::QueueEnded { group }, .. } => {
                 self.ended.insert(*group);
             }
+            EventKind::Observed { observation: Observation::GroupClosed { .. }, .. } if self.closes_only_removed() => {}
             EventKind::Observed { node, observation: Observation::GroupClosed { group } } => {
                 let closed = self.closed.entry(*group).or_default();
                 closed.insert(*node);
@@ -570,8 +571,13 @@ impl<'h> Ledger<'h> {
     pub(crate) fn cluster(&self) -> BTreeSet<NodeId> {
         match self.members.get(&GroupId::META) {
             Some((_, members)) => members.iter().flatten().copied().collect(),
-            None => self.history.nodes.iter().copied().collect(),
+            None => self.history.members().collect(),
         }
+    }
+
+    /// RabbitMQ's probe reports the close of a replica only if that was removed from a queue that still exists.
+    pub(crate) fn closes_only_removed(&self) -> bool {
+        matches!(self.history.conditions.broker, ferret_events::conditions::Broker::RabbitMq(_))
     }
 
     /// Returns the position of each member's last start: `None` if the node is down at the end, `Some(0)` if it was

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::{History, MessageId, QueueId, QueueRules};
+use ferret_events::{History, MessageId, Nanos, QueueId, QueueRules};
 use warren_platform::{GroupId, Reason};
 
 use crate::analysis::{ledger::Ledger, pairing};
@@ -23,6 +23,9 @@ static DEFAULT_RULES: QueueRules = QueueRules {
     single_active: false,
     by_policy: false,
 };
+
+/// A quorum queue that has missed a change of its policy applies it at its next tick, which comes every 5 s.
+const POLICY_DELAY_MAX_NS: u64 = 6_000_000_000;
 
 fn rules(history: &History, queue: QueueId) -> &QueueRules {
     history.rules.get(queue.0 as usize).unwrap_or(&DEFAULT_RULES)
@@ -55,8 +58,28 @@ pub fn describe_drop_reason(reason: Reason) -> &'static str {
 }
 
 impl Ledger<'_> {
+    /// Returns the queue's rules at the start. A policy can change its limits, so read those with
+    /// [`Self::rules_between`].
     pub(crate) fn rules(&self, queue: QueueId) -> &QueueRules {
         rules(self.history, queue)
+    }
+
+    /// Returns the rules that the queue may have had at some time from `from` to `to`. There is at least one set.
+    ///
+    /// Any of them can excuse a removal or a refusal. The queue owes only what all of them require.
+    pub(crate) fn rules_between(
+        &self,
+        queue: QueueId,
+        from: u64,
+        to: u64,
+    ) -> impl Iterator<Item = &QueueRules> + Clone {
+        let changes = self.history.conditions.rule_changes.iter();
+        let begun = changes.filter(move |change| change.queue == queue && change.earliest.0 <= to);
+
+        let is_applied = |seen: Nanos| self.fault_intervals().deadline(seen.0, POLICY_DELAY_MAX_NS) < from;
+        let applied = begun.clone().enumerate().filter(|(_, change)| change.seen.is_some_and(is_applied));
+        let replaced = applied.last().map_or(0, |(index, _)| index + 1);
+        std::iter::once(self.rules(queue)).chain(begun.map(|change| &change.rules)).skip(replaced)
     }
 
     pub(crate) fn rules_of(&self, group: GroupId) -> &QueueRules {

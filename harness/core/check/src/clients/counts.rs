@@ -33,8 +33,9 @@ pub(crate) fn check_counts(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
 
 /// Describes a delivery beyond the queue's limit. Every version counts the earlier `rejects` that it has applied.
 fn find_excess(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>, rejects: u32) -> Option<String> {
-    let limit = ledger.rules(seen.receipt.queue).delivery_limit?;
     let stay = ledger.span(seen.attempt.published, seen.receipt.received);
+    let mut rules = ledger.rules_between(seen.receipt.queue, stay.from, stay.to);
+    let limit = rules.try_fold(0, |highest, rules| Some(rules.delivery_limit?.max(highest)))?;
     let applied = u64::from(rejects).saturating_sub(evidence.disturbances.unseen_returns(seen.receipt.queue, stay));
 
     let returns = seen.count(ledger).map_or(applied, u64::from);

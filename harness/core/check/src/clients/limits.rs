@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{PublishOutcome, QueueId};
 
-use super::evidence::{Evidence, LATENCY_MAX_NS, exceeds_limit, ttl_ns};
+use super::evidence::{Evidence, LATENCY_MAX_NS, Span, exceeds_limit, ttl_ns};
 use crate::analysis::{
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},
@@ -20,7 +20,8 @@ pub(crate) fn check_expiry(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
     let tolerance = TTL_TOLERANCE_NS.saturating_add(ledger.clock_error_ns());
     let mut checked = 0;
     for seen in evidence.direct(ledger) {
-        let Some((ttl, confirmed)) = ttl_ns(ledger, seen.attempt).zip(seen.attempt.confirmed()) else { continue };
+        let ttl = ttl_ns(ledger, seen.attempt, ledger.time(seen.receipt.received).0);
+        let Some((ttl, confirmed)) = ttl.zip(seen.attempt.confirmed()) else { continue };
         checked += 1;
 
         let mut dispatched_after = seen.hold.dispatched_after;
@@ -57,26 +58,26 @@ enum Change {
 
 /// Checks that the messages which were certainly ready fit into the queue's limit.
 pub(crate) fn check_length(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
-    let mut queues: BTreeMap<(QueueId, u64), Vec<(Position, Change)>> = BTreeMap::new();
+    let mut queues: BTreeMap<(QueueId, Limit), Vec<(Position, Change)>> = BTreeMap::new();
     let mut checked = 0;
     for seen in evidence.direct(ledger).filter(|seen| seen.receipt.is_fresh()) {
         let queue = seen.receipt.queue;
-        let Some((capacity, confirmed)) = capacity(ledger, queue).zip(seen.attempt.confirmed()) else { continue };
+        let stay = ledger.span(seen.attempt.published, seen.receipt.received);
+        let Some((limit, confirmed)) = limit(ledger, queue, stay).zip(seen.attempt.confirmed()) else { continue };
         if evidence.declining.contains(&queue) {
             continue;
         }
         checked += 1;
 
         if confirmed < seen.hold.dispatched_after {
-            let changes = queues.entry((queue, capacity)).or_default();
+            let changes = queues.entry((queue, limit)).or_default();
             changes.push((confirmed, Change::Confirmed { published: seen.attempt.published }));
             changes.push((seen.hold.dispatched_after, Change::MayBeDispatched));
         }
     }
 
-    let violation = queues
-        .into_iter()
-        .find_map(|((queue, capacity), changes)| find_excess(ledger, evidence, queue, capacity, changes));
+    let violation =
+        queues.into_iter().find_map(|((queue, limit), changes)| find_excess(ledger, evidence, queue, limit, changes));
     Tally { checked, violation }
 }
 
@@ -84,11 +85,11 @@ fn find_excess(
     ledger: &Ledger<'_>,
     evidence: &Evidence,
     queue: QueueId,
-    capacity: u64,
+    Limit { capacity, refuses }: Limit,
     mut changes: Vec<(Position, Change)>,
 ) -> Option<Witness> {
     changes.sort_by_key(|(at, _)| *at);
-    let may_overshoot = ledger.rules(queue).refuses && !ledger.promises(queue).refuses_at_once;
+    let may_overshoot = refuses && !ledger.promises(queue).refuses_at_once;
 
     let mut ready = 0;
     let mut over_since = 0;
@@ -119,11 +120,23 @@ fn find_excess(
     None
 }
 
-/// Returns the largest number of messages that the queue's limits allow.
-fn capacity(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
-    let rules = ledger.rules(queue);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Limit {
+    /// The largest number of messages that it allows.
+    capacity: u64,
+    refuses: bool,
+}
+
+/// Returns the queue's limit, if it had the same one for all of `span`.
+fn limit(ledger: &Ledger<'_>, queue: QueueId, span: Span) -> Option<Limit> {
     let smallest = ledger.history.bodies.get(queue.0 as usize).map_or(1, |[smallest, _]| (*smallest).max(1));
-    rules.bytes_max.map(|bytes| bytes.div_ceil(smallest)).into_iter().chain(rules.length_max).min()
+    let mut limits = ledger.rules_between(queue, span.from, span.to).map(|rules| {
+        let capacity =
+            rules.bytes_max.map(|bytes| bytes.div_ceil(smallest)).into_iter().chain(rules.length_max).min()?;
+        Some(Limit { capacity, refuses: rules.refuses })
+    });
+    let first = limits.next()??;
+    limits.all(|limit| limit == Some(first)).then_some(first)
 }
 
 /// Part of `confirm-protocol`: without a fault, only a queue that may be full nacks a publish.
@@ -141,7 +154,8 @@ pub(crate) fn check_nacks(ledger: &Ledger<'_>, evidence: &Evidence) -> Tally {
 
         // A quorum queue of RabbitMQ that was full accepts publishes again only well below its limit.
         let length = evidence.length_max(attempt.queue, span);
-        if ledger.rules(attempt.queue).refuses && exceeds_limit(ledger, attempt.queue, 2 * length) {
+        let mut rules = ledger.rules_between(attempt.queue, span.from, span.to);
+        if rules.any(|rules| rules.refuses && exceeds_limit(ledger, attempt.queue, rules, 2 * length)) {
             continue;
         }
 

@@ -72,7 +72,10 @@ fn check(ledger: &Ledger<'_>, evidence: &Evidence, rule: Rule) -> Tally {
             Rule::Older => seen.receipt.is_fresh(),
             Rule::Higher => ledger.rules(queue).priorities > 0,
             Rule::OlderAndHigher => {
-                ledger.rules(queue).priorities == 0 && seen.receipt.is_fresh() && ledger.has_mixed_levels(queue)
+                ledger.rules(queue).priorities == 0
+                    && seen.receipt.is_fresh()
+                    && ledger.has_mixed_levels(queue)
+                    && ledger.ranks_levels(queue)
             }
         };
         if !applies || evidence.declining.contains(&queue) {

@@ -37,12 +37,24 @@ pub(crate) struct Promises {
 }
 
 /// How a queue without `x-max-priority` treats priorities.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Levels {
     #[default]
     One,
     Two,
     Strict,
+    /// An upgrade changes them, so only messages of the same priority are served in a known order.
+    Changing,
+}
+
+impl Levels {
+    fn of_rabbitmq(version: Option<(u32, u32)>) -> Self {
+        match version {
+            Some(version) if version < (4, 0) => Self::One,
+            Some(version) if version >= (4, 3) => Self::Strict,
+            _ => Self::Two,
+        }
+    }
 }
 
 impl Ledger<'_> {
@@ -69,16 +81,15 @@ impl Ledger<'_> {
                 // From 4.3 on, `basic.reject` counts and `basic.nack` does not.
                 counts_every_return: version.is_some_and(|version| version < (4, 3)),
                 // Without a limit, the queue appends the message again, so that it can truncate its log.
-                requeues_to_front: self.rules(queue).delivery_limit.is_some(),
+                requeues_to_front: self.rules_between(queue, 0, u64::MAX).all(|rules| rules.delivery_limit.is_some()),
                 settles_in_order: false,
                 frees_revoked_credit: true,
                 dead_letters_at_least_once,
                 retries_dead_letters: false,
                 refuses_at_once: false,
-                levels: match version {
-                    Some(version) if version < (4, 0) => Levels::One,
-                    Some(version) if version >= (4, 3) => Levels::Strict,
-                    _ => Levels::Two,
+                levels: match conditions.upgraded_from.map(|older| Levels::of_rabbitmq(Some(older))) {
+                    Some(older) if older != Levels::of_rabbitmq(version) => Levels::Changing,
+                    _ => Levels::of_rabbitmq(version),
                 },
             },
             Broker::RabbitMq(_) => Promises {
@@ -95,6 +106,11 @@ impl Ledger<'_> {
         self.memoize(queues_with_mixed_levels).contains(&queue)
     }
 
+    /// Returns whether the order of the queue's priority levels is known.
+    pub(crate) fn ranks_levels(&self, queue: QueueId) -> bool {
+        self.promises(queue).levels != Levels::Changing
+    }
+
     /// Returns the message's priority level in its queue. Messages of one level are served in order.
     pub(crate) fn level(&self, attempt: &Attempt) -> u8 {
         let priority = self.history.conditions.priority(attempt.id);
@@ -108,7 +124,7 @@ impl Ledger<'_> {
             Levels::Two => u8::from(priority > NORMAL_PRIORITY_MAX),
             // The built-in clients omit a priority of 0, and the queue then assumes the normal one.
             Levels::Strict if self.history.conditions.omits_priority(attempt.id) => NORMAL_PRIORITY_MAX,
-            Levels::Strict => priority,
+            Levels::Strict | Levels::Changing => priority,
         }
     }
 }

@@ -138,7 +138,8 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
     let mut from = source.queue;
     for _ in 0..ledger.history.queues.len() {
         let Some(copy) = ledger.rules(from).dead_letters.and_then(|to| ledger.copy_in(source.id, to)) else { break };
-        let may_refuse = ledger.rules(copy.queue).refuses && evidence.may_be_full(ledger, copy.queue);
+        let may_refuse = ledger.rules_between(copy.queue, 0, u64::MAX).any(|rules| rules.refuses)
+            && evidence.may_be_full(ledger, copy.queue);
         if may_refuse && !has_retried(ledger, from, copy.queue) {
             return Onward::MayBeRefused;
         }
@@ -157,7 +158,7 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
             return at_most_once.map_or(Onward::Owed { wait_ns }, Onward::AtMostOnce);
         }
 
-        wait_ns = wait_ns.saturating_add(ttl_ns(ledger, copy).unwrap_or(0));
+        wait_ns = wait_ns.saturating_add(ttl_ns(ledger, copy, u64::MAX).unwrap_or(0));
         under_way.to = u64::MAX;
         from = copy.queue;
     }

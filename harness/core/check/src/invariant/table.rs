@@ -288,7 +288,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "messages delivered or expired",
         impact: "messages expired too early or too late",
         applies: Some(("a queue or publisher sets a TTL", |history| {
-            history.rules.iter().any(|rules| rules.ttl_ms.is_some())
+            history.all_rules().any(|rules| rules.ttl_ms.is_some())
                 || history.publishing.iter().any(|options| options.ttl_ms.is_some())
         })),
         excuses: "Delivery up to 1 s late, expiry up to 5 s late, periods with faults, and the error of clock faults.",
@@ -338,7 +338,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "lengths of limited queues",
         impact: "a queue did not apply its length limit correctly",
         applies: Some(("a queue has a length or byte limit", |history| {
-            history.rules.iter().any(|rules| rules.length_max.is_some() || rules.bytes_max.is_some())
+            history.all_rules().any(|rules| rules.length_max.is_some() || rules.bytes_max.is_some())
         })),
         excuses: "A `reject-publish` queue may exceed its limit through requeues. A quorum queue of RabbitMQ may \
             accept publishes for 2 s after it is full.",

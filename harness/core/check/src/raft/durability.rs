@@ -84,8 +84,10 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             }
             Observation::GroupClosed { group } => {
                 let replica = acked.remove(&(node, group)).unwrap_or_default();
-                let kept =
-                    ledger.is_deleted(group) || !ledger.is_member(node, group) || !is_active_after(ledger, group, at);
+                let kept = ledger.closes_only_removed()
+                    || ledger.is_deleted(group)
+                    || !ledger.is_member(node, group)
+                    || !is_active_after(ledger, group, at);
                 if kept {
                     None
                 } else {

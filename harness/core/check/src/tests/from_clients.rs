@@ -2,7 +2,7 @@
 
 use ferret_events::{
     QueueRules,
-    conditions::{Broker, BugEffect, ClockFault, Harm, Priorities, QueueTraits, Reach},
+    conditions::{Broker, BugEffect, ClockFault, Harm, Priorities, QueueTraits, Reach, RuleChange},
 };
 use warren_platform::Reason;
 
@@ -410,4 +410,32 @@ fn an_accepted_bug_excuses_only_the_messages_of_its_queue_and_period() {
     lost(ORDERS, 20).has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
     lost(ORDERS, 5).rejected(NoConfirmedLoss, "pub-1");
     lost(OTHER, 20).rejected(NoConfirmedLoss, "pub-1");
+}
+
+impl Story {
+    /// Gives `orders` other rules, which a node is seen to know at this second.
+    fn with_policy(mut self, second: u64, rules: QueueRules) -> Self {
+        let at = Nanos(second * 1_000_000_000);
+        self.history.conditions.rule_changes.push(RuleChange { queue: ORDERS, earliest: at, seen: Some(at), rules });
+        self
+    }
+}
+
+#[test]
+fn a_cleared_limit_excuses_a_nack_only_until_the_queue_has_applied_the_change() {
+    let nacked_after = |seconds| {
+        let story = rabbitmq_with(QueueRules { length_max: Some(1), refuses: true, ..QueueRules::default() });
+        let story = story.with_policy(5, QueueRules::default()).put(m(1)).wait(seconds);
+        story.publish(m(2)).outcome(m(2), PublishOutcome::Nacked)
+    };
+    nacked_after(7).accepted(ConfirmProtocol);
+    nacked_after(30).rejected(ConfirmProtocol, "cannot have been full");
+}
+
+#[test]
+fn a_policy_excuses_a_loss_only_if_it_was_set_before_the_queue_was_found_empty() {
+    let ttl = QueueRules { ttl_ms: Some(1000), ..QueueRules::default() };
+    let lost = |second| rabbitmq().with_policy(second, ttl.clone()).put(m(1)).finished();
+    lost(10).accepted(NoConfirmedLoss);
+    lost(3600).rejected(NoConfirmedLoss, "pub-1");
 }

@@ -54,6 +54,9 @@ pub struct Stall {
 /// The name under which an application's history has the built-in clients that run beside its processes.
 pub const BUILTIN_CLIENTS: &str = "built-in clients";
 
+/// The name of the result about the lines of a runbook.
+pub const RUNBOOK: &str = "runbook";
+
 /// Measures and checks a complete history, and returns it with the run's record.
 pub fn evaluate(mut evaluation: Evaluation<'_>) -> RunOutput {
     let raw = &mut evaluation.raw;
@@ -121,6 +124,7 @@ struct Evaluator<'a> {
 /// Such a result has something to check even if no client does anything.
 fn is_about_nodes(name: &str) -> bool {
     name == FindingName::BrokerCrashes.name()
+        || name == RUNBOOK
         || REPLICATION_INVARIANTS.contains(&name)
         || KnownBug::from_name(name).is_some()
 }
@@ -174,7 +178,8 @@ impl Evaluator<'_> {
             .filter(|(_, it)| it.kind == RecordedKind::Known(FaultKind::Drain) && it.bit)
             .map(|(fault, _)| fault)
             .collect();
-        if !drains.is_empty() && !self.has_application {
+        // Only Warren promises a graceful drain.
+        if !drains.is_empty() && !self.has_application && !self.raw.from_outside {
             found.push(ferret_check::internal::check_drains(&self.raw.history, &drains));
         }
         found

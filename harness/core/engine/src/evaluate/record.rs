@@ -15,7 +15,7 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
             name: scenario.name.clone(),
             description: scenario.description.clone(),
             path: scenario.path.clone(),
-            text: scenario.text.clone(),
+            text: scenario.without_runbook_passwords(&scenario.text),
             tags: scenario.tags.clone(),
         },
         seed,
@@ -63,10 +63,13 @@ pub fn replay_command_with(
     flags: &[&str],
 ) -> String {
     let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
-    let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
+    let program = if scenario.from.is_some() && !scenario.uses_rabbitmq() { "ferret-upgrades" } else { "ferret" };
     let mut line = format!("{program} run {}{swarm} --seed {seed}", quoted(&scenario.path));
     if let Some(broker) = scenario.broker_option() {
         line += &format!(" --broker {broker}");
+    }
+    if let Some(older) = scenario.from.as_ref().filter(|_| scenario.uses_rabbitmq()) {
+        line += &format!(" --from {}", quoted(older));
     }
     if let Some(sabotage) = sabotage {
         line += &format!(" --sabotage {}", sabotage.name());

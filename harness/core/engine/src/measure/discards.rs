@@ -78,7 +78,8 @@ pub(super) struct DiscardCounter {
 
 impl DiscardCounter {
     pub(super) fn new(history: &History) -> Self {
-        Self { setup: history.without_events(), ..Self::default() }
+        let setup = History { rules: history.most_removing_rules(), ..history.without_events() };
+        Self { setup, ..Self::default() }
     }
 
     pub(super) fn observe(&mut self, event: &EventKind, draining: bool) {

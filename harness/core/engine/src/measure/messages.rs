@@ -102,8 +102,9 @@ impl Messages {
     }
 
     pub(super) fn new(history: &History, unread: BTreeSet<QueueId>) -> Self {
-        let drops = Drops::new(&history.rules);
-        let mut messages = Self { rules: history.rules.clone(), unread, drops, ..Self::default() };
+        let rules = history.most_removing_rules();
+        let drops = Drops::new(&rules);
+        let mut messages = Self { rules, unread, drops, ..Self::default() };
         for publishing in &history.publishing {
             let of_client = |millis: u64| (publishing.client, millis.saturating_mul(MILLISECOND_NS));
             messages.ttls.extend(publishing.ttl_ms.map(of_client));

@@ -127,6 +127,7 @@ impl Scheduler {
     /// Records that a step's fault is active from now on.
     pub(super) fn activate(&mut self, fault: u32, step: &DrawnStep) {
         self.active.insert(fault, step.lasts.is_some());
+        self.finishing.insert(fault, (step.step, Vec::new()));
         if let Some(lasts) = step.lasts.filter(|_| self.scenario.steps[step.step].outlasts_load) {
             self.outlasting.insert(fault, Nanos(self.recorder.now().0.saturating_add(nanos(lasts))));
         }

@@ -26,6 +26,9 @@ pub struct TriggerTracker {
     /// The last known leader of each queue.
     leaders: BTreeMap<usize, NodeId>,
     connected: BTreeSet<ClientId>,
+    down: BTreeSet<NodeId>,
+    /// The steps that have ended, by index, each with the nodes that must be up before it counts as finished.
+    ended: BTreeMap<usize, Vec<NodeId>>,
 }
 
 impl TriggerTracker {
@@ -50,9 +53,21 @@ impl TriggerTracker {
         self.seen -= events;
     }
 
-    /// Returns whether the trigger's condition has been met.
-    pub fn has_fired(&self, trigger: &Trigger) -> bool {
+    /// Notes that a step has ended. It has finished once the nodes that it has `started` are up.
+    pub fn end_step(&mut self, step: usize, started: Vec<NodeId>) {
+        self.ended.entry(step).or_insert(started);
+    }
+
+    /// Returns whether the condition of the step with this index has been met.
+    fn has_fired(&self, scenario: &Scenario, step: usize) -> bool {
+        let Some(trigger) = &scenario.steps[step].trigger else { return false };
         match trigger {
+            Trigger::Finished(name) => {
+                let earlier = &scenario.steps[..step];
+                let awaited = earlier.iter().rposition(|other| name.is_none() || other.name == *name);
+                let started = awaited.and_then(|awaited| self.ended.get(&awaited));
+                started.is_some_and(|nodes| nodes.iter().all(|node| !self.down.contains(node)))
+            }
             Trigger::Reached(counter, count) => self.count(*counter) >= *count,
             // The workload counts these events, and calls `Scheduler::fire_trigger`.
             Trigger::Protocol(_) | Trigger::Request(_) | Trigger::Frame(_) => false,
@@ -69,9 +84,7 @@ impl TriggerTracker {
         awaiting: &mut Vec<NumberedStep>,
         pending: &mut Vec<NumberedStep>,
     ) {
-        let has_fired = |(_, step): &mut NumberedStep| {
-            scenario.steps[step.step].trigger.as_ref().is_some_and(|trigger| self.has_fired(trigger))
-        };
+        let has_fired = |(_, step): &mut NumberedStep| self.has_fired(scenario, step.step);
         for (number, mut step) in awaiting.extract_if(.., has_fired) {
             step.at += elapsed;
             let position = pending.partition_point(|(_, other)| other.at <= step.at);
@@ -113,10 +126,12 @@ impl TriggerTracker {
                 }
             }
             EventKind::NodeDown { node, .. } => {
+                self.down.insert(*node);
                 self.fire(TriggerEvent::Down(Some(*node)));
                 self.fire(TriggerEvent::Down(None));
             }
             EventKind::NodeUp { node } => {
+                self.down.remove(node);
                 self.fire(TriggerEvent::Restarted(Some(*node)));
                 self.fire(TriggerEvent::Restarted(None));
             }
@@ -155,7 +170,7 @@ impl TriggerTracker {
         *self.counts.entry(counter).or_default() += 1;
     }
 
-    fn fire(&mut self, event: TriggerEvent) {
+    pub fn fire(&mut self, event: TriggerEvent) {
         if self.from.is_some() {
             self.fired.insert(event);
         }
@@ -168,6 +183,7 @@ pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl
         Trigger::Protocol(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Request(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Frame(trigger) => format!("it waits for {}", trigger.describe()),
+        Trigger::Finished(name) => format!("{} did not finish", describe_step(name.as_deref())),
         Trigger::Reached(counter, count) => {
             return format!(
                 "its trigger never fired: {} of {count} messages were {}",
@@ -196,6 +212,7 @@ pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> Str
         Trigger::Protocol(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Request(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Frame(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
+        Trigger::Finished(name) => format!("once {} had finished", describe_step(name.as_deref())),
         Trigger::Reached(counter, count) => format!("once {count} messages were {}", counter.name()),
         Trigger::Happened(event) => match event {
             TriggerEvent::LeaderChanged(of) => format!("once {} had a new leader", queue(*of)),
@@ -209,4 +226,8 @@ pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> Str
             TriggerEvent::Reconnected(group) => format!("once a {group} client reconnected"),
         },
     }
+}
+
+fn describe_step(name: Option<&str>) -> String {
+    name.map_or("the previous step".to_owned(), |name| format!("the step `{name}`"))
 }

@@ -99,6 +99,7 @@ pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId], disk_
         | Action::FrameLoss { .. }
         | Action::Trouble { .. }
         | Action::Operate { .. }
+        | Action::Runbook { .. }
         | Action::Process(_) => Impact::Degrades,
     }
 }
@@ -138,6 +139,7 @@ pub(super) fn reach(action: &Action<ResolvedTargets>) -> Reach {
         | Action::FrameLoss { .. }
         | Action::BlackHole { .. }
         | Action::Flap { .. }
+        | Action::Runbook { .. }
         | Action::Trouble { .. } => Reach::Links,
     }
 }

@@ -41,6 +41,7 @@ pub enum UnmaskError {
 /// Masks the secrets in `text`, which is a copy of `scenario` that will be stored in `folder`.
 pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
     let text: String = text.split_inclusive('\n').filter(|line| !line.starts_with(ORIGINAL)).collect();
+    let text = scenario.without_runbook_passwords(&text);
     let may_have_secrets = scenario.has_processes() || scenario.application.credentials.is_some();
     let Some(mut copy) = text.parse::<DocumentMut>().ok().filter(|_| may_have_secrets) else { return text };
     let secrets = Secrets::of(&scenario.application, &[]).without_words(|_| true);

@@ -7,6 +7,7 @@ mod data;
 mod edit;
 pub(crate) mod faults;
 mod frame;
+mod helper_processes;
 pub(crate) mod hosts;
 pub(crate) mod link;
 mod login;
@@ -76,6 +77,8 @@ pub struct Application {
     /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
     /// exploration. If it is true, it always does.
     pub links: Option<bool>,
+    /// The key `connect-through` of `[cluster]`: the helper to which the built-in clients connect.
+    pub balancer: Option<String>,
     /// The key `tls`: whether commands trust the certificate of the proxy, and get its URLs for TLS.
     pub tls: Option<bool>,
     /// The key `unexplored`: the situations that an exploration leaves out.
@@ -257,6 +260,7 @@ impl Default for Application {
             data: DataRules::default(),
             outside: None,
             links: None,
+            balancer: None,
             tls: None,
             unexplored: BTreeSet::new(),
             first_swarm_seeds: BTreeSet::new(),

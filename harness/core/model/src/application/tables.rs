@@ -234,6 +234,7 @@ impl Checker<'_> {
             data: self.data_rules(&settings, &processes),
             outside: table.outside.value().map(|entries| self.outside_servers(entries)),
             links: table.links.value().copied(),
+            balancer: None,
             tls: table.tls.value().copied(),
             unexplored: table.unexplored.iter().filter_map(|name| Situation::from_name(&name.value.text)).collect(),
             first_swarm_seeds: BTreeSet::new(),

@@ -90,7 +90,10 @@ pub(super) fn check_measurable(
 ) {
     let name = metric.name();
     let has_application = clients == Clients::External || scenario.has_processes();
-    if has_application && metric.needs_builtin_clients() {
+    if has_application
+        && metric.needs_builtin_clients()
+        && (clients == Clients::External || !scenario.has_only_helpers())
+    {
         let message = format!("`{name}` is not measured with an application");
         let help = "use `standstill.max`, `confirm.p99` or `unavailable.max`".to_owned();
         problems.add(span, message, "Ferret cannot see when an application wants to publish or consume", Some(help));

@@ -38,10 +38,14 @@ pub enum Capability {
     WallClock,
     /// Failing a node's reads and writes, and corrupting its files.
     FileData,
-    /// Changing the free space, the files and the sectors of a node's simulated disk.
+    /// Changing the files and the sectors of a node's simulated disk.
     DiskLayout,
     /// Resolving the host names of processes.
     HostNames,
+    /// Running RabbitMQ's command-line tools.
+    Runbook,
+    /// Reducing the free space of a node's disk.
+    DiskSpace,
 }
 
 impl Step {
@@ -67,7 +71,11 @@ fn target_needs(target: &Target) -> Option<Capability> {
 
 fn trigger_needs(trigger: &Trigger) -> Option<Capability> {
     match trigger {
-        Trigger::Reached(..) | Trigger::Protocol(_) | Trigger::Request(_) | Trigger::Frame(_) => None,
+        Trigger::Reached(..)
+        | Trigger::Protocol(_)
+        | Trigger::Request(_)
+        | Trigger::Frame(_)
+        | Trigger::Finished(_) => None,
         Trigger::Happened(event) => match event {
             TriggerEvent::Down(_) | TriggerEvent::Restarted(_) | TriggerEvent::Redelivered(_) => None,
             TriggerEvent::LeaderChanged(_) => Some(Capability::QueueRoles),

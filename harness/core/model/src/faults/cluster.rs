@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use warren_platform::NodeId;
 
-use super::{Capability, DEFAULTS, Fault, Overlap, write_node};
+use super::{Capability, DEFAULTS, Fault, Overlap, runbook::RUNBOOK, write_node};
 use crate::{
     Action, AdminAction, MachineFault, Target,
     steps::StepChecker,
@@ -14,7 +14,7 @@ use crate::{
     write::quoted,
 };
 
-pub(super) const FAULTS: &[Fault] = &[TRANSFER_LEADER, GROW, SHRINK, ADD_MEMBER, REMOVE_MEMBER, DRAIN];
+pub(super) const FAULTS: &[Fault] = &[TRANSFER_LEADER, GROW, SHRINK, ADD_MEMBER, REMOVE_MEMBER, DRAIN, RUNBOOK];
 
 pub(crate) const DRAIN: Fault = Fault {
     kind: FaultKind::Drain,
@@ -22,7 +22,8 @@ pub(crate) const DRAIN: Fault = Fault {
         "an operator drains a node for maintenance, and revives it when the step ends",
         r#"{ at = "2s", drain = { node = "leader:orders" }, for = "8s" }"#,
     )],
-    notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service.",
+    notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service. \
+            RabbitMQ gets [`rabbitmq-upgrade drain`](operations.md#steps-of-an-operator).",
     needs: Some(Capability::Maintenance),
     hit_label: ("drained", "node"),
     overlap: Overlap::Holds,
@@ -136,7 +137,7 @@ pub(crate) const ADD_MEMBER: Fault = Fault {
         "an operator starts a spare and adds it to the cluster, as a replica of every queue and a metadata voter",
         r#"{ at = "5s", add-member = { node = "spare" } }"#,
     )],
-    notes: "Requires `spares` under `[cluster]`.",
+    notes: "Requires `spares` under `[cluster]`. On RabbitMQ, the node has no replicas until a `grow`.",
     needs: Some(Capability::Admin),
     accepts_for: false,
     no_effect: "there was no such node",
@@ -167,7 +168,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
         "an operator removes a node permanently; a learner, if there is one, replaces it as voter",
         r#"{ at = "5s", remove-member = { node = "leader:orders" } }"#,
     )],
-    notes: "A `heal` does not start a removed node.",
+    notes: "A `heal` does not start a removed node. RabbitMQ does not replace its replicas.",
     needs: Some(Capability::Admin),
     accepts_for: false,
     may_stop_node: true,
@@ -249,7 +250,7 @@ impl StepChecker<'_> {
     }
 
     /// Parses a target that must select a single node.
-    fn one_node(&mut self, at: &At<TargetText>) -> Option<Target> {
+    pub(super) fn one_node(&mut self, at: &At<TargetText>) -> Option<Target> {
         let target = self.roles.target(at.value.as_ref(), &at.span, self.problems)?;
         if matches!(target, Target::Followers(_) | Target::Majority | Target::Minority | Target::All) {
             let help = "name one node, such as `one-follower:Q`, `one-learner:Q`, `any` or `n1`".to_owned();

@@ -9,7 +9,7 @@ use crate::Spread;
 /// The nodes that a step targets, with a label for messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedTargets {
-    /// The target nodes, sorted and without duplicates.
+    /// The target nodes, without duplicates. They are sorted, except in a rolling restart.
     pub nodes: Vec<NodeId>,
     /// The nodes and their roles as shown to users, such as "n2 (leader of orders)".
     pub label: String,

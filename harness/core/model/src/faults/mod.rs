@@ -21,6 +21,7 @@ pub(crate) mod frames;
 pub(crate) mod network;
 pub mod overlap;
 pub(crate) mod process;
+pub mod runbook;
 
 use std::time::Duration;
 

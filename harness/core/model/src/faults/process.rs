@@ -65,7 +65,8 @@ pub(crate) const WIPE: Fault = Fault {
     )],
     notes: "A wiped voter cannot vote until it has caught up. No broker can recover from the loss of a \
             majority's disks. A live run sends SIGKILL and empties the data folder. This fault destroys synced \
-            data, so `invariants = [\"all\"]` does not require `durability`.",
+            data, so `invariants = [\"all\"]` does not require `durability`. On RabbitMQ, an operator then \
+            [replaces the node](operations.md#steps-of-an-operator).",
     needs: Some(Capability::Wipe),
     may_stop_node: true,
     overlap: Overlap::Holds,
@@ -102,9 +103,9 @@ pub(crate) const ROLLING_RESTART: Fault = Fault {
         "nodes are killed, or asked to stop (`how = \"stop\"`), and started one after the other",
         r#"{ at = "5s", rolling-restart = { node = "all", down = "1s", pause = "2s" } }"#,
     )],
-    notes: "A node that does not stop gracefully is killed after 20 s, or after 30 s in a live run. A live run \
-            waits for each node to boot. With `from` under `[cluster]` or `ferret live --from`, this is a \
-            rolling upgrade.",
+    notes: "The nodes restart in the order of the list. A node that does not stop gracefully is killed after 20 s, \
+            or after 30 s in a live run. A live run, and one on RabbitMQ, waits for each node to boot. With `from` \
+            under `[cluster]` or `--from`, this is a rolling upgrade.",
     needs: Some(Capability::Kill),
     option: Some(FaultOption {
         text: "how = \"stop\"",

@@ -7,6 +7,7 @@ use super::DeadLetterStrategy;
 use crate::{Queue, QueueKind};
 
 pub(super) const REJECT_PUBLISH: &str = "reject-publish";
+pub const MASTER_LOCATOR: &str = "x-queue-master-locator";
 
 /// The arguments of a declaration, or the keys of a policy.
 pub type Arguments = Map<String, Json>;
@@ -100,10 +101,11 @@ impl ExportedQueue {
     }
 }
 
-/// Returns an argument with which RabbitMQ 4.3 refuses a queue's declaration.
+/// Returns an argument with which RabbitMQ 4.3 refuses a classic queue's declaration by default. It still accepts
+/// `x-queue-mode`, and ignores it.
 pub fn removed_argument(arguments: &Arguments) -> Option<&'static str> {
-    if arguments.contains_key("x-queue-mode") {
-        return Some("x-queue-mode");
+    if arguments.contains_key(MASTER_LOCATOR) {
+        return Some(MASTER_LOCATOR);
     }
     (*arguments.get("x-queue-version")? == 1).then_some("x-queue-version = 1")
 }

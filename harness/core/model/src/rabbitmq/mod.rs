@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::exported::{Arguments, ExportedQueue, removed_argument};
+pub use self::exported::{Arguments, ExportedQueue, MASTER_LOCATOR, removed_argument};
 pub use self::files::parse_plugins;
 pub(crate) use self::files::{CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, copy_files};
 use crate::{

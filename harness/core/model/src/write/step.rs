@@ -9,6 +9,7 @@ use super::{
         Action, Repeat, Scenario, Spread, Step, Target, Trigger, TriggerEvent,
         application::{Moment, ProtocolTrigger},
         faults::TomlTargets,
+        trigger::PREVIOUS_STEP,
     },
     quoted, time, times,
 };
@@ -16,7 +17,8 @@ use super::{
 impl Scenario {
     /// Formats a step as an inline TOML table on one line.
     pub fn step(&self, step: &Step) -> String {
-        let mut text = format!("{{ {}, {}", self.format_schedule(step), self.format_action(&step.action));
+        let name = step.name.as_ref().map(|name| format!("name = {}, ", quoted(name))).unwrap_or_default();
+        let mut text = format!("{{ {name}{}, {}", self.format_schedule(step), self.format_action(&step.action));
         if let Some(lasts) = step.lasts {
             let _ = write!(text, ", for = {}", times(lasts));
         }
@@ -50,6 +52,10 @@ impl Scenario {
             Some(Trigger::Request(trigger)) => return trigger.to_toml() + &delay,
             Some(Trigger::Frame(trigger)) => return trigger.to_toml() + &delay,
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
+            Some(Trigger::Finished(name)) => {
+                let event = format!("finished:{}", name.as_deref().unwrap_or(PREVIOUS_STEP));
+                return format!("when = {}{delay}", quoted(&event));
+            }
             None => {}
         }
         let mut text = format!("at = {}", times(step.at));

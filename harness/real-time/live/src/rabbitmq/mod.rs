@@ -46,6 +46,9 @@ struct Ports {
 
 /// Why `scenario` cannot run on `broker`, as far as that is known before a node starts.
 pub fn unsupported(scenario: &Scenario, broker: &Broker, has_app: bool) -> Option<String> {
+    if scenario.application.balancer.is_some() {
+        return Some("`connect-through` works only in virtual time. Use `ferret run`".to_owned());
+    }
     let Broker::RabbitMq(program) = broker else { return None };
     let scenario = &for_broker(scenario, broker);
     for server in program.older.iter().chain([&program.path]) {

@@ -6,12 +6,15 @@ use ferret_check::{
     Invariant,
     internal::{check_acknowledgements, check_replicas},
 };
-use ferret_events::{Event, EventKind, History, Nanos, conditions::Harm};
+use ferret_events::{
+    Event, EventKind, History, Nanos,
+    conditions::{Broker, Harm},
+};
 use ferret_model::KnownBug;
 use ferret_record::{ExcuseKind, InvariantResult, InvariantVerdict, MessageReference};
 use warren_platform::Observation;
 
-use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, Visibility, known_acks::FalseCommit, replica::UNKNOWN_STATE};
+use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, known_acks::FalseCommit, replica::UNKNOWN_STATE};
 use crate::known_bugs::{name_in, warning};
 
 /// The report of a commit and the confirm that follows from it arrive within this time of each other.
@@ -114,9 +117,6 @@ impl Replicas {
     }
 
     fn why_unobserved(&self) -> Option<String> {
-        if self.visibility == Visibility::Nothing {
-            return Some("Ferret sees the replicas only in RabbitMQ 3.13, 4.1 and 4.2".to_owned());
-        }
         if let Some(error) = &self.error {
             return Some(error.to_string());
         }
@@ -130,7 +130,7 @@ impl Replicas {
                 EventKind::Observed { observation: Observation::Applied { state_hash: UNKNOWN_STATE, .. }, .. }
             )
         };
-        if self.visibility == Visibility::Logs {
+        if self.hides_states && !self.shows_states {
             let why = "not checked, because correct replicas of RabbitMQ 3.13 can differ";
             agreement.excuse(ExcuseKind::ReplicasMayDiffer.because(why));
             if agreement.excuses().is_empty() {
@@ -138,7 +138,9 @@ impl Replicas {
                 agreement.explanation = Some(why.to_owned());
             }
         } else if self.events.iter().any(lacks_state) {
-            let note = format!("states with more than {COMPARED_MESSAGES_MAX} messages were not compared");
+            let of_old_version = if self.hides_states { ", and those in the format of RabbitMQ 3.13," } else { "" };
+            let note =
+                format!("states with more than {COMPARED_MESSAGES_MAX} messages{of_old_version} were not compared");
             agreement.explanation.get_or_insert(note);
         }
     }
@@ -160,7 +162,10 @@ impl Replicas {
             }
         }
         events.sort_by_key(|event| event.at);
-        History { events, ..history.without_events() }
+
+        let mut merged = History { events, ..history.without_events() };
+        merged.conditions.broker = Broker::RabbitMq(None);
+        merged
     }
 }
 

@@ -12,16 +12,17 @@ mod occurrences;
 mod replica;
 mod report;
 mod situations;
+mod step_times;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{Event, EventKind, Nanos};
 use ferret_model::KnownBug;
-use warren_platform::{GroupId, NodeId, Observation, Term};
+use warren_platform::{GroupId, LogIndex, NodeId, Observation, Term};
 
-pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait, occurrences::Occurrence};
+pub use self::{check::RaftResults, ignored_snapshots::SnapshotWait, occurrences::Occurrence, step_times::StepTimes};
 use self::{
     ignored_snapshots::IgnoredSnapshots,
     known_acks::KnownAcks,
@@ -35,39 +36,42 @@ pub const PROBE_SOURCE: &str = include_str!("probe.erl");
 /// The probe copies a queue's state after each entry. Above this length it does not, so that its cost stays linear.
 pub const COMPARED_MESSAGES_MAX: i64 = 2_000;
 
-/// The parts of a replica that the probe can read. It traces private functions, so this depends on the version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The parts of a replica that the probe of a node can read. It finds that out by trying the functions of its version.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Visibility {
-    #[default]
-    Nothing,
+    Nothing {
+        reason: String,
+    },
     /// A snapshot of 3.13 omits messages that a later entry removes, so correct replicas have different states.
     Logs,
     LogsAndStates,
 }
 
 impl Visibility {
-    pub fn of(version: &str) -> Self {
-        match version.split('.').collect::<Vec<_>>()[..] {
-            ["3", "13", ..] => Self::Logs,
-            ["4", "1" | "2", ..] => Self::LogsAndStates,
-            _ => Self::Nothing,
+    /// Reads the answer to the start of a probe.
+    pub fn of_reply(reply: Result<&str, String>) -> Self {
+        match reply {
+            Ok("states") => Self::LogsAndStates,
+            Ok(_) => Self::Logs,
+            Err(reason) => Self::Nothing { reason },
         }
     }
+}
 
-    /// Returns the longest queue whose state the probe is to read, or `None` if the nodes get no probe.
-    pub fn messages_max(self) -> Option<i64> {
-        match self {
-            Self::Nothing => None,
-            Self::Logs => Some(-1),
-            Self::LogsAndStates => Some(COMPARED_MESSAGES_MAX),
-        }
-    }
+/// A change of a queue's log that can start a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogEvent {
+    SnapshotInstalled { queue: String },
+    Compacted { queue: String },
 }
 
 /// The replicas of all quorum queues in one run.
 #[derive(Default)]
 pub struct Replicas {
-    visibility: Visibility,
+    /// Whether a node had [`Visibility::Logs`].
+    hides_states: bool,
+    /// Whether a node had [`Visibility::LogsAndStates`].
+    shows_states: bool,
     /// The running replicas, by their node and Ra's id.
     running: BTreeMap<(NodeId, String), Replica>,
     group_count: u64,
@@ -83,6 +87,13 @@ pub struct Replicas {
     events: Vec<Event>,
     /// Each replica's last vote for another node.
     votes: BTreeMap<(NodeId, GroupId), (Term, NodeId)>,
+    /// The replicas that a declaration has named. The others were added to their queue later.
+    founders: BTreeSet<String>,
+    /// The id of each node's latest replica of a group.
+    ids: BTreeMap<(NodeId, GroupId), String>,
+    /// The latest replicas that a change of members has removed.
+    removed: BTreeSet<(NodeId, GroupId)>,
+    log_events: Vec<LogEvent>,
     known_acks: KnownAcks,
     ignored_snapshots: IgnoredSnapshots,
     lost_commands: LostCommands,
@@ -101,6 +112,8 @@ struct CrashCondition {
 
 #[derive(Debug, thiserror::Error)]
 enum ProbeError {
+    #[error("the probe cannot read the RabbitMQ of {node}: {reason}")]
+    NotStarted { node: NodeId, reason: String },
     #[error("the probe of {node} could not read a call of Ra's `{function}`")]
     UnknownCall { node: NodeId, function: String },
     #[error("the probe of {node} sent an invalid report: {error}")]
@@ -108,16 +121,27 @@ enum ProbeError {
 }
 
 impl Replicas {
-    pub fn new(visibility: Visibility) -> Self {
-        Self { visibility, ..Self::default() }
+    /// Notes what the probe of a starting node can read.
+    pub fn add_probe(&mut self, node: NodeId, visibility: Visibility) {
+        match visibility {
+            Visibility::Nothing { reason } => _ = self.error.get_or_insert(ProbeError::NotStarted { node, reason }),
+            Visibility::Logs => self.hides_states = true,
+            Visibility::LogsAndStates => self.shows_states = true,
+        }
     }
 
-    /// Reads one line from the probe of `node`.
+    /// Returns the snapshots and compactions since the last call.
+    pub fn take_log_events(&mut self) -> Vec<LogEvent> {
+        std::mem::take(&mut self.log_events)
+    }
+
+    /// Reads one line from the probe of `node`. `now` is the time of its event.
     pub fn read(&mut self, node: NodeId, line: &[u8], now: Nanos) {
-        self.last_report = now;
+        self.last_report = self.last_report.max(now);
         match serde_json::from_slice(line) {
             Ok(Report::Declared { replicas }) => {
                 let group = self.new_group();
+                self.founders.extend(replicas.iter().cloned());
                 self.group_by_id.extend(replicas.into_iter().map(|id| (id, group)));
             }
             Ok(Report::Started(started)) => self.start(node, started, now),
@@ -156,8 +180,20 @@ impl Replicas {
         self.queues.insert(group, queue.clone());
         self.created.entry((node, group)).or_insert(now);
 
+        // A node that was removed from the queue begins with a new, empty replica.
+        let is_new = self.ids.insert((node, group), id.clone()).is_some_and(|last| last != id);
+        if is_new && self.removed.remove(&(node, group)) {
+            self.votes.remove(&(node, group));
+            self.running.retain(|_, old| (old.node, old.group) != (node, group));
+            self.record(node, vec![TimedObservation { at: now, observation: Observation::GroupClosed { group } }]);
+        }
+
         let replica = Replica::new(node, group, status, state, now);
-        let recovery = replica.recovery(queue, self.votes.get(&(node, group)).copied());
+        let mut recovery = replica.recovery(queue, self.votes.get(&(node, group)).copied());
+        if !self.founders.is_empty() && !self.founders.contains(&id) {
+            // Until it has the log, it names the members that it was started with as those of the first entry.
+            recovery.retain(|it| !matches!(it.observation, Observation::Members { index: LogIndex(0), .. }));
+        }
         if let Some(crashed) = self.running.insert((node, id), replica) {
             let Status { snapshot, last, .. } = crashed.status;
             if crashed.applied == snapshot.index && snapshot.index < last.index && snapshot.index.0 > 0 {
@@ -184,8 +220,21 @@ impl Replicas {
 
     fn record(&mut self, node: NodeId, observations: Vec<TimedObservation>) {
         for TimedObservation { at, observation } in observations {
-            if let Observation::VoteGranted { group, term, candidate } = observation {
-                self.votes.insert((node, group), (term, candidate));
+            match observation {
+                Observation::VoteGranted { group, term, candidate } => {
+                    self.votes.insert((node, group), (term, candidate));
+                }
+                Observation::Members { group, index, ref voters, ref learners } if index > LogIndex(0) => {
+                    let has_left = |it: &NodeId| !voters.contains(it) && !learners.contains(it);
+                    self.removed.extend(self.ids.keys().filter(|(holder, of)| *of == group && has_left(holder)));
+                }
+                Observation::SnapshotInstalled { group, .. } => {
+                    self.log_events.push(LogEvent::SnapshotInstalled { queue: self.queue_of(group) });
+                }
+                Observation::Compacted { group, .. } => {
+                    self.log_events.push(LogEvent::Compacted { queue: self.queue_of(group) });
+                }
+                _ => {}
             }
             self.events.push(Event { at, kind: EventKind::Observed { node, observation } });
         }

@@ -5,18 +5,56 @@
 -module(ferret_probe).
 -export([start/2]).
 
+%% Returns what the probe can see of a replica: `logs`, or `states` too. It tries the functions of this version.
 %% A state with more than MessagesMax messages is not copied to the probe.
 start(Port, MessagesMax) ->
+    Machines = comparable_machines(),
+    Limit = case Machines of [] -> -1; _ -> MessagesMax end,
+    Required = patterns(Limit),
+    case [Function || {Function, _} <- Required, not exists(Function)] of
+        [] ->
+            Optional = [Group || Group <- optional_patterns(), lists:all(fun({It, _}) -> exists(It) end, Group)],
+            trace(Port, lists:append([Required | Optional]), #{messages_max => Limit, machines => Machines}),
+            {ok, case Machines of [] -> <<"logs">>; _ -> <<"states">> end};
+        [{Module, Function, Arity} | _] ->
+            {error, iolist_to_binary(io_lib:format("it has no function `~s:~s/~b`", [Module, Function, Arity]))}
+    end.
+
+exists({Module, _, _} = Function) ->
+    code:ensure_loaded(Module) =:= {module, Module} andalso erlang:trace_pattern(Function, false, [local]) =:= 1.
+
+%% Returns the modules of the queue's versions, the newest first. If a version's snapshot omits messages that a later
+%% entry removes, correct replicas have different states.
+comparable_machines() ->
+    Modules = lists:uniq([rabbit_fifo:which_module(Version) || Version <- lists:seq(rabbit_fifo:version(), 0, -1)]),
+    lists:takewhile(fun(Module) -> not exists({Module, dehydrate_state, 1}) end, Modules).
+
+trace(Port, Patterns, Settings) ->
     {ok, Socket} = gen_tcp:connect({127, 0, 0, 1}, Port, [binary, {active, false}]),
-    Probe = spawn_opt(fun() -> put(messages_max, MessagesMax), serve(Socket, [], #{}) end, [{priority, max}]),
+    {time, SystemClock} = lists:keyfind(time, 1, erlang:system_info(os_monotonic_time_source)),
+    ClockOffset = erlang:convert_time_unit(SystemClock - erlang:monotonic_time(), native, nanosecond),
+    Serve = fun() ->
+        maps:foreach(fun erlang:put/2, Settings#{clock_offset => ClockOffset}),
+        serve(Socket, [], #{})
+    end,
+    Probe = spawn_opt(Serve, [{priority, max}]),
     ok = gen_tcp:controlling_process(Socket, Probe),
 
-    lists:foreach(fun({{Module, _, _} = Function, MatchSpec}) ->
-                      {module, Module} = code:ensure_loaded(Module),
-                      1 = erlang:trace_pattern(Function, MatchSpec, [local])
-                  end, patterns(MessagesMax)),
-    erlang:trace(new_processes, true, [call, arity, {tracer, Probe}]),
-    ok.
+    [1 = erlang:trace_pattern(Function, MatchSpec, [local]) || {Function, MatchSpec} <- Patterns],
+    erlang:trace(new_processes, true, [call, arity, monotonic_timestamp, {tracer, Probe}]).
+
+%% Each group is traced if this version has all of its functions.
+optional_patterns() ->
+    %% The state of a channel's client has the queue's leader and the flag `slow` at these positions.
+    HoldsBack = [{['_', '_', '$1'], [{'=:=', {element, 7, '$1'}, true}], [{message, {element, 3, '$1'}}]}],
+    SendsAgain = [{['$1'], [{'=:=', {element, 7, '$1'}, false}], [{message, none}]}],
+    [[{{rabbit_fifo_client, settle, 3}, HoldsBack},
+      {{rabbit_fifo_client, return, 3}, HoldsBack},
+      {{rabbit_fifo_client, discard, 3}, HoldsBack},
+      {{rabbit_fifo_client, cancel_timer, 1}, SendsAgain}],
+     %% Ra 3 keeps the state of a snapshot that it receives. Ra 2 reads it back with `recover_snapshot`.
+     [{{ra_snapshot, complete_accept, 4}, [{'_', [], [{message, none}, {return_trace}]}]},
+      {{ra_log, install_snapshot, 4}, [{['$1', '_', '_', '_'], [], [{message, '$1'}]}]}]].
 
 patterns(MessagesMax) ->
     Server = fun(Key) -> {map_get, Key, {element, 3, '$2'}} end,
@@ -25,16 +63,9 @@ patterns(MessagesMax) ->
     IsShortQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}, {'=<', {element, 4, '$1'}, MessagesMax + 1}],
     IsQueue = [{'=:=', {element, 1, '$1'}, rabbit_fifo}],
     Request = {append_entries_rpc, '_', '_', '_', '$1', '_', '$2'},
-    %% The state of a channel's client has the queue's leader and the flag `slow` at these positions.
-    HoldsBack = [{['_', '_', '$1'], [{'=:=', {element, 7, '$1'}, true}], [{message, {element, 3, '$1'}}]}],
-    SendsAgain = [{['$1'], [{'=:=', {element, 7, '$1'}, false}], [{message, none}]}],
     [{{ra, start_cluster, 3}, [{['_', '$1', '_'], [], [{message, '$1'}]}]},
      {{ra_server, recover, 1}, [{['$1'], [], [{message, '$1'}]}]},
      {{ra_server, handle_follower, 2}, [{[Request, '_'], [], [{message, {'+', '$1', {length, '$2'}}}]}]},
-     {{rabbit_fifo_client, settle, 3}, HoldsBack},
-     {{rabbit_fifo_client, return, 3}, HoldsBack},
-     {{rabbit_fifo_client, discard, 3}, HoldsBack},
-     {{rabbit_fifo_client, cancel_timer, 1}, SendsAgain},
      {{ra_log, append, 2}, [{['$1', '_'], [], [{message, ['$1']}]}]},
      {{ra_log, write, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
      {{ra_server, apply_with, 2}, [{['$1', '_'], [], [{message, '$1'}]}]},
@@ -51,22 +82,28 @@ patterns(MessagesMax) ->
 serve(Socket, Unsent, Replicas) ->
     Timeout = case Unsent of [] -> infinity; _ -> 0 end,
     receive
-        {trace, Pid, Kind, {_, Function, _}, Value} ->
+        {trace_ts, Pid, Kind, {_, Function, _}, Value, Time} ->
             {Lines, NewReplicas} =
                 try
                     handle(Pid, {Kind, Function}, Value, Replicas)
                 catch
                     _:_ -> {[line(#{failed => #{function => Function}})], Replicas}
                 end,
-            serve(Socket, lists:reverse(Lines, Unsent), NewReplicas);
+            serve(Socket, dated(Time, Lines, Unsent), NewReplicas);
         {'DOWN', _, process, Channel, _} ->
-            serve(Socket, release(Channel) ++ Unsent, Replicas);
+            serve(Socket, dated(erlang:monotonic_time(nanosecond), release(Channel), Unsent), Replicas);
         _ ->
             serve(Socket, Unsent, Replicas)
     after Timeout ->
         gen_tcp:send(Socket, iolist_to_binary(lists:reverse(Unsent))),
         serve(Socket, [], Replicas)
     end.
+
+%% The probe can be behind the replicas. A line with @ gives the system's monotonic clock for the lines after it.
+dated(_, [], Unsent) ->
+    Unsent;
+dated(Time, Lines, Unsent) ->
+    [[$@, integer_to_binary(Time + get(clock_offset)), $\n | Lines] | Unsent].
 
 handle(_, {call, start_cluster}, Configurations, Replicas) ->
     {[line(#{declared => #{replicas => [Id || #{uid := Id} <- Configurations]}})], Replicas};
@@ -105,6 +142,11 @@ handle(Pid, {call, handle_effect}, [Term, Index, EntryTerm], Replicas) ->
     Acknowledgement = [<<"{\"term\":">>, number(Term), <<",\"entry\":">>, numbers(position({Index, EntryTerm})),
                        <<",\"answers_repeated\":">>, number(erase({request, Pid})), $}],
     {[step(Id, {<<"acknowledge">>, Acknowledgement})], Replicas#{Pid := {Id, none}}};
+handle(Pid, {return_from, complete_accept}, {_, State, _, _}, Replicas) ->
+    put({accepted, Pid}, State),
+    {[], Replicas};
+handle(Pid, {call, install_snapshot}, {Index, Term}, Replicas) ->
+    handle(Pid, {return_from, recover_snapshot}, {#{index => Index, term => Term}, erase({accepted, Pid})}, Replicas);
 handle(Pid, Event, Value, Replicas) ->
     {Id, _} = maps:get(Pid, Replicas),
     Event =:= {call, write} andalso erase({request, Pid}),
@@ -212,16 +254,25 @@ node_number(undefined) ->
 
 %% The state is a record that begins with the configuration, the messages and their number.
 queue_state(State) ->
-    case element(4, State) =< get(messages_max) of
-        true ->
-            #{num_checked_out := Unacked, num_discarded := Waiting, num_discard_checked_out := Forwarded} =
-                rabbit_fifo:overview(State),
-            %% Each node makes the first configuration of its replica itself, with its own time of creation.
-            [<<"{\"hash\":">>, number(hash(setelement(2, State, none))), <<",\"unacked\":">>, number(Unacked),
+    case element(4, State) =< get(messages_max) andalso overview(State, get(machines)) of
+        #{num_checked_out := Unacked, num_discarded := Waiting, num_discard_checked_out := Forwarded} ->
+            [<<"{\"hash\":">>, number(hash(replicated_fields(State))), <<",\"unacked\":">>, number(Unacked),
              <<",\"dead_letters\":">>, number(Waiting + Forwarded), $}];
         false ->
             <<"null">>
     end.
+
+%% Each node makes the first configuration of its replica itself. The time of the last activity begins as the time at
+%% which that replica was created, and is the only field with a date.
+replicated_fields(State) ->
+    [_, _Configuration | Fields] = tuple_to_list(State),
+    [Field || Field <- Fields, not (is_integer(Field) andalso Field > 1_000_000_000_000)].
+
+%% A queue keeps the version of its state until all of its nodes have been upgraded.
+overview(State, [Machine | Older]) ->
+    try Machine:overview(State) catch error:function_clause -> overview(State, Older) end;
+overview(_, []) ->
+    false.
 
 hash(Term) ->
     erlang:phash2(Term, 1 bsl 32).

@@ -1,4 +1,4 @@
-//! The lines that `probe.erl` sends.
+//! The lines that `probe.erl` sends, other than their [dates](super::StepTimes).
 
 use serde::Deserialize;
 use warren_platform::{LogIndex, NodeId, Term};

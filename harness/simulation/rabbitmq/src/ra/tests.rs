@@ -18,7 +18,8 @@ struct Queue {
 impl Queue {
     /// Returns a queue whose leader in term 1 is n1. All replicas have synced and applied entry 1.
     fn new() -> Self {
-        let replicas = Replicas::new(Visibility::LogsAndStates);
+        let mut replicas = Replicas::default();
+        replicas.add_probe(NodeId(1), Visibility::LogsAndStates);
         let mut queue = Self { replicas, statuses: BTreeMap::new(), now: Nanos(0) };
         queue.declare();
         queue
@@ -361,7 +362,7 @@ fn a_queue_that_is_declared_again_begins_a_new_log() {
 #[test]
 fn an_unknown_version_or_an_unreadable_report_makes_every_result_vacuous_with_a_note() {
     let mut unknown = Queue::new();
-    unknown.replicas.visibility = Visibility::of("5.0.0");
+    unknown.replicas.add_probe(NodeId(2), Visibility::of_reply(Err("it has no function `ra:f/1`".to_owned())));
     let mut unreadable = Queue::new();
     unreadable.send(1, &json!({ "failed": { "function": "write" } }));
 

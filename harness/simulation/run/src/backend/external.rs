@@ -23,7 +23,13 @@ pub(super) fn add_nodes(
         let broker = Rc::clone(broker);
         (node, world.add_machine(&node.to_string(), node, move |platform| Rc::clone(&broker).run_node(platform)))
     };
-    scenario.cluster.node_ids().map(add).collect()
+    let mut machines: BTreeMap<NodeId, MachineId> = scenario.cluster.node_ids().map(add).collect();
+    for (node, machine) in scenario.cluster.spare_ids().map(add) {
+        world.kill(machine);
+        world.upgrade(machine);
+        machines.insert(node, machine);
+    }
+    machines
 }
 
 impl SimBackend<'_> {
@@ -37,10 +43,21 @@ impl SimBackend<'_> {
         failure.map_or(Ok(()), |reason| Err(SimError::Engine(reason)))
     }
 
+    /// After the heal, waits until the operator's procedures have ended. Each of their tasks has a timeout.
+    ///
+    /// # Errors
+    /// If the simulation fails or is interrupted.
+    #[doc(hidden)]
+    pub async fn wait_for_operator(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait(stop, Duration::MAX, Faults::Off, |backend| !backend.nemesis.has_procedures()).await
+    }
+
     pub(super) async fn wait_for_external_boots(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait_for_operator(stop).await?;
+
         // Without a majority, the remaining nodes cannot finish booting.
         let is_over = |backend: &Self| {
-            let lacks_majority = backend.exited_nodes().count() * 2 >= backend.nodes.len();
+            let lacks_majority = backend.exited_nodes().count() * 2 >= backend.members().len();
             backend.nemesis.booting().next().is_none() || lacks_majority
         };
         // A node that has lost a peer waits for up to 300 s on purpose. If it then gives up, it boots once more.
@@ -70,12 +87,26 @@ impl SimBackend<'_> {
         self.nemesis.booting().collect()
     }
 
-    /// Starts the scenario's built-in clients, once the nodes of an external broker have booted. Returns their state.
+    /// Starts the scenario's built-in clients, once the nodes have booted. Returns their state.
     ///
     /// # Errors
     /// If the simulation fails or is interrupted.
     #[doc(hidden)]
     pub async fn start_clients(&mut self, stop: &AtomicBool) -> Result<Rc<WorkloadState>, Halt<SimError>> {
+        let state = Rc::clone(&self.workload_state);
+        let (clients, controls) = if self.sees_replicas() {
+            machines::add_clients(&self.world, &self.scenario, &state, &self.view)
+        } else {
+            self.declare_queues(stop).await?;
+            machines::add_patient_clients(&self.world, &self.scenario, &state, &self.view)
+        };
+        self.sampler.add_clients(clients.values().flatten().copied());
+        self.nemesis.add_clients(clients, controls);
+        self.world.wake_signal().raise();
+        Ok(state)
+    }
+
+    async fn declare_queues(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         let scenario = Rc::clone(&self.scenario);
         let declare = move |platform| {
             let scenario = Rc::clone(&scenario);
@@ -87,14 +118,7 @@ impl SimBackend<'_> {
         // The name is not valid in a scenario, so it cannot collide.
         let declarer = self.world.add_client("the declarer", declare);
         self.world.wake_signal().raise();
-        self.wait(stop, Duration::MAX, Faults::Off, |backend| backend.world.has_exited(declarer)).await?;
-
-        let state = Rc::clone(&self.workload_state);
-        let (clients, controls) = machines::add_patient_clients(&self.world, &self.scenario, &state, &self.view);
-        self.sampler.add_clients(clients.values().flatten().copied());
-        self.nemesis.add_clients(clients, controls);
-        self.world.wake_signal().raise();
-        Ok(state)
+        self.wait(stop, Duration::MAX, Faults::Off, |backend| backend.world.has_exited(declarer)).await
     }
 }
 

@@ -102,7 +102,7 @@ impl Nemesis {
                 self.impair(fault, flows, &Impairment::IgnoreFlow)
             }
             // `start_recurring` sends the admin request, and `run_recurring` polls for the reply.
-            Action::Operate { .. } => Vec::new(),
+            Action::Operate { .. } | Action::Runbook { .. } => Vec::new(),
             Action::Process(_) => unreachable!("the scheduler gives the faults of processes to the workload"),
         }
     }
@@ -208,7 +208,12 @@ impl Nemesis {
         let resources = self.take_down(fault, nodes, NodeDown::PowerLost);
         let mut wiped = 0;
         for node in nodes {
-            if self.world.disk(self.nodes[node]).wipe() > 0 {
+            if let Some(external) = &mut self.external {
+                // The new node is another member, so the loss excuses nothing.
+                external.broker.wipe(*node);
+                external.wiped.entry(*node).or_insert(fault);
+                wiped += 1;
+            } else if self.world.disk(self.nodes[node]).wipe() > 0 {
                 self.recorder.record(EventKind::SyncedDataLost { node: *node });
                 wiped += 1;
             } else {
@@ -220,7 +225,7 @@ impl Nemesis {
         effect.disks_wiped += wiped as u64;
         if wiped >= majority {
             effect.notes.push("a majority was wiped: its data may be permanently lost, by design".into());
-        } else if wiped > 0 {
+        } else if wiped > 0 && self.external.is_none() {
             let note = "a wiped voter cannot vote until it has caught up: one more failure before then makes its \
                         groups unavailable";
             effect.notes.push(note.into());
@@ -252,6 +257,11 @@ impl Nemesis {
             MachineFault::BackUp => self.back_up(fault, nodes),
             MachineFault::Restore => self.restore(fault, nodes),
             lasting => {
+                if self.external.is_some() && matches!(lasting, MachineFault::DiskFill { .. }) {
+                    let effect = self.impairments.effect(fault);
+                    effect.hit_label = ("raised", "disk alarm");
+                    effect.no_effect = "no node raised its disk alarm";
+                }
                 let (resource, impairment) = Impairment::of(lasting).expect("one-time faults are handled above");
                 let resources = nodes.iter().map(|node| resource(self.nodes[node])).collect();
                 self.impair(fault, resources, &impairment)

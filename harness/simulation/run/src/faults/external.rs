@@ -11,10 +11,18 @@ use std::{
 };
 
 use ferret_events::{ClusterView, EventKind, Nanos, NodeDown, Victim};
+use ferret_model::TriggerEvent;
+use ferret_record::CommandRecord;
 use ferret_sim::{LocalBoxFuture, SimPlatform};
 use warren_platform::NodeId;
 
-use super::Nemesis;
+use super::{
+    Nemesis,
+    procedures::Procedure,
+    resources::FaultResource,
+    runbook::RunbookResults,
+    tools::{Command, NodeStatus, Service},
+};
 
 /// A node that boots for longer than this is not waited for.
 pub(crate) const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,6 +41,26 @@ pub trait ExternalBroker {
     /// Discards unsynced writes of a node that is not running. Returns the number of lost bytes.
     fn lose_power(&self, node: NodeId) -> u64;
 
+    /// Removes the files of a node that is not running.
+    fn wipe(&self, node: NodeId);
+
+    /// Makes a node without data join one of `members` at its next start.
+    fn prepare_join(&self, node: NodeId, members: &[NodeId]);
+
+    /// Runs one command of the broker's tools, as the process of a machine of its own.
+    fn run_command(self: Rc<Self>, platform: SimPlatform, command: Command) -> LocalBoxFuture<'static, CommandRecord>;
+
+    fn status(&self, node: NodeId) -> NodeStatus;
+
+    /// Returns the members of the cluster, as most nodes report them.
+    fn members(&self) -> Vec<NodeId>;
+
+    /// Returns the events since the last call that can start a step, and that the history does not have.
+    fn take_events(&self) -> Vec<TriggerEvent>;
+
+    /// Returns the versions from which and to which the nodes are upgraded, such as `RabbitMQ 4.2.5`.
+    fn upgrade(&self) -> Option<[String; 2]>;
+
     /// Returns the leaders and members of the queues, which the broker keeps up to date.
     fn view(&self) -> Rc<RefCell<ClusterView>>;
 
@@ -48,14 +76,39 @@ pub(crate) struct ExternalNodes {
     failed: BTreeSet<NodeId>,
     /// The booting nodes whose boot has overlapped a fault.
     disturbed: BTreeSet<NodeId>,
-    /// For how long rolling restarts have waited for nodes to stop and to boot.
+    /// For how long the timeline has waited for commands, and for nodes to stop and to boot.
     rolling_delay: Duration,
+    /// The last tick that `rolling_delay` has.
+    last_delayed: Option<Nanos>,
+    pub(super) procedures: Vec<Procedure>,
+    /// The wiped nodes whose replacement has not begun, each with its fault.
+    pub(super) wiped: BTreeMap<NodeId, u32>,
+    /// The nodes that a procedure will start. Nothing else may start them.
+    pub(super) awaiting_start: BTreeSet<NodeId>,
+    pub(super) busy_slots: BTreeSet<u32>,
+    pub(super) command_count: u32,
+    pub(super) has_load_ended: bool,
+    pub runbook: RunbookResults,
+    /// The members that the nodes have last reported.
+    reported_members: Vec<NodeId>,
+    /// The nodes whose present disk alarm has been counted as the effect of a fault.
+    counted_alarms: BTreeSet<NodeId>,
 }
 
 impl ExternalNodes {
     pub(super) fn new(broker: Rc<dyn ExternalBroker>) -> Self {
         Self {
+            reported_members: broker.members(),
             broker,
+            last_delayed: None,
+            procedures: Vec::new(),
+            wiped: BTreeMap::new(),
+            awaiting_start: BTreeSet::new(),
+            busy_slots: BTreeSet::new(),
+            command_count: 0,
+            has_load_ended: false,
+            runbook: RunbookResults::default(),
+            counted_alarms: BTreeSet::new(),
             booting: BTreeMap::new(),
             failed: BTreeSet::new(),
             disturbed: BTreeSet::new(),
@@ -75,8 +128,97 @@ impl Nemesis {
         self.external.as_ref().map_or(Duration::ZERO, |external| external.rolling_delay)
     }
 
+    /// Follows the nodes' boots and reports, and the operator's procedures. Call it once after each tick.
+    pub(crate) fn poll_external(&mut self) {
+        let Some(external) = &self.external else { return };
+        external.broker.take_events().into_iter().for_each(|event| self.scheduler.report_event(event));
+        self.poll_boots();
+        self.follow_members();
+        self.count_disk_alarms();
+        self.poll_procedures();
+    }
+
+    /// A runbook can add and remove members.
+    fn follow_members(&mut self) {
+        let external = self.outside();
+        let members = external.broker.members();
+        if members == external.reported_members {
+            return;
+        }
+
+        // A node stays a member while it is being replaced.
+        let is_replaced = |node: &NodeId| external.wiped.contains_key(node) || external.awaiting_start.contains(node);
+        let left: Vec<NodeId> = external
+            .reported_members
+            .iter()
+            .copied()
+            .filter(|node| !members.contains(node) && !is_replaced(node))
+            .collect();
+        external.reported_members.clone_from(&members);
+        self.absent.extend(left);
+        self.absent.retain(|node| !members.contains(node));
+    }
+
+    /// Counts the alarms that `disk-fill` has raised.
+    fn count_disk_alarms(&mut self) {
+        if self.active.is_empty() {
+            return;
+        }
+        for (node, machine) in self.nodes.clone() {
+            let faults = self.impairments.faults_on(FaultResource::DiskSpace(machine));
+            let external = self.outside();
+            if faults.is_empty() || !external.broker.status(node).has_disk_alarm {
+                external.counted_alarms.remove(&node);
+            } else if external.counted_alarms.insert(node) {
+                for fault in faults {
+                    self.impairments.count(fault, FaultResource::DiskSpace(machine), |effect| effect.hits += 1);
+                }
+            }
+        }
+    }
+
+    /// Returns whether a procedure starts the node instead of the caller. That begins the replacement of a wiped node.
+    pub(super) fn leaves_start_to_procedure(&mut self, node: NodeId) -> bool {
+        let Some(external) = &mut self.external else { return false };
+        if let Some(fault) = external.wiped.remove(&node) {
+            external.awaiting_start.insert(node);
+            self.begin_replacement(fault, node);
+        }
+        self.outside().awaiting_start.contains(&node)
+    }
+
+    /// Starts a node that has no data, so that it joins the members that are left.
+    pub(super) fn start_empty(&mut self, node: NodeId) {
+        let members: Vec<NodeId> = self.cluster_nodes().into_iter().filter(|member| *member != node).collect();
+        let external = self.outside();
+        external.awaiting_start.remove(&node);
+        external.broker.prepare_join(node, &members);
+        // Another fault may keep it down. Its end then starts the node.
+        if self.impairments.current(FaultResource::Node(node)).is_none() {
+            self.start(node);
+        }
+    }
+
+    /// Returns whether a node has exited because a line of a runbook told it to. It returns with the current version.
+    pub(super) fn note_halt(&mut self, node: NodeId) -> bool {
+        let has_halted = self.external.as_ref().is_some_and(|it| it.broker.status(node).service == Service::Halting);
+        if has_halted {
+            self.world.upgrade(self.nodes[&node]);
+        }
+        has_halted
+    }
+
+    /// Describes the upgrade that a rolling restart makes, if any.
+    pub(super) fn describe_upgrade(&self) -> Option<String> {
+        let [from, to] = match &self.external {
+            Some(external) => external.broker.upgrade()?,
+            None => [self.scenario.from.clone()?, "the current Warren".to_owned()],
+        };
+        Some(format!("restarted nodes were upgraded from {from} to {to}"))
+    }
+
     /// Records the nodes that have finished booting.
-    pub(crate) fn poll_boots(&mut self) {
+    fn poll_boots(&mut self) {
         let Some(ExternalNodes { broker, booting, .. }) = &mut self.external else { return };
         for (node, _) in booting.extract_if(.., |node, _| broker.has_booted(*node)) {
             self.recorder.record(EventKind::NodeUp { node });
@@ -154,8 +296,13 @@ impl Nemesis {
         waits
     }
 
-    /// Extends the load by a tick in which a rolling restart has waited for a node.
+    /// Extends the load by a tick in which a step has waited for a node or a command.
     pub(super) fn delay_timeline(&mut self) {
-        self.external.iter_mut().for_each(|external| external.rolling_delay += self.scenario.run.tick);
+        let now = self.world.now();
+        if let Some(external) = &mut self.external
+            && external.last_delayed.replace(now) != Some(now)
+        {
+            external.rolling_delay += self.scenario.run.tick;
+        }
     }
 }

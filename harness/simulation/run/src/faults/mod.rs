@@ -15,9 +15,12 @@ mod impairments;
 mod maintenance;
 mod nemesis;
 mod operator;
+mod procedures;
 mod recurring;
 mod resources;
+mod runbook;
 mod slowed;
+pub(crate) mod tools;
 
 pub use actuator::PublisherControls;
 pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};

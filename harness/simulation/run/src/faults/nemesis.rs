@@ -100,8 +100,10 @@ impl Nemesis {
 
         // A node also counts its unwritten messages as used space, so it can react somewhat above its limit.
         let limit = crate::nodes::disk_free_limit(&scenario);
+        // The alarms of another broker are counted instead of its readings.
+        let plenty = if broker.is_some() { 0 } else { limit + limit / 4 };
         for machine in nodes.values() {
-            world.disk(*machine).set_plenty(limit + limit / 4);
+            world.disk(*machine).set_plenty(plenty);
         }
 
         let leaders = if broker.is_some() { Leaders::Polled } else { Leaders::Observed };
@@ -145,7 +147,7 @@ impl Nemesis {
 
     /// Returns whether no fault, admin request, shutdown or boot is in progress.
     pub(crate) fn is_idle(&self) -> bool {
-        self.active.is_empty() && self.stopping.is_empty() && self.booting().next().is_none()
+        self.active.is_empty() && self.stopping.is_empty() && self.booting().next().is_none() && !self.has_procedures()
     }
 
     /// Ends expired faults and starts the steps that are due.
@@ -201,6 +203,12 @@ impl Nemesis {
         }
     }
 
+    /// Like [`Self::heal`], at the end of the load.
+    pub(crate) fn end_load(&mut self) {
+        self.external.iter_mut().for_each(|external| external.has_load_ended = true);
+        self.heal();
+    }
+
     /// Records replies to admin requests that arrive after the final heal.
     pub fn poll_admin_replies(&mut self) {
         self.run_recurring(self.world.now());
@@ -217,7 +225,7 @@ impl Nemesis {
     pub fn node_exited(&mut self, node: NodeId) {
         self.acted = true;
         let stopped_by = self.stopping.remove(&node);
-        let how = if stopped_by.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
+        let how = if stopped_by.is_some() || self.note_halt(node) { NodeDown::Stopped } else { NodeDown::Exited };
         // A node may refuse to run without a deleted file. The loss is recorded only on such an exit, so a node that
         // starts with missing data still fails the checks.
         if stopped_by.is_none() && self.exited_for_lost_file(node) {
@@ -274,6 +282,10 @@ impl Nemesis {
             self.impairments.effect(fault).notes.push(note.into());
             self.record_effect(fault);
         }
+        for fault in self.abandon_procedures() {
+            self.scheduler.set_unfinished(fault, "its commands had not ended when the run did".to_owned());
+            self.record_effect(fault);
+        }
         self.scheduler.fault_records()
     }
 
@@ -305,6 +317,9 @@ impl Nemesis {
         let machine = self.nodes[&node];
         if self.world.is_running(machine) {
             return false;
+        }
+        if self.leaves_start_to_procedure(node) {
+            return true;
         }
         self.world.start(machine);
         if self.impairments.current(FaultResource::Process(node, machine)).is_some() {
@@ -338,8 +353,28 @@ impl Nemesis {
         let ActiveFault { fault, resources, recurring, .. } = self.active.remove(position);
         if let Some(recurring) = recurring {
             self.scheduler.set_not_restarted(fault, &recurring.nodes_to_restart());
+            self.revive(fault, recurring.drained_nodes());
         }
         self.release_resources(fault, resources);
+        self.end_step_if_over(fault);
+    }
+
+    /// Revives the nodes of a drain that has ended, except those that another step has drained too.
+    fn revive(&mut self, fault: u32, drained: &[NodeId]) {
+        let others = || self.active.iter().flat_map(|active| &active.recurring).flat_map(Recurring::drained_nodes);
+        let nodes: Vec<NodeId> = drained.iter().copied().filter(|node| others().all(|other| other != node)).collect();
+        if !nodes.is_empty() {
+            self.end_drain(fault, &nodes);
+        }
+    }
+
+    /// Records the end of a step, unless it still holds something or has a procedure.
+    pub(super) fn end_step_if_over(&mut self, fault: u32) {
+        let awaits_replacement = self.external.as_ref().is_some_and(|it| it.wiped.values().any(|of| *of == fault));
+        if awaits_replacement || self.has_procedure_for(fault) || self.active.iter().any(|active| active.fault == fault)
+        {
+            return;
+        }
         self.scheduler.end_step(fault);
         self.record_effect(fault);
     }

@@ -48,6 +48,8 @@ enum RecurringAction {
     },
     AimedPowerLoss(FileWatch),
     Drain(Vec<Demand>),
+    /// A procedure drains these nodes of another broker, and another one revives them at the end of the step.
+    Drained(Vec<NodeId>),
     /// Polls for the reply to an admin request.
     AdminAction {
         node: NodeId,
@@ -66,6 +68,10 @@ impl Recurring {
             RecurringAction::Rolling { remaining, .. } => remaining.iter().copied().collect(),
             _ => Vec::new(),
         }
+    }
+
+    pub(super) fn drained_nodes(&self) -> &[NodeId] {
+        if let RecurringAction::Drained(nodes) = &self.kind { nodes } else { &[] }
     }
 
     /// Returns the target node and action of the pending admin request, if any.
@@ -91,10 +97,8 @@ impl Nemesis {
             }
             Action::RollingRestart { node, down, pause, stop } => {
                 let remaining = node.nodes.iter().copied().collect();
-                if let Some(from) = &self.scenario.from {
-                    let note = format!("restarted nodes were upgraded from {from} to the current Warren");
-                    self.impairments.effect(fault).notes.push(note);
-                }
+                let upgrade = self.describe_upgrade();
+                self.impairments.effect(fault).notes.extend(upgrade);
                 RecurringAction::Rolling {
                     remaining,
                     down: *down,
@@ -103,6 +107,18 @@ impl Nemesis {
                     stopping: None,
                     after_boots: self.external.as_ref().map(|_| Duration::ZERO),
                 }
+            }
+            Action::Operate { node, admin_action } if self.external.is_some() => {
+                self.begin_admin_procedure(fault, *node.nodes.first()?, *admin_action);
+                return None;
+            }
+            Action::Runbook { node, line } if self.external.is_some() => {
+                self.begin_runbook_line(fault, *node.nodes.first()?, line);
+                return None;
+            }
+            Action::Trouble { node, trouble: MachineFault::Drain } if self.external.is_some() => {
+                self.begin_drain(fault, &node.nodes);
+                return Some(Recurring { next: Nanos(u64::MAX), kind: RecurringAction::Drained(node.nodes.clone()) });
             }
             Action::Operate { node, admin_action } if self.send_admin_request(fault, node, *admin_action) => {
                 RecurringAction::AdminAction { node: node.nodes[0], admin_action: *admin_action }
@@ -161,6 +177,7 @@ impl Nemesis {
                         demands.iter_mut().map(|it| u64::from(it.take_effect())).sum::<u64>();
                     (Vec::new(), Some(maintenance::INTERVAL))
                 }
+                RecurringAction::Drained(_) => unreachable!("it is never due"),
                 RecurringAction::Churn { client, every } => {
                     let machines = self.clients.get(client).cloned().unwrap_or_default();
                     self.reset_connections(fault, &machines);

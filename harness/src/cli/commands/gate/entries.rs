@@ -194,7 +194,10 @@ impl Task<'_> {
                 .map(|limit| format!("{path}: a live run cannot measure {}. Remove the limit", limit.metric.name())),
         );
         found.extend(
-            scenario.from.iter().map(|from| format!("{path} begins with Warren {from}: use `ferret live --from`")),
+            scenario
+                .from
+                .iter()
+                .map(|from| format!("{path} begins with the older version {from}: use `ferret live --from`")),
         );
         found.extend(unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
         found

@@ -48,7 +48,7 @@ pub(super) fn print_verdict(
         }
         MessageFormat::Human => {
             // Runs that this command made have printed their warnings already.
-            if args.from.is_some() {
+            if args.stored_runs().is_some() {
                 write!(
                     streams.out,
                     "{}",

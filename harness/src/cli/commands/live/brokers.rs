@@ -26,7 +26,7 @@ pub(crate) enum BrokerError {
     CannotUpgrade,
     #[error("`{0}` restarts no node, so none would be upgraded: add a step such as rolling-restart")]
     NoRestart(String),
-    #[error("{path} begins with Warren {release}: name a `ferret` of that build by --from PROGRAM")]
+    #[error("{path} begins with the older version {release}: name its `ferret` or `rabbitmq-server` by --from PROGRAM")]
     NeedsOlderProgram { path: String, release: String },
     #[error("--api needs exactly one running cluster: name it with --broker URL,URL,URL")]
     ApiWithoutCluster,

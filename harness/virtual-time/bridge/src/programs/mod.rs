@@ -7,7 +7,7 @@ mod stacks;
 mod stores;
 
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     io,
     os::unix::process::ExitStatusExt,
@@ -34,7 +34,7 @@ use warren_platform::{NodeId, Platform};
 
 pub use self::stores::KeptServer;
 use self::{hosts::NodeAddresses, stacks::StackPoints};
-use crate::tls::Tls;
+use crate::{balancer::Balancer, tls::Tls};
 
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
 const START_INTERVAL: u64 = 100_000_000;
@@ -52,6 +52,8 @@ pub struct Programs {
     /// Sentences about the files that a power loss has left alone.
     pub kept_files: RefCell<BTreeSet<String>>,
     pub tls: Rc<Tls>,
+    /// Set if the built-in clients connect through a process.
+    pub balancer: OnceCell<Rc<Balancer>>,
     /// The ports of the nodes' HTTP plugins.
     http_ports: Vec<u16>,
     state: RefCell<State>,
@@ -105,6 +107,7 @@ impl Programs {
             stack_points: RefCell::default(),
             kept_files: RefCell::default(),
             tls,
+            balancer: OnceCell::new(),
             http_ports,
             state: RefCell::default(),
             machine,
@@ -211,6 +214,9 @@ impl Programs {
         let Route { proxy, machine, node } = route;
         let platform = machine.platform();
         let mut connection = Connection::new(&self.driver, id, &platform);
+        if let Some(balancer) = self.balancer.get().cloned() {
+            connection.on_read = Some(Box::new(move |bytes| balancer.note_bytes_to(node, bytes)));
+        }
         let failure = Rc::clone(&connection.failure);
         let handshake = async {
             if proxy.refuses() {

@@ -101,6 +101,11 @@ impl Clock {
         self.epoch + self.visible
     }
 
+    /// Returns the monotonic clock, without advancing it.
+    pub fn monotonic(&self) -> Nanos {
+        UPTIME + self.visible
+    }
+
     fn origin(&self, clock: i32) -> Nanos {
         match clock {
             libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE | libc::CLOCK_REALTIME_ALARM | libc::CLOCK_TAI => {

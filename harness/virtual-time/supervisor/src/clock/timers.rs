@@ -1,5 +1,7 @@
 //! `alarm`, `setitimer`, POSIX timers and `timerfd`, in virtual time.
 //!
+//! Computing takes almost no virtual time, so a timer on a CPU clock stays armed and never expires.
+//!
 //! No kernel timer is ever armed. A `timerfd` is really a pipe, to which the supervisor writes when the timer expires.
 
 use std::{
@@ -50,6 +52,8 @@ struct Timer<P = File> {
     action: Action<P>,
     clock: i32,
     deadline: Option<Deadline>,
+    /// The setting of an armed timer on a CPU clock, which has no deadline.
+    cpu_time_left: Nanos,
     interval: Nanos,
     /// Expirations since the last read of the descriptor, or those that the last signal stands for.
     expirations: u64,
@@ -85,8 +89,8 @@ impl<P> Timer<P> {
             Action::Signal { pid, tid, signal, id, value } => Action::Signal { pid, tid, signal, id, value },
             Action::Write { ref pipe, command } => Action::Write { pipe: map(pipe)?, command },
         };
-        let Self { key, clock, deadline, interval, expirations, .. } = *self;
-        Ok(Timer { key, action, clock, deadline, interval, expirations })
+        let Self { key, clock, deadline, cpu_time_left, interval, expirations, .. } = *self;
+        Ok(Timer { key, action, clock, deadline, cpu_time_left, interval, expirations })
     }
 }
 
@@ -108,7 +112,7 @@ impl Timer {
     }
 
     fn new(key: Key, action: Action, clock: i32) -> Self {
-        Self { key, action, clock, deadline: None, interval: 0, expirations: 0 }
+        Self { key, action, clock, deadline: None, cpu_time_left: 0, interval: 0, expirations: 0 }
     }
 
     fn due(&self) -> Option<Nanos> {
@@ -126,7 +130,7 @@ impl Timer {
 
     /// Returns zero only for a disarmed timer.
     fn time_left(&self, clock: &Clock) -> Nanos {
-        self.deadline.map_or(0, |deadline| clock.remaining(deadline).max(Unit::Micros as Nanos))
+        self.deadline.map_or(self.cpu_time_left, |deadline| clock.remaining(deadline).max(Unit::Micros as Nanos))
     }
 
     fn get(&self, context: &Context, output: GuestPtr<TimerSetting>, unit: Unit) -> io::Result<()> {
@@ -144,9 +148,10 @@ impl Timer {
         let time = caller.read_time(field!(new, TimerSetting.first), unit)?;
         self.get(context, old, unit)?;
         self.interval = interval;
+        self.cpu_time_left = if is_cpu_clock(self.clock) { time } else { 0 };
         self.deadline = match time {
             0 => None,
-            _ if is_cpu_clock(self.clock) => return Err(io::Error::other("timers on CPU time are not supported")),
+            _ if is_cpu_clock(self.clock) => None,
             _ if flags & libc::TIMER_ABSTIME != 0 => Some(context.clock.at(self.clock, time)),
             _ => Some(context.clock.after(time)),
         };

@@ -21,7 +21,7 @@ use super::{
     Batch, Caller, GuestPtr, PAGE_MIN, Pid, Tracee,
     abi::{AuxiliaryEntry, Capabilities, CapabilityHeader},
     arch::{Registers, Sysno, TRAP_COUNTER},
-    exports::{Exports, through_root_of},
+    exports::{EXPORTS, Exports, through_root_of},
     filter::filter,
     memory::{GuestType, field, to_bytes},
     sys::{self, Request},
@@ -55,6 +55,8 @@ pub(crate) struct Init {
     pub has_namespaces: bool,
     pub has_fixed_addresses: bool,
     pub traps_counter: bool,
+    /// The results of [`Self::pin_folders`].
+    pub pinned_paths: Vec<PathBuf>,
     /// Whether the process has the shared memory, and so can execute a batch.
     has_vdso: bool,
     /// `None` unless the caller has asked for a layer.
@@ -108,7 +110,37 @@ impl Init {
         let vdso = Rc::new(Vdso::new(&exports)?);
         tracer.vdso.replace(Rc::downgrade(&vdso));
         let has_vdso = vdso.map(init)?;
-        Ok(Self { process, exports, vdso, has_namespaces, has_fixed_addresses, traps_counter, has_vdso, layer: None })
+        Ok(Self {
+            process,
+            exports,
+            vdso,
+            has_namespaces,
+            has_fixed_addresses,
+            traps_counter,
+            pinned_paths: Vec::new(),
+            has_vdso,
+            layer: None,
+        })
+    }
+
+    /// Mounts each folder at a path that depends only on its position. Without namespaces, it keeps its own path.
+    ///
+    /// A symbolic link would not do, because the loader and many programs resolve their own path.
+    pub fn pin_folders(&mut self, folders: &[PathBuf]) -> io::Result<()> {
+        if !self.has_namespaces {
+            self.pinned_paths = folders.to_vec();
+            return Ok(());
+        }
+
+        for (position, folder) in folders.iter().enumerate() {
+            // A snapshot leaves out the files below `EXPORTS`.
+            let target = Path::new(EXPORTS).join(format!("pinned-{position}"));
+            fs::create_dir(self.reach(&target))?;
+            let strings = put_strings(self.caller(), &[folder, &target])?;
+            self.caller().require(Sysno::mount, &[strings[0], strings[1], 0, libc::MS_BIND | libc::MS_REC])?;
+            self.pinned_paths.push(target);
+        }
+        Ok(())
     }
 
     /// Tries to give the programs a layer, before the first of them starts. It begins with the changes of `saved`.

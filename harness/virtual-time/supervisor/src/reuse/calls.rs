@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     Session,
-    exchange::{Reply, Request, SocketChanges},
+    exchange::{Reply, Request, StepDetails},
 };
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
@@ -59,6 +59,13 @@ impl Session {
         }
     }
 
+    pub fn pinned_paths(&mut self) -> Result<Vec<PathBuf>, Error> {
+        match self.call(Request::PinnedPaths) {
+            Reply::Paths(paths) => Ok(paths),
+            other => Err(into_failure(other)),
+        }
+    }
+
     pub fn add_file(&mut self, name: &str, contents: &[u8]) -> io::Result<PathBuf> {
         match self.call(Request::AddFile(name.to_owned(), contents.to_vec())) {
             Reply::Path(path) => Ok(path),
@@ -101,7 +108,7 @@ impl Session {
         self.process(Request::SpawnWithPrelude(Box::new(program), time))
     }
 
-    pub fn step(&mut self, now: Duration) -> Result<(Step, SocketChanges), Error> {
+    pub fn step(&mut self, now: Duration) -> Result<(Step, StepDetails), Error> {
         if self.supervisor.is_none() && self.is_stopped() {
             self.failure = Some(Error::Stopped);
         }

@@ -23,6 +23,7 @@ pub(super) struct Exchange {
 #[derive(Clone, PartialEq)]
 pub(super) enum Request {
     DataFolder,
+    PinnedPaths,
     /// With the name and the contents.
     AddFile(String, Vec<u8>),
     Dedicate,
@@ -80,7 +81,7 @@ pub(super) enum Reply {
     LinkEnds(Option<LinkEnds>),
     Dial(Option<Dial>),
     Lookups(Lookups),
-    Step(Step, SocketChanges),
+    Step(Step, StepDetails),
     TimedWaits(Vec<TimedWait>),
     Time(Option<Duration>),
     Bytes(Vec<u8>),
@@ -106,14 +107,16 @@ pub(super) enum Reply {
     Failed(Error),
 }
 
-/// What the programs have done to their sockets in one step.
+/// The results of a step that the released [`Step`] does not have.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct SocketChanges {
+pub struct StepDetails {
     /// The connections whose program has set an option.
     pub reconfigured: BTreeSet<ConnectionId>,
     /// The ports on which a program has begun to listen.
     pub listened: BTreeSet<u16>,
+    /// The last reading of the programs' monotonic clock. A busy program's clock runs ahead of the step's time.
+    pub monotonic_time: Duration,
 }
 
 /// An [`io::Error`] that can be compared and copied.
@@ -129,6 +132,7 @@ impl Request {
     pub fn apply(&self, supervisor: &mut Supervisor) -> Reply {
         let result = match *self {
             Self::DataFolder => Ok(Reply::Path(supervisor.data_folder().to_owned())),
+            Self::PinnedPaths => Ok(Reply::Paths(supervisor.pinned_paths())),
             Self::AddFile(ref name, ref contents) => supervisor.add_file(name, contents).map(Reply::Path),
             Self::Dedicate => done(|| supervisor.dedicate()),
             Self::Branch(seed) => done(|| supervisor.reseed(seed)),
@@ -143,7 +147,9 @@ impl Request {
             Self::Step(now) => Ok(match supervisor.step(now) {
                 Ok(step) => {
                     let reconfigured = supervisor.take_reconfigured();
-                    Reply::Step(step, SocketChanges { reconfigured, listened: supervisor.take_listened() })
+                    let listened = supervisor.take_listened();
+                    let monotonic_time = supervisor.monotonic_time();
+                    Reply::Step(step, StepDetails { reconfigured, listened, monotonic_time })
                 }
                 Err(error) => Reply::Failed(error),
             }),

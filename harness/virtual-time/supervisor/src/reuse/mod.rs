@@ -20,7 +20,7 @@ mod session;
 pub use self::{
     cache::{Counts, Snapshots},
     calls::Summary,
-    exchange::SocketChanges,
+    exchange::StepDetails,
     session::Session,
 };
 

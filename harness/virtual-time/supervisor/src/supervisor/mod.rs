@@ -84,6 +84,8 @@ pub struct Setup {
     pub has_layer: bool,
     /// These need a layer.
     pub containers: Arc<[Container]>,
+    /// Folders that programs also find at paths that are the same on every machine, if the system allows namespaces.
+    pub pinned_folders: Vec<PathBuf>,
 }
 
 /// Runs programs in virtual time. Dropping it kills them.
@@ -146,8 +148,15 @@ impl Supervisor {
     pub fn new(config: Config) -> Result<Self, Error> {
         let Config { seed, epoch, data, stop } = config;
         let data = data.canonicalize().map_err(|error| Error::Unavailable(format!("{}: {error}", data.display())));
-        let setup =
-            Setup { start_seed: seed, run_seed: seed, epoch, stop, has_layer: false, containers: Arc::default() };
+        let setup = Setup {
+            start_seed: seed,
+            run_seed: seed,
+            epoch,
+            stop,
+            has_layer: false,
+            containers: Arc::default(),
+            pinned_folders: Vec::new(),
+        };
         Self::open(&setup, Some(data?), None)
     }
 
@@ -174,6 +183,7 @@ impl Supervisor {
         if setup.has_layer {
             init.add_layer(&setup.containers, saved)?;
         }
+        init.pin_folders(&setup.pinned_folders)?;
 
         let mut report = Report::default();
         if !init.has_namespaces {
@@ -218,6 +228,15 @@ impl Supervisor {
     /// Returns the path of [`Config::data`] as programs see it.
     pub fn data_folder(&self) -> &Path {
         self.data.path()
+    }
+
+    pub(crate) fn monotonic_time(&self) -> Duration {
+        Duration::from_nanos(self.clock.monotonic())
+    }
+
+    /// Returns the path at which programs find each of [`Setup::pinned_folders`].
+    pub(crate) fn pinned_paths(&self) -> Vec<PathBuf> {
+        self.init.pinned_paths.clone()
     }
 
     /// Creates a file that every program can read. Returns its path for them.

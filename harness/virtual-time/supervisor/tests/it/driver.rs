@@ -53,6 +53,7 @@ pub fn setup(seed: u64) -> Setup {
         stop: Arc::default(),
         has_layer: true,
         containers: Arc::default(),
+        pinned_folders: Vec::new(),
     }
 }
 

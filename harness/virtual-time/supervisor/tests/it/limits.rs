@@ -91,7 +91,6 @@ function(stores + jump, None, ctypes.c_void_p)(ctypes.byref(stored))";
 #[ignore = "second tier: real processes"]
 fn unsupported_calls_are_named() {
     assert_fails("libc.ptrace(0, 0, 0, 0)", "`ptrace`");
-    assert_fails("signal.setitimer(signal.ITIMER_PROF, 1)", "`setitimer`: timers on CPU time");
     assert_fails("os.kill(os.getpid(), signal.SIGSTOP)", "job control");
     assert_fails("libc.syscall(SYS_futex, longs(0), 6, 0, None)", "priority-inheritance");
     let folder = tempfile::tempdir().unwrap();

@@ -69,6 +69,11 @@ signal.signal(signal.SIGALRM, lambda *_: None); signal.setitimer(0, 1, 2)
 for n in range(10): signal.pause(); at(1 + 2 * n)
 assert signal.getitimer(0)[1] == 2";
 
+    a_timer_on_cpu_time_stays_armed_while_its_process_sleeps: "
+signal.setitimer(signal.ITIMER_PROF, 1, 2); time.sleep(5); at(5)
+assert signal.getitimer(signal.ITIMER_PROF) == (1, 2)
+signal.setitimer(signal.ITIMER_PROF, 0); assert signal.getitimer(signal.ITIMER_PROF)[0] == 0";
+
     posix_timers_send_signals_and_start_threads: "
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
 timer, left = ctypes.c_void_p(), longs(0, 0, 0, 0)

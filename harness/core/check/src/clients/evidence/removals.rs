@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_events::{ChannelId, PublishOutcome, QueueId, conditions::Broker};
+use ferret_events::{ChannelId, PublishOutcome, QueueId, QueueRules, conditions::Broker};
 use warren_platform::Reason;
 
 use super::{
@@ -82,7 +82,7 @@ impl Evidence {
     pub(crate) fn may_be_full(&self, ledger: &Ledger<'_>, queue: QueueId) -> bool {
         let is_pruned = ledger.in_pruned_prefix(0);
         let messages = if is_pruned { u64::MAX } else { self.length_max(queue, Span { from: 0, to: u64::MAX }) };
-        exceeds_limit(ledger, queue, messages)
+        ledger.rules_between(queue, 0, u64::MAX).any(|rules| exceeds_limit(ledger, queue, rules, messages))
     }
 
     /// Returns an upper bound on the number of messages that the queue had in `span`.
@@ -113,7 +113,7 @@ impl Evidence {
             return Some(DropPremise::Nothing);
         }
 
-        let needs_one = ledger.rules(attempt.queue).delivery_limit == Some(0)
+        let needs_one = ledger.rules_between(attempt.queue, waiting.from, end).any(|it| it.delivery_limit == Some(0))
             || self.may_remove(ledger, attempt, Reason::Expired, end)
             || self.may_remove(ledger, attempt, Reason::Length, end);
         if needs_one {
@@ -134,7 +134,9 @@ impl Evidence {
                 self.may_overflow(ledger, attempt, stay, if may_return { Returns::Possibly } else { Returns::Never })
             }
             Reason::DeliveryLimit => {
-                let limit = ledger.rules(attempt.queue).delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
+                let rules = ledger.rules_between(attempt.queue, stay.from, stay.to);
+                let limits = rules.map(|rules| rules.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT));
+                let limit = limits.min().unwrap_or(DEFAULT_DELIVERY_LIMIT);
 
                 // Few deliveries are lost on their way, so a high limit is reached only with some that arrive.
                 let is_plausible = limit < DEFAULT_DELIVERY_LIMIT || attempt.receipts.len() > 1;
@@ -144,14 +146,25 @@ impl Evidence {
     }
 
     fn may_overflow(&self, ledger: &Ledger<'_>, attempt: &Attempt, stay: Span, returns: Returns) -> bool {
-        let rules = ledger.rules(attempt.queue);
+        let mut rules = ledger.rules_between(attempt.queue, stay.from, stay.to);
+        rules.any(|rules| self.may_overflow_with(ledger, attempt, rules, stay, returns))
+    }
+
+    fn may_overflow_with(
+        &self,
+        ledger: &Ledger<'_>,
+        attempt: &Attempt,
+        rules: &QueueRules,
+        stay: Span,
+        returns: Returns,
+    ) -> bool {
         let usage = &self.usage[&attempt.queue];
         let was_accepted = attempt.confirmed().is_some() && !usage.gets_forwards;
         if rules.refuses && (was_accepted || !rules.forwards_refused) {
             return false;
         }
         if ledger.in_pruned_prefix(attempt.published) {
-            return exceeds_limit(ledger, attempt.queue, u64::MAX);
+            return exceeds_limit(ledger, attempt.queue, rules, u64::MAX);
         }
 
         // A queue drops its first message, so this one and those behind it must exceed the limit alone.
@@ -162,7 +175,7 @@ impl Evidence {
         if keeps_order && !rules.refuses && returns == Returns::Never && !self.declining.contains(&attempt.queue) {
             messages = messages.min(usage.arrivals.count_overlapping(stay));
         }
-        exceeds_limit(ledger, attempt.queue, messages)
+        exceeds_limit(ledger, attempt.queue, rules, messages)
     }
 
     /// Returns how often the message can have returned to its queue in `stay`.
@@ -260,7 +273,7 @@ fn reachable_rules(ledger: &Ledger<'_>) -> BTreeSet<(QueueId, Reason)> {
 }
 
 fn may_expire(ledger: &Ledger<'_>, attempt: &Attempt, stay: Span) -> bool {
-    let Some(ttl) = ttl_ns(ledger, attempt) else { return false };
+    let Some(ttl) = possible_ttls_ns(ledger, attempt, stay).flatten().min() else { return false };
     let clock_error = ledger.clock_errors().between(stay.from, stay.to);
     let age_max = stay.length().saturating_add(CLOCK_OFFSET_MAX_NS).saturating_add(clock_error);
     age_max >= ttl
@@ -273,16 +286,21 @@ fn is_fifo(ledger: &Ledger<'_>, queue: QueueId) -> bool {
         && !ledger.has_mixed_levels(queue)
 }
 
-/// Returns the shorter of the message's own TTL and its queue's. A dead letter loses its own.
-pub(crate) fn ttl_ns(ledger: &Ledger<'_>, attempt: &Attempt) -> Option<u64> {
-    let own = if attempt.via_dead_letter { None } else { attempt.ttl };
-    let ttl_ms = ledger.rules(attempt.queue).ttl_ms.into_iter().chain(own).min()?;
-    Some(ttl_ms.saturating_mul(1_000_000))
+/// Returns the TTL that the message certainly had until the time `until`.
+pub(crate) fn ttl_ns(ledger: &Ledger<'_>, attempt: &Attempt, until: u64) -> Option<u64> {
+    let stay = Span { from: ledger.time(attempt.published).0, to: until };
+    possible_ttls_ns(ledger, attempt, stay).try_fold(0, |longest, ttl| Some(ttl?.max(longest)))
 }
 
-/// Returns whether this many messages can exceed the queue's limit on length or bytes.
-pub(crate) fn exceeds_limit(ledger: &Ledger<'_>, queue: QueueId, messages: u64) -> bool {
-    let rules = ledger.rules(queue);
+/// Returns the shorter of the message's own TTL and its queue's, for each set of rules. A dead letter loses its own.
+fn possible_ttls_ns(ledger: &Ledger<'_>, attempt: &Attempt, stay: Span) -> impl Iterator<Item = Option<u64>> {
+    let own = if attempt.via_dead_letter { None } else { attempt.ttl };
+    let ttls_ms = ledger.rules_between(attempt.queue, stay.from, stay.to).map(|rules| rules.ttl_ms);
+    ttls_ms.map(move |ttl_ms| Some(ttl_ms.into_iter().chain(own).min()?.saturating_mul(1_000_000)))
+}
+
+/// Returns whether this many messages can exceed the limit of `rules` on length or bytes.
+pub(crate) fn exceeds_limit(ledger: &Ledger<'_>, queue: QueueId, rules: &QueueRules, messages: u64) -> bool {
     let body_max = ledger.history.bodies.get(queue.0 as usize).map_or(u64::MAX, |[_, largest]| *largest);
     let bytes = messages.saturating_mul(body_max.saturating_add(PROPERTIES_BYTES_MAX));
     rules.length_max.is_some_and(|limit| messages > limit) || rules.bytes_max.is_some_and(|limit| bytes > limit)

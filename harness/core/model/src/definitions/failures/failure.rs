@@ -9,12 +9,18 @@ const DEFAULT_TICK_SECONDS: u64 = 60;
 /// How long a silent node stays away after the other nodes must have disconnected it.
 const DISCONNECTED_SECONDS: u64 = 10;
 
+/// In an upgrade, each node is down for this time. The next one stops after a pause, in which the queues catch up.
+const UPGRADE_DOWN_SECONDS: u64 = 2;
+const UPGRADE_PAUSE_SECONDS: u64 = 8;
+
 /// The size and the zones of the user's cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterLayout {
     pub nodes: Option<u64>,
     /// The number of nodes in each zone.
     pub zones: BTreeMap<String, u64>,
+    /// The older installation or image from which the cluster is to be upgraded.
+    pub from: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +43,11 @@ enum Kind {
         nodes: u64,
     },
     RestartAll,
+    Maintenance,
+    ReplacedNode,
+    Upgrade {
+        from: String,
+    },
 }
 
 impl ClusterLayout {
@@ -68,6 +79,12 @@ impl ClusterLayout {
         }
         failures.extend(by_size.into_iter().map(|(nodes, names)| (Kind::Zone { names, nodes }, silent)));
         failures.push((Kind::RestartAll, 5));
+
+        failures.extend((nodes > 1).then_some((Kind::Maintenance, 15)));
+        // The nodes that remain need a majority to remove the lost one.
+        failures.extend((nodes > 2).then_some((Kind::ReplacedNode, silent)));
+        let upgrade_seconds = nodes * (UPGRADE_DOWN_SECONDS + UPGRADE_PAUSE_SECONDS);
+        failures.extend(self.from.clone().map(|from| (Kind::Upgrade { from }, upgrade_seconds)));
         failures.into_iter().map(|(kind, seconds)| Failure { kind, seconds }).collect()
     }
 }
@@ -83,7 +100,28 @@ impl Failure {
             Kind::DiskStall => "disk-stall".to_owned(),
             Kind::Zone { nodes, .. } => format!("zone-of-{nodes}"),
             Kind::RestartAll => "restart-all".to_owned(),
+            Kind::Maintenance => "maintenance".to_owned(),
+            Kind::ReplacedNode => "replaced-node".to_owned(),
+            Kind::Upgrade { .. } => "upgrade".to_owned(),
         }
+    }
+
+    /// Returns whether a policy that accepts the failures in `names` accepts this one.
+    ///
+    /// A policy may be older than this failure. A drain is the first part of a restart, and a replaced node has lost
+    /// its power.
+    pub(super) fn is_accepted_by(&self, names: &BTreeSet<String>) -> bool {
+        let related = match self.kind {
+            Kind::Maintenance => Some("kill"),
+            Kind::ReplacedNode => Some("power-loss"),
+            _ => None,
+        };
+        names.contains(&self.name()) || related.is_some_and(|name| names.contains(name))
+    }
+
+    /// Returns the version with which the nodes begin, if this is an upgrade.
+    pub(super) fn older_version(&self) -> Option<&str> {
+        if let Kind::Upgrade { from } = &self.kind { Some(from) } else { None }
     }
 
     /// Returns a clause about a queue, such as `its node is killed`.
@@ -96,17 +134,25 @@ impl Failure {
             Kind::DiskStall => "its node's disk stalls".to_owned(),
             Kind::Zone { names, .. } => format!("its node's zone ({}) loses power", names.join(" or ")),
             Kind::RestartAll => "all nodes are killed and restart".to_owned(),
+            Kind::Maintenance => "its node is drained for maintenance".to_owned(),
+            Kind::ReplacedNode => "its node is lost with its disk, and replaced".to_owned(),
+            Kind::Upgrade { .. } => "the nodes are upgraded in turn, and all feature flags are enabled".to_owned(),
         }
     }
 
     /// Returns how many nodes the step names in a cluster of `nodes`, if all queues are on the first node.
     pub fn node_count(&self, nodes: u64) -> u64 {
         match self.kind {
-            Kind::Kill | Kind::PowerLoss | Kind::CutOff | Kind::DiskStall => 1,
+            Kind::Kill | Kind::PowerLoss | Kind::CutOff | Kind::DiskStall | Kind::Maintenance | Kind::ReplacedNode => 1,
             Kind::CutFromOne => 2,
             Kind::Zone { nodes, .. } => nodes,
-            Kind::RestartAll => nodes,
+            Kind::RestartAll | Kind::Upgrade { .. } => nodes,
         }
+    }
+
+    /// Returns whether no node of a cluster of `nodes` runs at some time.
+    pub fn stops_all_of(&self, nodes: u64) -> bool {
+        self.node_count(nodes) == nodes && (nodes == 1 || self.older_version().is_none())
     }
 
     /// Returns the number of zones for which this failure stands.
@@ -114,11 +160,11 @@ impl Failure {
         if let Kind::Zone { names, .. } = &self.kind { names.len() } else { 0 }
     }
 
-    /// Returns the key of the step. `holders` has a quoted target for the node of each queue, and the clients use the
-    /// last of the `nodes`.
-    pub(super) fn action(&self, holders: &[String], nodes: u64) -> String {
+    /// Returns the steps of a failure that begins `at`. `holders` has a quoted target for the node of each queue, and
+    /// the clients use the last of the `nodes`.
+    pub(super) fn steps(&self, at: &str, holders: &[String], nodes: u64) -> String {
         let holders = holders.join(", ");
-        match self.kind {
+        let action = match self.kind {
             Kind::Kill => format!("kill = {{ node = [{holders}] }}"),
             Kind::PowerLoss => format!("power-loss = {{ node = [{holders}] }}"),
             Kind::CutOff => format!("partition = {{ isolate = [{holders}] }}"),
@@ -129,6 +175,16 @@ impl Failure {
                 format!("power-loss = {{ node = [{holders}, {}] }}", others.join(", "))
             }
             Kind::RestartAll => "kill = { node = \"all\" }".to_owned(),
-        }
+            Kind::Maintenance => format!("drain = {{ node = [{holders}] }}"),
+            Kind::ReplacedNode => format!("wipe = {{ node = [{holders}] }}"),
+            Kind::Upgrade { .. } => {
+                let times = format!("down = \"{UPGRADE_DOWN_SECONDS}s\", pause = \"{UPGRADE_PAUSE_SECONDS}s\"");
+                return format!(
+                    "{{ at = \"{at}\", rolling-restart = {{ node = \"all\", how = \"stop\", {times} }} }}, \
+                     {{ when = \"finished:previous\", runbook = {{ command = \"rabbitmqctl enable_feature_flag all\" }} }}"
+                );
+            }
+        };
+        format!("{{ at = \"{at}\", {action}, for = \"{}s\" }}", self.seconds)
     }
 }

@@ -175,6 +175,7 @@ impl FailurePlan {
                     self.left_out.extend(workload.broker.ignored_policies(&workload.broker.queues[queue]));
                     let kind = tested.kind;
                     let replicas = if kind == QueueKind::Quorum { tested.group_size } else { 1 };
+                    let accepted = self.failures.iter().filter(|failure| failure.is_accepted_by(&accepted));
                     self.classes.push(QueueClass {
                         queue: tested.name.clone(),
                         members,
@@ -183,7 +184,7 @@ impl FailurePlan {
                         settings,
                         keeps_dead_letters: scenario.dead_end(index, false).is_none(),
                         classic_destination: classic.map(|queue| queue.name.clone()),
-                        accepted,
+                        accepted: accepted.map(Failure::name).collect(),
                     });
                     subjects.push(subject);
                 }

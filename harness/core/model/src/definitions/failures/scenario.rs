@@ -103,25 +103,31 @@ impl Workload<'_> {
         let head = format!(
             "name = {}\ndescription = {}\ntags = {}\n\n\
              [run]\nduration = \"{duration}s\"\nliveness = \"20s\"\ndrain = \"{drain}s\"\nseeds = {{ count = {SEEDS} }}\n\n\
-             [timeline]\nsteps = [{{ at = \"{earliest}s..{latest}s\", {}, for = \"{seconds}s\" }}]\n\n\
+             [timeline]\nsteps = [{}]\n\n\
              [expect]\n{expect}",
             quoted(name),
             quoted(&format!("A queue has a backlog, and {}", failure.clause())),
             list(&tags),
-            failure.action(&holders, self.nodes),
+            failure.steps(&format!("{earliest}s..{latest}s"), &holders, self.nodes),
         );
-        self.expand(&head, subjects, duration).expect("these queues were imported before")
+        self.expand(&head, subjects, duration, failure.older_version()).expect("these queues were imported before")
     }
 
     fn parse(&self, subjects: &[Subject<'_>]) -> Result<Scenario, Vec<Problem>> {
         let seconds = load_seconds(self.longest_failure_seconds);
         let head = format!("name = \"trial\"\n\n[run]\nduration = \"{seconds}s\"\n");
-        Scenario::parse("", &self.expand(&head, subjects, seconds)?)
+        Scenario::parse("", &self.expand(&head, subjects, seconds, None)?)
     }
 
     /// Returns a scenario that begins with `head`, and has the cluster, the clients and the topology. The consumers
     /// stop with the load, after `seconds`, because the final drain takes the backlog much faster.
-    fn expand(&self, head: &str, subjects: &[Subject<'_>], seconds: u64) -> Result<String, Vec<Problem>> {
+    fn expand(
+        &self,
+        head: &str,
+        subjects: &[Subject<'_>],
+        seconds: u64,
+        from: Option<&str>,
+    ) -> Result<String, Vec<Problem>> {
         let replicas = conf::find(self.request.conf, "quorum_queue.initial_cluster_size");
         let mut excerpt = Excerpt::new(self.broker, replicas.and_then(|setting| setting.value().parse().ok()));
         let route_of = |subject: &Subject<'_>| self.broker.route_to(subject.queue).filter(|_| subject.has_route);
@@ -137,6 +143,7 @@ impl Workload<'_> {
         }
 
         let mut text = format!("version = 1\n{head}\n{}", self.cluster());
+        text.extend(from.map(|from| format!("from = {}\n", quoted(from))));
         for (number, subject) in (1..).zip(subjects) {
             let client = format!("queue = {}\nnode = \"n{}\"\ndeclare = false\n", quoted(subject.queue), self.nodes);
             let routing = route_of(subject).map(|route| routing(&route)).unwrap_or_default();

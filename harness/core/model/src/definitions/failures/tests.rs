@@ -117,15 +117,19 @@ fn the_failures_fit_the_cluster() {
         (plan.nodes, all.join(", "))
     };
 
-    let three = "kill 15, power-loss 85, cut-off 85, cut-from-one 85, disk-stall 20, restart-all 5";
+    let three = "kill 15, power-loss 85, cut-off 85, cut-from-one 85, disk-stall 20, restart-all 5, \
+                 maintenance 15, replaced-node 85";
     assert_eq!(failures(&ClusterLayout::default(), ""), (3, three.to_owned()));
+
+    let upgraded = ClusterLayout { from: Some("rabbitmq:3.13".to_owned()), ..ClusterLayout::default() };
+    assert_eq!(failures(&upgraded, ""), (3, format!("{three}, upgrade 30")));
 
     let conf = "net_ticktime = 120\ncluster_formation.classic_config.nodes.1 = rabbit@a";
     let one = "kill 15, power-loss 160, disk-stall 20, restart-all 5";
     assert_eq!(failures(&ClusterLayout::default(), conf), (1, one.to_owned()));
 
     let zones = [("a", 2), ("b", 2), ("c", 1)].map(|(name, size)| (name.to_owned(), size)).into();
-    let (nodes, all) = failures(&ClusterLayout { nodes: None, zones }, "");
+    let (nodes, all) = failures(&ClusterLayout { zones, ..ClusterLayout::default() }, "");
     assert!(nodes == 5 && all.contains("zone-of-1 85, zone-of-2 85"), "{all}");
 }
 
