@@ -259,6 +259,8 @@ pub struct Consumer {
     pub queue: QueueId,
     pub prefetch: u16,
     pub no_ack: bool,
+    /// Whether it reads only a part of a stream (`x-stream-filter`).
+    pub has_filter: bool,
     pub asked: Time,
     pub attached: Option<Time>,
     pub last_delivery: Time,

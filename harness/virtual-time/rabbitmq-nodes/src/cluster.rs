@@ -40,7 +40,7 @@ use super::{
 
 /// How often a node that waits for its first start looks at its predecessor.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
-/// A node prints this, whatever its log level, when a tool has told its process to exit.
+/// A node prints this, whatever its log level, when a tool ends its process.
 const HALTING: &str = "Gracefully halting Erlang VM";
 
 pub struct Cluster {
@@ -107,7 +107,7 @@ struct NodeState {
     process: Option<Rc<Node>>,
     /// The node's files at the end of its last process.
     disk: Disk,
-    /// What Ferret has put into `disk`.
+    /// The files that Ferret has put into `disk`.
     files: Option<NodeFiles>,
     /// The nodes that it joins without data, if those are not the first node.
     peers: Option<Vec<NodeId>>,

@@ -1,6 +1,6 @@
 //! Runs one line with RabbitMQ's tools, as the process of a simulated machine.
 //!
-//! Each line has a supervisor of its own, so it can stop the node on which it is said to run. It reaches the nodes over
+//! Each line has a separate supervisor, so it can stop the node that its step names. It reaches the nodes over
 //! Erlang's distribution protocol, as on a real machine. It does not see their files.
 
 use std::{

@@ -25,7 +25,7 @@ echo 'Filesystem 1024-blocks Used Available Capacity Mounted on'
 echo "disk 134217728 67108864 ${free:-67108864} 50% /"
 "#;
 
-/// What a node of one version is set up with.
+/// The settings of a node of one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeFiles {
     /// The lines of `rabbitmq.conf`, without those about the peers.

@@ -27,7 +27,7 @@ pub(super) struct QueueDefinition {
 /// The arguments and policies that the nodes have reported, by the name of the queue.
 #[derive(Default)]
 pub struct ReportedRules {
-    /// What each node knows. It outlasts the node's process, so an old copy does not count as a change.
+    /// The last report of each node. It outlasts the node's process, so an old copy does not count as a change.
     known: BTreeMap<(NodeId, String), ExportedQueue>,
     /// The first one is that of the scenario.
     versions: BTreeMap<String, Vec<Version>>,

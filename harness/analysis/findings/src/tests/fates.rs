@@ -244,3 +244,18 @@ proptest! {
         prop_assert_eq!(table.fates.values().sum::<u64>(), script.recorder.read().publishes.len() as u64);
     }
 }
+
+#[test]
+fn a_message_of_a_stream_is_lost_only_if_a_reader_has_passed_it() {
+    let is_lost = |arguments, delivered: &[usize]| {
+        let mut script = Script::with_queue(arguments);
+        script.consume("q", false).repeat(3, |script, _| script.wait(10).publish(1));
+        delivered.iter().for_each(|publish| _ = script.deliver(*publish).ack());
+        script.results().iter().any(|result| result.name == "no-confirmed-loss" && result.has_occurred())
+    };
+    let stream = || json!({ "x-queue-type": "stream" });
+    assert!(is_lost(stream(), &[0, 2]));
+    assert!(!is_lost(stream(), &[0, 1]));
+    assert!(!is_lost(stream(), &[1, 2]));
+    assert!(!is_lost(json!({ "x-queue-type": "stream", "x-max-age": "1s" }), &[0, 2]));
+}

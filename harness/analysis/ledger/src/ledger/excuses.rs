@@ -55,6 +55,7 @@ pub struct Excuses<'a> {
     explained: BTreeMap<(QueueId, usize), Explained>,
     /// The queues that delivered messages of other producers.
     pub shared: BTreeSet<QueueId>,
+    pub(super) readers: super::streams::Readers,
 }
 
 impl<'a> Excuses<'a> {
@@ -77,6 +78,7 @@ impl<'a> Excuses<'a> {
             absence,
             contents,
             explained: BTreeMap::new(),
+            readers: super::streams::Readers::of(evidence.recording),
             shared: unmarked.map(|delivery| delivery.queue).collect(),
         }
     }

@@ -262,6 +262,14 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         }
         let drops_oldest = rules.is_limited() && !rules.refuses;
         Outcome::Unchecked(match recording.drained.get(&arrival.queue) {
+            _ if rules.is_stream()
+                && rules.keeps_everything()
+                && missing.is_certain
+                && !missing.is_dead_letter
+                && self.excuses.readers.have_passed(arrival.queue, self.routed.publish) =>
+            {
+                return Outcome::Lost(Loss::Confirmed);
+            }
             _ if rules.is_stream() => {
                 format!("{name} is a stream, which Ferret does not read. Let the application consume it")
             }

@@ -7,6 +7,7 @@ mod absence;
 mod excuses;
 mod follow;
 mod inferred;
+mod streams;
 mod table;
 
 use ferret_events::QueueId;

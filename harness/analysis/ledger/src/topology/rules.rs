@@ -29,6 +29,8 @@ pub struct QueueRules {
     pub single_active: bool,
     pub ttl: Option<Time>,
     pub expires: Option<Time>,
+    /// Whether a stream removes its old messages (`max-age`).
+    pub has_age_limit: bool,
     pub length_max: Option<u64>,
     pub bytes_max: Option<u64>,
     /// A full queue refuses new messages instead of dropping old ones.
@@ -63,6 +65,7 @@ impl QueueRules {
             single_active: argument("single-active-consumer") == true,
             ttl: lowest("message-ttl").map(milliseconds),
             expires: lowest("expires").map(milliseconds),
+            has_age_limit: text("max-age").is_some(),
             length_max: lowest("max-length"),
             bytes_max: lowest("max-length-bytes"),
             // Versions differ in whether the argument or the policy wins.
@@ -89,6 +92,11 @@ impl QueueRules {
 
     pub fn is_stream(&self) -> bool {
         self.kind == "stream"
+    }
+
+    /// Returns whether a stream is known to have no retention limit.
+    pub fn keeps_everything(&self) -> bool {
+        self.known && !self.policy_changed && !self.has_age_limit && !self.is_limited()
     }
 
     pub fn is_limited(&self) -> bool {

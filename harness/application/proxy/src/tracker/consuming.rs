@@ -132,6 +132,7 @@ impl Consuming {
             queue,
             prefetch,
             no_ack,
+            has_filter: consume.arguments.contains_key("x-stream-filter"),
             asked: cx.now,
             attached: None,
             last_delivery: cx.now,

@@ -66,7 +66,7 @@ impl Ledger<'_> {
 
     /// Returns the rules that the queue may have had at some time from `from` to `to`. There is at least one set.
     ///
-    /// Any of them can excuse a removal or a refusal. The queue owes only what all of them require.
+    /// Any of them can excuse a removal or a refusal. A check may require only what all of them require.
     pub(crate) fn rules_between(
         &self,
         queue: QueueId,

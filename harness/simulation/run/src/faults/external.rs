@@ -47,7 +47,7 @@ pub trait ExternalBroker {
     /// Makes a node without data join one of `members` at its next start.
     fn prepare_join(&self, node: NodeId, members: &[NodeId]);
 
-    /// Runs one command of the broker's tools, as the process of a machine of its own.
+    /// Runs one command of the broker's tools, on a separate machine.
     fn run_command(self: Rc<Self>, platform: SimPlatform, command: Command) -> LocalBoxFuture<'static, CommandRecord>;
 
     fn status(&self, node: NodeId) -> NodeStatus;
@@ -199,7 +199,7 @@ impl Nemesis {
         }
     }
 
-    /// Returns whether a node has exited because a line of a runbook told it to. It returns with the current version.
+    /// Returns whether a node has exited because of a line of a runbook. Its next start uses the current version.
     pub(super) fn note_halt(&mut self, node: NodeId) -> bool {
         let has_halted = self.external.as_ref().is_some_and(|it| it.broker.status(node).service == Service::Halting);
         if has_halted {

@@ -1,7 +1,7 @@
 //! The steps of an operator on another broker than Warren. Each is a *procedure*: a list of commands and waits.
 //!
 //! A step's fault lasts until its procedure has ended, also past the heal. The load is extended by the time that
-//! commands take. Each command runs on a machine of its own, which no network fault reaches, because it stands for a
+//! commands take. Each command runs on a separate machine, which no network fault reaches, because it stands for a
 //! shell on its node's machine.
 
 use std::{
@@ -25,7 +25,7 @@ use super::{
 
 /// This exceeds the time in which Erlang gives up on a silent node, with its default `net_ticktime`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// A node that has not exited this long after a command has told it to is not waited for.
+/// How long the next step waits for the exit of a node that a command has stopped.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Within this time after a command, the nodes have reported its effect on their service and their alarms.
 const REPORT_DELAY: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ferret_record::CommandRecord;
 use warren_platform::NodeId;
 
-/// What an operator wants of one command. Queues have the names of the scenario.
+/// The purpose of one command. Queues have the names of the scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Takes the node out of service.
@@ -60,7 +60,7 @@ pub enum Service {
     Drained,
     /// Its process runs, and its broker is stopped.
     Stopped,
-    /// A command has told its process to exit. This stays its status after the exit.
+    /// A command has begun the exit of its process. The status remains after the exit.
     Halting,
 }
 
