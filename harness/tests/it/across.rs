@@ -67,7 +67,11 @@ pub(crate) fn assert_no_problems<T: Sync>(cases: &[T], check: impl Fn(&T) -> Vec
 }
 
 fn all_faults() -> impl Iterator<Item = &'static Fault> {
-    GROUPS.iter().flat_map(|(_, faults)| *faults)
+    GROUPS
+        .iter()
+        .flat_map(|(_, faults)| *faults)
+        // Only RabbitMQ runs a runbook.
+        .filter(|fault| fault.key() != "runbook")
 }
 
 /// Returns the keys that the scenario schema allows in the table at `path`.

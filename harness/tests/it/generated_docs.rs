@@ -239,7 +239,7 @@ fn faults_page() -> String {
     for (trigger, what) in schedules.map(|(key, what)| (key.to_owned(), what.to_owned())).into_iter().chain(events) {
         page += &support_row(&format!("`{trigger}`"), &what, &needs_of(&trigger.replace("NODE", "any"), "n1"));
     }
-    page += "\nNODE is a node such as `n1`, or `any`. QUEUE and CLIENTS are names from the scenario.\n";
+    page += "\nNODE is a node such as `n1`, or `any`. QUEUE, CLIENTS and STEP are names from the scenario.\n";
     page += &head("Targets", "target | selects");
     for (target, what) in TARGETS {
         // A spare runs only after `add-member` has started it.
@@ -254,9 +254,10 @@ fn needs_of(trigger: &str, target: &str) -> Vec<Capability> {
     let text = format!(
         "version = 1\nname = 'a'\nrun = {{ duration = '20s' }}\ncluster = {{ nodes = 3, spares = 1 }}\n\
          queues = [{{ name = 'QUEUE' }}]\npublishers = [{{ name = 'CLIENTS', queue = 'QUEUE', rate = 1 }}]\n\
-         timeline = {{ steps = [{{ {trigger}, black-hole = {{ node = '{target}' }} }}] }}"
+         timeline = {{ steps = [{{ name = 'STEP', at = '1s', reset.node = 'n1' }},\
+         {{ {trigger}, black-hole = {{ node = '{target}' }} }}] }}"
     );
-    Scenario::parse("a.toml", &text).expect("the step is valid").steps[0].needs()
+    Scenario::parse("a.toml", &text).expect("the step is valid").steps[1].needs()
 }
 
 fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 5] {

@@ -37,6 +37,9 @@ pub struct Conditions {
     /// The changes of [`History::rules`](crate::History::rules) during the run, in the order of their times.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rule_changes: Vec<RuleChange>,
+    /// The queues that an operator's command may have deleted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted_queues: BTreeSet<QueueId>,
     /// The major and minor version of RabbitMQ with which the nodes began, if the run upgrades them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgraded_from: Option<(u32, u32)>,

@@ -70,7 +70,9 @@ fn frame_loss_survives_the_conversion() {
 
 #[test]
 fn every_released_action_converts_in_both_directions() {
-    for fault in GROUPS.iter().flat_map(|(_, faults)| *faults).filter(|fault| fault.key != "frame-loss") {
+    for fault in
+        GROUPS.iter().flat_map(|(_, faults)| *faults).filter(|fault| !["frame-loss", "runbook"].contains(&fault.key))
+    {
         for (_, example) in fault.examples {
             let text = format!(
                 "version = 1\nname = 'a'\nrun = {{ duration = '20s', disk.size = '64MiB' }}\n\

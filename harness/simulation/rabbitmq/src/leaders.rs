@@ -30,6 +30,11 @@ pub struct Row {
 }
 
 impl Row {
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Returns the queue's name, if it is a replicated queue with a replica on `node`.
     #[doc(hidden)]
     pub fn name_if_replicated_on(&self, node: NodeId) -> Option<&str> {

@@ -52,11 +52,11 @@ fn a_merge_keeps_the_logs_of_the_nodes() {
 
 #[test]
 fn unsupported_settings_steps_limits_and_bugs_are_refused_before_any_run() {
-    let wipe = "timeline.steps = [{ at = '1s', wipe.node = 'n1', for = '1s' }]";
+    let back_up = "timeline.steps = [{ at = '1s', back-up.node = 'n1' }]";
     for (more, command, code, reason) in [
-        (wipe, "run @s.toml --out @out", 2, "s.toml:7: wipe (RabbitMQ does not"),
-        (wipe, "shrink @s.toml --out @r.toml", 2, "wipe"),
-        (wipe, "check @s.toml", 3, "wipe"),
+        (back_up, "run @s.toml --out @out", 2, "s.toml:7: back-up (in virtual time"),
+        (back_up, "shrink @s.toml --out @r.toml", 2, "back-up"),
+        (back_up, "check @s.toml", 3, "back-up"),
         ("expect.thresholds.'disk.max' = '< 1MiB'", "run @s.toml --out @out", 2, "disk.max"),
         ("sabotage = 'forget-vote'", "run @s.toml --out @out", 3, "`sabotage` does not work"),
         ("", "run @s.toml --sabotage forget-vote --out @out", 2, "only `skip-sync`"),
@@ -68,7 +68,11 @@ fn unsupported_settings_steps_limits_and_bugs_are_refused_before_any_run() {
         assert!(fake.ran.lock().expect("the mutex is not poisoned").is_empty());
     }
     let line = "run @s.toml --broker rabbitmq --swarm --out @out";
-    assert_eq!(with_scenario(wipe).ferret_line(line, &FakeSimulator::default()).code, 0, "a swarm replaces the steps");
+    assert_eq!(
+        with_scenario(back_up).ferret_line(line, &FakeSimulator::default()).code,
+        0,
+        "a swarm replaces the steps"
+    );
 }
 
 #[test]

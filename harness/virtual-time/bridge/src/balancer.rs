@@ -61,6 +61,10 @@ impl Balancer {
         }
     }
 
+    pub fn has_reached_node(&self) -> bool {
+        self.logins.borrow().iter().any(|login| login.node.is_some())
+    }
+
     /// Replaces the node of each channel with the one that the balancer has chosen. The load began at `zero`.
     pub fn correct(&self, history: &mut History, zero: Nanos) {
         let logins = self.logins.borrow();

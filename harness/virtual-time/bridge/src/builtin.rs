@@ -194,6 +194,7 @@ impl Nodes<'_> {
         let warnings = [
             untested_limit.map(untested_limit_warning),
             rerouted.first().map(|queue| rerouted_warning(queue)),
+            raw.history.queues.iter().find(|queue| rules.deleted.contains(*queue)).map(|queue| deleted_warning(queue)),
             not_upgraded_warning(&not_upgraded, installation),
             left_out_warning(scenario, installation),
         ];
@@ -204,6 +205,13 @@ impl Nodes<'_> {
 fn untested_limit_warning(explanation: String) -> InvariantResult {
     let promise = "the queues have RabbitMQ's defaults";
     warning("not-checked", promise, "this run did not test the default delivery limit", explanation)
+}
+
+fn deleted_warning(queue: &str) -> InvariantResult {
+    let explanation = format!(
+        "`{queue}` was deleted by a command, or with its node. Its messages count as lost, and publishes to it may return"
+    );
+    warning("not-checked", "the queues exist for the whole run", "an operator's step deleted a queue", explanation)
 }
 
 fn rerouted_warning(queue: &str) -> InvariantResult {
@@ -242,6 +250,6 @@ fn late_wakeup_warning(explanation: String) -> InvariantResult {
     warning("supervisor", "each thread runs when Linux would run it", "a thread of a node was woken late", explanation)
 }
 
-fn warning(name: &str, promise: &str, lost: &str, explanation: String) -> InvariantResult {
+pub(crate) fn warning(name: &str, promise: &str, lost: &str, explanation: String) -> InvariantResult {
     InvariantResult::warning(name, promise, lost.to_owned(), explanation)
 }

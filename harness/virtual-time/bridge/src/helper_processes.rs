@@ -17,16 +17,17 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_events::recorder::Recorder;
-use ferret_model::Scenario;
+use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::Variant;
 use ferret_rabbitmq::policies::with_default_limit;
 use ferret_rabbitmq_nodes::Cluster;
+use ferret_record::FindingName;
 use ferret_run::internal::SimBackend;
 use ferret_supervisor::internal::Session;
 
 use crate::{
     balancer::Balancer,
-    builtin::{FinishedRun, Nodes},
+    builtin::{FinishedRun, Nodes, warning},
     error::{Error, node_error, simulation_error},
     host::SimHost,
     isolation::add_isolation,
@@ -37,7 +38,10 @@ use crate::{
 pub(crate) fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Option<Judged>, Error> {
     let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, .. } = *trial;
     let version = rabbitmq.as_ref().map_or("", |installation| &installation.initial().version);
-    let clients = &with_default_limit(&scenario.without_helpers(), version);
+    let mut clients = with_default_limit(&scenario.without_helpers(), version);
+    // A finding about built-in clients is only a warning by default.
+    clients.expect.severities.entry(FindingName::Command).or_insert(Severity::Fail);
+    let clients = &clients;
 
     let cluster =
         rabbitmq.clone().map(|it| Cluster::new(clients, it, seeds.run, &sharing.clusters, sharing.reuse, stop));
@@ -75,6 +79,14 @@ pub(crate) fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress
     let observations = run.judge_helpers(&mut raw);
     let nodes = rabbitmq.as_ref().map(|installation| Nodes { installation, remains, booting });
     let mut output = FinishedRun { raw, result, nodes, programs: &programs }.evaluate(clients, seeds.run, options);
+    if let Some((name, balancer)) = scenario.application.balancer.as_ref().zip(host.programs.balancer.get())
+        && !balancer.has_reached_node()
+    {
+        let explanation =
+            format!("{name} must listen on its `port`, and pass connections on to n1:5672, n2:5672 and so on");
+        let lost = "no client reached a node through the load balancer";
+        output.record.invariants.push(warning("not-checked", "the clients reach the nodes", lost, explanation));
+    }
     if let Some(helper) = sender {
         abandon(&mut output.record, Error::HelperWithMessages { helper });
     }

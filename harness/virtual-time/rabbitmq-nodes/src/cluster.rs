@@ -388,6 +388,11 @@ impl Cluster {
                         state.replicated_queues = queues.into_iter().map(str::to_owned).collect();
                     }
                 }
+                if self.watched.status && self.status(node).service == Service::Serving {
+                    let follows_command = self.commands.borrow().earliest_cause((self.world().clock)()).is_some();
+                    let queues = rows.iter().map(|row| row.name().to_owned()).collect();
+                    self.rules.borrow_mut().read_listing(node, queues, follows_command);
+                }
                 self.tracker.borrow_mut().read_rows(rows);
                 self.note_leaders();
             }

@@ -91,7 +91,7 @@ impl Statuses {
         self.lists.remove(&node);
     }
 
-    /// A node that has been reset forms a cluster of its own. So the list of the most nodes counts, and then the longest.
+    /// A node that has been reset forms a separate cluster. So the most common list counts, and then the longest.
     fn choose_members(&mut self) {
         let support = |list: &[NodeId]| self.lists.values().filter(|other| *other == list).count();
         let known = self.lists.iter().filter(|(_, list)| !list.is_empty());

@@ -31,6 +31,10 @@ pub struct ReportedRules {
     known: BTreeMap<(NodeId, String), ExportedQueue>,
     /// The first one is that of the scenario.
     versions: BTreeMap<String, Vec<Version>>,
+    /// The queues of each node's last listing.
+    listed: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The queues that a node has stopped listing after a command.
+    pub deleted: BTreeSet<String>,
 }
 
 struct Version {
@@ -56,6 +60,14 @@ impl ReportedRules {
         }
     }
 
+    pub(super) fn read_listing(&mut self, node: NodeId, queues: BTreeSet<String>, follows_command: bool) {
+        let listed = self.listed.entry(node).or_default();
+        if follows_command {
+            self.deleted.extend(listed.difference(&queues).cloned());
+        }
+        *listed = queues;
+    }
+
     /// Adds the changes to a history whose load began at `zero`, and whose nodes went from `initial` to `last`.
     ///
     /// Returns the queues whose dead letters have changed their route. Those can arrive in any queue, or in none.
@@ -64,6 +76,7 @@ impl ReportedRules {
         let mut changes = Vec::new();
         for (index, name) in history.queues.iter().enumerate() {
             let queue = queue_id(index);
+            history.conditions.deleted_queues.extend(self.deleted.contains(name).then_some(queue));
             let is_quorum = history.conditions.queues.get(index).is_some_and(|traits| traits.is_quorum);
             let declared = history.rules.get(index).cloned().unwrap_or_default();
             let default_limit = |series| (is_quorum && series >= DEFAULT_LIMIT_SINCE).then_some(DEFAULT_DELIVERY_LIMIT);

@@ -106,7 +106,8 @@ fn find_return_after_confirm(ledger: &Ledger<'_>) -> Option<Witness> {
                 let Some((before, confirmed)) = accepted.get(&key).filter(|(_, at)| *at < attempt.published) else {
                     continue;
                 };
-                if !ledger.topology.has_route(attempt, *confirmed, at) {
+                let may_be_deleted = ledger.history.conditions.deleted_queues.contains(&attempt.queue);
+                if may_be_deleted || !ledger.topology.has_route(attempt, *confirmed, at) {
                     continue;
                 }
                 let explanation = format!(

@@ -439,3 +439,14 @@ fn a_policy_excuses_a_loss_only_if_it_was_set_before_the_queue_was_found_empty()
     lost(10).accepted(NoConfirmedLoss);
     lost(3600).rejected(NoConfirmedLoss, "pub-1");
 }
+
+#[test]
+fn a_publish_returns_after_a_confirm_only_if_an_operator_has_deleted_its_queue() {
+    let returned = |deleted: &[QueueId]| {
+        let mut story = rabbitmq().put(m(1)).publish(m(2)).outcome(m(2), PublishOutcome::Returned);
+        story.history.conditions.deleted_queues.extend(deleted);
+        story
+    };
+    returned(&[OTHER]).rejected(ConfirmProtocol, "unroutable");
+    returned(&[ORDERS]).accepted(ConfirmProtocol);
+}

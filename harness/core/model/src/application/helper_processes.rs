@@ -47,15 +47,22 @@ impl Scenario {
         let Some(at) = &field.0 else { return };
         self.application.balancer = Some(at.value.clone());
 
-        let is_helper = self.application.processes.iter().any(|it| it.name == at.value && it.role == Role::Helper);
-        if !is_helper || self.balancer_port().is_none() {
-            let help = "name a process that has `role = \"helper\"` and the `port` on which it listens".to_owned();
-            problems.add(
-                &at.span,
-                format!("cannot connect through `{}`", at.value),
-                "no helper with a port",
-                Some(help),
-            );
+        let processes = &self.application.processes;
+        let mistake = match processes.iter().find(|process| process.name == at.value) {
+            None => {
+                let names = Vec::from_iter(processes.iter().map(|process| process.name.as_str()));
+                Some(("no process has this name", format!("name one of `[[processes]]`: {}", names.join(", "))))
+            }
+            Some(process) if process.role != Role::Helper => {
+                Some(("it is no helper", "add `role = \"helper\"` to it".to_owned()))
+            }
+            Some(process) if process.port.is_none() => {
+                Some(("it has no port", "add the `port` on which it listens".to_owned()))
+            }
+            Some(_) => None,
+        };
+        if let Some((label, help)) = mistake {
+            problems.add(&at.span, format!("cannot connect through `{}`", at.value), label, Some(help));
         } else if let Some(reason) = self.why_application() {
             let help = "an application connects to a load balancer itself: give it that address".to_owned();
             problems.add(&at.span, "`connect-through` is for built-in clients with only helpers", reason, Some(help));

@@ -34,11 +34,8 @@ fn another_broker_is_written_into_the_text_and_survives_rewriting() {
 #[test]
 fn settings_that_rabbitmq_would_ignore_are_refused() {
     for (setting, key) in [
-        ("cluster.from = '4a93df2'", "`from`"),
-        ("cluster.spares = 1", "`spares`"),
         ("cluster.memory = '4MiB'", "`memory`"),
         ("run.chaos = 1", "`chaos`"),
-        ("run.disk.size = '64MiB'", "`size`"),
         ("sabotage = 'forget-vote'", "`sabotage`"),
         ("swarm.faults = ['kill', 'wipe']", "`wipe`"),
         ("swarm.growth = true", "`growth`"),

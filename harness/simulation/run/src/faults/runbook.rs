@@ -45,8 +45,8 @@ impl RunbookResults {
         if self.lines == 0 {
             return None;
         }
-        let result =
-            InvariantResult::holding(RUNBOOK, "each line of the runbook ends as expected", self.lines, "lines");
+        let unit = if self.lines == 1 { "line" } else { "lines" };
+        let result = InvariantResult::holding(RUNBOOK, "each line of the runbook ends as expected", self.lines, unit);
         if let Some(failure) = &self.failure {
             let mut result = result.violated(failure.summary().to_owned(), failure.explain(zero));
             result.finding.subjects.nodes.insert(failure.command.node.clone());
@@ -80,7 +80,7 @@ impl Failure {
             (Ending::Success, None) => {
                 "If that is intended, raise `timeout`, or write `expect = \"timeout\"`".to_owned()
             }
-            (Ending::Success, Some(_)) => "If that is intended, write `expect = \"failure\"`".to_owned(),
+            (Ending::Success, Some(_)) => "Correct the line, or write `expect = \"failure\"`".to_owned(),
             _ => format!("The step has `expect = \"{}\"`", expected.name()),
         };
         format!(
@@ -89,7 +89,7 @@ impl Failure {
             command.line,
             command.node,
             command.ending(),
-            output_excerpt(command)
+            output_excerpt(command).trim_end_matches(['.', '?', '…'])
         )
     }
 }

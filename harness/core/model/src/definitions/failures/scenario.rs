@@ -145,7 +145,9 @@ impl Workload<'_> {
         let mut text = format!("version = 1\n{head}\n{}", self.cluster());
         text.extend(from.map(|from| format!("from = {}\n", quoted(from))));
         for (number, subject) in (1..).zip(subjects) {
-            let client = format!("queue = {}\nnode = \"n{}\"\ndeclare = false\n", quoted(subject.queue), self.nodes);
+            // An upgrade stops every node in turn, so its clients fail over.
+            let node = if from.is_some() { String::new() } else { format!("node = \"n{}\"\n", self.nodes) };
+            let client = format!("queue = {}\n{node}declare = false\n", quoted(subject.queue));
             let routing = route_of(subject).map(|route| routing(&route)).unwrap_or_default();
             let reject = if excerpt.forwards(subject.queue) { "reject = 0.1\n" } else { "" };
             let _ = write!(

@@ -144,7 +144,7 @@ fn an_accepted_cell_covers_only_its_queues_and_failures() {
 
     let scenarios: Vec<_> = plan("^aud", "power-loss").unwrap().scenarios.iter().map(parsed).collect();
     let tolerant: Vec<_> = scenarios.iter().filter(|scenario| !scenario.expect.tolerated.is_empty()).collect();
-    assert_eq!(Vec::from_iter(tolerant.iter().map(|scenario| &scenario.name)), ["power-loss.2"]);
+    assert_eq!(Vec::from_iter(tolerant.iter().map(|scenario| &scenario.name)), ["power-loss.2", "replaced-node.2"]);
     assert_eq!(Vec::from_iter(tolerant[0].queues.iter().map(|queue| &queue.name)), ["audit"]);
 
     assert!(matches!(plan("^adu", "power-loss"), Err(PlanError::UnmatchedPattern(_))));
