@@ -17,7 +17,7 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_events::recorder::Recorder;
-use ferret_model::{Scenario, findings::Severity};
+use ferret_model::{Expect, Invariant, Scenario, findings::Severity};
 use ferret_outcome::Variant;
 use ferret_rabbitmq::policies::with_default_limit;
 use ferret_rabbitmq_nodes::Cluster;
@@ -41,6 +41,11 @@ pub(crate) fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress
     let mut clients = with_default_limit(&scenario.without_helpers(), version);
     // A finding about built-in clients is only a warning by default.
     clients.expect.severities.entry(FindingName::Command).or_insert(Severity::Fail);
+    if scenario.application.balancer.is_some() && rabbitmq.is_none() {
+        // The check finds a client's channel among those of a Warren node by its address, which the balancer hides.
+        let Expect { invariants, named, .. } = &mut clients.expect;
+        invariants.retain(|invariant| *invariant != Invariant::SettleApplied || named.contains(invariant));
+    }
     let clients = &clients;
 
     let cluster =
