@@ -77,7 +77,7 @@ fn a_line_must_end_as_its_step_expects_with_rabbitmq() {
         run(&keys, &["--broker", "rabbitmq"])
     };
     let (code, output) = run_line("command = 'rabbitmqctl add_user shop sesame && rabbitmqctl delete_queue none'");
-    assert!(code == 100 && output.contains("not found") && !output.contains("sesame"), "{code}: {output}");
+    assert!(code == 100 && output.contains("No such queue") && !output.contains("sesame"), "{code}: {output}");
 
     let (code, output) = run_line("command = 'sleep 5', timeout = '1s'");
     assert!(code == 100 && output.contains("still running"), "{code}: {output}");
