@@ -180,7 +180,7 @@ impl Node {
         }
     }
 
-    /// Tells the node how much of a limited disk other processes have left.
+    /// Sends the size of a limited disk, less any `disk-fill`, to the agent whenever it changes.
     async fn follow_free_space(&self) {
         let mut known = None;
         while let Ok(usable @ Some(bytes)) = self.platform.disk().free().await {

@@ -70,7 +70,7 @@ impl ReportedRules {
 
     /// Adds the changes to a history whose load began at `zero`, and whose nodes went from `initial` to `last`.
     ///
-    /// Returns the queues whose dead letters have changed their route. Those can arrive in any queue, or in none.
+    /// Returns the queues whose dead-letter settings have changed. The checkers allow their dead letters in any queue.
     pub fn add_to(&self, history: &mut History, zero: Nanos, initial: Series, last: Series) -> BTreeSet<String> {
         let mut rerouted = BTreeSet::new();
         let mut changes = Vec::new();

@@ -81,7 +81,7 @@ impl Descriptors {
     ///
     /// Another thread of Ferret may be starting a program. Until its `execve`, that child has all of Ferret's
     /// descriptors, and would keep a closed socket open for a time that varies. It also has the marker, so this waits
-    /// until nobody has that any more.
+    /// until no process has it open.
     fn release(&self, removed: impl Iterator<Item = ((u32, Pid), Rc<Description>)>) {
         let copies = removed.filter(|(_, description)| description.copy.get().is_some()).count();
         if copies == 0 {
