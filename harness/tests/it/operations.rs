@@ -103,3 +103,26 @@ fn two_copies_of_an_installation_give_one_trace_with_rabbitmq() {
     });
     assert!(!hashes[0].is_null() && hashes[0] == hashes[1], "{hashes:?}");
 }
+
+#[test]
+#[ignore = "needs RABBITMQ_HOME"]
+fn an_allowed_power_loss_hides_no_other_loss_with_rabbitmq() {
+    const CLASSIC: &str = "version = 1\nname = 's'\nrun.duration = '8s'\ncluster = { nodes = 1, broker = 'rabbitmq' }\n\
+        queues = [{ name = 'jobs', type = 'classic', may-lose-unsynced = true }]\n\
+        publishers = [{ name = 'pub', queue = 'jobs', rate = 5 }]\n";
+    const HELPER: &str = "processes = [{ name = 'h', role = 'helper', command = ['sleep', '1000'] }]\n";
+
+    let run_line = |keys: &str, line: &str| {
+        let steps =
+            format!("{{ at = '1s', runbook.command = '{line}' }}, {{ at = '6s', for = '1s', power-loss.node = 'n1' }}");
+        let workspace = Workspace::new(&[("s.toml", &format!("{CLASSIC}{keys}timeline.steps = [{steps}]"))]);
+        workspace.spawn(["run", "s.toml"]).unwrapped()
+    };
+    let (code, output) = run_line("", "true");
+    assert_eq!(code, 0, "{output}");
+
+    for keys in ["", HELPER] {
+        let (code, output) = run_line(keys, "rabbitmqctl purge_queue jobs");
+        assert!(code == 100 && output.contains("kept all writes"), "{code}: {output}");
+    }
+}

@@ -22,6 +22,7 @@ use ferret_rabbitmq::{
 use ferret_rabbitmq_nodes::{
     BOOT_SEED, Cluster, Installation, Remains, add_findings, add_stalled_boots,
     search::{self, Guide, GuidedClients},
+    unsynced,
 };
 use ferret_record::{InvariantResult, Reason};
 use ferret_run::internal::{RunSeeds, SimBackend};
@@ -63,11 +64,19 @@ pub fn run_builtin(
         };
         ferret_run::on_simulation_thread(BOOT_SEED, stop, progress, work).map_err(Error::Simulation)?
     };
-    let result =
-        search::run_seed(scenario, seed, |scenario, guide| match attempt(scenario, guide.clone(), sharing.reuse) {
-            Err(Error::Diverged) => attempt(scenario, guide, Reuse::Nothing),
-            result => result,
-        });
+    let run = |scenario: &Scenario, guide: Option<Guide>| match attempt(scenario, guide.clone(), sharing.reuse) {
+        Err(Error::Diverged) => attempt(scenario, guide, Reuse::Nothing),
+        result => result,
+    };
+    let result = search::run_seed(scenario, seed, |scenario, guide| {
+        let (mut output, guide) = run(scenario, guide)?;
+        let with_steps = guide.as_ref().map(Guide::scenario);
+        if let Some(control) = unsynced::control_scenario(with_steps.as_ref().unwrap_or(scenario), &output) {
+            let (control, _) = run(&control, None)?;
+            unsynced::apply_control(&mut output, control);
+        }
+        Ok((output, guide))
+    });
     let mut output = result.unwrap_or_else(|error| {
         let mut output =
             evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients: Clients::Builtin });

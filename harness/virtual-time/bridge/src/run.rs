@@ -19,7 +19,7 @@ use ferret_engine::{
 use ferret_flow::Flow;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Kind, Measurements, Outcome, Runs, Variant};
-use ferret_rabbitmq_nodes::Clusters;
+use ferret_rabbitmq_nodes::{Clusters, unsynced};
 use ferret_record::{InvariantResult, Reason, RunRecord, Source, Verdict};
 use ferret_supervisor::internal::{Reuse, Snapshots};
 
@@ -131,11 +131,16 @@ impl RunMaker<'_> {
     }
 
     fn compare(self, judged: &mut Judged, scenario: &Scenario) {
-        let record = &mut judged.output.record;
-        let observations = &mut judged.observations;
-        if observations.has_only_helpers {
+        if judged.observations.has_only_helpers {
+            if let Some(control) = unsynced::control_scenario(scenario, &judged.output) {
+                let control = run_once(&control, self.context, Purpose::Verdict);
+                unsynced::apply_control(&mut judged.output, control.output);
+            }
             return;
         }
+
+        let record = &mut judged.output.record;
+        let observations = &mut judged.observations;
         // A further run would write to a server outside.
         let is_self_contained = observations.application.replayable != Some(false);
         if !is_self_contained || !needs_reference(record, observations, scenario) {

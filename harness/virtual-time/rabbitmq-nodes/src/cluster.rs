@@ -56,6 +56,7 @@ pub struct Cluster {
     pub(super) reuse: Reuse,
     stop: Arc<AtomicBool>,
     seed: u64,
+    keeps_unsynced_writes: bool,
     nodes: RefCell<BTreeMap<NodeId, NodeState>>,
     /// The modules that the first node has loaded, one on each line. Later VMs load them in advance.
     pub(super) modules: OnceCell<String>,
@@ -175,6 +176,7 @@ impl Cluster {
             reuse,
             stop: Arc::clone(stop),
             seed,
+            keeps_unsynced_writes: scenario.rabbitmq.keeps_unsynced_writes,
             nodes: RefCell::new(all_nodes.map(|node| (node, NodeState::default())).collect()),
             modules: OnceCell::new(),
             last_started: Cell::new(NodeId(1)),
@@ -446,6 +448,10 @@ impl ExternalBroker for Cluster {
     }
 
     fn lose_power(&self, node: NodeId) -> u64 {
+        if self.keeps_unsynced_writes {
+            return 0;
+        }
+
         let mut nodes = self.nodes.borrow_mut();
         let state = nodes.get_mut(&node).expect("the node is a member");
         let now = state.clock.as_ref().map_or(Duration::ZERO, Platform::now);

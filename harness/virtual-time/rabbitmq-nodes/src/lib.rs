@@ -24,7 +24,7 @@ mod ports;
 mod reports;
 mod rules;
 pub mod search;
-mod unsynced;
+pub mod unsynced;
 mod upgrade;
 mod vm;
 

@@ -120,6 +120,11 @@ pub struct Guide {
 }
 
 impl Guide {
+    /// Returns the scenario with the steps that the run has had so far.
+    pub fn scenario(&self) -> Scenario {
+        self.chain.scenario()
+    }
+
     /// Returns the scenario with the steps of the run, and makes `raw` equal to the result of running that scenario.
     pub fn finish(&self, raw: &mut RawRun) -> Scenario {
         let scenario = self.chain.scenario();

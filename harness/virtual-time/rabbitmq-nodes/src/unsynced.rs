@@ -1,11 +1,48 @@
 //! Finds the power losses that may destroy the confirmed messages of queues with `may-lose-unsynced`.
+//!
+//! The clients cannot see why a message is gone, so such a power loss would also hide a loss with another cause. A
+//! *control run* therefore repeats the seed with power losses that keep all writes, and allows no loss. A real power
+//! loss can have that outcome, so a violation in the control run is a violation of the scenario.
 
-use ferret_engine::{RawRun, queue_id};
+use ferret_engine::{RawRun, RunOutput, queue_id};
 use ferret_events::{EventKind, NodeDown, conditions::UnsyncedLoss};
 use ferret_model::Scenario;
+use ferret_record::Verdict;
+
+/// Returns the scenario of the control run, if `output` needs one.
+pub fn control_scenario(scenario: &Scenario, output: &RunOutput) -> Option<Scenario> {
+    if output.history.conditions.unsynced_losses.is_empty() || output.record.verdict() != Verdict::Pass {
+        return None;
+    }
+
+    let mut control = scenario.clone();
+    control.rabbitmq.keeps_unsynced_writes = true;
+    Some(control)
+}
+
+/// Replaces `output` with its control run, if that run has a violation or could not exclude one.
+pub fn apply_control(output: &mut RunOutput, mut control: RunOutput) {
+    let cpu = output.cpu.zip(control.cpu).map(|(own, further)| own + further);
+    if !matches!(control.record.verdict(), Verdict::Pass | Verdict::Vacuous | Verdict::Threshold) {
+        control.record.invariants.amend(|result| {
+            if result.is_violated()
+                && let Some(explanation) = &mut result.explanation
+            {
+                explanation
+                    .push_str("; in this run the power loss kept all writes, so `may-lose-unsynced` does not apply");
+            }
+        });
+        *output = control;
+    }
+    output.cpu = cpu;
+}
 
 /// A stream is on every node, and a classic queue only on one that has reported it.
 pub(super) fn allowed_losses(raw: &RawRun, scenario: &Scenario) -> Vec<UnsyncedLoss> {
+    if scenario.rabbitmq.keeps_unsynced_writes {
+        return Vec::new();
+    }
+
     let mut losses = Vec::new();
     for event in &raw.history.events {
         let EventKind::NodeDown { node, how: NodeDown::PowerLost } = event.kind else { continue };

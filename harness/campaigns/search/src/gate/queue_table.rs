@@ -124,6 +124,10 @@ impl CellReader<'_> {
             cell.dropped = figures.undelivered.saturating_sub(cell.lost) + figures.missing_dead_letters;
         }
 
+        // These were delivered, but not acked.
+        let unacked = run.result(Invariant::SettleApplied.name()).and_then(|it| it.finding.cases_by_queue.get(queue));
+        cell.lost += unacked.unwrap_or(&0);
+
         // Only a later delivery proves that a message has waited, and the missing ones have none.
         if cell.lost > 0 || figures.is_some_and(|figures| figures.undelivered > 0) {
             cell.delivery_outage = None;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_events::{EventKind, NodeDown, QueueId};
+use ferret_events::QueueId;
 use warren_platform::Reason;
 
 use super::evidence::{Evidence, LATENCY_MAX_NS, Seen, Span, ttl_ns};
@@ -40,45 +40,46 @@ pub(crate) fn check_returned_messages(ledger: &Ledger<'_>, evidence: &Evidence) 
     let Some(drain) = FinalDrain::of(ledger) else { return Tally::NOTHING_CHECKED };
     let checked = evidence.holds.iter().filter(|hold| hold.settle.is_some()).count() as u64;
 
-    for last in last_deliveries(ledger, evidence) {
-        let attempt = last.attempt;
-        if may_be_destroyed(ledger, evidence, attempt, drain.ended)
-            || evidence.may_remove(ledger, attempt, Reason::Rejected, u64::MAX)
-            || evidence.may_drop(ledger, attempt)
-            || !drain.must_find(ledger, evidence, last, 0)
-        {
-            continue;
-        }
+    let mut missing = never_returned(ledger, evidence, &drain);
+    missing.retain(|last| ledger.unsynced_loss_of(last.attempt).is_none());
+    let Some(&first) = missing.first() else { return Tally::holds(checked) };
 
-        let explanation = format!(
-            "{} and {}; it was never delivered again, although no client acked it and the final drain found every \
-             queue empty",
-            last.describe(ledger),
-            last.describe_release(ledger)
-        );
-        return Tally::violated(checked, drain.witness(ledger, last, explanation));
+    let explanation = format!(
+        "{} and {}; it was never delivered again, although no client acked it and the final drain found every queue \
+         empty",
+        first.describe(ledger),
+        first.describe_release(ledger)
+    );
+    let mut witness = drain.witness(ledger, first, explanation);
+    for last in missing {
+        *witness.cases_by_queue.entry(ledger.queue(last.attempt.queue)).or_default() += 1;
     }
-    Tally::holds(checked)
+    Tally::violated(checked, witness)
 }
 
-/// A classic queue can lose a message with its node, and `app-durability` reports that risk. It has written a confirmed
-/// message to a file, which survives a kill.
-fn may_be_destroyed(ledger: &Ledger<'_>, evidence: &Evidence, attempt: &Attempt, until: Position) -> bool {
-    if ledger.promises(attempt.queue).is_replicated {
-        return false;
-    }
-    if attempt.confirmed().is_none() {
-        return evidence.disturbances.has_node_fault(ledger.span(attempt.published, until));
-    }
-    ledger.memoize(last_loss_of_writes).is_some_and(|lost| attempt.published < lost)
+/// Returns the delivered but unacked messages whose absence only an allowed power loss explains.
+pub(crate) fn find_unsynced_losses<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence) -> Vec<&'a Attempt> {
+    let Some(drain) = FinalDrain::of(ledger) else { return Vec::new() };
+    let missing = never_returned(ledger, evidence, &drain).into_iter().map(|last| last.attempt);
+    missing.filter(|attempt| ledger.unsynced_loss_of(attempt).is_some()).collect()
 }
 
-/// Returns when a node last lost power, or ended by itself, for example because of its disk.
-fn last_loss_of_writes(ledger: &Ledger<'_>) -> Option<Position> {
-    let losses = ledger.external_events().filter(|(_, event)| {
-        matches!(event.kind, EventKind::NodeDown { how: NodeDown::PowerLost | NodeDown::Exited, .. })
+/// Returns the last delivery of each message that had to return to its queue, and was not seen again.
+fn never_returned<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence, drain: &FinalDrain) -> Vec<Seen<'a>> {
+    let missing = last_deliveries(ledger, evidence).filter(|last| {
+        !may_be_only_in_memory(ledger, evidence, last.attempt, drain.ended)
+            && !evidence.may_remove(ledger, last.attempt, Reason::Rejected, u64::MAX)
+            && !evidence.may_drop(ledger, last.attempt)
+            && drain.must_find(ledger, evidence, *last, 0)
     });
-    losses.last().map(|(at, _)| at)
+    missing.collect()
+}
+
+/// A classic queue can deliver a message before it has written and confirmed it. A fault of its node can then lose it.
+fn may_be_only_in_memory(ledger: &Ledger<'_>, evidence: &Evidence, attempt: &Attempt, until: Position) -> bool {
+    !ledger.promises(attempt.queue).is_replicated
+        && attempt.confirmed().is_none()
+        && evidence.disturbances.has_node_fault(ledger.span(attempt.published, until))
 }
 
 /// Checks that a delivered message which its queue then gave up reaches the dead-letter queue.

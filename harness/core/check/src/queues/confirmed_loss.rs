@@ -22,6 +22,7 @@ use crate::{
         subjects::Subject,
         verdict::{Judgement, Witness, describe_exit, seconds},
     },
+    clients::vanished::find_unsynced_losses,
     queues::{
         delayed::pending_delayed_count,
         drained::{DrainProof, InconclusiveDrain, drain_proof},
@@ -126,7 +127,14 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     Judgement::undecided(checked, reason)
 }
 
-fn describe_unsynced(ledger: &Ledger<'_>, lost: &[&Attempt]) -> Option<String> {
+fn describe_unsynced(ledger: &Ledger<'_>, undelivered: &[&Attempt]) -> Option<String> {
+    if ledger.history.conditions.unsynced_losses.is_empty() {
+        return None;
+    }
+
+    let evidence = ledger.evidence();
+    let mut lost = find_unsynced_losses(ledger, &evidence);
+    lost.extend(undelivered);
     let first = lost.first()?;
     let loss = ledger.unsynced_loss_of(first)?;
     Some(format!(

@@ -98,7 +98,7 @@ fn a_requeued_message_is_delivered_again_unless_it_reached_the_limit() {
 }
 
 #[test]
-fn a_classic_queue_keeps_an_unacked_message_unless_its_node_loses_writes() {
+fn a_classic_queue_keeps_an_unacked_message_unless_the_scenario_allows_its_loss() {
     let restarted = |how| {
         let mut story = rabbitmq().holding_one();
         story.history.conditions.queues[0].is_quorum = false;
@@ -106,7 +106,11 @@ fn a_classic_queue_keeps_an_unacked_message_unless_its_node_loses_writes() {
     };
     restarted(NodeDown::Stopped).rejected(SettleApplied, "never delivered again");
     restarted(NodeDown::Killed).rejected(SettleApplied, "never delivered again");
-    restarted(NodeDown::PowerLost).has_verdict(SettleApplied, ferret_record::InvariantVerdict::Vacuous);
+    restarted(NodeDown::PowerLost).rejected(SettleApplied, "never delivered again");
+
+    let allowed = restarted(NodeDown::PowerLost).allows_loss_at(ORDERS, 1);
+    allowed.has_verdict(SettleApplied, ferret_record::InvariantVerdict::Vacuous);
+    allowed.has_verdict(NoConfirmedLoss, ferret_record::InvariantVerdict::NotRecoverable);
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl Story {
         closed.event(EventKind::DrainBegan).opened(3, DRAIN, N2).reads(DRAIN, None, content).drained()
     }
 
-    fn allows_loss_at(mut self, queue: QueueId, second: u64) -> Self {
+    pub(super) fn allows_loss_at(mut self, queue: QueueId, second: u64) -> Self {
         let loss = UnsyncedLoss { queue, node: N2, at: Nanos(second * 1_000_000_000) };
         self.history.conditions.unsynced_losses.push(loss);
         self

@@ -38,6 +38,8 @@ pub struct RabbitMqSetup {
     /// The entries of the definitions that the built-in clients run without, each as `entry: reason`.
     pub left_out: Vec<String>,
     pub measures_coverage: bool,
+    /// Whether power losses keep all writes. No key sets this. It is for the control run of `may-lose-unsynced`.
+    pub keeps_unsynced_writes: bool,
     at_least_once: BTreeSet<String>,
     /// The released [`QueueKind`] has no variant for a stream, so the kind of these queues is `Classic`.
     streams: BTreeSet<String>,

@@ -71,6 +71,13 @@ fn a_cell_has_the_worst_of_its_own_queue() {
 }
 
 #[test]
+fn a_cell_counts_the_lost_messages_that_were_unacked() {
+    let mut lossy = killed(1);
+    violate(&mut lossy, Invariant::SettleApplied, |it| it.finding.cases_by_queue = [("mail".into(), 2)].into());
+    assert_eq!(cells(&[lossy], &[]), ["loses: 2, 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 0, 1.0 s, ?"]);
+}
+
+#[test]
 fn a_violation_without_a_queue_counts_for_all() {
     let words = |queues: &[&str]| {
         let mut record = killed(1);
