@@ -2,8 +2,6 @@
 
 use std::{fmt::Display, io, path::PathBuf, process::ExitStatus};
 
-use ferret_catalog::Store;
-
 use crate::{NotInstalled, ScriptError};
 
 #[derive(Debug, thiserror::Error)]
@@ -26,11 +24,6 @@ pub(crate) enum Error {
     Unreachable { program: PathBuf, folder: PathBuf },
     #[error("this build of Ferret cannot run PostgreSQL as root. Run Ferret as an ordinary user")]
     NoPreload,
-    #[error(
-        "MySQL cannot run in virtual time. Use `ferret live`, or install MariaDB to stand in for it: {}",
-        crate::install_command(Store::Mariadb)
-    )]
-    NeedsMariadb,
     #[error("the path {} is too long for a server's socket. Shorten TMPDIR or the service's name", .0.display())]
     LongPath(PathBuf),
     #[error("{0}")]

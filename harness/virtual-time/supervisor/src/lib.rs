@@ -162,7 +162,7 @@ pub enum Error {
     #[error("cannot run programs in virtual time: {0}")]
     Unavailable(String),
     /// A program cannot continue in virtual time.
-    #[error("process `{process}`, thread {thread}, {problem}. Use `ferret live` to run it in real time")]
+    #[error("process `{process}`, thread {thread}, {problem}")]
     Program { process: String, thread: String, problem: String },
     /// [`Config::stop`] was set.
     #[error("the run was interrupted")]

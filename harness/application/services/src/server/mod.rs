@@ -71,9 +71,7 @@ pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let wanted: Store = options.required("kind")?;
     let Installation { kind, server, .. } = &service.installation;
     if *kind != wanted {
-        let is_unsupported = service.is_supervised && wanted == Store::Mysql;
-        let why = if is_unsupported { "cannot run in virtual time" } else { "is not installed" };
-        println!("{NOTE}{} stands in for {}, which {why}", kind.descriptor().title, wanted.descriptor().title);
+        println!("{NOTE}{} stands in for {}, which is not installed", kind.descriptor().title, wanted.descriptor().title);
     }
     let user = ServerUser::prepare(&service)?;
     let address = options.address();
@@ -84,12 +82,6 @@ pub(crate) fn serve(options: &Options) -> Result<(), Error> {
         Store::Mongodb => mongodb::server(&service, &user, address, port),
         Store::Redis | Store::Valkey => redis::server(&service, &user, address, port)?,
     };
-
-    // SIGTERM then ends this process, and the supervisor kills its child.
-    if service.must_be_killed() {
-        let child = command.process_group(0).spawn().map_err(Error::io(format_args!("start {}", server.display())))?;
-        return wait_for_success(child, kind.descriptor().title);
-    }
     Err(Error::io(format_args!("start {}", server.display()))(command.exec()))
 }
 
@@ -104,30 +96,17 @@ fn folder_of(options: &Options) -> Result<PathBuf, Error> {
 
 impl Service {
     pub fn read(options: &Options) -> Result<Self, Error> {
-        let is_supervised = options.get("time") == Some("virtual");
-        let kind = options.required("kind")?;
-        // MySQL starts each of its threads with a busy wait, which takes seconds under the supervisor.
-        let installation =
-            Installation::find(if is_supervised && kind == Store::Mysql { Store::Mariadb } else { kind })?;
-        if is_supervised && installation.kind == Store::Mysql {
-            return Err(Error::NeedsMariadb);
-        }
         Ok(Self {
             name: options.required("name")?,
-            installation,
+            installation: Installation::find(options.required("kind")?)?,
             folder: folder_of(options)?,
             user: variable("FERRET_SERVICE_USER"),
             password: variable("FERRET_SERVICE_PASSWORD"),
             root_password: variable("FERRET_SERVICE_ROOT_PASSWORD"),
             database: variable("FERRET_SERVICE_DATABASE"),
             args: options.all("arg").map(str::to_owned).collect(),
-            is_supervised,
+            is_supervised: options.get("time") == Some("virtual"),
         })
-    }
-
-    /// MongoDB's shutdown closes its listeners in a busy loop, which does not end under the supervisor.
-    fn must_be_killed(&self) -> bool {
-        self.is_supervised && self.installation.kind == Store::Mongodb
     }
 
     fn data(&self) -> PathBuf {
@@ -165,11 +144,6 @@ impl Service {
             thread::sleep(POLL_INTERVAL);
         }
         let result = work();
-
-        if self.must_be_killed() {
-            child.kill().and_then(|()| child.wait()).map_err(Error::io("stop the server"))?;
-            return result;
-        }
 
         // After SIGTERM, PostgreSQL would wait for a client that a script has left running.
         let signal = if self.installation.kind == Store::Postgres { Signal::INT } else { Signal::TERM };

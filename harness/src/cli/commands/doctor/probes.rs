@@ -47,7 +47,7 @@ pub(super) fn diagnose(feature: Feature, machine: &Machine) -> Diagnosis {
         Feature::RabbitmqSim => simulated_rabbitmq(machine),
         Feature::Python => python(),
         Feature::Postgres => server(Store::Postgres),
-        Feature::Mysql => server(Store::Mariadb),
+        Feature::Mysql => server(Store::Mysql),
         Feature::Redis => server(Store::Redis),
         Feature::Mongodb => server(Store::Mongodb),
     };
@@ -227,11 +227,5 @@ fn server(kind: Store) -> Result<Diagnosis, Failure> {
         found.kind.descriptor().title,
         found.server.display()
     );
-    Ok(match found.kind {
-        Store::Mysql => Diagnosis::Limited {
-            detail: format!("{detail}, but virtual time needs MariaDB"),
-            remedy: remedy.to_owned(),
-        },
-        _ => Diagnosis::Ok { detail },
-    })
+    Ok(Diagnosis::Ok { detail })
 }

@@ -133,7 +133,6 @@ fn falls_back_to_zip(caller: &Caller, path: &Path) -> io::Result<bool> {
         let copy = Caller { tracee: caller.child()?, ..caller.clone() };
         opens_file = next_opened_file(&copy).is_ok_and(|file| file.as_deref() == Some(path.as_os_str().as_bytes()));
         copy.destroy();
-        copy.tracer.watchdog.take_preemption();
         let inner_id = caller.execute()?;
         caller.reenter()?;
         caller.inject(Sysno::wait4, &[inner_id as u64, 0, libc::__WALL as u64])?;

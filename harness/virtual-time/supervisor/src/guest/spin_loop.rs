@@ -1,63 +1,190 @@
-//! Moves a preempted thread to a fixed instruction of the loop in which it spins.
+//! Runs a thread to its next stop, and preempts it if it waits in a loop without a system call.
 //!
-//! The watchdog stops a thread at an instruction that depends on real time. Other threads can see the difference if the
-//! loop writes shared memory. For example, an idle thread of the Erlang VM takes and releases a lock in each iteration.
-//! So the thread is single-stepped to an instruction that depends only on the loop's code. A counter in the loop still
-//! differs between runs.
+//! Only one thread runs at a time, so such a wait would never end. The watchdog interrupts a thread that runs for long,
+//! and each interrupt gives a sample of its state. If a sample repeats, single steps test whether the states form a
+//! cycle. The thread is then *spinning*. It does not matter how often it has gone round, so the real time of the
+//! interrupt has no effect on the run.
+//!
+//! Other threads can see where it stops. For example, MongoDB's shutdown takes and releases a lock in each iteration,
+//! and waits for a thread that needs this lock. So the seed chooses the position in the cycle, anew at each preemption.
+//!
+//! A loop with a counter has no cycle, and looks like a computation. It is preempted after a [`SLICE`], at an
+//! instruction that depends only on its code. Its counter differs between runs.
 
-use std::io;
+use std::{io, time::Duration};
 
 use super::{
     PAGE_MIN, Tracee,
-    arch::Registers,
-    sys::Request,
-    tracee::Stop,
+    arch::{ExtendedRegisters, Registers},
+    sys::{self, Request},
+    tracee::{Awaited, Preemption, Stop},
     vdso::{IMAGE, LOCAL_CALL},
+    watchdog::{FACTOR, Interrupt},
 };
 
+/// The CPU time after which a thread is preempted although it has no cycle.
+pub(crate) const SLICE: Duration = Duration::from_millis(2500);
 /// The number of instructions in the longest loop that is recognised.
 const LOOP_LENGTH_MAX: usize = 2048;
+/// x86-64 can count in memory without a register. Its parity flag then differs within this many rounds.
+const ROUNDS: usize = 3;
+/// With less CPU time, the thread may have executed nothing between two samples.
+const SAMPLE_DISTANCE_MIN: Duration = Duration::from_micros(50);
+/// A function may have variables this far below its stack pointer.
+const RED_ZONE_BYTES: u64 = 128;
+const STACK_BYTES: usize = 512;
 
-/// Steps a stopped thread to the fixed instruction of its loop. Returns the stop at which it left the loop, if it did.
-pub(crate) fn align(tracee: &Tracee) -> io::Result<Option<Stop>> {
-    // A step raises SIGTRAP. If that is blocked, the kernel also removes the program's handler.
-    let mask = tracee.block_signals(0)?;
-    tracee.block_signals(mask & !(1 << (libc::SIGTRAP - 1)))?;
-
-    let other_stop = step_to_fixed_instruction(tracee)?;
-    tracee.block_signals(mask)?;
-    Ok(other_stop)
+/// The part of a thread's state that is cheap to read.
+#[derive(PartialEq)]
+struct Sample {
+    registers: Registers,
+    extended: ExtendedRegisters,
+    stack: [u8; STACK_BYTES],
 }
 
-fn step_to_fixed_instruction(tracee: &Tracee) -> io::Result<Option<Stop>> {
-    let mut addresses = Vec::new();
-    for _ in 0..2 * LOOP_LENGTH_MAX {
-        addresses.push(Registers::load(tracee.tid)?.instruction());
-        if let Some(stop) = step(tracee)? {
-            return Ok(Some(stop));
+/// Why a series of single steps has ended early.
+enum Departure {
+    /// An instruction was a traced call, or raised a signal.
+    Stop(Stop),
+    Failed(io::Error),
+}
+
+impl From<io::Error> for Departure {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// `draw` returns a number below its argument. It is called only for a spinning thread.
+pub(crate) fn run(
+    tracee: &Tracee,
+    signal: i32,
+    awaited: Awaited,
+    draw: &mut dyn FnMut(usize) -> usize,
+) -> io::Result<Stop> {
+    if let Some(stop) = tracee.resume_until_interrupt(signal, awaited, Interrupt::AfterUserTime)? {
+        return Ok(stop);
+    }
+
+    let began = sys::cpu_time(tracee.pid);
+    let mut samples = Vec::new();
+    let mut next_sample = Duration::ZERO;
+    loop {
+        let used = sys::cpu_time(tracee.pid).saturating_sub(began) / *FACTOR;
+        let mut stop = None;
+        if used > SLICE {
+            stop = with_single_steps(tracee, || step_to_fixed_instruction(tracee))?;
+        } else if used >= next_sample {
+            let sample = Sample::of(tracee)?;
+            next_sample = used + SAMPLE_DISTANCE_MIN;
+            if samples.contains(&sample) {
+                stop = with_single_steps(tracee, || step_within_cycle(tracee, draw))?;
+                // Single steps are slow, so each further test comes after twice the time.
+                next_sample = 2 * sys::cpu_time(tracee.pid).saturating_sub(began) / *FACTOR;
+            }
+            samples.push(sample);
         }
+
+        if stop.is_none() {
+            stop = tracee.resume_until_interrupt(0, awaited, Interrupt::Allowed)?;
+        }
+        if let Some(stop) = stop {
+            return Ok(stop);
+        }
+    }
+}
+
+impl Sample {
+    fn of(tracee: &Tracee) -> io::Result<Self> {
+        let registers = Registers::load(tracee.tid)?;
+        let mut stack = [0; STACK_BYTES];
+        // At an end of the stack, only a part can be read.
+        let _ = sys::read_memory(tracee.tid, registers.stack().address().wrapping_sub(RED_ZONE_BYTES), &mut stack);
+        Ok(Self { registers, extended: ExtendedRegisters::load(tracee.tid)?, stack })
+    }
+}
+
+fn with_single_steps(
+    tracee: &Tracee,
+    steps: impl FnOnce() -> Result<Option<Preemption>, Departure>,
+) -> io::Result<Option<Stop>> {
+    // A step raises SIGTRAP. If that is blocked, the kernel also removes the program's handler.
+    let mask = tracee.block_signals(0)?;
+    let trap = mask & 1 << (libc::SIGTRAP - 1);
+    tracee.block_signals(mask & !trap)?;
+
+    let stop = match steps() {
+        Ok(preemption) => preemption.map(Stop::Preempted),
+        Err(Departure::Stop(stop)) => Some(stop),
+        Err(Departure::Failed(error)) => return Err(error),
+    };
+
+    // The thread may have set another mask itself.
+    let present = tracee.block_signals(0)?;
+    tracee.block_signals(if present == mask & !trap { mask } else { present })?;
+    Ok(stop)
+}
+
+/// Moves the thread to a drawn position of its cycle, if it has one.
+fn step_within_cycle(tracee: &Tracee, draw: &mut dyn FnMut(usize) -> usize) -> Result<Option<Preemption>, Departure> {
+    let mut cycle = vec![step(tracee)?];
+    let start = Sample::of(tracee)?;
+    loop {
+        let registers = step(tracee)?;
+        if registers == start.registers && Sample::of(tracee)? == start {
+            break;
+        }
+        if cycle.len() == LOOP_LENGTH_MAX {
+            return Ok(None);
+        }
+        cycle.push(registers);
+    }
+
+    let length = cycle.len();
+    for index in 1..=(ROUNDS - 1) * length {
+        if step(tracee)? != cycle[index % length] {
+            return Ok(None);
+        }
+    }
+
+    // The order of the addresses is the same even if the machine places the code at random.
+    let states: Vec<_> = cycle.repeat(2).into_iter().map(|registers| (registers.instruction(), registers)).collect();
+    for _ in 0..(least_rotation(&states) + draw(length)) % length {
+        step(tracee)?;
+    }
+    leave_local_call(tracee)?;
+    Ok(Some(Preemption::Spinning))
+}
+
+fn step_to_fixed_instruction(tracee: &Tracee) -> Result<Option<Preemption>, Departure> {
+    let mut addresses = Vec::new();
+    let mut registers = Registers::load(tracee.tid)?;
+    for _ in 0..2 * LOOP_LENGTH_MAX {
+        addresses.push(registers.instruction());
+        registers = step(tracee)?;
     }
 
     for _ in 0..remaining_steps(&addresses) {
-        if let Some(stop) = step(tracee)? {
-            return Ok(Some(stop));
-        }
+        step(tracee)?;
     }
-
-    // A local call keeps its state in memory that the next thread uses too.
-    while (LOCAL_CALL..IMAGE + PAGE_MIN).contains(&Registers::load(tracee.tid)?.instruction()) {
-        if let Some(stop) = step(tracee)? {
-            return Ok(Some(stop));
-        }
-    }
-    Ok(None)
+    leave_local_call(tracee)?;
+    Ok(Some(Preemption::Busy))
 }
 
-/// Executes one instruction. Returns the stop if the instruction was a traced call or raised a signal.
-fn step(tracee: &Tracee) -> io::Result<Option<Stop>> {
+/// A local call keeps its state in memory that the next thread uses too.
+fn leave_local_call(tracee: &Tracee) -> Result<(), Departure> {
+    let mut registers = Registers::load(tracee.tid)?;
+    while (LOCAL_CALL..IMAGE + PAGE_MIN).contains(&registers.instruction()) {
+        registers = step(tracee)?;
+    }
+    Ok(())
+}
+
+/// Executes one instruction, and returns the registers after it.
+fn step(tracee: &Tracee) -> Result<Registers, Departure> {
     match tracee.resume(Request::SingleStep, 0)? {
-        Stop::Signal(libc::SIGTRAP) => Ok(None),
-        other => Ok(Some(other)),
+        Stop::Signal(libc::SIGTRAP) => Ok(Registers::load(tracee.tid)?),
+        other => Err(Departure::Stop(other)),
     }
 }
 
@@ -68,8 +195,12 @@ fn remaining_steps(executed: &[u64]) -> usize {
         return 0;
     };
 
-    // An iteration may call a function twice, so an address alone is no position. The least rotation is unique.
-    let two_iterations = &executed[count - 2 * period..];
+    least_rotation(&executed[count - 2 * period..])
+}
+
+/// An iteration may call a function twice, so an address alone is no position. The least rotation is unique.
+fn least_rotation(two_iterations: &[impl Ord]) -> usize {
+    let period = two_iterations.len() / 2;
     (0..period).min_by_key(|&start| &two_iterations[start..start + period]).unwrap_or(0)
 }
 

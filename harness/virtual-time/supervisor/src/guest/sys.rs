@@ -261,6 +261,11 @@ pub(crate) fn cpu_time(pid: Pid) -> Duration {
     read_clock(!pid << 3 | 2) // as `clock_getcpuclockid`
 }
 
+/// Like [`cpu_time`], for user mode alone. It may advance only at the kernel's ticks.
+pub(crate) fn user_time(pid: Pid) -> Duration {
+    read_clock(!pid << 3 | 1) // CPUCLOCK_VIRT
+}
+
 fn read_clock(clock: i32) -> Duration {
     let mut time: [c_long; 2] = [0; 2];
     // SAFETY: `time` has the layout of the kernel's `timespec`.

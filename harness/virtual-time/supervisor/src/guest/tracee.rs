@@ -6,7 +6,7 @@ use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     fs::{self, File, Metadata},
-    io,
+    io, mem,
     ops::Deref,
     os::{
         fd::OwnedFd,
@@ -27,7 +27,7 @@ use super::{
     effort,
     sys::{self, Pid, Request, WordRequest},
     vdso::Vdso,
-    watchdog::Watchdog,
+    watchdog::{Interrupt, Watchdog},
 };
 use crate::container::View;
 
@@ -81,6 +81,16 @@ pub(crate) enum Stop {
     Exec,
     /// The first stop of a new thread, or a stop after `SIGCONT`.
     Idle,
+    /// The supervisor has stopped the thread outside a call. [`Tracee::last_stop`] is then a signal.
+    Preempted(Preemption),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Preemption {
+    /// The thread repeats the same states until another thread changes its memory.
+    Spinning,
+    /// The thread may be making progress.
+    Busy,
 }
 
 #[derive(Clone)]
@@ -180,6 +190,52 @@ impl Tracee {
         })
     }
 
+    /// Like [`Self::resume_awaiting`]. Returns `None` if the watchdog has interrupted the thread.
+    pub(super) fn resume_until_interrupt(
+        &self,
+        mut signal: i32,
+        awaited: Awaited,
+        interrupt: Interrupt,
+    ) -> io::Result<Option<Stop>> {
+        let watchdog = &self.tracer.watchdog;
+        self.watched(|| {
+            loop {
+                sys::ptrace(Request::Continue, self.tid, mem::take(&mut signal))?;
+                watchdog.permit(interrupt);
+                let stop = self.next_stop(awaited)?;
+                if watchdog.take_interrupt() {
+                    return self.run_to_interrupt(stop).map(|()| None);
+                }
+
+                match stop {
+                    Stop::Idle => {}
+                    Stop::CallEntry if self.prepare_unseen_call()? => {}
+                    stop => return Ok(Some(stop)),
+                }
+            }
+        })
+    }
+
+    /// Takes a pending interrupt. If the thread has reached another stop first, it reaches that one again later.
+    fn run_to_interrupt(&self, mut stop: Stop) -> io::Result<()> {
+        let mut own_mask = None;
+        while stop != Stop::Signal(libc::SIGSTOP) {
+            let mut signal = 0;
+            match stop {
+                Stop::CallEntry => Registers::load(self.tid)?.rewound().store(self.tid)?,
+                // The kernel queues a signal again if the tracer passes it on while it is blocked.
+                Stop::Signal(own) => {
+                    own_mask.get_or_insert(self.block_signals(u64::MAX)?);
+                    signal = own;
+                }
+                _ => {}
+            }
+            sys::ptrace(Request::Continue, self.tid, signal)?;
+            stop = self.next_stop(Awaited::Own)?;
+        }
+        own_mask.map_or(Ok(()), |mask| self.block_signals(mask).map(drop))
+    }
+
     /// At the entry of a call, handles those that the scheduler does not see. Returns false for any other.
     fn prepare_unseen_call(&self) -> io::Result<bool> {
         let registers = Registers::load(self.tid)?;
@@ -209,7 +265,7 @@ impl Tracee {
         self.tracer.descriptors.clear();
     }
 
-    fn watched(&self, wait: impl FnOnce() -> io::Result<Stop>) -> io::Result<Stop> {
+    fn watched<T>(&self, wait: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.tracer.watchdog.watch(self.pid, self.tid);
         let stop = wait();
         self.tracer.watchdog.watch(0, 0);

@@ -3,8 +3,8 @@
 //! Between turns every thread is in a ptrace stop. A turn ends when the thread blocks, or after a number of calls that
 //! is drawn from the seed. Calls use up a [`Budget`], so a program that never sleeps still lets virtual time advance.
 //!
-//! There are three kinds of draw: the next thread, the length of its turn, and the waiters that a futex wakes. All are
-//! logged. Stored seeds depend on their order.
+//! There are four kinds of draw: the next thread, the length of its turn, the waiters that a futex wakes, and where a
+//! spinning thread stops. All are logged. Stored seeds depend on their order.
 //!
 //! - [`threads`] adds and removes threads.
 //! - [`wakeups`] parks threads, and decides when their calls are attempted again.
@@ -23,23 +23,25 @@ mod stacks;
 mod threads;
 mod wakeups;
 
-use std::{mem, time::Duration};
+use std::mem;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use self::{audit::Audit, budget::Budget, threads::State};
+use self::{audit::Audit, budget::Budget, threads::{State, WithoutCall}};
 pub(crate) use self::{saving::SavedScheduler, threads::Thread, wakeups::Wakeup};
 use crate::{
     ProcessId,
     clock::{MILLISECOND, Nanos},
-    guest::{call::Args, watchdog::SLICE},
+    guest::{call::Args, spin_loop::SLICE, tracee::Preemption},
     log::{Log, Seconds},
 };
 
 const TURN_CALLS_MAX: u32 = 128;
 /// How long the other threads run before a preempted thread continues.
 const PREEMPTION: Nanos = 100 * MILLISECOND;
+/// How long a thread may spin, in virtual time.
+pub(crate) const SPIN_MAX: Nanos = 2_000 * MILLISECOND;
 
 pub(crate) struct Scheduler {
     /// The source of all draws.
@@ -169,12 +171,12 @@ impl Scheduler {
         let thread = self.current_mut();
         thread.last_call = number;
         thread.last_args = args;
-        thread.busy = Duration::ZERO;
+        thread.busy = WithoutCall::default();
     }
 
     /// Records that the current thread has made a call without a stop.
     pub fn note_local_call(&mut self) {
-        self.current_mut().busy = Duration::ZERO;
+        self.current_mut().busy = WithoutCall::default();
     }
 
     /// Sets the signal that the current thread receives when it resumes.
@@ -193,11 +195,26 @@ impl Scheduler {
         self.suspend(State::Delayed(end));
     }
 
-    /// Suspends the current thread, which has used a slice of CPU time without a call.
-    pub fn preempt(&mut self, now: Nanos, log: &mut Log) {
+    /// Draws the position at which the current thread stops in its cycle of `length` instructions.
+    pub fn draw_position(&mut self, length: usize, log: &mut Log) -> usize {
+        let position = self.random.random_range(0..length);
+        log.note(self.current().name(), format_args!("drawn: instruction {} of a cycle of {length}", position + 1));
+        position
+    }
+
+    /// Suspends the current thread. Most spins end at the next turn of another thread, so their delay begins short.
+    pub fn preempt(&mut self, preemption: Preemption, now: Nanos, log: &mut Log) {
         log.note(self.current().name(), "is preempted");
-        self.current_mut().busy += SLICE;
-        self.delay(now + PREEMPTION, log);
+        let busy = &mut self.current_mut().busy;
+        let mut delay = PREEMPTION;
+        match preemption {
+            Preemption::Busy => busy.cpu_time += SLICE,
+            Preemption::Spinning => {
+                delay = busy.spin_time.clamp(MILLISECOND, PREEMPTION);
+                busy.spin_time += delay;
+            }
+        }
+        self.delay(now + delay, log);
     }
 
     pub fn set_paused(&mut self, command: ProcessId, paused: bool) {

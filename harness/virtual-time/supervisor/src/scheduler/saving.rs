@@ -1,10 +1,8 @@
 //! Copies the state of the scheduler for a snapshot.
 
-use std::time::Duration;
-
 use rand_pcg::Pcg64Mcg;
 
-use super::{Group, Scheduler, Thread, audit::Audit, threads::State, wakeups::Parked};
+use super::{Group, Scheduler, Thread, audit::Audit, threads::{State, WithoutCall}, wakeups::Parked};
 use crate::{
     ProcessId,
     clock::Nanos,
@@ -39,7 +37,7 @@ pub(crate) struct SavedThread {
     signalled: bool,
     last_call: u64,
     last_args: Args,
-    busy: Duration,
+    busy: WithoutCall,
 }
 
 #[derive(Clone)]
@@ -57,7 +55,7 @@ impl Thread {
         let is_between_calls = match self.tracee.last_stop() {
             Stop::CallEntry => true,
             // The kernel may still restart the call, or restore its signal mask.
-            Stop::CallExit | Stop::Idle | Stop::Signal(_) => !would_sleep(Registers::load(self.tracee.tid)?.result()),
+            Stop::CallExit | Stop::Idle | Stop::Signal(_) | Stop::Preempted(_) => !would_sleep(Registers::load(self.tracee.tid)?.result()),
             Stop::Spawned { .. } | Stop::Exec => false,
         };
         let state = match &self.state {

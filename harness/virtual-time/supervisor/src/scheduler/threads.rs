@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Group, Scheduler, wakeups::Parked};
+use super::{Group, SPIN_MAX, Scheduler, wakeups::Parked};
 use crate::{
     ProcessId,
     clock::{Deadline, Nanos},
@@ -10,6 +10,7 @@ use crate::{
         Pid, Sysno, Tracee,
         call::{Args, SideEffect},
         decode::{call_name, side_effect},
+        tracee::Preemption,
         watchdog::BUSY_MAX,
     },
     log::{Log, ThreadName},
@@ -28,8 +29,16 @@ pub(crate) struct Thread {
     pub(super) deliver: i32,
     pub(super) last_call: u64,
     pub(super) last_args: Args,
-    /// The CPU time in slices that ended with a preemption, since the last call.
-    pub(super) busy: Duration,
+    pub(super) busy: WithoutCall,
+}
+
+/// The time that a thread has used since its last call.
+#[derive(Clone, Copy, Default)]
+pub(super) struct WithoutCall {
+    /// In slices that ended with a preemption.
+    pub cpu_time: Duration,
+    /// In virtual time.
+    pub spin_time: Nanos,
 }
 
 pub(super) enum State {
@@ -92,9 +101,12 @@ impl Thread {
         }
     }
 
-    /// Returns whether the thread has used more CPU time since its last call than is allowed.
-    pub fn is_spinning(&self) -> bool {
-        self.busy >= BUSY_MAX
+    /// Returns the kind of preemption that the thread has had too often since its last call.
+    pub fn exceeded_limit(&self) -> Option<Preemption> {
+        if self.busy.spin_time > SPIN_MAX {
+            return Some(Preemption::Spinning);
+        }
+        (self.busy.cpu_time >= BUSY_MAX).then_some(Preemption::Busy)
     }
 }
 
@@ -201,7 +213,7 @@ impl Scheduler {
             deliver: 0,
             last_call: Sysno::clone as u64,
             last_args: Args::default(),
-            busy: Duration::ZERO,
+            busy: WithoutCall::default(),
         });
     }
 }

@@ -11,16 +11,22 @@ use crate::{
         Caller, Tracee,
         arch::{call_result, emulate_counter},
         call::SideEffect,
-        spin_loop,
+        spin_loop::{self, SLICE},
         sys::Request,
-        tracee::{Awaited, Stop, proc_field},
-        watchdog::{BUSY_MAX, Limit, SLICE, Verdict},
+        tracee::{Awaited, Preemption, Stop, proc_field},
+        watchdog::{BUSY_MAX, Limit},
     },
+    scheduler::SPIN_MAX,
     tally::CallKind,
 };
 
 /// The cost of a new program, in calls.
 const EXEC_CALLS: u64 = 100;
+
+const REMEDY: &str = "Use `ferret live` to run it in real time";
+/// A live run has no images.
+const REMEDY_WITH_IMAGES: &str = "Replace it by an entry of `[services]`, or start it yourself and add its address to \
+                                  `outside` under `[application]`";
 
 /// The end of a thread's run between two stops.
 pub(super) struct Arrival {
@@ -227,7 +233,7 @@ impl Supervisor {
                 self.log.note(self.scheduler.current().name(), "reads the cycle counter");
                 Ok(Flow::Counted)
             }
-            Stop::Signal(libc::SIGSTOP) if tracee.tracer.watchdog.take_preemption() => self.preempt(),
+            Stop::Preempted(preemption) => self.preempt(preemption),
             Stop::Signal(signal) => self.accept_signal(&tracee, signal).map(|_| Flow::Quiet),
             Stop::Spawned { vfork } => self.add_child(&tracee, vfork).map(|()| Flow::Yield),
             Stop::Exec => {
@@ -256,26 +262,21 @@ impl Supervisor {
             self.log.leave_call(thread, call_result(tracee)?);
         }
 
-        let stop = tracee.resume_awaiting(Request::Continue, signal, awaited)?;
-        let watchdog = &tracee.tracer.watchdog;
-        if stop == Stop::Signal(libc::SIGSTOP)
-            && watchdog.is_preempting()
-            && let Some(own_stop) = spin_loop::align(tracee)?
-        {
-            // The thread has reached its next call after all.
-            watchdog.take_preemption();
-            return Ok(own_stop);
-        }
-        Ok(stop)
+        spin_loop::run(tracee, signal, awaited, &mut |length| self.scheduler.draw_position(length, &mut self.log))
     }
 
-    /// Suspends a thread that has used its slice. The number of iterations of its loop differs between runs.
-    fn preempt(&mut self) -> io::Result<Flow> {
-        let name = self.programs.command(self.scheduler.current().command()).name();
-        let seconds = SLICE.as_secs_f32();
-        self.report.add_caveat(format!("{name} was preempted after {seconds} s of CPU time without a system call"));
-        self.scheduler.preempt(self.clock.now(), &mut self.log);
-        if self.scheduler.current().is_spinning() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(Flow::Yield) }
+    fn preempt(&mut self, preemption: Preemption) -> io::Result<Flow> {
+        if preemption == Preemption::Busy {
+            let name = self.programs.command(self.scheduler.current().command()).name();
+            let seconds = SLICE.as_secs_f32();
+            self.report.add_caveat(format!("{name} was preempted after {seconds} s of CPU time without a system call"));
+        }
+
+        self.scheduler.preempt(preemption, self.clock.now(), &mut self.log);
+        match self.scheduler.current().exceeded_limit() {
+            Some(_) => Err(io::ErrorKind::TimedOut.into()),
+            None => Ok(Flow::Yield),
+        }
     }
 
     /// Arranges the delivery of the signal at which the current thread stopped. Returns false if it is ignored.
@@ -286,7 +287,6 @@ impl Supervisor {
             _ if is_in("SigCgt:") => {}
             _ if is_in("SigIgn:") => return Ok(false),
             libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => return Ok(false),
-            libc::SIGSTOP if tracee.tracer.watchdog.take_preemption() => return Ok(false),
             libc::SIGSTOP | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
                 return Err(io::Error::other("it received a stop signal, and job control is not supported"));
             }
@@ -302,24 +302,26 @@ impl Supervisor {
         let thread = self.scheduler.current();
         let tracee = thread.tracee();
         let call = thread.last_call_name();
-        let seconds = BUSY_MAX.as_secs();
-        let spinning =
-            thread.is_spinning().then(|| Verdict { limit: Limit::Busy, thread_name: tracee.proc_file("comm") });
-        let verdict = tracee.tracer.watchdog.verdict().cloned().or(spinning);
-        let problem = match verdict.as_ref().map(|verdict| verdict.limit) {
-            Some(Limit::Busy) => {
-                format!("is in a busy loop: it used {seconds} s of CPU time after its last call, {call}")
+        let verdict = tracee.tracer.watchdog.verdict().cloned();
+        let problem = match (verdict.as_ref().map(|verdict| verdict.limit), thread.exceeded_limit()) {
+            (Some(Limit::Blocked), _) => format!("blocked in {call}, which cannot wait in virtual time"),
+            (Some(Limit::Busy), _) | (None, Some(Preemption::Busy)) => {
+                format!("is in a busy loop: it used {} s of CPU time after its last call, {call}", BUSY_MAX.as_secs())
             }
-            Some(Limit::Blocked) => format!("blocked in {call}, which cannot wait in virtual time"),
-            None if tracee.is_dying() => return Ok(()),
-            None => format!("cannot continue in virtual time at {call}: {error}"),
+            (None, Some(Preemption::Spinning)) => format!(
+                "is in a busy loop that no other thread has ended within {} s of its last call, {call}",
+                Duration::from_nanos(SPIN_MAX).as_secs()
+            ),
+            (None, None) if tracee.is_dying() => return Ok(()),
+            (None, None) => format!("cannot continue in virtual time at {call}: {error}"),
         };
+        let remedy = if self.setup.containers.is_empty() { REMEDY } else { REMEDY_WITH_IMAGES };
         self.log.note(thread.name(), &problem);
         let name = verdict.map_or_else(|| tracee.proc_file("comm"), |verdict| verdict.thread_name);
         Err(Error::Program {
             process: self.programs.command(thread.command()).name().to_owned(),
             thread: format!("{} ({})", thread.inner_id(), name.trim_end().escape_debug()),
-            problem,
+            problem: format!("{problem}. {remedy}"),
         })
     }
 }

@@ -55,21 +55,23 @@ os.execv(sys.argv[1], sys.argv[1:])"
 #[test]
 #[ignore = "second tier: real processes"]
 fn a_busy_loop_is_an_error() {
-    assert_fails("while True: pass", "busy loop: it used 10 s of CPU time after its last call, `prctl`");
+    assert_fails("n = 0\nwhile True: n += 1", "busy loop: it used 10 s of CPU time after its last call, `prctl`");
+    assert_fails("function(arm(0x14000000) if ARM else b'\\xeb\\xfe', None)()", "no other thread has ended within 2 s");
 }
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_loop_that_waits_for_another_thread_is_preempted_with_a_caveat() {
+fn a_waiting_loop_with_a_counter_is_preempted_with_a_caveat() {
     let mut driver = Driver::new(1);
-    let process = driver.python("done = []; threading.Timer(0.01, done.append, [1]).start()\nwhile not done: pass");
+    let process =
+        driver.python("done = []; n = 0; threading.Timer(0.01, done.append, [1]).start()\nwhile not done: n += 1");
     driver.finish(process);
     assert_eq!(driver.supervisor.caveats(), ["app was preempted after 2.5 s of CPU time without a system call"]);
 }
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_preempted_loop_stops_at_its_first_instruction() {
+fn the_seed_alone_decides_where_a_spinning_thread_stops() {
     // The machine code stores the numbers 1 to 200 in turn, and jumps back to its start.
     let script = r"
 if ARM:
@@ -79,12 +81,36 @@ else:
     stores = b''.join(b'\xc6\x07' + bytes([number]) for number in range(1, 201))
     jump = b'\xe9' + (-len(stores) - 5).to_bytes(4, 'little', signed=True)
 stored = ctypes.c_ubyte()
-threading.Timer(0.01, lambda: (print(stored.value, flush=True), os._exit(0))).start()
+def watch():
+    for _ in range(4): time.sleep(0.1); print(stored.value, flush=True)
+    os._exit(0)
+threading.Thread(target=watch).start()
 function(stores + jump, None, ctypes.c_void_p)(ctypes.byref(stored))";
+    let [first, second] = [1, 1].map(|seed| {
+        let mut driver = Driver::new(seed);
+        let process = driver.python(script);
+        driver.finish(process);
+        assert!(driver.supervisor.caveats().is_empty());
+        driver.output.clone()
+    });
+    assert_eq!(first, second);
+    assert_ne!(first.lines().min(), first.lines().max());
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_computation_is_not_preempted() {
+    // The machine code counts in memory. On x86-64, only its flags change.
+    let script = r"
+code = arm(0xb9400001, 0x71000421, 0xb9000001, 0x54ffffa1, 0xd65f03c0) if ARM else b'\xff\x0f\x75\xfc\xc3'
+count_down = function(code, None, ctypes.c_void_p)
+began = time.monotonic()
+count_down(ctypes.byref(ctypes.c_uint(100_000_000)))
+print(time.monotonic() - began < 0.001)";
     let mut driver = Driver::new(1);
-    let process = driver.python(script);
+    let process = driver.python(&format!("time.sleep(1){script}"));
     driver.finish(process);
-    assert_eq!(driver.output.trim(), "200");
+    assert_eq!(driver.output.trim(), "True");
 }
 
 #[test]

@@ -6,8 +6,6 @@ mod catalog;
 mod ready;
 mod volumes;
 
-use ferret_catalog::Store;
-
 use ferret_text::internal::variables::Template;
 
 use super::{
@@ -104,12 +102,6 @@ pub(super) fn convert(
         process.is_published = false;
     } else if !process.is_job && process.port.is_none() {
         process.port = service.exposed_ports.iter().copied().find(may_be_http);
-    }
-
-    if container.server_kind == Some(ServerKind::Store(Store::Mysql)) && !container.image.base.contains("mariadb") {
-        let text =
-            "MySQL does not start in virtual time. Unless this image has MariaDB, set `image = \"mariadb:10.11\"`.";
-        draft.note(&service.name, text);
     }
 
     settings.ready = ready::choose(container, &mut process, draft);

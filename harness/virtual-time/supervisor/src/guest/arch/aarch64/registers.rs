@@ -34,7 +34,7 @@ const INSTRUCTION_BYTES: u64 = 4;
 /// The kernel keeps the number in 32 bits.
 const NO_CALL: u64 = u32::MAX as u64;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Registers {
     words: [u64; 34],
     native_number: u64,
@@ -136,7 +136,7 @@ impl Registers {
     }
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct ExtendedRegisters {
     /// `struct user_fpsimd_state`
     vectors: [u64; 66],

@@ -23,7 +23,7 @@ const ARGUMENTS: [usize; 6] = [14, 13, RDX, 7, 9, 8];
 const FUNCTION_ARGUMENTS: [usize; 6] = [14, 13, RDX, RCX, 9, 8];
 
 /// The general registers of a stopped thread.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Registers([u64; 27]);
 
 impl Registers {
@@ -128,7 +128,7 @@ impl Registers {
 }
 
 /// The floating-point and vector registers of a stopped thread, in the format of `xsave`.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct ExtendedRegisters(Vec<u64>);
 
 impl ExtendedRegisters {
