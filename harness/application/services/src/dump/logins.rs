@@ -63,7 +63,7 @@ impl Settings {
     }
 
     /// Returns the user names to try for the server `process`, the most likely first.
-    pub fn users(&self, process: &str, engine: Engine) -> Vec<String> {
+    fn users(&self, process: &str, engine: Engine) -> Vec<String> {
         let mut users = Vec::new();
         for command in self.own_first(process) {
             if command.name != process {
@@ -76,8 +76,8 @@ impl Settings {
         without_repeats(users)
     }
 
-    /// Returns the logins to try for the server `process`. The administrator is first, because it can read all data.
-    pub fn logins(&self, process: &str, engine: Engine) -> Vec<Login> {
+    /// Returns the passwords to try for the server `process`, the most likely first.
+    pub fn passwords(&self, process: &str, engine: Engine) -> Vec<String> {
         let mut passwords = Vec::new();
         for command in self.own_first(process) {
             passwords.extend(command.values(&["PASSWORD", "PASSWD", "PASS", "_PWD", "_AUTH"], &PASSWORD_OPTIONS));
@@ -85,7 +85,12 @@ impl Settings {
             passwords.push(String::new());
         }
         passwords.push(String::new());
+        without_repeats(passwords)
+    }
 
+    /// Returns the logins to try for the server `process`. The administrator is first, because it can read all data.
+    pub fn logins(&self, process: &str, engine: Engine) -> Vec<Login> {
+        let passwords = self.passwords(process, engine);
         let mut logins = Vec::from_iter(passwords.iter().map(|password| Login::new(engine.administrator(), password)));
         logins.extend(self.0.iter().flat_map(|command| command.url_logins(engine)));
         for user in self.users(process, engine) {

@@ -9,7 +9,6 @@
 //! - Neither the memory nor the output grows with large data. See [`large`].
 
 mod cell;
-mod fields;
 mod files;
 mod inventory;
 mod large;

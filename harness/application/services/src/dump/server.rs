@@ -1,7 +1,6 @@
 //! A running database server: its kind, its own files and a connection to it.
 //!
-//! Each reader has a minimal built-in client. A client program would take longer to start than the whole dump takes,
-//! and the usual client libraries bring an asynchronous runtime.
+//! Each reader has a built-in client, because a client program would take longer to start than the whole dump takes.
 
 use std::{
     fs,
@@ -17,7 +16,7 @@ pub(super) use ferret_catalog::Engine;
 use super::{Output, ReadError, Settings, Steps, Store, logins::option_values, mongodb, mysql, postgres, redis};
 use crate::{Error, options::Options, tcp};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The options that name a file of the server outside its data folder.
 const FILE_OPTIONS: [&str; 7] =
     ["logfile", "dbfilename", "appenddirname", "pidfile", "pid-file", "log-error", "logpath"];
@@ -31,6 +30,11 @@ pub(super) struct Server<'a> {
     pub service_folder: PathBuf,
     addresses: Vec<SocketAddr>,
     data: PathBuf,
+}
+
+pub(super) enum Endpoint {
+    Unix(PathBuf),
+    Tcp(SocketAddr),
 }
 
 pub(super) trait Socket: Read + Write {}
@@ -111,19 +115,28 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Connects to the server's Unix `socket` or to one of its addresses. A socket outside FERRET_DATA is used only if
-    /// the server has no address, because a server of a parallel run may have replaced it.
+    /// Returns the server's Unix `socket` and its addresses. A socket outside FERRET_DATA is used only if the server has
+    /// no address, because a server of a parallel run may have replaced it.
+    pub fn endpoints(&self, socket: Option<&Path>) -> Vec<Endpoint> {
+        let socket = socket.filter(|path| path.starts_with(&self.data) || self.addresses.is_empty());
+        let addresses = self.addresses.iter().copied().map(Endpoint::Tcp);
+        socket.map(|path| Endpoint::Unix(path.to_owned())).into_iter().chain(addresses).collect()
+    }
+
+    /// Connects to the first of [`Self::endpoints`] that accepts.
     pub fn connect(&self, socket: Option<&Path>) -> Result<Stream, ReadError> {
-        let mut result: Result<Box<dyn Socket>, ReadError> = Err(ReadError::NoAddress);
-        if let Some(path) = socket
-            && (path.starts_with(&self.data) || self.addresses.is_empty())
-        {
-            result = connect_unix(path).map_err(ReadError::from);
+        let mut failure = ReadError::NoAddress;
+        for endpoint in self.endpoints(socket) {
+            let connected = match endpoint {
+                Endpoint::Unix(path) => connect_unix(&path),
+                Endpoint::Tcp(address) => tcp::connect(address, TIMEOUT).map(|stream| Box::new(stream) as _),
+            };
+            match connected {
+                Ok(socket) => return Ok(BufReader::with_capacity(64 << 10, socket)),
+                Err(error) => failure = error.into(),
+            }
         }
-        if result.is_err() && !self.addresses.is_empty() {
-            result = Ok(Box::new(tcp::connect(&self.addresses[..], TIMEOUT)?));
-        }
-        Ok(BufReader::with_capacity(64 << 10, result?))
+        Err(failure)
     }
 
     /// Returns the Unix socket: `file` in the folder of a ready-made service, or else the value of `option`.

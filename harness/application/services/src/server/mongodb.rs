@@ -15,7 +15,8 @@ use std::{
     time::Duration,
 };
 
-use serde_json::{Value, json};
+use bson::{Document, doc};
+use serde_json::Value;
 
 use super::{POLL_INTERVAL, Service, user::ServerUser};
 use crate::{Error, dump::MongoClient};
@@ -52,17 +53,14 @@ pub(super) fn initialize(service: &Service, user: &ServerUser, address: &str, po
     // Clients connect to the address that the member announces. The member must listen there to recognize itself.
     let host = if service.is_supervised { &service.name } else { address };
     let set = option(&service.args, "--replSet").unwrap_or(DEFAULT_SET);
-    let config = json!({ "_id": set, "members": [{ "_id": 0, "host": format!("{host}:{port}") }] });
+    let config = doc! { "_id": set, "members": [{ "_id": 0, "host": format!("{host}:{port}") }] };
 
     let mut server = command(service, user, address, port, &without_access_control(&service.args));
     service.with_temporary_server(&mut server, LISTENING, || {
         let mut client = Client::connect(service).map_err(Error::io("connect to MongoDB"))?;
-        client.run(ADMIN, &[("replSetInitiate", config)])?;
+        client.run(ADMIN, doc! { "replSetInitiate": config })?;
         client.wait_for_primary()?;
-        create_users(service, &mut client)?;
-
-        // The temporary server may be killed.
-        client.run(ADMIN, &[("fsync", json!(1))]).map(drop)
+        create_users(service, &mut client)
     })
 }
 
@@ -174,8 +172,7 @@ fn create_users(service: &Service, client: &mut Client) -> Result<(), Error> {
 
     let own_database = service.database.as_deref().filter(|database| *database != ADMIN);
     for database in [ADMIN].into_iter().chain(own_database) {
-        let roles = json!([{ "role": "root", "db": ADMIN }]);
-        client.run(database, &[("createUser", json!(name)), ("pwd", json!(password)), ("roles", roles)])?;
+        client.run(database, doc! { "createUser": name, "pwd": password, "roles": [{ "role": "root", "db": ADMIN }] })?;
     }
     Ok(())
 }
@@ -204,7 +201,7 @@ impl Client {
 
     fn wait_for_primary(&mut self) -> Result<(), Error> {
         for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
-            if self.run(ADMIN, &[("hello", json!(1))])?["isWritablePrimary"] == true {
+            if self.run(ADMIN, doc! { "hello": 1 })?["isWritablePrimary"] == true {
                 return Ok(());
             }
             thread::sleep(POLL_INTERVAL);
@@ -212,10 +209,10 @@ impl Client {
         Err(Error::io("wait for MongoDB to become the primary")(io::ErrorKind::TimedOut.into()))
     }
 
-    fn run(&mut self, database: &str, fields: &[(&str, Value)]) -> Result<Value, Error> {
+    fn run(&mut self, database: &str, command: Document) -> Result<Value, Error> {
         let refused =
             |error| Error::Refused(format!("MongoDB was not initialized, because {error}. Correct `[services]`"));
-        self.0.call(database, fields).map_err(refused)
+        self.0.call(database, command).map_err(refused)
     }
 }
 

@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use bson::{Document, doc};
 use ring::{digest, hmac, pbkdf2};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::bson;
+use super::json;
 use crate::dump::{
     ReadError,
     logins::Login,
@@ -27,11 +28,10 @@ impl Client {
         Self(Stream::new(Box::new(socket)))
     }
 
-    /// Runs a command, whose name is the first of `fields`.
-    pub fn call(&mut self, database: &str, fields: &[(&str, Value)]) -> Result<Value, ReadError> {
+    pub fn call(&mut self, database: &str, mut command: Document) -> Result<Value, ReadError> {
         // After a restart, a member of a replica set has its data before it is elected.
-        let routing = [("$db", json!(database)), ("$readPreference", json!({"mode": "primaryPreferred"}))];
-        let body = bson::encode(&[fields, &routing].concat());
+        command.extend(doc! { "$db": database, "$readPreference": { "mode": "primaryPreferred" } });
+        let body = command.to_vec().map_err(|_| ReadError::Malformed)?;
         let header = [HEADER_BYTES + body.len() as u32, 1, 0, OP_MSG, 0].map(u32::to_le_bytes);
         self.0.get_mut().write_all(&[header.as_flattened(), &[0], &body].concat())?;
 
@@ -39,7 +39,7 @@ impl Client {
         self.0.read_exact(&mut length)?;
         self.0.read_exact(&mut [0; HEADER_BYTES as usize - 4])?;
         let length = u32::from_le_bytes(length).checked_sub(HEADER_BYTES).ok_or(ReadError::Malformed)?;
-        let reply = bson::decode(&read_bytes(&mut self.0, length.into())?)?;
+        let reply = json::decode(&read_bytes(&mut self.0, length.into())?)?;
         if reply["ok"] == 1 {
             return Ok(reply);
         }
@@ -55,19 +55,19 @@ impl Client {
     }
 
     /// Runs a command that opens a cursor, and returns all of its documents.
-    pub fn documents(&mut self, database: &str, fields: &[(&str, Value)]) -> Result<Vec<Value>, ReadError> {
+    pub fn documents(&mut self, database: &str, command: Document) -> Result<Vec<Value>, ReadError> {
         let mut documents = Vec::new();
-        self.for_each_document(database, fields, |document| documents.push(document.clone()))?;
+        self.for_each_document(database, command, |document| documents.push(document.clone()))?;
         Ok(documents)
     }
 
     pub fn for_each_document(
         &mut self,
         database: &str,
-        fields: &[(&str, Value)],
+        command: Document,
         mut visit: impl FnMut(&Value),
     ) -> Result<(), ReadError> {
-        let mut reply = self.call(database, fields)?;
+        let mut reply = self.call(database, command)?;
         loop {
             let cursor = &reply["cursor"];
             let batch = cursor["firstBatch"].as_array().or(cursor["nextBatch"].as_array());
@@ -78,30 +78,27 @@ impl Client {
 
             let namespace = plain(&cursor["ns"]);
             let (_, collection) = namespace.split_once('.').ok_or(ReadError::Malformed)?;
-            reply = self.call(database, &[("getMore", cursor["id"].clone()), ("collection", json!(collection))])?;
+            reply = self.call(database, doc! { "getMore": cursor["id"].as_i64(), "collection": collection })?;
         }
     }
 
     /// Follows RFC 5802. `database` is the one that has the account.
     pub(super) fn log_in(&mut self, database: &str, login: &Login) -> Result<(), ReadError> {
         let first = format!("n={},r={NONCE}", login.user.replace('=', "=3D").replace(',', "=2C"));
-        let start = [
-            ("saslStart", json!(1)),
-            ("mechanism", json!("SCRAM-SHA-256")),
-            ("payload", json!(BASE64.encode(format!("n,,{first}")))),
-            ("options", json!({"skipEmptyExchange": true})),
-        ];
-        let reply = self.call(database, &start)?;
+        let start = doc! {
+            "saslStart": 1,
+            "mechanism": "SCRAM-SHA-256",
+            "payload": BASE64.encode(format!("n,,{first}")),
+            "options": { "skipEmptyExchange": true },
+        };
+        let reply = self.call(database, start)?;
 
         // The server answers a payload in Base64 in the same form.
         let challenge = BASE64.decode(plain(&reply["payload"])).map_err(|_| ReadError::Malformed)?;
         let last = prove(&login.password, &first, &String::from_utf8_lossy(&challenge)).ok_or(ReadError::Malformed)?;
-        let finish = [
-            ("saslContinue", json!(1)),
-            ("conversationId", reply["conversationId"].clone()),
-            ("payload", json!(BASE64.encode(last))),
-        ];
-        self.call(database, &finish).map(drop)
+        let conversation = reply["conversationId"].as_i64().and_then(|id| i32::try_from(id).ok());
+        let finish = doc! { "saslContinue": 1, "conversationId": conversation, "payload": BASE64.encode(last) };
+        self.call(database, finish).map(drop)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Reads the collections of MongoDB. A document is a row, and each of its top-level fields is a column.
 
-pub(super) mod bson;
+pub(super) mod json;
 pub(super) mod client;
 
+use bson::{DateTime, Document, Timestamp, doc};
 use ferret_outcome::{Row, Table};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::client::Client;
 use super::{Output, ReadError, Server, large::ROWS_MAX, server::Engine, text::plain};
@@ -25,7 +26,7 @@ pub(super) fn read(server: &Server, output: &mut Output<'_>) -> Result<(), ReadE
     };
 
     for database in databases.iter().filter(|name| !SYSTEM_DATABASES.contains(&name.as_str())) {
-        for entry in client.documents(database, &[("listCollections", json!(1)), ("nameOnly", json!(true))])? {
+        for entry in client.documents(database, doc! { "listCollections": 1, "nameOnly": true })? {
             let collection = Collection { database, name: &plain(&entry["name"]) };
             if entry["type"] != "view" && !collection.name.starts_with("system.") {
                 let result = collection.read(&mut client, output);
@@ -67,8 +68,8 @@ fn log_in(server: &Server, client: &mut Client, output: &mut Output<'_>) -> Resu
 
 fn list_databases(client: &mut Client, only_authorized: bool) -> Result<Vec<String>, ReadError> {
     let command =
-        [("listDatabases", json!(1)), ("nameOnly", json!(true)), ("authorizedDatabases", json!(only_authorized))];
-    let reply = client.call(ADMIN, &command)?;
+        doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": only_authorized };
+    let reply = client.call(ADMIN, command)?;
     let databases = reply["databases"].as_array().ok_or(ReadError::Malformed)?;
     Ok(databases.iter().map(|database| plain(&database["name"])).collect())
 }
@@ -81,7 +82,7 @@ impl Collection<'_> {
 
     fn read(&self, client: &mut Client, output: &mut Output<'_>) -> Result<(), ReadError> {
         let name = self.namespace();
-        let is_large = !self.find(client, &[("skip", json!(ROWS_MAX)), ("limit", json!(1))])?.is_empty();
+        let is_large = !self.find(client, doc! { "skip": ROWS_MAX as i64, "limit": 1 })?.is_empty();
         let is_untouched = is_large && !self.has_changed(client, output.scope.since).unwrap_or(true);
 
         if !output.add(Table {
@@ -92,31 +93,32 @@ impl Collection<'_> {
         }) {
             return Ok(());
         }
-        let command = [("find", json!(self.name))];
-        client.for_each_document(self.database, &command, |document| output.add_row(&name, row_of(document)))
+        let command = doc! { "find": self.name };
+        client.for_each_document(self.database, command, |document| output.add_row(&name, row_of(document)))
     }
 
-    fn find(&self, client: &mut Client, options: &[(&str, Value)]) -> Result<Vec<Row>, ReadError> {
-        let command = [&[("find", json!(self.name))], options].concat();
-        Ok(client.documents(self.database, &command)?.iter().map(row_of).collect())
+    fn find(&self, client: &mut Client, options: Document) -> Result<Vec<Row>, ReadError> {
+        let mut command = doc! { "find": self.name };
+command.extend(options);
+        Ok(client.documents(self.database, command)?.iter().map(row_of).collect())
     }
 
     /// Returns `false` only if the oplog reaches back to `since`, and has no later write to the collection.
     fn has_changed(&self, client: &mut Client, since: f64) -> Result<bool, ReadError> {
         let oplog = Collection { database: "local", name: "oplog.rs" };
-        let start = json!({"$date": (since * 1000.0) as i64});
-        if oplog.find(client, &[("filter", json!({"wall": {"$lt": start}})), ("limit", json!(1))])?.is_empty() {
+        let start = DateTime::from_millis((since * 1000.0) as i64);
+        if oplog.find(client, doc! { "filter": { "wall": { "$lt": start } }, "limit": 1 })?.is_empty() {
             return Ok(true);
         }
 
         // The bound on `ts` lets the server skip the older entries. A transaction has its writes in `applyOps`.
-        let namespace = self.namespace();
-        let writes = json!({
-            "ts": {"$gte": {"$timestamp": since as i64 - 1}},
-            "wall": {"$gte": start},
-            "$or": [{"ns": namespace}, {"o.applyOps.ns": namespace}, {"o.to": namespace}],
-        });
-        Ok(!oplog.find(client, &[("filter", writes), ("limit", json!(1))])?.is_empty())
+        let namespace = &self.namespace();
+        let writes = doc! {
+            "ts": { "$gte": Timestamp { time: (since - 1.0) as u32, increment: 0 } },
+            "wall": { "$gte": start },
+            "$or": [{ "ns": namespace }, { "o.applyOps.ns": namespace }, { "o.to": namespace }],
+        };
+        Ok(!oplog.find(client, doc! { "filter": writes, "limit": 1 })?.is_empty())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the tables of MySQL and MariaDB.
 
-pub(super) mod client;
+mod client;
 
 use std::{fs, path::PathBuf};
 
@@ -101,14 +101,22 @@ fn log_in(server: &Server) -> Result<Session, ReadError> {
     logins.extend(system_user().map(|user| Login::new(&user, "")));
 
     // An account can be valid for only one of the socket and TCP.
-    let mut sockets = vec![socket.as_deref(), None];
-    sockets.dedup();
-
     let mut sessions = Vec::new();
-    for socket in sockets {
+    let mut failure = ReadError::NoAddress;
+    for endpoint in server.endpoints(socket.as_deref()) {
         for login in &logins {
-            let mut client = match server.connect(socket).and_then(|stream| Client::start(stream, login)) {
-                Err(ReadError::Login | ReadError::NoAddress) => continue,
+            let mut client = match Client::start(&endpoint, login) {
+                Err(ReadError::Login) => {
+                    failure = ReadError::Login;
+                    continue;
+                }
+                // MySQL also has a port for another protocol.
+                Err(error @ ReadError::Connection(_)) => {
+                    if !matches!(failure, ReadError::Login) {
+                        failure = error;
+                    }
+                    break;
+                }
                 result => result?,
             };
             let session = Session { databases: client.values("SHOW DATABASES")?, client };
@@ -118,7 +126,7 @@ fn log_in(server: &Server) -> Result<Session, ReadError> {
             sessions.push(session);
         }
     }
-    sessions.into_iter().max_by_key(|session| session.databases.len()).ok_or(ReadError::Login)
+    sessions.into_iter().max_by_key(|session| session.databases.len()).ok_or(failure)
 }
 
 fn read_table(client: &mut Client, relation: &Relation, output: &mut Output<'_>) -> Result<(), ReadError> {

@@ -1,16 +1,27 @@
-//! A client for the simple queries of PostgreSQL's protocol 3.0. It needs a server that asks for no password.
+//! A blocking client for the simple queries of PostgreSQL. The usual clients bring an asynchronous runtime.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
+use bytes::BytesMut;
+use fallible_iterator::FallibleIterator;
 use ferret_outcome::Row;
+use postgres_protocol::{
+    authentication::{
+        md5_hash,
+        sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256},
+    },
+    message::{
+        backend::{DataRowBody, ErrorResponseBody, Message},
+        frontend,
+    },
+};
 
 use crate::dump::{
     ReadError, cell,
-    fields::Fields,
+    logins::Login,
     server::{Stream, read_bytes},
 };
 
-const PROTOCOL_VERSION: u32 = 3 << 16;
 /// These override the settings of the server and of the role.
 const SETTINGS: [[&str; 2]; 9] = [
     ["client_encoding", "UTF8"],
@@ -40,8 +51,7 @@ pub(in crate::dump) struct Client {
 /// How an attempt to start a session ended.
 pub(in crate::dump) enum Start {
     Ready(Client),
-    NeedsPassword,
-    /// The role does not exist, or pg_hba.conf rejects it.
+    /// The role does not exist, its password is wrong, or pg_hba.conf rejects it.
     Rejected,
     NoDatabase,
 }
@@ -58,25 +68,37 @@ struct ServerError {
 }
 
 impl Client {
-    pub fn start(stream: Stream, user: &str, database: &str) -> Result<Start, ReadError> {
-        let mut body = PROTOCOL_VERSION.to_be_bytes().to_vec();
-        for word in [["user", user], ["database", database]].iter().chain(&SETTINGS).flatten() {
-            body.extend(word.bytes().chain([0]));
-        }
+    pub fn start(stream: Stream, Login { user, password }: &Login, database: &str) -> Result<Start, ReadError> {
         let mut client = Self { stream, is_superuser: false };
-        client.send(b"", &body)?;
+        let parameters = [["user", user], ["database", database]].into_iter().chain(SETTINGS);
+        client.send(|out| frontend::startup_message(parameters.map(|[name, value]| (name, value)), out))?;
 
+        let password = password.as_bytes();
+        let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
         loop {
-            let (tag, body) = client.receive()?;
-            match tag {
-                b'R' if body != [0; 4] => return Ok(Start::NeedsPassword),
-                b'S' if body == b"is_superuser\0on\0" => client.is_superuser = true,
-                b'Z' => return Ok(Start::Ready(client)),
-                b'E' => {
-                    let error = ServerError::parse(Fields(&body))?;
+            match client.receive()? {
+                Message::AuthenticationCleartextPassword => client.send(|out| frontend::password_message(password, out))?,
+                Message::AuthenticationMd5Password(body) => {
+                    let hash = md5_hash(user.as_bytes(), password, body.salt());
+                    client.send(|out| frontend::password_message(hash.as_bytes(), out))?;
+                }
+                Message::AuthenticationSasl(_) => {
+                    client.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out))?;
+                }
+                Message::AuthenticationSaslContinue(body) => {
+                    scram.update(body.data())?;
+                    client.send(|out| frontend::sasl_response(scram.message(), out))?;
+                }
+                Message::AuthenticationGss | Message::AuthenticationSspi => return Ok(Start::Rejected),
+                Message::ParameterStatus(body) if body.name()? == "is_superuser" => {
+                    client.is_superuser = body.value()? == "on";
+                }
+                Message::ReadyForQuery(_) => return Ok(Start::Ready(client)),
+                Message::ErrorResponse(body) => {
+                    let error = ServerError::of(&body)?;
                     return match &*error.sqlstate {
-                        // invalid_authorization_specification, insufficient_privilege
-                        "28000" | "42501" => Ok(Start::Rejected),
+                        // invalid_authorization_specification, invalid_password, insufficient_privilege
+                        "28000" | "28P01" | "42501" => Ok(Start::Rejected),
                         "3D000" => Ok(Start::NoDatabase),
                         _ => Err(error.into()),
                     };
@@ -93,48 +115,56 @@ impl Client {
     }
 
     pub fn for_each_row(&mut self, sql: &str, mut visit: impl FnMut(Row)) -> Result<(), ReadError> {
-        self.send(b"Q", sql.as_bytes())?;
+        self.send(|out| frontend::query(sql, out))?;
 
         let mut columns = Vec::new();
         let mut error = None;
         loop {
-            let (tag, body) = self.receive()?;
-            match tag {
-                b'T' => columns = parse_columns(Fields(&body))?,
-                b'D' => visit(parse_row(Fields(&body), &columns)?),
-                b'E' => error = Some(ServerError::parse(Fields(&body))?),
-                b'Z' => return error.map_or(Ok(()), |error| Err(error.into())),
+            match self.receive()? {
+                Message::RowDescription(body) => {
+                    let fields = body.fields();
+                    columns = fields.map(|it| Ok(Column { name: it.name().to_owned(), type_oid: it.type_oid() })).collect()?;
+                }
+                Message::DataRow(body) => visit(row_of(&body, &columns)?),
+                Message::ErrorResponse(body) => error = Some(ServerError::of(&body)?),
+                Message::ReadyForQuery(_) => return error.map_or(Ok(()), |error| Err(error.into())),
                 _ => {}
             }
         }
     }
 
-    /// Sends `body` and a NUL. The length also counts its own four bytes.
-    fn send(&mut self, tag: &[u8], body: &[u8]) -> Result<(), ReadError> {
-        let length = (body.len() as u32 + 5).to_be_bytes();
-        Ok(self.stream.get_mut().write_all(&[tag, &length, body, &[0]].concat())?)
+    fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> io::Result<()> {
+        let mut message = BytesMut::new();
+        encode(&mut message)?;
+        self.stream.get_mut().write_all(&message)
     }
 
-    fn receive(&mut self) -> Result<(u8, Vec<u8>), ReadError> {
+    /// The parser gets only whole messages, because it would reserve as much memory as a header asks for.
+    fn receive(&mut self) -> Result<Message, ReadError> {
         let mut header = [0; 5];
         self.stream.read_exact(&mut header)?;
-        let [tag, length @ ..] = header;
+        let [_tag, length @ ..] = header;
         let length = u32::from_be_bytes(length).checked_sub(4).ok_or(ReadError::Malformed)?;
-        Ok((tag, read_bytes(&mut self.stream, length.into())?))
+
+        let mut message = BytesMut::from(&header[..]);
+        message.extend_from_slice(&read_bytes(&mut self.stream, length.into())?);
+        Message::parse(&mut message).ok().flatten().ok_or(ReadError::Malformed)
     }
 }
 
 impl ServerError {
-    fn parse(mut fields: Fields) -> Result<Self, ReadError> {
+    fn of(body: &ErrorResponseBody) -> io::Result<Self> {
         let mut error = Self::default();
-        loop {
-            match fields.byte()? {
-                0 => return Ok(error),
-                b'C' => error.sqlstate = fields.c_string()?,
-                b'M' => error.message = fields.c_string()?,
-                _ => drop(fields.c_string()?),
+        let mut fields = body.fields();
+        while let Some(field) = fields.next()? {
+            let value = String::from_utf8_lossy(field.value_bytes()).into_owned();
+            match field.type_() {
+                b'C' => error.sqlstate = value,
+                b'M' => error.message = value,
+                _ => {}
             }
         }
+        Ok(error)
     }
 }
 
@@ -150,28 +180,13 @@ impl From<ServerError> for ReadError {
     }
 }
 
-fn parse_columns(mut fields: Fields) -> Result<Vec<Column>, ReadError> {
-    let mut columns = Vec::new();
-    for _ in 0..u16::from_be_bytes(fields.array()?) {
-        let name = fields.c_string()?;
-        let _table_and_position = fields.bytes(6)?;
-        let type_oid = u32::from_be_bytes(fields.array()?);
-        let _size_modifier_and_format = fields.bytes(8)?;
-        columns.push(Column { name, type_oid });
-    }
-    Ok(columns)
-}
-
-fn parse_row(mut fields: Fields, columns: &[Column]) -> Result<Row, ReadError> {
-    let _count = fields.bytes(2)?;
+fn row_of(body: &DataRowBody, columns: &[Column]) -> Result<Row, ReadError> {
+    let mut ranges = body.ranges();
     let mut row = Row::new();
     for column in columns {
-        // Null has the length -1.
-        let Ok(length) = usize::try_from(i32::from_be_bytes(fields.array()?)) else {
-            continue;
-        };
-
-        let bytes = fields.bytes(length)?;
+        // Null has no range.
+        let Some(range) = ranges.next()?.ok_or(ReadError::Malformed)? else { continue };
+        let bytes = &body.buffer()[range];
         let text = match column.type_oid {
             BOOL => (bytes == b"t").to_string(),
             BYTEA => cell::of_bytes(&decode_bytea(bytes).ok_or(ReadError::Malformed)?),

@@ -1,14 +1,14 @@
 //! Opens sessions as PostgreSQL's superuser.
 //!
-//! If the server wants a password, its pg_hba.conf trusts local connections until the dump is done. So any one role's
-//! name is enough: a session of that role can look up the superuser's name.
+//! The scenario's passwords are tried first. If none is the superuser's, pg_hba.conf trusts local connections until the
+//! dump is done. If that file is not in the data folder either, another role reads what it may.
 
-use std::{fs, path::PathBuf, thread, time::Duration};
+use std::{collections::VecDeque, fs, path::PathBuf, thread, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::client::{Client, Start};
-use crate::dump::{ReadError, Server, cell, logins::system_user, server::Engine};
+use crate::dump::{ReadError, Server, cell, logins::{Login, system_user}, server::Engine};
 
 const TRUST: &str = "local all all trust\nhost all all 127.0.0.0/8 trust\nhost all all ::1/128 trust\n";
 const RELOAD_TIME: Duration = Duration::from_millis(20);
@@ -23,8 +23,8 @@ pub(super) struct Sessions<'a> {
     server: &'a Server<'a>,
     pub folder: PathBuf,
     socket: Option<PathBuf>,
-    /// The roles to try. After the first session, only the one that worked.
-    users: Vec<String>,
+    /// The logins to try. After the first session, only the one that worked.
+    logins: Vec<Login>,
     /// The content of pg_hba.conf, while that file is replaced.
     original_rules: Option<Vec<u8>>,
 }
@@ -40,38 +40,43 @@ impl<'a> Sessions<'a> {
             _ => None,
         };
 
-        let mut users = Vec::from_iter(first_role(&fs::read(folder.join(ROLES_FILE)).unwrap_or_default()));
-        users.extend(server.settings.users(&server.name, Engine::Postgres));
-        users.extend(system_user());
-        Self { server, folder, socket, users, original_rules: None }
+        let mut logins = server.settings.logins(&server.name, Engine::Postgres);
+        logins.extend(system_user().map(|user| Login::new(&user, "")));
+        if let Some(superuser) = first_role(&fs::read(folder.join(ROLES_FILE)).unwrap_or_default()) {
+            logins.retain(|login| login.user != superuser);
+            logins.splice(..0, logins_of(server, &superuser));
+        }
+        Self { server, folder, socket, logins, original_rules: None }
     }
 
     /// Returns `None` if the database does not exist.
     pub fn open(&mut self, database: &str) -> Result<Option<Client>, ReadError> {
-        for user in self.users.clone() {
-            let mut client = match Client::start(self.server.connect(self.socket.as_deref())?, &user, database)? {
+        let mut limited = None;
+        let mut untried = VecDeque::from(self.logins.clone());
+        while let Some(login) = untried.pop_front() {
+            let mut client = match Client::start(self.server.connect(self.socket.as_deref())?, &login, database)? {
                 Start::Ready(client) => client,
                 Start::NoDatabase => return Ok(None),
-                Start::NeedsPassword => break,
                 Start::Rejected => continue,
             };
-
-            self.users = vec![user];
-            if !client.is_superuser
-                && let Some(row) = client.query(SUPERUSER)?.first()
-                && self.users != [cell::text(row, "rolname")]
-            {
-                self.users = vec![cell::text(row, "rolname").to_owned()];
-                return self.open(database);
+            if client.is_superuser {
+                self.logins = vec![login];
+                return Ok(Some(client));
             }
-            return Ok(Some(client));
+
+            // Any role can look up the superuser's name.
+            if limited.is_none() {
+                let superuser = client.query(SUPERUSER)?.pop().unwrap_or_default();
+                untried = logins_of(self.server, cell::text(&superuser, "rolname")).into();
+                self.logins = vec![login];
+                limited = Some(client);
+            }
         }
 
-        if self.original_rules.is_some() {
-            return Err(ReadError::Login);
+        if self.original_rules.is_none() && self.trust_local_connections().is_ok() {
+            return self.open(database);
         }
-        self.trust_local_connections()?;
-        self.open(database)
+        limited.ok_or(ReadError::Login).map(Some)
     }
 
     fn trust_local_connections(&mut self) -> Result<(), ReadError> {
@@ -93,6 +98,11 @@ impl Drop for Sessions<'_> {
             let _ = fs::write(self.folder.join("pg_hba.conf"), rules);
         }
     }
+}
+
+fn logins_of(server: &Server, user: &str) -> Vec<Login> {
+    let passwords = server.settings.passwords(&server.name, Engine::Postgres);
+    passwords.iter().map(|password| Login::new(user, password)).collect()
 }
 
 /// Finds the superuser's name, which may appear only in a script. Its row begins with the OID and the padded name.

@@ -6,7 +6,7 @@ use proptest::{collection::vec, prelude::*, sample::Index};
 use serde_json::json;
 
 use super::{seeded, show};
-use crate::dump::{ReadError, logins::Login, mongodb::bson, mysql, postgres, redis::Reply, server::Stream};
+use crate::dump::{ReadError, logins::Login, mongodb::json::decode, postgres, redis::Reply, server::Stream};
 
 /// A server that ignores its requests.
 struct Replies(Cursor<Vec<u8>>);
@@ -23,33 +23,19 @@ fn postgres_is_tried_again_only_while_it_recovers() {
 }
 
 #[test]
-fn mysql_gives_a_date_in_iso_form() {
-    assert_eq!(query_mysql(mysql_replies()).unwrap(), "v=2026-01-01T00:00:00");
-}
-
-#[test]
 fn a_truncated_result_is_an_error() {
     for length in 0..postgres_replies().len() {
         assert!(query_postgres(postgres_replies()[..length].to_vec()).is_err());
-    }
-    for length in 0..mysql_replies().len() {
-        assert!(query_mysql(mysql_replies()[..length].to_vec()).is_err());
     }
 }
 
 #[test]
 fn bson_becomes_plain_json() {
-    assert_eq!(bson::decode(&document()).unwrap(), json!({"a": [1, "b", null, "1970-01-01T00:00:01.500Z"]}));
+    assert_eq!(decode(&document()).unwrap(), json!({"a": [1, "b", null, "1970-01-01T00:00:01.500Z"]}));
 
     let decimal: u128 = 1 << 127 | 6174 << 113 | 1005;
     let bytes = [&b"\x18\0\0\0\x13d\0"[..], &decimal.to_le_bytes(), &[0]].concat();
-    assert_eq!(bson::decode(&bytes).unwrap(), json!({"d": "-10.05"}));
-}
-
-#[test]
-fn the_ids_of_mongodb_have_the_widths_that_it_wants() {
-    assert!(bson::encode(&[("conversationId", json!(1))]).ends_with(b"\x10conversationId\0\x01\0\0\0\0"));
-    assert!(bson::encode(&[("getMore", json!(1))]).ends_with(b"\x12getMore\0\x01\0\0\0\0\0\0\0\0"));
+    assert_eq!(decode(&bytes).unwrap(), json!({"d": "-10.05"}));
 }
 
 proptest! {
@@ -58,8 +44,7 @@ proptest! {
     #[test]
     fn no_damaged_reply_causes_a_panic(changes in vec((any::<Index>(), prop_oneof![0..20_u8, any::<u8>()]), 1..4)) {
         let _ = query_postgres(damaged(postgres_replies(), &changes));
-        let _ = query_mysql(damaged(mysql_replies(), &changes));
-        let _ = bson::decode(&damaged(document(), &changes));
+        let _ = decode(&damaged(document(), &changes));
         let _ = Reply::read(&mut &damaged(b"*3\r\n$2\r\nhi\r\n*1\r\n:7\r\n$-1\r\n".to_vec(), &changes)[..], 0);
     }
 }
@@ -72,7 +57,7 @@ fn damaged(mut bytes: Vec<u8>, changes: &[(Index, u8)]) -> Vec<u8> {
 }
 
 fn document() -> Vec<u8> {
-    bson::encode(&[("a", json!([1, "b", null, {"$date": 1500}]))])
+    bson::doc! { "a": [1, "b", null, bson::DateTime::from_millis(1500)] }.to_vec().unwrap()
 }
 
 fn postgres_replies() -> Vec<u8> {
@@ -87,21 +72,10 @@ fn postgres_message(tag: u8, body: &[u8]) -> Vec<u8> {
 }
 
 fn query_postgres(replies: Vec<u8>) -> Result<String, ReadError> {
-    match postgres::client::Client::start(stream(replies), "shop", "shop")? {
+    match postgres::client::Client::start(stream(replies), &Login::new("shop", ""), "shop")? {
         postgres::client::Start::Ready(mut client) => Ok(show(&client.query("")?)),
         _ => Err(ReadError::Login),
     }
-}
-
-fn mysql_replies() -> Vec<u8> {
-    let greeting = [0; 44];
-    let date_column = [&b"\0\0\0\0\x01v\0"[..], &[0; 7], &[12, 0, 0]].concat();
-    let packets: [&[u8]; 7] = [&greeting, &[0], &[1], &date_column, &[0xfe], b"\x132026-01-01 00:00:00", &[0xfe]];
-    packets.map(|body| [&[body.len() as u8, 0, 0, 0], body].concat()).concat()
-}
-
-fn query_mysql(replies: Vec<u8>) -> Result<String, ReadError> {
-    Ok(show(&mysql::client::Client::start(stream(replies), &Login::new("shop", "secret"))?.query("")?.rows))
 }
 
 fn stream(replies: Vec<u8>) -> Stream {
