@@ -1,6 +1,7 @@
 //! Reads images from Docker and Podman. Their command lines know the user's contexts, sockets and storage drivers.
 
 use std::{
+    fs::File, io, thread,
     path::{Path, PathBuf},
     process::{Command, Output},
     time::Duration,
@@ -11,7 +12,7 @@ use serde::Deserialize;
 use crate::{
     config::{Config, HealthCheck, RawConfig},
     digest::Digest,
-    error::{Problem, Result},
+    error::{Problem, Result, WithPath},
     manifest::{Platform, parse},
     name::Reference,
     program,
@@ -35,7 +36,8 @@ pub(crate) struct EngineImage {
     /// The digest of the configuration. With Docker's containerd store, it is that of the manifest or the index.
     pub id: Digest,
     pub repo_digest: Option<String>,
-    pub config: Config,
+    /// `None` if the engine has only the index of the image.
+    pub config: Option<Config>,
 }
 
 #[derive(Deserialize)]
@@ -76,22 +78,37 @@ pub(crate) fn find(settings: &Settings, reference: &Reference, observer: Observe
 
 impl EngineImage {
     fn new(engine: &'static str, program: PathBuf, inspection: Inspection, reference: &Reference) -> Result<Self> {
-        inspection.platform.check()?;
+        let is_described = !inspection.platform.is_blank();
+        if is_described {
+ inspection.platform.check()?;
+}
         let mut config = inspection.config.unwrap_or_default();
         config.healthcheck = config.healthcheck.or(inspection.healthcheck);
 
         let mut pinned = inspection.repo_digests.iter().flatten().filter_map(|name| Reference::parse(name).ok());
         let repo_digest = pinned.find(|pinned| pinned.name() == reference.name()).map(|pinned| pinned.to_string());
-        Ok(Self { engine, program, id: inspection.id, repo_digest, config: config.interpret()? })
+        Ok(Self { engine, program, id: inspection.id, repo_digest, config: is_described.then_some(config.interpret()?) })
     }
 
     /// Saves the image by its id, because a build may have moved the tag since the inspection.
     pub fn save(&self, path: &Path, observer: Observer) -> Result<()> {
         observer.begin(Step::Saving { engine: self.engine });
         let mut command = Command::new(&self.program);
-        command.args(["image", "save", "--output"]).arg(path).arg(self.id.to_string());
+        command.args(["image", "save"]).arg(self.id.to_string());
 
-        let reason = match program::run(&mut command, "", SAVE_TIMEOUT, observer) {
+        // A confined engine, such as Docker's snap, cannot write to our files, not even through a descriptor.
+        let mut file = File::create(path).in_cache(path)?;
+        let (mut reader, writer) = io::pipe().in_cache(path)?;
+        let copy = thread::Builder::new().spawn(move || io::copy(&mut reader, &mut file)).in_cache(path)?;
+        let result = program::run_into(writer.into(), &mut command, "", SAVE_TIMEOUT, observer);
+
+        // The command has the other end of the pipe.
+        drop(command);
+        if result.is_ok() {
+            copy.join().expect("copying does not panic").in_cache(path)?;
+        }
+
+        let reason = match result {
             Ok(output) if output.status.success() => return Ok(()),
             Ok(output) => failure_reason(&output),
             Err(error) => error.to_string(),

@@ -7,6 +7,7 @@ use std::{
     fmt::{self, Write},
     io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
@@ -119,14 +120,14 @@ pub enum Problem {
     #[error("the credential helper `{0}` was missing or failed")]
     CredentialHelper(String),
     #[error("{registry} limits the rate of downloads (HTTP 429). Try again later, or run `docker login {registry}`")]
-    RateLimited { registry: String },
+    RateLimited { registry: String, retry_after: Option<Duration> },
     #[error("{registry} answered with HTTP status {status}. Try again, or use `docker pull`")]
     Status { registry: String, status: u16 },
     #[error("the download from {host} failed: {reason}. Check the network and HTTPS_PROXY, and try again")]
     Network { host: String, reason: String },
     #[error(
-        "the TLS connection to {host} failed: {reason}. If it has a private authority, save that certificate as \
-         ~/.docker/certs.d/{registry}/ca.crt"
+        "the TLS connection to {host} failed: {reason}. If it has a private authority or a self-signed certificate, \
+         save that certificate as ~/.docker/certs.d/{registry}/ca.crt"
     )]
     Tls { host: String, registry: String, reason: String },
     #[error("the registry sent {0}. Try `docker pull`")]

@@ -15,7 +15,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// `input` must fit into the buffer of a pipe.
 pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration, observer: Observer) -> io::Result<Output> {
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    run_into(Stdio::piped(), command, input, timeout, observer)
+}
+
+/// Like [`run`], with `stdout` as the program's standard output.
+pub(crate) fn run_into(stdout: Stdio, command: &mut Command, input: &str, timeout: Duration, observer: Observer) -> io::Result<Output> {
+    let mut child = command.stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped()).spawn()?;
     // The program may exit without reading. Its status is then more useful than this error.
     let _ = child.stdin.take().expect("a pipe was requested").write_all(input.as_bytes());
 
@@ -33,7 +38,9 @@ fn collect(child: &mut Child, timeout: Duration, observer: Observer) -> io::Resu
 
     for _ in 0..timeout.as_millis() / POLL_INTERVAL.as_millis() {
         let status = child.try_wait()?;
-        read_available(child.stdout.as_mut().expect("a pipe was requested"), &mut stdout)?;
+        if let Some(pipe) = &mut child.stdout {
+read_available(pipe, &mut stdout)?;
+}
         read_available(child.stderr.as_mut().expect("a pipe was requested"), &mut stderr)?;
         if let Some(status) = status {
             return Ok(Output { status, stdout, stderr });

@@ -29,6 +29,7 @@ pub enum Step {
     UsingEarlierCopy,
     Decompressing,
     Connecting,
+    RateLimited { pause: Duration },
     Downloading {
         layer: usize,
         layers: usize,
@@ -68,8 +69,12 @@ impl Observer<'_> {
     }
 
     #[expect(clippy::disallowed_methods, reason = "images are loaded before a simulation starts")]
-    pub fn pause(self, duration: Duration) -> Result<()> {
-        std::thread::sleep(duration);
+    pub fn pause(self, mut duration: Duration) -> Result<()> {
+        while !duration.is_zero() && !(self.is_interrupted)() {
+            let part = duration.min(Duration::from_millis(100));
+            std::thread::sleep(part);
+            duration -= part;
+        }
         self.check_interrupt()
     }
 

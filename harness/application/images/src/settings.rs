@@ -49,6 +49,10 @@ impl Settings {
         }
     }
 
+    pub fn no_proxy(&self) -> String {
+        self.variable("NO_PROXY").or(self.variable("no_proxy")).unwrap_or_default().to_string_lossy().into_owned()
+    }
+
     pub fn cache_folder(&self) -> Option<PathBuf> {
         if let Some(folder) = self.path("FERRET_IMAGES") {
             return Some(folder);

@@ -163,8 +163,17 @@ impl Store {
 
         let scratch = self.cache.scratch()?;
         let path = scratch.path().join("image.tar");
-        image.save(&path, observer)?;
-        self.install_archive(&path, None, observer)
+        let copied = image.save(&path, observer).and_then(|()| self.install_archive(&path, None, observer));
+
+        // Docker's containerd store can lack layers that it has unpacked. The digest names the very same image.
+        match (copied, &image.repo_digest) {
+            (Err(problem), Some(pinned)) if !matches!(problem, Problem::Cache { .. }) => {
+                observer.check_interrupt()?;
+                let pulled = self.pull(&Reference::parse(pinned)?, observer);
+                Ok(pulled.map_err(|later| later.after(Some(problem)))?.id)
+            }
+            (copied, _) => copied,
+        }
     }
 
     fn pull(&self, reference: &Reference, observer: Observer) -> Result<Target> {
@@ -225,7 +234,7 @@ impl Store {
         if !is_path(wanted.name) {
             let reference = Reference::parse(wanted.name)?;
             if let Some(image) = engine::find(&self.settings, &reference, observer)?.image {
-                return Ok(Some(image.config));
+                return Ok(image.config);
             }
             return self.cache.find_reference(&reference).map_or(Ok(None), |target| self.config_of(&target));
         }

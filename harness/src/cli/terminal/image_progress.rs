@@ -90,6 +90,7 @@ fn describe(progress: &Progress) -> String {
         }
         Step::Decompressing => "decompressing".to_owned(),
         Step::Connecting => "contacting the registry".to_owned(),
+        Step::RateLimited { pause } => format!("waiting {} s for the registry's rate limit", pause.as_secs_f32()),
         Step::Downloading { layer, layers } => format!("downloading layer {layer} of {layers}"),
         Step::Unpacking { layer, layers } => format!("unpacking layer {layer} of {layers}"),
         Step::Flattening => "joining the layers".to_owned(),

@@ -1,17 +1,18 @@
-//! The HTTP client for one registry: certificates, the proxy, and the rules for redirects and plain HTTP.
+//! The HTTP client for one registry: the proxy, and the rules for redirects and plain HTTP.
 
-use std::{fs, io, path::Path, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio_rustls::rustls;
 use ureq::{
     Agent, Body, Proxy,
     http::Response,
-    tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem},
+    unversioned::{resolver::DefaultResolver, transport::{ConnectProxyConnector, Connector, SocksConnector, TcpConnector}},
 };
 use url::{Host, Url};
 
+use super::{no_proxy, tls::TlsConnector};
 use crate::{
-    error::{Problem, Result, WithPath},
+    error::{Problem, Result},
     manifest::read_document,
     name::DOCKER_HUB,
     settings::Settings,
@@ -26,6 +27,7 @@ pub(super) struct Client {
     registry: String,
     direct: Agent,
     proxied: Agent,
+    no_proxy: String,
 }
 
 pub(super) struct Reply {
@@ -39,14 +41,15 @@ impl Client {
         let host = if registry == DOCKER_HUB { "registry-1.docker.io" } else { registry };
         let [plain, secure] = ["http", "https"]
             .map(|scheme| Url::parse(&format!("{scheme}://{host}/v2/")).expect("a reference has a valid host"));
-        let tls = tls_config(settings, registry)?;
+        let tls = TlsConnector::new(settings, registry)?;
         let direct = agent(tls.clone(), None);
 
         // A TLS server answers plain HTTP with status 400, or closes the connection.
         let is_plain =
             is_loopback(&plain) && direct.get(plain.as_str()).call().is_ok_and(|reply| reply.status() != 400);
         let base = if is_plain { plain } else { secure };
-        Ok(Self { base, registry: registry.to_owned(), direct, proxied: agent(tls, settings.proxy.clone()) })
+        let proxied = agent(tls, settings.proxy.clone());
+        Ok(Self { base, registry: registry.to_owned(), direct, proxied, no_proxy: settings.no_proxy() })
     }
 
     /// Follows redirects. `authorization` is dropped at the first change of scheme, host or port.
@@ -82,7 +85,7 @@ impl Client {
         if !is_allowed(&self.base, url) {
             return Err(Problem::Protocol("an address without HTTPS"));
         }
-        Ok(if is_loopback(url) { &self.direct } else { &self.proxied })
+        Ok(if is_loopback(url) || no_proxy::names(&self.no_proxy, url) { &self.direct } else { &self.proxied })
     }
 
     fn problem(&self, url: &Url, error: &ureq::Error) -> Problem {
@@ -118,9 +121,19 @@ impl Reply {
         match self.status() {
             200 | 206 => Ok(self),
             404 => Err(Problem::NotFound { registry }),
-            429 => Err(Problem::RateLimited { registry }),
+            429 => Err(Problem::RateLimited { registry, retry_after: self.retry_after() }),
             status => Err(Problem::Status { registry, status }),
         }
+    }
+
+    /// The header has seconds or a date.
+    fn retry_after(&self) -> Option<Duration> {
+        let header = |name| self.response.headers().get(name)?.to_str().ok();
+        if let Ok(seconds) = header("retry-after")?.parse() {
+            return Some(Duration::from_secs(seconds));
+        }
+        let [then, now] = ["retry-after", "date"].map(|name| httpdate::parse_http_date(header(name)?).ok());
+        then?.duration_since(now?).ok()
     }
 
     pub fn into_document(self) -> Result<Vec<u8>> {
@@ -153,9 +166,8 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-fn agent(tls: TlsConfig, proxy: Option<Proxy>) -> Agent {
-    Agent::config_builder()
-        .tls_config(tls)
+fn agent(tls: TlsConnector, proxy: Option<Proxy>) -> Agent {
+    let config = Agent::config_builder()
         .proxy(proxy)
         .user_agent(concat!("ferret/", env!("CARGO_PKG_VERSION")))
         .http_status_as_error(false)
@@ -163,53 +175,9 @@ fn agent(tls: TlsConfig, proxy: Option<Proxy>) -> Agent {
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .timeout_per_read(Some(SILENCE_TIMEOUT))
         .timeout_per_write(Some(SILENCE_TIMEOUT))
-        .build()
-        .new_agent()
-}
-
-/// In `certs.d`, `*.crt` is an authority, and `*.cert` with `*.key` is a client certificate.
-#[expect(deprecated, reason = "the other provider, aws-lc, takes much longer to build")]
-fn tls_config(settings: &Settings, registry: &str) -> Result<TlsConfig> {
-    let system = rustls_native_certs::load_native_certs().certs;
-    let mut roots: Vec<_> = system.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    let mut client = None;
-
-    for folder in settings.certificate_folders(registry) {
-        let Ok(entries) = fs::read_dir(folder) else { continue };
-        for path in entries.flatten().map(|entry| entry.path()) {
-            let extension = path.extension().unwrap_or_default();
-            if extension == "crt" {
-                roots.extend(read_certificates(&path)?);
-            } else if extension == "cert" && client.is_none() {
-                let key = read_key(&path.with_extension("key"))?;
-                client = Some(ClientCert::new_with_certs(&read_certificates(&path)?, key));
-            }
-        }
-    }
-
-    Ok(TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .client_cert(client)
-        .build())
-}
-
-fn read_certificates(path: &Path) -> Result<Vec<Certificate<'static>>> {
-    let mut certificates = Vec::new();
-    for item in parse_pem(&fs::read(path).reading(path)?) {
-        if let PemItem::Certificate(certificate) = item.map_err(|_| not_pem()).reading(path)? {
-            certificates.push(certificate);
-        }
-    }
-    Ok(certificates)
-}
-
-fn read_key(path: &Path) -> Result<PrivateKey<'static>> {
-    PrivateKey::from_pem(&fs::read(path).reading(path)?).map_err(|_| not_pem()).reading(path)
-}
-
-fn not_pem() -> io::Error {
-    io::Error::other("it is not in the PEM format")
+        .build();
+    let plain = ().chain(SocksConnector::default()).chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+    Agent::with_parts(config, plain.chain(tls), DefaultResolver::default())
 }
 
 #[cfg(test)]
@@ -232,9 +200,13 @@ mod tests {
 
     #[test]
     fn the_client_of_a_remote_registry_has_https_and_the_proxy() {
-        let settings = Settings { proxy: Proxy::new("http://proxy.invalid").ok(), ..Settings::default() };
+        let mut settings = Settings { proxy: Proxy::new("http://proxy.invalid").ok(), ..Settings::default() };
         let client = Client::new(&settings, "registry.invalid").unwrap();
         assert_eq!(client.base.scheme(), "https");
         assert!(client.agent_for(&client.base).unwrap().config().proxy().is_some());
+
+        settings.variables.insert("no_proxy".into(), "invalid".into());
+        let client = Client::new(&settings, "registry.invalid").unwrap();
+        assert!(client.agent_for(&client.base).unwrap().config().proxy().is_none());
     }
 }

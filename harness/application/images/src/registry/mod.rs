@@ -3,10 +3,13 @@
 mod credentials;
 mod http;
 mod login;
+mod no_proxy;
+mod tls;
 
 use std::{
     cell::RefCell,
     io::{self, Read},
+    time::Duration,
 };
 
 use ureq::BodyReader;
@@ -28,6 +31,8 @@ use crate::{
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 const REQUEST_ATTEMPTS: u32 = 3;
+/// A longer wait means that a quota is used up.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 const RESUMES_MAX: u32 = 5;
 
 pub(crate) struct Registry<'a> {
@@ -95,11 +100,16 @@ impl<'a> Registry<'a> {
 
     fn retry<T>(&self, request: impl Fn() -> Result<T>) -> Result<T> {
         for attempt in 1..REQUEST_ATTEMPTS {
+            let mut pause = self.settings.retry_pause * attempt;
             match request() {
                 Err(Problem::Network { .. } | Problem::Status { status: 500.., .. }) => {}
+                Err(Problem::RateLimited { retry_after, .. }) if retry_after.is_none_or(|it| it <= RETRY_AFTER_MAX) => {
+                    pause = retry_after.unwrap_or(pause);
+                    self.observer.begin(Step::RateLimited { pause });
+                }
                 result => return result,
             }
-            self.observer.pause(self.settings.retry_pause * attempt)?;
+            self.observer.pause(pause)?;
         }
         request()
     }

@@ -9,7 +9,7 @@ use crate::{Problem, Step, digest::Digest, manifest::architecture, program};
 
 const ENGINE: &str = r#"case "$*" in
   "image inspect db:latest") cat inspection;;
-  "image save --output "*) cp "$5" "$4";;
+  "image save "*) cat "$3";;
   *) echo "Error: No such image: $3" >&2; exit 1;;
 esac"#;
 const STOPPED_ENGINE: &str = "echo 'Cannot connect to ssh://me:hunter2@engine.invalid' >&2; exit 1";
@@ -74,8 +74,8 @@ fn a_failed_save_does_not_fall_back_to_the_earlier_build() {
     machine.load("db").unwrap();
 
     build(&machine, "2");
-    machine.install("docker", &ENGINE.replace("cp ", "false "));
-    assert_problem!(machine.load("db"), Problem::Engine { .. });
+    machine.install("docker", &ENGINE.replace("cat \"", "false \""));
+    assert!(machine.load("db").unwrap_err().to_string().contains("`docker image save` failed"));
 }
 
 #[test]

@@ -195,18 +195,61 @@ fn the_target_of_a_redirect_gets_no_credentials_even_if_it_asks() {
     }
 }
 
-#[test]
-fn a_certificate_is_trusted_once_it_is_in_certs_d() {
-    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = PrivateKeyDer::try_from(identity.signing_key.serialize_der()).unwrap();
+/// Serves a self-signed certificate. Returns whether it is trusted once it is in `certs.d`.
+fn is_trusted(name: &str, change: impl FnOnce(&mut rcgen::CertificateParams)) -> bool {
+    let mut parameters = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+    change(&mut parameters);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = parameters.self_signed(&key).unwrap();
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     #[expect(deprecated, reason = "the build has only one provider")]
-    let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![identity.cert.der().clone()], key);
+    let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key);
     let host = serve_with(Some(Arc::new(tls.unwrap())), Box::new(open_registry));
 
     let machine = online();
     assert_problem!(machine.load(&format!("{host}/api")), Problem::Tls { .. });
-    machine.write(&format!("etc/docker/certs.d/{host}/ca.crt"), identity.cert.pem());
-    machine.load(&format!("{host}/api")).unwrap();
+    machine.write(&format!("etc/docker/certs.d/{host}/ca.crt"), certificate.pem());
+    machine.load(&format!("{host}/api")).is_ok()
+}
+
+#[test]
+fn an_installed_certificate_is_trusted_for_its_name_and_period() {
+    assert!(is_trusted("127.0.0.1", |_| {}));
+    assert!(is_trusted("127.0.0.1", |it| it.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)));
+    assert!(!is_trusted("other.invalid", |_| {}));
+    assert!(!is_trusted("127.0.0.1", |it| it.not_after = rcgen::date_time_ymd(2001, 1, 1)));
+}
+
+#[test]
+fn a_rate_limit_is_waited_for_only_if_it_is_short() {
+    let load_after = |wait: &'static str| {
+        let mut is_limited = true;
+        let host = serve(move |request| {
+            if request.path.contains("blobs") && std::mem::take(&mut is_limited) {
+                return response(429, &[&format!("retry-after: {wait}"), "date: Fri, 01 Jan 2027 00:00:00 GMT"], "");
+            }
+            open_registry(request)
+        });
+        online().load(&format!("{host}/api"))
+    };
+    assert!(load_after("0").is_ok());
+    assert_problem!(load_after("3600"), Problem::RateLimited { .. });
+    assert_problem!(load_after("Fri, 01 Jan 2027 06:00:00 GMT"), Problem::RateLimited { .. });
+}
+
+#[test]
+fn an_image_that_its_engine_cannot_save_is_downloaded_by_its_digest() {
+    let index = Layout::version("1").files.remove("index.json").unwrap();
+    let id = Digest::of(&index);
+    let host = serve(move |request| match request.path.rsplit('/').next() {
+        Some("latest") => response(404, &[], ""),
+        _ => response(200, &[], find(request, "1").unwrap_or_else(|| index.clone())),
+    });
+
+    let machine = online();
+    let inspection = json!([{ "Id": id, "Os": "", "Architecture": "", "RepoDigests": [format!("{host}/api@{id}")] }]);
+    machine.install("docker", &format!("[ $2 = inspect ] && echo '{inspection}'"));
+    assert_eq!(read(&machine.load(&format!("{host}/api")).unwrap(), "version"), "1");
 }
 
 #[test]
