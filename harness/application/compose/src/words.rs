@@ -2,12 +2,10 @@
 
 use std::ops::Range;
 
+pub(crate) use ferret_text::internal::secrets::HOLE;
 use ferret_text::internal::variables::{Operator, Part, Reference, Template};
 
 use crate::files::base_name;
-
-/// Stands for a reference in [`Flat::text`]. No variable or argument can hold this character.
-pub(crate) const HOLE: char = '\0';
 
 /// A template as one string, which can be searched.
 pub(crate) struct Flat {

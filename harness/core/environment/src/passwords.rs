@@ -1,5 +1,8 @@
 //! Masks the passwords of URLs, options and variables in text that is printed or stored.
 //!
+//! `written` finds the secrets of a scenario, and `secrets` replaces them wherever they appear. The patterns of this
+//! file are for other text, which has unknown quoting or is cut off: output, previews and invalid scenarios.
+//!
 //! The URLs may be malformed, for example by a password that is not percent-encoded. So a password is everything from
 //! the first `:` of the login to the last `@` before the next URL, which may mask too much.
 
@@ -9,6 +12,7 @@ mod fields;
 mod secrets;
 mod settings;
 mod source_paths;
+mod written;
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -47,7 +51,7 @@ pub fn mask_scenario(text: &str, application: &Application) -> String {
         text = text.replace(&format!("-{default}}}"), &format!("-{MASK}}}"));
     }
     let secrets = Secrets::of(application, &[]).without_words(|_| true);
-    secrets.mask_values(&mask_scenario_patterns(&text))
+    secrets.mask_values(&mask_scenario_patterns(&copies::mask_written(text)))
 }
 
 /// Returns the secret defaults in the text of the variable `name`, such as `hunter2` in `${DB_PASSWORD:-hunter2}`.
@@ -76,7 +80,7 @@ pub fn mask_scenario_line(line: &str) -> String {
     let mut previous = "";
     for piece in line.split_inclusive(QUOTES) {
         let text = piece.trim_end_matches(QUOTES);
-        masked += if is_secret && !text.contains("${") { MASK } else { text };
+        masked += &with_masks(text, written::in_variable(if is_secret { "password" } else { "" }, text));
         masked += &piece[text.len()..];
         // A quoted key is the previous piece.
         let key = text.trim_end().strip_suffix('=').map(|before| before.split_whitespace().last().unwrap_or(previous));
@@ -124,9 +128,19 @@ pub fn mask_command(command: &str) -> String {
 
 /// Masks the values in `--password VALUE` and `API_TOKEN=VALUE`, in shell words or in a TOML array.
 fn mask_arguments(text: &str) -> String {
-    let mut masked = text.to_owned();
-    argument_values(text).into_iter().rev().for_each(|value| masked.replace_range(value, MASK));
-    masked
+    with_masks(text, argument_values(text))
+}
+
+/// `secrets` must be in order.
+fn with_masks(text: &str, secrets: Vec<Range<usize>>) -> String {
+    let mut masked = String::new();
+    let mut copied = 0;
+    for secret in secrets {
+        masked += &text[copied..secret.start];
+        masked += MASK;
+        copied = secret.end;
+    }
+    masked + &text[copied..]
 }
 
 /// Returns the positions of the values of secret options, variables and headers, in order.

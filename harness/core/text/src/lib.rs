@@ -2,6 +2,7 @@
 
 pub mod problem;
 mod secret_names;
+mod secrets;
 mod toml_writer;
 mod variables;
 pub mod visible;
@@ -21,6 +22,11 @@ pub mod internal {
     /// The names under which secrets appear.
     pub mod secret_names {
         pub use crate::secret_names::*;
+    }
+
+    /// The positions of secrets in values, commands and files.
+    pub mod secrets {
+        pub use crate::secrets::*;
     }
 
     /// Keys and values for generated TOML.

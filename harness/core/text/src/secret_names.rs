@@ -72,6 +72,13 @@ pub fn takes_secret(name: &str) -> bool {
     surely_takes_secret(name) || has_likely_ending && is_secret_name(name)
 }
 
+/// Like [`takes_secret`], but the value decides for a name such as `SECRET_KEY_BASE` or `--max-tokens`.
+pub fn has_secret_value(name: &str, value: &str) -> bool {
+    let is_switch = Name::new(name).words().next().is_some_and(|first| is_among(first, SWITCHES));
+    let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+    takes_secret(name) || is_secret_variable(name, value) && !is_switch && !is_number
+}
+
 /// Like [`takes_secret`], without the doubtful names. Use it where hiding a value changes the run.
 pub fn surely_takes_secret(name: &str) -> bool {
     let name = Name::new(name);

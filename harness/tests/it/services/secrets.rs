@@ -58,3 +58,76 @@ fn no_output_of_an_application_becomes_a_workflow_command() {
     assert!(!commands.is_empty() && commands.iter().all(|line| line.starts_with("::error file=")), "{log}");
     assert!(log.contains(": :error::wrapped") && !log.contains("##["), "{log}");
 }
+
+/// Variables with a secret in place of `%`.
+const VARIABLES: [(&str, &str); 22] = [
+    ("APP_SECRET", "%"),
+    ("APP_SECRET", "%-${FERRET_PROCESS}"),
+    ("APP_SECRET", "${HOME}:%"),
+    ("VALUE", "${DB_PASSWORD:-%}"),
+    ("VALUE", "postgres://shop:%@db:${AMQP_PORT}/shop"),
+    ("VALUE", "shop:%@tcp(db:3306)/shop"),
+    ("VALUE", "shop:%@/shop"),
+    ("VALUE", "jdbc:oracle:thin:shop/%@db:1521"),
+    ("VALUE", "https://%@git.invalid/shop"),
+    ("VALUE", "http://api:${AMQP_PORT}/orders?token=%&a=b"),
+    ("VALUE", "Host=${AMQP_HOST};Password=%;Port=1"),
+    ("VALUE", "host=db password='%'"),
+    ("VALUE", "cache:6379,password=%,ssl=false"),
+    ("VALUE", "-Xmx1g -Ddb.password=%"),
+    ("VALUE", r#"{"port": ${AMQP_PORT}, "password": "%"}"#),
+    ("VALUE", "{'api_key': '%'}"),
+    ("VALUE", "db:\n  password: %\n"),
+    ("VALUE", "<db><password>%</password></db>"),
+    ("VALUE", "Authorization=Basic %"),
+    ("VALUE", "Bearer %"),
+    ("VALUE", "CREATE USER shop IDENTIFIED BY '%'"),
+    ("SLACK_WEBHOOK", "https://chat.invalid/%"),
+];
+const COMMANDS: [&str; 7] = [
+    "app --password %",
+    "app --api-key=%",
+    "env SECRET_KEY_BASE=% app",
+    "mysql -p%",
+    "redis-cli -a %",
+    "mongosh -p %",
+    "curl -u shop:%",
+];
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn no_form_of_a_secret_reaches_a_scenario_of_init_or_an_output() {
+    use rand::{SeedableRng, distr::{Alphanumeric, SampleString}};
+    use serde_json::json;
+
+    for seed in 1..=2 {
+        let mut random = rand_pcg::Pcg64::seed_from_u64(seed);
+        let mut secrets = Vec::new();
+        let mut plant = |form: &str| {
+            secrets.push(Alphanumeric.sample_string(&mut random, 4 + 6 * seed as usize));
+            form.replace('%', &secrets[secrets.len() - 1])
+        };
+
+        let mut env = serde_json::Map::new();
+        for (number, (name, form)) in VARIABLES.into_iter().enumerate() {
+            env.insert(format!("V{number}_{name}"), plant(form).into());
+        }
+        let mut command = ["sh", "-c", "env; echo $@; exit 1", "sh"].map(str::to_owned).to_vec();
+        for form in COMMANDS {
+            command.extend(plant(form).split(' ').map(str::to_owned));
+            command.push(plant(&format!("cd app && {form}; true")));
+        }
+
+        let variables: String = env.iter().map(|(name, value)| format!("env.{name} = {value}\n")).collect();
+        let process = format!("[[processes]]\nname = 'loud'\ncommand = {}\n{variables}", json!(command));
+        let shop = Shop::with(&format!("[application]\nvariables = []\n{process}"));
+        command.drain(1..4);
+        let service = json!({ "image": "python", "volumes": [".:/app"], "environment": env, "command": command });
+        shop.0.write("compose.yaml", &json!({ "services": { "loud": service } }).to_string());
+        shop.0.write("secrets", &secrets.join("\n"));
+
+        shop.run("ferret run shop.toml --swarm --keep all --out out >log 2>&1", 100);
+        shop.run("ferret init >>log 2>&1 && grep -q V0_ ferret.toml && gunzip -r out", 0);
+        shop.run("grep -r -o -F -f secrets out log ferret.toml", 1);
+    }
+}

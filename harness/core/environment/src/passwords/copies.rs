@@ -15,7 +15,7 @@ use ferret_model::{
 use ferret_text::internal::secret_names::{is_masked_variable, surely_takes_secret};
 use toml_edit::{DocumentMut, Item, TableLike, Value};
 
-use super::{Secrets, argument_values, mask_arguments, mask_scenario_patterns, secret_defaults};
+use super::{Secrets, mask_scenario_patterns, secret_defaults, with_masks, written};
 
 /// Replaces a variable's value, or a word of a command.
 const PLACEHOLDER: &str = "<masked>";
@@ -56,22 +56,17 @@ pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
             let text = value.as_str().unwrap_or_default();
             let is_literal = !text.is_empty() && !text.contains("${");
             let is_written_secret = (is_masked_variable(&name, text) || is_secret_file(name.as_ref())) && is_literal;
-            if is_written_secret || has_secret(text) || !secret_defaults(&name, text).is_empty() {
+            let has_secret_part = !written::in_variable(&name, text).is_empty();
+            if is_written_secret || has_secret_part || has_secret(text) || !secret_defaults(&name, text).is_empty() {
                 mask(value);
             }
         }
         for (_, words) in commands(table) {
-            let mut previous = String::new();
-            let mut is_password = password_words(words).into_iter();
-            for word in words.iter_mut() {
-                let text = word.as_str().unwrap_or_default().to_owned();
-                let with_option = format!("{previous} {text}");
-                let is_option = previous.starts_with('-') && !previous.contains('=');
-                let follows_secret_option = is_option && mask_arguments(&with_option) != with_option;
-                if is_password.next() == Some(true) || has_secret(&text) || follows_secret_option {
+            let found = written::in_command(words.iter().map(text_of));
+            for (word, found) in words.iter_mut().zip(found) {
+                if !found.is_empty() || has_secret(text_of(word)) {
                     mask(word);
                 }
-                previous = text;
             }
         }
     }
@@ -124,17 +119,33 @@ pub fn unmask_copy(
     Ok(copy.to_string())
 }
 
-/// Returns for each word of a command whether it has the value of a password option.
-fn password_words(words: &toml_edit::Array) -> Vec<bool> {
-    let quoted = words.iter().map(|word| format!("{} ", warren_types::text::quoted(word.as_str().unwrap_or_default())));
-    let quoted: Vec<String> = quoted.collect();
-    let mut values = argument_values(&quoted.concat()).into_iter().peekable();
-    let mut end = 0;
-    let has_value = |word: &String| {
-        end += word.len();
-        std::iter::from_fn(|| values.next_if(|value| value.start < end)).count() > 0
+/// Masks the secrets within the variables and commands of a scenario that need not run any more.
+pub(super) fn mask_written(text: String) -> String {
+    let Ok(mut document) = text.parse::<DocumentMut>() else { return text };
+    let mut is_changed = false;
+    let mut mask = |value: &mut Value, secrets| {
+        let masked = with_masks(text_of(value), secrets);
+        if masked != text_of(value) {
+            replace(value, masked.into());
+            is_changed = true;
+        }
     };
-    quoted.iter().map(has_value).collect()
+
+    for (_, table) in tables(&mut document) {
+        for (name, value) in variables(table) {
+            let found = written::in_variable(&name, text_of(value));
+            mask(value, found);
+        }
+        for (_, words) in commands(table) {
+            let found = written::in_command(words.iter().map(text_of));
+            words.iter_mut().zip(found).for_each(|(word, found)| mask(word, found));
+        }
+    }
+    if is_changed { document.to_string() } else { text }
+}
+
+fn text_of(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
 fn original_of(text: &str, path: &Path) -> Option<PathBuf> {

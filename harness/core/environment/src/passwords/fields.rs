@@ -11,7 +11,7 @@ pub(super) fn mask_fields(text: &str) -> String {
 }
 
 /// Returns the positions of the values of secret fields, in order. A reference to a variable is not one.
-pub(super) fn field_values(text: &str) -> Vec<Range<usize>> {
+fn field_values(text: &str) -> Vec<Range<usize>> {
     let quotes: Vec<usize> = text.match_indices('"').map(|(at, _)| at).collect();
     let between = |from: usize, to: usize| text[from + 1..to].trim_end_matches('\\').trim();
     let mut values = Vec::new();

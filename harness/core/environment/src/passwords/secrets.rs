@@ -11,10 +11,7 @@ use ferret_model::application::{Application, Credentials, Volume, is_secret_file
 use ferret_text::internal::{secret_names::is_masked_variable, variables::Entry};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use super::{
-    MASK, argument_values, fields::field_values, mask_arguments, mask_urls_in, secret_defaults,
-    settings::setting_values, source_paths::source_path_around,
-};
+use super::{MASK, mask_arguments, mask_urls_in, secret_defaults, source_paths::source_path_around, written};
 use crate::{Environment, refers_to_run};
 
 /// Masking a shorter value would garble ordinary words.
@@ -59,13 +56,7 @@ impl Secrets {
             secrets.add_command(&Vec::from_iter(command.internal_option("--arg").map(str::to_owned)));
             secrets.add_command(&expanded.collect::<Vec<_>>());
             command.env.iter().for_each(|(name, text)| secrets.add_defaults(name, text));
-            for (name, value) in &variables {
-                match refers_to_run(value) {
-                    // Such a value is not known yet. It may be a path in FERRET_DATA.
-                    true => secrets.add_url_passwords(value),
-                    false => secrets.add_variable(name, value),
-                }
-            }
+            variables.iter().for_each(|(name, value)| secrets.add_variable(name, value));
         }
         for container in application.containers() {
             secrets.add_command(container.entrypoint.as_deref().unwrap_or_default());
@@ -87,16 +78,14 @@ impl Secrets {
     }
 
     fn add_variable(&mut self, name: &str, value: &str) {
-        if is_masked_variable(name, value) {
+        // A value that refers to the run is not known yet.
+        if is_masked_variable(name, value) && !refers_to_run(value) {
             self.add(value);
         }
+        self.add_parts(value, written::in_variable(name, value));
 
-        // Any variable can hold a URL, a connection string, JSON or a list of headers.
-        self.add_url_passwords(value);
-        field_values(value).into_iter().for_each(|field| self.add(&value[field]));
-        for part in value.split([';', ',', '&']) {
-            argument_values(part).into_iter().for_each(|argument| self.add(&part[argument]));
-        }
+        // A program can print the password of a secret URL by itself.
+        self.add_parts(value, written::in_variable("", value));
     }
 
     /// A file that is mounted by itself is a secret, or may have some among its settings.
@@ -108,8 +97,7 @@ impl Secrets {
         if is_secret_file(&volume.target) {
             self.add(&text);
         } else if volume.target.extension().is_some_and(|end| SETTINGS_EXTENSIONS.iter().any(|known| end == *known)) {
-            self.add_url_passwords(&text);
-            setting_values(&text).into_iter().for_each(|value| self.add(text[value].trim_matches(super::QUOTES)));
+            self.add_parts(&text, written::in_variable("/", &text));
         }
     }
 
@@ -119,29 +107,23 @@ impl Secrets {
     }
 
     fn add_command(&mut self, words: &[String]) {
-        let line = words.iter().map(|word| warren_types::text::quoted(word)).collect::<Vec<_>>().join(" ");
-        argument_values(&line).into_iter().for_each(|value| self.add(&line[value]));
-        // In the script of `sh -c`, an operator ends a value without a space before it.
-        for script in words.iter().filter(|word| word.contains(char::is_whitespace)) {
-            for value in argument_values(script).into_iter().map(|value| &script[value]) {
-                self.add(value);
-                self.add(value.split([';', '&', '|', ')']).next().unwrap_or_default().trim_end_matches(['"', '\'']));
-            }
-        }
-        for word in words {
-            self.add_url_passwords(word);
-            field_values(word).into_iter().for_each(|value| self.add(&word[value]));
+        for (word, parts) in words.iter().zip(written::in_command(words.iter().map(String::as_str))) {
+            self.add_parts(word, parts);
         }
     }
 
-    fn add_url_passwords(&mut self, text: &str) {
-        for rest in text.split("://").skip(1) {
-            let url = rest.split(char::is_whitespace).next().unwrap_or_default();
-            let login = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':'));
+    fn add_parts(&mut self, text: &str, parts: Vec<Range<usize>>) {
+        for part in parts {
+            let secret = &text[part.clone()];
             // The name of the user is not masked, so an equal password is no secret.
-            if let Some((_, password)) = login.filter(|(user, password)| user != password) {
-                self.add(password);
-                self.add(&percent_decode_str(password).decode_utf8_lossy());
+            if text[..part.start].ends_with(&format!("//{secret}:")) {
+                continue;
+            }
+
+            self.add(secret);
+            self.add(&percent_decode_str(secret).decode_utf8_lossy());
+            if text[..part.start].ends_with('}') || text[part.end..].starts_with("${") {
+                self.add(secret.trim_matches(|c: char| c.is_ascii_punctuation()));
             }
         }
     }

@@ -4,25 +4,17 @@ use std::ops::Range;
 
 use ferret_text::internal::secret_names::{header_credentials, is_secret_variable, name_before, takes_secret};
 
-use super::{MASK, QUOTES, mask_urls_in};
+use super::{MASK, QUOTES, mask_urls_in, with_masks};
 
 /// Masks the values of secret keys, options, headers and URLs. Other settings on the same line remain.
 pub fn mask_settings(text: &str) -> String {
     let mut text: String = text.split_inclusive(QUOTES).map(mask_urls_in).collect();
     header_credentials(&text).into_iter().rev().for_each(|value| text.replace_range(value, MASK));
-
-    let mut masked = String::new();
-    let mut copied = 0;
-    for value in setting_values(&text) {
-        masked += &text[copied..value.start];
-        masked += MASK;
-        copied = value.end;
-    }
-    masked + &text[copied..]
+    with_masks(&text, setting_values(&text))
 }
 
 /// Returns the values of the secret keys and options, each with its opening quote.
-pub(super) fn setting_values(text: &str) -> Vec<Range<usize>> {
+fn setting_values(text: &str) -> Vec<Range<usize>> {
     let mut values: Vec<Range<usize>> = Vec::new();
     for (sign, separator) in text.match_indices(['=', ':', '>', ' ']) {
         // Only an option has its value after a space.
