@@ -88,6 +88,8 @@ pub(crate) struct Process {
     pub(crate) file_values: Values,
     pub(crate) count: u32,
     pub(crate) is_job: bool,
+    /// Whether another service waits for its health check.
+    pub(crate) must_be_healthy: bool,
     pub(crate) is_helper: bool,
     /// `None` if the project has no policy.
     pub(crate) restart: Option<Restart>,
@@ -115,6 +117,8 @@ pub(crate) enum ImageReady {
     /// The `ready` command of the process decides, or else the check of the image.
     #[default]
     HealthCheck,
+    /// The image is known to have no health check.
+    Unchecked,
     Port(u16),
     Started,
 }

@@ -49,7 +49,8 @@ impl Layout {
     /// Returns the folder of the host that best stands for `folder`: the one that was copied or mounted there, or else
     /// the one from which files were.
     pub(crate) fn host_folder(&self, folder: &Path) -> Option<PathBuf> {
-        let children = self.copies.iter().chain(&self.mounts).rev().filter(|it| it.inside.parent() == Some(folder));
+        // A mount beside the copied code usually has data, and can come from anywhere.
+        let children = self.mounts.iter().chain(&self.copies).rev().filter(|it| it.inside.parent() == Some(folder));
         let same_name = children.filter(|it| it.inside.file_name() == it.host.file_name());
         let parents = same_name.map(|it| parent(&it.host).to_owned());
         self.host_path(folder).into_iter().chain(parents).find(|host| host.is_dir())

@@ -277,6 +277,9 @@ impl Writer<'_> {
         self.line("outside = []  # the real servers that a run may reach, such as \"localhost:5432\"");
         let files = list(variables.iter().cloned()).unwrap_or_else(|| "[]".to_owned());
         self.line(&format!("variables = {files}  # files with values for ${{NAME}}; the environment wins"));
+        if self.draft.cluster.nodes > 0 && self.draft.has_application() {
+            self.line("amqp-variables = false  # your services keep their own addresses, and get no AMQP_URL");
+        }
         self.line("compare-data = \"exact\"  # fails a run whose data differs from that of a run without faults");
         if self.draft.processes.iter().any(|process| process.runs_celery()) {
             self.line("ignore-data = [  # the results and the schedules of Celery, which differ after a retry");
@@ -401,7 +404,13 @@ fn ready(process: &Process) -> Option<String> {
         return None;
     }
     Some(match process.image.as_ref().map(|image| image.ready).unwrap_or_default() {
-        ImageReady::HealthCheck => format!("{{ command = {} }}", command(&process.ready)?),
+        ImageReady::HealthCheck => match command(&process.ready) {
+            Some(check) if process.must_be_healthy => format!("{{ command = {check} }}"),
+            Some(check) => format!("{{ command = {check}, required = false }}"),
+            None if process.must_be_healthy || process.image.is_none() => return None,
+            None => "{ required = false }  # no service waits for a health check of this image".to_owned(),
+        },
+        ImageReady::Unchecked => return None,
         ImageReady::Port(port) => format!("{{ port = {port} }}"),
         ImageReady::Started => "{ started = true }".to_owned(),
     })

@@ -71,3 +71,26 @@ fn the_reproducer_of_an_extended_scenario_with_files_runs_from_another_folder() 
     shop.run("grep -r sesame out", 1);
     shop.expect("rm shop.toml && cd out && ferret replay deep/repro.toml", 100, "order-2 was never billed");
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_failing_health_check_fails_the_run_only_if_it_is_required() {
+    let shop = |required: bool| {
+        let ready = format!("{{ command = ['sh', '-c', 'sleep 9; expr 40 + 2; exit 3'], required = {required} }}");
+        Shop::with(&format!("[[processes]]\nname = 'front'\nrole = 'helper'\ncommand = ['sleep', '999']\nready = {ready}"))
+    };
+    shop(false).expect("ferret run shop.toml", 0, "although front was not ready");
+
+    let output = shop(true).run("ferret run shop.toml", 100);
+    assert!(output.contains("exit 3` exited with status 3") && output.contains("42"), "{output}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn without_the_amqp_variables_a_command_gets_only_those_that_it_names() {
+    let shop = Shop::with(
+        "[application]\namqp-variables = false\nenv = { AMQP_HOST = 'rabbitmq', AMQP_PORT = '5672', OWN = '${AMQP_URL}' }\n\
+         [[checks]]\nname = 'variables'\ncommand = ['sh', '-c', '! printenv AMQP_URL && printenv OWN | grep amqp://']",
+    );
+    shop.run("ferret run shop.toml", 0);
+}

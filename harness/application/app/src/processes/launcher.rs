@@ -28,6 +28,7 @@ pub struct Launcher {
     pub environment: Environment,
     /// The variables of every command. A process has its own addresses of the nodes.
     pub variables: Variables,
+    pub exports_amqp_variables: bool,
     /// Further values of `${NAME}` in the words of a command. They are not exported.
     pub placeholders: Variables,
     pub secrets: Rc<Secrets>,
@@ -49,10 +50,14 @@ impl Launcher {
         variables.extend(own.clone());
         variables.extend(self.assertions.borrow_mut().prepare_start(name));
         let of_ferret = variables.clone();
+        if !self.exports_amqp_variables && command.internal_verb().is_none() {
+            variables.retain(|name, _| !name.starts_with("AMQP"));
+        }
         variables.extend(self.environment.exported(command, &of_ferret));
         variables.extend(command.container.iter().map(|it| (CONTAINER_VARIABLE.to_owned(), it.process.clone())));
 
-        let mut of_words = variables.clone();
+        let mut of_words = of_ferret.clone();
+of_words.extend(variables.clone());
         of_words.extend(self.placeholders.clone());
         of_words.insert("FERRET_ADDRESS".to_owned(), self.hosts.listening_address(name).to_string());
         let words = command.words.iter().map(|word| OsString::from(self.environment.expand_word(word, &of_words)));

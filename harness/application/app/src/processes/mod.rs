@@ -13,7 +13,7 @@ mod replacement;
 
 use std::{ffi::OsString, ops::Range, process::ExitStatus, rc::Rc};
 
-use ferret_environment::Variables;
+use ferret_environment::{Variables, passwords::mask_command};
 use ferret_ledger::recording::{MILLISECOND, SECOND, Time};
 use ferret_model::application::{Application, Command, Process, Ready, Role};
 use ferret_proxy::{
@@ -34,6 +34,8 @@ use crate::host::Host;
 
 /// The time for a group's setup and start.
 const READY_TIMEOUT: Time = 120 * SECOND;
+/// The time for a group that need not become ready.
+const OPTIONAL_READY_TIMEOUT: Time = 60 * SECOND;
 const PROBE_INTERVAL: Time = 100 * MILLISECOND;
 /// A process that fails within this time has failed at its start.
 const START_LIFE_MAX: Time = 10 * SECOND;
@@ -49,8 +51,8 @@ pub enum StartError {
     ProcessFailed { failure: String, output: QuotedOutput },
     #[error("{name} was not ready after {} s", READY_TIMEOUT / SECOND)]
     Timeout { name: String, output: QuotedOutput },
-    #[error("{name} was not ready after {} s: its health check kept failing. Correct it, or set another `ready`", READY_TIMEOUT / SECOND)]
-    Unhealthy { name: String, output: QuotedOutput },
+    #[error("{name} was not ready after {} s: its health check kept failing. {check}. Correct it, or set another `ready`", READY_TIMEOUT / SECOND)]
+    Unhealthy { name: String, check: String, output: QuotedOutput },
     #[error("the setup of {name} {}", describe_exit(*status))]
     SetupFailed { name: String, status: ExitStatus, output: QuotedOutput },
     #[error("{name} exited before it was ready")]
@@ -82,6 +84,8 @@ pub struct Services {
     pub has_links: bool,
     /// One for each of the scenario's processes, then one for the application's setup, then one for a command.
     groups: Vec<Group>,
+    /// A sentence for each group that the run has stopped waiting for.
+    unready: Vec<String>,
 }
 
 /// A command for which the start of the application is waiting.
@@ -99,6 +103,9 @@ struct Group {
     setup_output: SharedOutput,
     probe_output: SharedOutput,
     ready: Ready,
+    /// How its last probe has ended.
+    probe_status: Option<ExitStatus>,
+    must_be_ready: bool,
     stage: Stage,
     deadline: Time,
 }
@@ -122,7 +129,7 @@ impl Services {
         interceptor: &Rc<Interceptor>,
     ) -> Result<Self, H::Error> {
         let mut services =
-            Self { launcher, instances: Vec::new(), start_failure: None, has_links: false, groups: Vec::new() };
+            Self { launcher, instances: Vec::new(), start_failure: None, has_links: false, groups: Vec::new(), unready: Vec::new() };
         let processes = &application.processes;
         let early = application.early_processes();
         for spec in processes.iter().cloned().map(Rc::new) {
@@ -204,6 +211,8 @@ impl Services {
             setup_output: self.launcher.new_output(),
             probe_output: self.launcher.new_output(),
             ready: spec.ready.clone(),
+            probe_status: None,
+            must_be_ready: spec.must_be_ready,
             stage: Stage::Waiting,
             deadline: Time::MAX,
         });
@@ -298,7 +307,7 @@ impl Services {
         let now = self.launcher.recorder.now();
         let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
         let may_start = may_start && !self.is_early_load(index) && self.has_permission(host, index);
-        let Group { name, instances, setup, setup_output, probe_output, ready, stage, deadline, .. } =
+        let Group { name, instances, setup, setup_output, probe_output, ready, probe_status, must_be_ready, stage, deadline, .. } =
             &mut self.groups[index];
         let members = &mut self.instances[instances.clone()];
         // A setup command or a probe gets the process's port, but its connections are not the process's.
@@ -317,15 +326,22 @@ impl Services {
             }
         }
 
-        let has_health_check = matches!(ready, Ready::Command(probe) if probe.container.is_some());
-        if now > *deadline && has_health_check && !probe_output.borrow().lines().is_empty() {
-            return Err(StartError::Unhealthy { name: name.clone(), output: probe_output.borrow().tail() });
+        let waited = (now + READY_TIMEOUT).saturating_sub(*deadline);
+        if !*must_be_ready && waited > OPTIONAL_READY_TIMEOUT && !matches!(stage, Stage::SettingUp(_)) {
+            let check = describe_check(ready, *probe_status).map(|check| format!(". {check}")).unwrap_or_default();
+            self.unready.push(format!("The run continued although {name} was not ready after {} s{check}", waited / SECOND));
+            return Ok(Stage::Ready);
         }
         if now > *deadline {
-            let output =
-                members.first().filter(|it| it.state != State::Waiting).map_or(&*setup_output, |it| &it.output);
-            return Err(StartError::Timeout { name: name.clone(), output: output.borrow().tail() });
+            let own = members.first().filter(|it| it.state != State::Waiting).map_or(&*setup_output, |it| &it.output);
+            let output = if probe_output.borrow().lines().is_empty() { own } else { probe_output }.borrow().tail();
+            return Err(match describe_check(ready, *probe_status) {
+                Some(check) => StartError::Unhealthy { name: name.clone(), check, output },
+                None => StartError::Timeout { name: name.clone(), output },
+            });
         }
+
+        let has_health_check = !*must_be_ready || matches!(ready, Ready::Command(probe) if probe.container.is_some());
         let start = |members: &mut [Instance]| {
             members.iter_mut().filter(|it| it.state == State::Waiting).for_each(|it| it.state = State::Due(now));
             Stage::Starting(now)
@@ -346,15 +362,21 @@ impl Services {
                 }
                 None => stage.clone(),
             },
-            (Stage::Starting(at), Ready::Command(probe)) if *at <= now => Stage::Probing(run(probe, probe_output)?),
+            (Stage::Starting(at), Ready::Command(probe)) if *at <= now => match run(probe, probe_output) {
+                Err(error) if !*must_be_ready => {
+                    self.unready.push(format!("The run continued without a health check: {error}"));
+                    Stage::Ready
+                }
+                started => Stage::Probing(started?),
+            },
             (Stage::Probing(child), _) => match child.status() {
                 Some(status) if status.success() => Stage::Ready,
-                // A health check is meant to run every few seconds, and can load the whole application.
-                Some(_) if has_health_check => {
-                    let waited = now + READY_TIMEOUT - *deadline;
-                    Stage::Starting(now + PROBE_INTERVAL + waited / 2)
+                Some(status) => {
+                    *probe_status = Some(status);
+                    // A health check is meant to run every few seconds, and can load the whole application.
+                    let backoff = if has_health_check { waited / 2 } else { 0 };
+                    Stage::Starting(now + PROBE_INTERVAL + backoff)
                 }
-                Some(_) => Stage::Starting(now + PROBE_INTERVAL),
                 None => stage.clone(),
             },
             (Stage::Starting(_), _) if members.iter().all(|member| is_ready(member, &self.launcher)) => Stage::Ready,
@@ -383,6 +405,16 @@ impl Services {
 /// Returns the name of the variable with a process's port.
 pub(crate) fn port_variable(process: &str) -> String {
     format!("{PORT_PREFIX}{}", process.to_uppercase().replace(['-', '.'], "_"))
+}
+
+/// Quotes a probe of the user's that has failed.
+fn describe_check(ready: &Ready, status: Option<ExitStatus>) -> Option<String> {
+    match ready {
+        Ready::Command(probe) if probe.internal_verb().is_none() => {
+            Some(format!("`{}` {}", mask_command(&probe.words.join(" ")), describe_exit(status?)))
+        }
+        _ => None,
+    }
 }
 
 /// Returns whether the process is a server from an image that waits for no other, so that a restart cannot help it.

@@ -62,14 +62,14 @@ impl Services {
         }
     }
 
-    /// Returns the notes that the ready-made servers have printed at their first start.
+    /// Returns the notes that the ready-made servers have printed at their first start, and those about readiness.
     pub fn notes(&self) -> Vec<String> {
         let servers = self.instances.iter().filter(|it| it.spec.command.internal_verb() == Some("serve"));
         let note = |server: &Instance| {
             let first = server.output.borrow().lines().into_iter().next()?;
             Some(format!("In {}, {}", server.owner.name, first.text.strip_prefix(NOTE)?))
         };
-        servers.filter_map(note).collect()
+        servers.filter_map(note).chain(self.unready.iter().cloned()).collect()
     }
 }
 

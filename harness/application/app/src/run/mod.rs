@@ -160,6 +160,7 @@ impl<'a> AppRun<'a> {
             folder,
             environment: Environment::of_checked(application),
             variables: shared,
+            exports_amqp_variables: application.exports_amqp_variables,
             placeholders: crate::processes::ready_made::placeholders(scenario, host),
             secrets,
             assertions,

@@ -2,6 +2,7 @@
 
 mod broker;
 mod container;
+mod downloads;
 mod dropped;
 mod image;
 mod isolation;
@@ -78,6 +79,7 @@ pub(crate) fn convert(
                 } else {
                     process::convert(container, common, draft)
                 };
+                downloads::note(container, draft);
                 published::redirect(container, &containers, &mut process, draft);
                 draft.processes.push(process);
                 targets.insert(&service.name, vec![name]);

@@ -8,6 +8,7 @@ use super::{container::Container, notes, paths::Paths, scripts};
 use crate::{
     draft::{COUNT_MAX, Draft, Env, Process},
     files::{base_name, join, parent, read_text},
+    project::service::Condition,
     words::{Edit, Flat, find_word, reference, script_index},
 };
 
@@ -21,14 +22,15 @@ pub(super) fn common(container: &Container<'_>, all: &[Container<'_>], name: &st
         draft.note(&service.name, format!("A group has at most {COUNT_MAX} processes."));
     }
 
-    let mut dependencies = all.iter().flat_map(|other| &other.service.dependencies);
+    let mut dependents = all.iter().flat_map(|other| &other.service.dependencies).filter(|it| it.service == service.name);
     let http_port = service.ports.iter().map(|port| port.inside).find(may_be_http);
     Process {
         name: name.to_owned(),
         env_files: container.env_files.clone(),
         file_values: container.file_values.clone(),
         count: service.replicas.min(COUNT_MAX),
-        is_job: dependencies.any(|it| it.must_complete && it.service == service.name),
+        is_job: dependents.clone().any(|it| it.condition == Condition::Completed),
+must_be_healthy: dependents.any(|it| it.condition == Condition::Healthy && it.is_required),
         restart: service.restart,
         port: http_port,
         is_published: http_port.is_some(),

@@ -79,7 +79,14 @@ pub(crate) struct EnvFile {
 pub(crate) struct Dependency {
     pub(crate) service: String,
     pub(crate) is_required: bool,
-    pub(crate) must_complete: bool,
+    pub(crate) condition: Condition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Started,
+    Healthy,
+    Completed,
 }
 
 #[derive(Clone, Debug)]
@@ -185,14 +192,18 @@ impl Service {
             Ok(())
         };
         for (name, options) in node.entries_of("depends_on")? {
-            let must_complete = options.text_of("condition")?.as_deref() == Some("service_completed_successfully");
+            let condition = match options.text_of("condition")?.as_deref() {
+                Some("service_completed_successfully") => Condition::Completed,
+                Some("service_healthy") => Condition::Healthy,
+                _ => Condition::Started,
+            };
             let is_required = options.flag_of("required")?.unwrap_or(true);
-            add(options, Dependency { service: name.clone(), is_required, must_complete })?;
+            add(options, Dependency { service: name.clone(), is_required, condition })?;
         }
         for link in node.items_of("links") {
             let text = link.text()?;
             let (service, alias) = text.split_once(':').unwrap_or((&text, &text));
-            add(link, Dependency { service: service.to_owned(), is_required: true, must_complete: false })?;
+            add(link, Dependency { service: service.to_owned(), is_required: true, condition: Condition::Started })?;
             self.links.push(Link { service: service.to_owned(), alias: alias.to_owned() });
         }
         Ok(())

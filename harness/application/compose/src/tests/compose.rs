@@ -290,3 +290,36 @@ fn a_file_overrides_the_services_that_it_includes() {
     ]);
     converted.expect("services/db", "{ kind = 'postgres', user = 'u', database = 'new' }");
 }
+
+#[test]
+fn a_health_check_is_required_only_if_a_service_waits_for_it() {
+    for (condition, required) in [("service_healthy", ""), ("service_started", "false")] {
+        let compose = format!(
+            "services:\n  a: {{ build: ., healthcheck: {{ test: ping }} }}\n  \
+             b: {{ build: ., depends_on: {{ a: {{ condition: {condition} }} }} }}"
+        );
+        convert(&[("compose.yaml", &compose), ("Dockerfile", "FROM a\nCMD a")]).expect("processes/a/ready/required", required);
+    }
+}
+
+#[test]
+fn a_download_at_the_start_gets_a_note() {
+    let converted = convert(&[
+        ("compose.yaml", "services:\n  a: { build: . }\n  b: { build: ., command: sh -c 'npm ci && npm start' }"),
+        ("Dockerfile", "FROM a\nCOPY start.sh /\nCMD /start.sh"),
+        ("start.sh", "# npm ci\npython -m pip -q install pika"),
+    ]);
+    converted.expect_note("a", "`pip install` may download");
+    converted.expect_note("b", "`npm ci` may download");
+}
+
+#[test]
+fn a_mount_beside_the_code_does_not_decide_the_folder() {
+    let converted = convert(&[
+        ("compose.yaml", "services:\n  a: { build: ., volumes: ['./docker/seed:/app/seed'] }"),
+        ("Dockerfile", "FROM a\nWORKDIR /app\nCOPY src /app/src\nCMD a"),
+        ("src/a.py", ""),
+        ("docker/seed/a.txt", ""),
+    ]);
+    converted.expect("processes/a/folder", "");
+}

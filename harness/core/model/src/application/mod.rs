@@ -69,6 +69,8 @@ pub struct Application {
     /// The application is quiet after this time without a publish, a confirm, a delivery or an ack.
     pub quiet: Duration,
     pub keeps_data: bool,
+    /// The key `amqp-variables`: whether the user's commands get `AMQP_URL` and the like.
+    pub exports_amqp_variables: bool,
     /// The key `shortcuts`. An exploration sets it for a large application.
     pub shortcuts: Option<bool>,
     pub data: DataRules,
@@ -131,6 +133,8 @@ pub struct Process {
     /// Indexes of the groups that must be ready first. They form no cycle.
     pub depends_on: Vec<usize>,
     pub ready: Ready,
+    /// Whether the run fails if the process does not become ready.
+    pub must_be_ready: bool,
     /// The key `faults`: whether a search may aim faults at it. Without it, a test driver's requests are left alone.
     /// It is false for a job.
     pub faults: Option<bool>,
@@ -215,6 +219,7 @@ impl Process {
             restart_delay: Duration::ZERO,
             depends_on: Vec::new(),
             ready: Ready::Started,
+            must_be_ready: true,
             faults: None,
             no_faults_to: Vec::new(),
             port: None,
@@ -256,6 +261,7 @@ impl Default for Application {
             setup: None,
             quiet: QUIET,
             keeps_data: false,
+            exports_amqp_variables: true,
             shortcuts: None,
             data: DataRules::default(),
             outside: None,

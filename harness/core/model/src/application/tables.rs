@@ -57,6 +57,9 @@ pub(crate) struct ApplicationTable {
     /// and `password` have the interpolation of Compose, such as `${NAME:-default}`.
     #[schemars(extend("examples" = [[".env"]]))]
     variables: Field<Vec<At<String>>>,
+    /// Whether commands get `AMQP_URL`, `AMQP_HOST` and the other addresses of the nodes. A reference such as
+    /// `${AMQP_URL}` works in any case. Default true.
+    amqp_variables: Field<bool>,
     /// A command that runs after the helpers are ready, and before the other processes start.
     #[schemars(extend("examples" = [["python3", "migrate.py"]]))]
     setup: Field<Vec<String>>,
@@ -140,7 +143,7 @@ pub(crate) struct ProcessTable {
     setup: Field<Vec<String>>,
     /// The processes that must be ready before this one starts.
     depends_on: Vec<At<String>>,
-    /// When the process is ready. Set one key. Default: when its image's health check succeeds, or else at once.
+    /// When the process is ready. Set one condition. Default: when its image's health check succeeds, or else at once.
     ready: Field<ReadyTable>,
     /// Whether an exploration or a swarm aims faults at this process and its links. Default: they do, except at the
     /// requests of a test driver.
@@ -167,6 +170,17 @@ struct ReadyTable {
     port: Field<u16>,
     /// With true, it is ready as soon as it has started, even if its image has a health check.
     started: Field<bool>,
+    /// With false, a process that is not ready after 60s gets a note, and the run continues. Without another key, this
+    /// applies to the health check of its image. Default true.
+    required: Field<bool>,
+}
+
+impl ReadyTable {
+    fn has_only_required(&self) -> bool {
+        let Self { output, consumes, command, port, started, required } = self;
+        let conditions = [span_of(output), span_of(consumes), span_of(command), span_of(port), span_of(started)];
+        required.0.is_some() && conditions.iter().all(Option::is_none)
+    }
 }
 
 /// An invariant of your own: a command that must exit with status 0 once the application is quiet, or a query that must
@@ -230,6 +244,7 @@ impl Checker<'_> {
             setup: self.command(&table.setup, &settings),
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
+            exports_amqp_variables: table.amqp_variables.or(true),
             shortcuts: table.shortcuts.value().copied(),
             data: self.data_rules(&settings, &processes),
             outside: table.outside.value().map(|entries| self.outside_servers(entries)),
@@ -326,6 +341,7 @@ impl Checker<'_> {
             restart_delay: self.duration(&table.restart_delay, delay, Duration::from_millis(1)..=HOUR),
             depends_on,
             ready: table.ready.0.as_ref().map_or(Ready::Started, |at| self.ready(at, &settings)),
+            must_be_ready: table.ready.value().is_none_or(|ready| ready.required.or(true)),
             faults: if is_job { Some(false) } else { table.faults.value().copied() },
             no_faults_to,
             port: table.port.value().copied(),
@@ -356,7 +372,8 @@ impl Checker<'_> {
         conditions.extend(value.port.0.as_ref().map(port_probe));
         conditions.extend(value.started.or(false).then_some(Ready::Started));
 
-        if conditions.len() != 1 && !self.problems.any_within(span) {
+        let is_of_image = value.has_only_required() && settings.container.is_some();
+if conditions.len() != 1 && !is_of_image && !self.problems.any_within(span) {
             let label = "`output`, `consumes`, `command`, `port` or `started`";
             let help = Some("write `ready = { output = \"listening\" }`".to_owned());
             self.problems.add(span, "`ready` needs exactly one key", label, help);

@@ -43,6 +43,7 @@ impl Application {
             ),
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
+            ("amqp-variables", (!self.exports_amqp_variables).then_some(false.into())),
             ("shortcuts", self.shortcuts.map(Value::from)),
             (
                 "outside",
@@ -81,6 +82,11 @@ impl Application {
             }
             Ready::Command(command) => Some(("command", words(command))),
         };
+        let mut ready: Table = ready.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+        if !process.must_be_ready && (container.is_some() || !ready.is_empty()) {
+            ready.insert("required".to_owned(), false.into());
+        }
+
         let depends_on: Vec<&str> = process.depends_on.iter().map(|index| &*self.processes[*index].name).collect();
         let mut keys = table([
             ("name", Some(process.name.as_str().into())),
@@ -94,7 +100,7 @@ impl Application {
             ("restart", restart.map(Value::from)),
             ("restart-delay", Some(duration(process.restart_delay))),
             ("depends-on", (!depends_on.is_empty()).then(|| depends_on.into())),
-            ("ready", ready.map(|(key, value)| table([(key, Some(value))]).into())),
+            ("ready", (!ready.is_empty()).then(|| ready.into())),
             ("port", process.port.map(|port| i64::from(port).into())),
             ("faults", process.faults.map(Value::from)),
             ("no-faults-to", (!process.no_faults_to.is_empty()).then(|| process.no_faults_to.clone().into())),
