@@ -18,6 +18,7 @@ mod shortcuts;
 mod snapshots;
 mod sockets;
 mod stacks;
+mod test_suites;
 mod virtual_time;
 
 use std::{

@@ -67,6 +67,8 @@ pub struct Conclusion {
     pub replaced: BTreeSet<String>,
     /// The services that neither published nor received a message.
     pub idle_processes: Vec<String>,
+    /// The publishes for requests that the load has seen fail, by their indices.
+    pub of_failed_requests: BTreeSet<usize>,
     /// Facts about the wait that are not part of the verdict.
     pub notes: Vec<String>,
     pub expected: ExpectedFates,
@@ -106,6 +108,7 @@ impl Conclusion {
             ended: BTreeMap::new(),
             replaced: BTreeSet::new(),
             idle_processes: Vec::new(),
+            of_failed_requests: BTreeSet::new(),
             notes: Vec::new(),
             expected: ExpectedFates::default(),
             severities: BTreeMap::new(),

@@ -10,6 +10,7 @@
 //! - `jobs` groups the work that handles one message again.
 //! - [`effects`] compares the writes of each job with those of a run without faults.
 //! - [`order`] compares the order in which the two runs handled their messages.
+//! - [`script`] lets a run without faults have the inputs of a run whose load has failed.
 //! - [`story`] chooses the work that a report shows.
 //! - [`advice`] chooses a remedy.
 
@@ -21,6 +22,7 @@ pub mod effects;
 mod jobs;
 mod model;
 pub mod order;
+pub mod script;
 pub mod story;
 #[cfg(test)]
 mod tests;

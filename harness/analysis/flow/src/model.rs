@@ -221,6 +221,11 @@ impl Call {
         self.reply.as_ref()?.1.rows
     }
 
+    /// Returns the status of the reply, if the client got it.
+    pub fn answer(&self) -> Option<&str> {
+        self.reply.as_ref().filter(|_| self.is_reply_delivered).map(|(_, reply)| reply.status.as_str())
+    }
+
     /// Returns whether the client got an error or no reply.
     pub fn has_failed(&self) -> bool {
         !self.is_reply_delivered || self.reply.as_ref().is_none_or(|(_, reply)| reply.is_error)

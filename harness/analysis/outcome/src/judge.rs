@@ -5,6 +5,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use ferret_flow::script::Script;
+
 use crate::{
     Difference, Gap, Kind, Outcome, Parked, Rules, TableId, TableKind, Withheld, compare::Comparison, search::Search,
     variation::Variation,
@@ -23,6 +25,8 @@ pub struct Variant {
     /// The inputs that the loads send. Empty for their usual order.
     pub order: Vec<usize>,
     pub withheld: BTreeSet<Withheld>,
+    /// The loads have only these inputs.
+    pub scripts: Vec<Script>,
 }
 
 /// Makes runs on demand. A run that does not succeed has no outcome, unless it lacks messages.
@@ -108,7 +112,12 @@ impl Judgement {
 
     /// Like [`Self::proves_equality`], but some data may not have been compared.
     pub fn explains_compared_data(&self) -> bool {
-        self.rows > 0 && self.differences.is_empty() && self.undecided.is_empty() && self.damaged.is_empty()
+        self.rows > 0 && !self.has_difference()
+    }
+
+    /// Returns whether a difference or a damaged store is unexplained.
+    pub fn has_difference(&self) -> bool {
+        self.open_differences().next().is_some() || !self.damaged.is_empty()
     }
 
     /// Returns whether an accepted difference may also come from lost work. If the last of several assignments is lost,

@@ -2,8 +2,12 @@
 //!
 //! One reference does that work, and another never gets those messages. The data in which the two differ belongs to
 //! the parked work, and may be in any state between them. All other data must be as usual.
+//!
+//! The same holds for the work of a request that a load has seen fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_flow::script::Script;
 
 use crate::{Difference, Kind, Row, tokens::tokens, variation::TableVariation};
 
@@ -14,6 +18,8 @@ pub struct Parked {
     pub queues: BTreeSet<String>,
     /// Whether a fault has lasted. A consumer can then give up without knowing that its work was done.
     pub is_of_outage: bool,
+    /// Set if a load has seen a write fail: the scripts in which such writes have no effect.
+    pub without_failed_writes: Vec<Script>,
 }
 
 /// A message that the consumers of one queue do not get in a reference.

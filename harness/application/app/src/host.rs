@@ -112,6 +112,11 @@ pub trait Host: Backend {
         Vec::new()
     }
 
+    /// Returns the inputs to which this run limits its loads.
+    fn scripts(&self) -> Vec<ferret_flow::script::Script> {
+        Vec::new()
+    }
+
     /// Gives or withdraws the permission to suspend the processes between their wake-ups.
     fn set_idle(&self, _idleness: Option<Idleness>) {}
 

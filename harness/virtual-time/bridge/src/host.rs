@@ -341,6 +341,10 @@ impl Host for SimHost<'_> {
         messages
     }
 
+    fn scripts(&self) -> Vec<ferret_flow::script::Script> {
+        self.variant.scripts.clone()
+    }
+
     fn set_idle(&self, idleness: Option<Idleness>) {
         let has_diverged = self.started_faults > 0 || (self.variant.is_late && self.scenario.steps.is_empty());
         let idle = idleness.and_then(|idleness| self.shortcuts.permit(idleness, self.zero, has_diverged));

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::internal::{Judged, Observations, RunData, compares_data};
+use ferret_app::internal::{Judged, Observations, RunData, compares_data, is_failure_of_load};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
 use ferret_outcome::{Kind, Measurements, Outcome, Rules, TableId, Variant, is_shutdown_harmless};
@@ -116,10 +116,14 @@ impl Reference {
             scenario.run.duration += Loads::new(&self.scenario, variant).extra_duration();
 
             let Judged { output, observations } = run(&scenario);
-            // The data of a run that fails must not excuse another. A check may expect the withheld messages, or the
-            // usual ids, and such a reference explains only those.
-            let may_fail_check = !variant.withheld.is_empty() || variant.advances_sequences;
-            let is_expected = |result: &InvariantResult| may_fail_check && result.finding.source == Source::Check;
+            if !variant.scripts.iter().all(|script| script.is_followed_in(&observations.flow)) {
+                return None;
+            }
+
+            // The data of a run that fails must not excuse another. A check or a test may expect the withheld inputs,
+            // or the usual ids, and such a reference explains only those.
+            let may_fail_check = !variant.withheld.is_empty() || !variant.scripts.is_empty() || variant.advances_sequences;
+            let is_expected = |result: &InvariantResult| may_fail_check && (result.finding.source == Source::Check || is_failure_of_load(result));
             let is_sound = output.record.violated().all(is_expected) || self.verdict == Verdict::Violated;
             is_sound.then_some(observations.data?.ok()?.outcome)
         };

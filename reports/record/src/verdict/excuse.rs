@@ -18,7 +18,7 @@ named! {
     AfterAcceptedBug = "after-accepted-bug" => (NotRecoverable, "An accepted bug has destroyed data of the queue.");
     Unrecoverable = "unrecoverable" => (NotRecoverable, "The faults did damage that no broker can tolerate.");
     DocumentedLoss = "documented-loss"
-        => (NotRecoverable, "A classic queue or a stream with `may-lose-unsynced` was on a node that lost power.");
+        => (NotRecoverable, "A classic queue or a stream with `may-lose-unsynced` lost power, and loses nothing if it keeps its writes.");
     ReplicasMayDiffer = "replicas-may-differ" => (Unchecked, "Correct replicas of this version can differ.");
     BuiltinClients = "builtin-clients" => (Warning, "The built-in clients did what the scenario asks for.");
     GeneratedClients = "generated-clients" => (Note, "A swarm has drawn the clients, so you cannot change them.");
@@ -28,6 +28,7 @@ named! {
     Restarted = "restarted" => (Note, "The processes exited after a fault, and worked again after their restart.");
     ParkedWork = "parked-work" => (Warning, "A check also fails without the messages in a dead-letter queue.");
     RepeatedRequest = "repeated-request" => (Warning, "The load repeated a failed request, and both took effect.");
+    FailedLoad = "failed-load" => (Note, "A load process that succeeds without faults has failed after one, so its remaining inputs are missing.");
     DoneAfterAll = "done-after-all" => (Note, "A publish was lost, and the data is the same as without faults.");
     DoneUnconfirmed = "done-unconfirmed" => (Warning, "As `done-after-all`, but without confirms it may be luck.");
     Interrupted = "interrupted" => (SetAside, "The run was stopped, which can cause a violation or hide one.");

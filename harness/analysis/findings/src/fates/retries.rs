@@ -117,6 +117,7 @@ impl<'a> Copies<'a> {
             ending.is_cut_short && !waits_forever && learned.is_none_or(|at| at + TRANSIT_TIME_MAX >= ending.at);
         match (self.later_copy(account), exit.map(|exit| exit.cause)) {
             (LaterCopy::Found(_), _) => Retry::Resent,
+            _ if !is_silent && conclusion.of_failed_requests.contains(&account.index) => Retry::LeftToCaller,
             (LaterCopy::Unrecognisable, _) if is_silent => Retry::Unrecognisable,
             (LaterCopy::None, _) if is_silent => Retry::Never,
             (_, Some(ExitCause::Retired)) => Retry::NoTime,

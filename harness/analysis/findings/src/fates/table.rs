@@ -146,6 +146,8 @@ pub enum Retry {
     Notification,
     /// The application was stopped before the publisher could retry.
     NoTime,
+    /// It was serving a request of the load, which got an error or no answer.
+    LeftToCaller,
     Resent,
 }
 
@@ -232,7 +234,7 @@ pub fn verdict(situation: Situation, checks: Checks) -> Verdict {
         (Discarded(Discarding::ByQueue | Discarding::ByApplication), _) => Warning(Drops),
         (Discarded(Discarding::Unwanted), _) => Pass,
 
-        (Failed(_, Retry::Resent | Retry::NoTime), _) | (Failed(_, Retry::Crashed), Hold) => Pass,
+        (Failed(_, Retry::Resent | Retry::NoTime | Retry::LeftToCaller), _) | (Failed(_, Retry::Crashed), Hold) => Pass,
         (Failed(failure, Retry::Never), _)
         | (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered), NoEvidence) => Fail(failure.finding()),
         (Failed(failure, Retry::Unrecognisable), NoEvidence) => Undecided(failure.finding()),

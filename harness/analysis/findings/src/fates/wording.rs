@@ -358,6 +358,6 @@ fn uncertainty(retry: Retry) -> Option<&'static str> {
         Retry::Crashed => {
             "The process ended before it could retry. Only a check can show whether it had accepted that work"
         }
-        Retry::Never | Retry::Notification | Retry::NoTime | Retry::Resent => return None,
+        Retry::Never | Retry::Notification | Retry::NoTime | Retry::LeftToCaller | Retry::Resent => return None,
     })
 }

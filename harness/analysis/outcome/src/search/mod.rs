@@ -231,7 +231,7 @@ impl<'a> Search<'a> {
     }
 
     fn account_for(&mut self, parked: &Parked) {
-        let variant = Variant { withheld: parked.messages.clone(), ..Variant::default() };
+        let variant = Variant { withheld: parked.messages.clone(), scripts: parked.without_failed_writes.clone(), ..Variant::default() };
         let Some(without) = self.runs.reference(&variant) else {
             return self.doubt_tables(Doubt::ParkedWork, |_, _| true);
         };
@@ -246,7 +246,7 @@ impl<'a> Search<'a> {
 
         self.judgement.checks_without_parked = Some(without.failed_checks.clone());
         self.without_parked = Some(without);
-        self.guesser.has_parked_work = true;
+        self.guesser.has_parked_work = !parked.messages.is_empty();
         self.compare_open_tables_again();
     }
 

@@ -11,7 +11,7 @@ pub(super) fn parked() -> Parked {
         identity: None,
         position: 1,
     };
-    Parked { messages: [message].into(), queues: ["queue".to_owned()].into(), is_of_outage: true }
+    Parked { messages: [message].into(), queues: ["queue".to_owned()].into(), is_of_outage: true, ..Parked::default() }
 }
 
 fn shop(usual: &'static str, without: &'static str) -> System<'static> {

@@ -10,6 +10,8 @@ use ferret_record::{ExcuseKind, FindingName, InvariantResult};
 use super::{SHOWN, causes::Causes, effects_severity, rows};
 use crate::run::NotCompared;
 
+/// The kind of the finding if some data was not compared, and the rest shows no damage.
+pub(super) const NOT_COMPARED: &str = "not-compared";
 const PROMISE: &str = "the data is the same as in a run without faults";
 const REPEATED_REQUEST: &str = "The load repeated a request that had failed, and both attempts took effect. To require \
                                 one effect, give the `[[load]]` an `Idempotency-Key` header";
@@ -53,7 +55,7 @@ impl DataFinding<'_> {
         if let Some(gap) = self.gaps.iter().find(|gap| rules.is_exact || is_own_dump(gap)) {
             return with_kind(
                 result.undecided(format!("{}. {}", rows::describe_gap(gap), remedy(gap))),
-                "not-compared",
+                NOT_COMPARED,
             );
         }
         if let Some(doubt) = doubt {
@@ -66,7 +68,7 @@ impl DataFinding<'_> {
             return with_kind(self.warning(result, bookkeeping, BOOKKEEPING), "bookkeeping");
         }
         match self.gaps.first() {
-            Some(gap) => with_kind(result.at_risk(rows::describe_gap(gap), remedy(gap)), "not-compared"),
+            Some(gap) => with_kind(result.at_risk(rows::describe_gap(gap), remedy(gap)), NOT_COMPARED),
             None => result,
         }
     }
@@ -82,8 +84,8 @@ impl DataFinding<'_> {
                  the requests of a `[[load]]`. To require one effect, send an `Idempotency-Key` header"
             }
             Doubt::ParkedWork => {
-                "Messages wait in a dead-letter queue, which may explain this. A run without those messages did not \
-                 become quiet, so Ferret could not compare the two"
+                "A message in a dead-letter queue or a failed request may explain this. A run without that work did \
+                 not become quiet or took another course, so Ferret could not compare the two"
             }
             Doubt::Variation => {
                 "A time or a random value may explain this. Ferret could not measure that, because a run without \
@@ -167,7 +169,7 @@ pub(super) fn not_compared(reason: &NotCompared, scenario: &Scenario) -> Invaria
     } else {
         result.at_risk(sentence, format!("{remedy}, or set `app-effects` to `off` and rely on `[[checks]]`"))
     };
-    with_kind(result, "not-compared")
+    with_kind(result, NOT_COMPARED)
 }
 
 pub(super) fn describe_not_compared(reason: &NotCompared) -> String {

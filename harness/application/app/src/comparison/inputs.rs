@@ -1,11 +1,12 @@
 //! Decides whether a run had the inputs of the run without faults, and by which rules its data is compared.
 //!
 //! A `[[load]]` repeats each input until it is accepted. A *driver* is any other source of inputs. It may give up after
-//! an error, or send for a fixed time, and no reference can imitate that.
+//! an error, or send for a fixed time, and a reference can imitate that only for the HTTP requests of a
+//! process with `role = "load"`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_flow::{Flow, Outcome, advice::Runs, order::is_reordered};
+use ferret_flow::{Flow, Outcome, advice::Runs, order::is_reordered, script::Script};
 use ferret_model::{
     Scenario,
     application::{Process, Restart, Role},
@@ -32,26 +33,30 @@ pub(super) fn rules(scenario: &Scenario, flow: &Flow) -> Rules {
     }
 }
 
-/// The result has no parked work.
+/// Also returns a script for each load that has had other inputs than usual. The result has no parked work.
 pub(super) fn inputs(
     scenario: &Scenario,
     data: &RunData,
     flow: &Flow,
     usual: &Flow,
     runs: Option<&Runs<'_>>,
-) -> Result<Inputs, NotCompared> {
+) -> Result<(Inputs, Vec<Script>), NotCompared> {
     let application = &scenario.application;
     let drivers = application.processes.iter().filter(|process| is_driver(process, usual));
     let mut senders = Vec::from_iter(drivers.flat_map(Process::instances));
     senders.extend(scenario.has_builtin_clients().then(|| BUILTIN_CLIENTS.to_owned()));
+    let mut scripts = Vec::new();
     for driver in &senders {
         if !flow.has_links || flow.is_truncated || usual.is_truncated {
             return Err(NotCompared::UnseenInputs(driver.clone()));
         }
         if Accepted::of(driver, flow, usual) != Accepted::of(driver, usual, usual) {
-            return Err(NotCompared::OtherInputs(driver.clone()));
+            let is_load = application.processes.iter().any(|it| it.role == Role::Load && it.instances().contains(driver));
+            let script = Script::of(driver, flow, usual).filter(|_| is_load);
+            scripts.push(script.ok_or_else(|| NotCompared::OtherInputs(driver.clone()))?);
         }
     }
+    senders.retain(|sender| scripts.iter().all(|script| script.load != *sender));
 
     // With too many inputs, no reference repeats a request of a `[[load]]` either.
     if data.failures.is_empty() {
@@ -69,7 +74,8 @@ pub(super) fn inputs(
     let may_be_reordered =
         (!flow.has_links || is_reordered(flow, usual)) && !runs.is_some_and(Runs::has_overlapping_writes);
     let has_crash = exits(flow) > exits(usual);
-    Ok(Inputs { failures: data.failures.clone(), may_be_reordered, has_uncertain_request, has_crash, parked: None })
+    let failures = data.failures.clone();
+    Ok((Inputs { failures, may_be_reordered, has_uncertain_request, has_crash, parked: None }, scripts))
 }
 
 fn exits(flow: &Flow) -> usize {

@@ -3,27 +3,31 @@
 //! `inputs` decides whether the runs can be compared, and `ferret-outcome` compares their data. `finding` and `rows`
 //! describe the result, and `causes` names the request or the message behind it.
 //! `lost_publishes` lowers the findings that the data refutes. `requests` has the rules for the
-//! servers whose data cannot be read.
+//! servers whose data cannot be read, and `failed_load` those for a test suite that has given up.
 
 mod causes;
+pub(crate) mod failed_load;
 mod finding;
 mod inputs;
 mod lost_publishes;
 mod requests;
 mod rows;
 
+use std::sync::Arc;
+
 use ferret_engine::severity_rules;
 use ferret_findings::{counted, holds};
-use ferret_flow::{Call, Flow, advice::Runs, effects, story::Evidence};
+use ferret_flow::{Call, Flow, advice::Runs, effects, script::Script, story::Evidence};
 use ferret_model::{Scenario, application::Role, findings::Severity};
-use ferret_outcome::{Gap, Judgement, Parked};
+use ferret_outcome::{Gap, Judgement, Measurements, Parked, Runs as _, Variant};
 use ferret_record::{
     Advice, DataComparison, ExcuseKind, FindingName, InvariantResult, InvariantVerdict, RunRecord, SeverityRules,
     Source, Verdict,
 };
 use ferret_text::internal::wildcard;
 
-use self::{causes::Causes, finding::DataFinding, requests::blocked_until};
+pub use self::failed_load::is_failure_of_load;
+use self::{causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, requests::blocked_until};
 use crate::run::{NotCompared, Observations, RunData};
 
 /// An explanation describes at most this many differences.
@@ -146,6 +150,8 @@ impl<'a> Comparison<'a> {
             compared_messages.zip(runs.as_ref()).map(|(count, runs)| requests::result(count, &decisive, runs, flow));
 
         let has_damage = of_data.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
+        let is_complete = |result: &InvariantResult| result.finding.kind != finding::NOT_COMPARED;
+        let is_data_judged = of_data.as_ref().is_some_and(is_complete);
         let has_decisive_write = !decisive.is_empty();
         if !has_damage && has_decisive_write {
             of_data = None;
@@ -160,6 +166,7 @@ impl<'a> Comparison<'a> {
         if let Some(result) = result {
             self.add_result(record, result);
         }
+        self.excuse_failed_load(record, is_data_judged);
     }
 
     /// Returns `None` if the run has no data, or does not need it.
@@ -177,11 +184,23 @@ impl<'a> Comparison<'a> {
             return Err(NotCompared::NoReference);
         };
         let flow = &self.observations.flow;
-        let mut inputs = inputs::inputs(self.scenario, data, flow, usual_flow, runs)?;
+        let (mut inputs, scripts) = inputs::inputs(self.scenario, data, flow, usual_flow, runs)?;
         inputs.parked = data.parking.beyond(&usual.parking, self.has_outage(record));
+        if scripts.iter().any(Script::has_uncertain_write) {
+            let without = &mut inputs.parked.get_or_insert_default().without_failed_writes;
+            without.clone_from(&scripts);
+            without.iter_mut().for_each(Script::drop_uncertain_writes);
+        }
         let rules = inputs::rules(self.scenario, flow);
 
-        let mut judgement = ferret_outcome::judge(&data.outcome, &usual.outcome, &inputs, &rules, further_runs);
+        let references = ScriptedRuns { runs: further_runs, scripts, measurements: Measurements::default() };
+        let reference = match references.scripts.first() {
+            Some(script) => {
+                references.reference(&Variant::default()).ok_or_else(|| NotCompared::OtherInputs(script.load.clone()))?
+            }
+            None => Arc::clone(&usual.outcome),
+        };
+        let mut judgement = ferret_outcome::judge(&data.outcome, &reference, &inputs, &rules, &references);
         rows::mask_secrets(&mut judgement);
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
@@ -198,7 +217,10 @@ impl<'a> Comparison<'a> {
         }));
         let gaps: Vec<Gap> = judgement.gaps.iter().filter(|gap| self.may_have_changed(gap)).cloned().collect();
         self.data = Some(rows::comparison(&judgement, flow, usual_flow));
-        if let Some(parked) = &inputs.parked {
+        if !references.scripts.is_empty() && gaps.is_empty() && !judgement.has_difference() {
+            failed_load::excuse_checks(record, &reference, &judgement);
+        }
+        if let Some(parked) = inputs.parked.as_ref().filter(|parked| !parked.messages.is_empty()) {
             self.account_for_parked_work(record, parked, &judgement, gaps.is_empty());
         }
 
@@ -228,8 +250,7 @@ impl<'a> Comparison<'a> {
         );
         self.data.get_or_insert_default().add_remark("parked work", sentence, true);
 
-        let has_difference = !judgement.differences.is_empty() || !judgement.undecided.is_empty();
-        if has_difference || !judgement.damaged.is_empty() || !is_complete {
+        if judgement.has_difference() || !is_complete {
             return;
         }
         record.invariants.amend(|result| {
@@ -306,7 +327,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn add_result(&self, record: &mut RunRecord, mut result: InvariantResult) {
-        let is_final = result.is_warning() || result.is_violated() && self.has_lost_unsynced_data(record);
+        // The damage fails the run in place of the test that has failed.
+        let has_failed_test = self.severity().is_none() && record.violated().any(is_failure_of_load);
+        let is_final = result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
         if !is_final {
             let configured = self.severity().map(|severity| (FindingName::Effects, severity)).into_iter().collect();
             result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
@@ -370,7 +393,7 @@ fn has_faults(record: &RunRecord) -> bool {
 
 /// Returns whether a finding fails the run whatever its data is. Missing data would only be its consequence.
 fn is_decided(record: &RunRecord) -> bool {
-    record.violated().any(|it| it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it))
+    record.violated().any(|it| it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it) && !is_failure_of_load(it))
 }
 
 fn is_failed_check(result: &InvariantResult) -> bool {

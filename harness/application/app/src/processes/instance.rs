@@ -124,6 +124,11 @@ impl Instance {
         }
     }
 
+    /// Returns whether this is a program of the user's with `role = "load"`, such as a test suite.
+    pub fn is_own_load(&self) -> bool {
+        self.spec.role == Role::Load && !self.spec.is_simple_load()
+    }
+
     pub fn is_alive(&self) -> bool {
         matches!(self.state, State::Running | State::Stopping(_))
     }
@@ -291,6 +296,7 @@ impl Instance {
                 (Some(_), _) => format!("the command failed ({status})"),
                 (None, true) => format!("{} {how} again and again, in a crash loop", self.owner.name),
                 (None, false) if self.spec.role == Role::Job => format!("the job {} {how}", self.owner.name),
+                (None, false) if self.is_own_load() => format!("the load {} {how}", self.owner.name),
                 (None, false) => format!("{} {how}, and has no `restart` policy", self.owner.name),
             };
             self.failure = Some(what);

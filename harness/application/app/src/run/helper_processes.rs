@@ -41,7 +41,7 @@ impl AppRun<'_> {
         let disturbances = Disturbances::of(&raw.faults, &raw.history);
         let evidence = Evidence::new(recording, &exports, &disturbances);
 
-        raw.found.extend(self.command_result(&evidence));
+        raw.found.extend(self.command_result(&evidence, &ferret_flow::Flow::default()));
         raw.found.push(self.crashes_result(&evidence, &Conclusion::at(self.ending(false))));
         raw.has_failed_to_start = self.services.start_failure.is_some();
 

@@ -6,7 +6,7 @@ use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, e
 use ferret_environment::passwords::mask_scenario;
 use ferret_events::{History, Nanos, nanos};
 use ferret_findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, outages, stale_tag_note};
-use ferret_flow::Flow;
+use ferret_flow::{Flow, script::messages_of_failed_requests};
 use ferret_ledger::{
     Evidence, Ledger,
     history::history,
@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     assertions::{AssertionOutput, AssertionResults},
+    comparison::is_failure_of_load,
     processes::{instance::Instance, launcher::Launcher},
 };
 
@@ -92,6 +93,10 @@ impl AppRun<'_> {
             conclusion.checks = Checks::Hold;
         }
         let recording = &*self.recorder.read();
+        let flow = if interim.is_none() { self.flow(recording) } else { Flow::default() };
+        let loads = self.services.instances.iter().filter(|it| it.is_own_load()).map(|it| it.owner.name.as_str());
+        conclusion.of_failed_requests = messages_of_failed_requests(&flow, &loads.collect());
+
         let exports = self.interceptor.exports.borrow();
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
         let evidence = Evidence::new(recording, &exports, disturbances);
@@ -114,8 +119,8 @@ impl AppRun<'_> {
         if self.checks.iter().any(CheckRun::has_failed) {
             application.notes.extend(stale_tag.clone());
         }
-        let command = self.command_result(&evidence).filter(|_| interim.is_none());
-        let has_failed = command.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
+        let command = self.command_result(&evidence, &flow).filter(|_| interim.is_none());
+        let has_failed = command.as_ref().is_some_and(|result| result.is_violated() && !is_failure_of_load(result));
         let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty()).then(|| {
             [
                 self.crashes_result(&evidence, &conclusion),
@@ -167,7 +172,7 @@ impl AppRun<'_> {
                 frames: self.interceptor.frames(),
                 load_began_ns: self.load_began,
                 stale_tag,
-                flow: if interim.is_none() { self.flow(recording) } else { Flow::default() },
+                flow,
                 ..Observations::default()
             },
         };

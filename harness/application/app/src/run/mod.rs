@@ -168,6 +168,7 @@ impl<'a> AppRun<'a> {
         };
         let mut services = Services::new(host, application, launcher, &interceptor).await?;
         let links = Links::new(&interceptor);
+        links.scripts.replace(host.scripts());
         if application.links != Some(false) {
             services.open_links(host, &links, scenario.asks_for_links())?;
         }

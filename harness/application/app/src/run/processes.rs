@@ -1,12 +1,13 @@
 //! The findings about the application's processes: whether they start, crash and finish.
 
 use ferret_findings::{Cause, Conclusion, Scope, causes, causes_in_connections, counted, crash_loop, holds, seconds};
+use ferret_flow::Flow;
 use ferret_ledger::{Evidence, recording::ExitCause};
 use ferret_model::{application::Role, findings::Severity};
 use ferret_record::{ExcuseKind, FindingName, InvariantResult, InvariantVerdict};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
-use crate::processes::instance::Instance;
+use crate::{comparison::failed_load, processes::instance::Instance};
 
 impl AppRun<'_> {
     /// Reports the exits that no step caused. A restart policy would hide them.
@@ -93,13 +94,13 @@ impl AppRun<'_> {
         result
     }
 
-    /// Returns the process that `app-command` reports.
+    /// Returns the process that `app-command` reports. A load is last, because its failure may have an excuse.
     fn failed_instance(&self) -> Option<&Instance> {
-        self.services.instances.iter().find(|instance| instance.failure.is_some())
+        self.services.instances.iter().filter(|it| it.failure.is_some()).min_by_key(|it| it.is_own_load())
     }
 
     /// Returns the result of `app-command`, unless Ferret has started no command.
-    pub(super) fn command_result(&self, evidence: &Evidence<'_>) -> Option<InvariantResult> {
+    pub(super) fn command_result(&self, evidence: &Evidence<'_>, flow: &Flow) -> Option<InvariantResult> {
         let recording = evidence.recording;
         let instances = &self.services.instances;
         let unit = if instances.len() > 1 { "commands" } else { "command" };
@@ -116,6 +117,9 @@ impl AppRun<'_> {
             result.finding.subjects.clients.insert(instance.owner.name.clone());
             let scope = Scope::of_process(recording, &instance.owner.process());
             Cause::add_all(causes_in_connections(evidence, &scope), &mut result);
+            if instance.is_own_load() {
+                failed_load::mark(&mut result, &instance.owner.name, flow);
+            }
         }
 
         // No fault tests the connection of a job, and that of a `[[load]]` is not the application's.

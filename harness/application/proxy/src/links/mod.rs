@@ -19,7 +19,7 @@ use std::{
     rc::{Rc, Weak},
 };
 
-use ferret_flow::Peer;
+use ferret_flow::{Peer, script::Script};
 use ferret_model::application::{ApplicationTrigger, LinkFault, ProcessAction, RequestFilter, RequestLabels};
 use tokio::sync::Notify;
 
@@ -43,6 +43,8 @@ pub struct Links {
     relays: RefCell<Vec<Weak<RefCell<Relay>>>>,
     faults: RefCell<LinkFaults>,
     pub log: RefCell<CallLog>,
+    /// The parts that the loads have yet to follow.
+    pub scripts: RefCell<Vec<Script>>,
     connections: Cell<u64>,
     fault_ended: Notify,
 }
@@ -63,6 +65,7 @@ impl Links {
             relays: RefCell::default(),
             faults: RefCell::default(),
             log: RefCell::new(CallLog::new(&interceptor.recorder)),
+            scripts: RefCell::default(),
             connections: Cell::new(0),
             fault_ended: Notify::new(),
         })

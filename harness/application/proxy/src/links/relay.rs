@@ -9,8 +9,8 @@ use std::{
     task::Waker,
 };
 
-use ferret_flow::scenario_error;
-use ferret_ledger::recording::Time;
+use ferret_flow::{scenario_error, script::Treatment};
+use ferret_ledger::recording::{MILLISECOND, Time};
 use ferret_model::application::{LinkFault, Moment, RequestPart};
 use ferret_wire::{Observer, Refusal, Reply, RequestId, RequestKind, ServerError, Transaction};
 
@@ -24,6 +24,8 @@ use crate::{machine::Network, proxy::interceptor::PendingRequest};
 const QUEUED_BYTES_MAX: usize = 2560 << 10;
 /// Limits the queued segments of a side, and the unanswered requests of a connection.
 const QUEUED_SEGMENTS_MAX: usize = 65_536;
+/// A script recognizes a request by its values, and a client may send the body after the head.
+const SCRIPT_DELAY: Time = MILLISECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
@@ -86,6 +88,8 @@ struct OpenCall {
     /// Whether the client was still sending when a fault began to delay the reply.
     can_give_up: Option<bool>,
     refusal: Option<Refused>,
+    /// Whether a script keeps the reply from the client.
+    loses_reply: bool,
 }
 
 struct Refused {
@@ -231,7 +235,9 @@ impl Relay {
         self.packets += 1;
         let packet = now ^ self.number.rotate_right(16) ^ self.packets.rotate_right(32);
         let due = now + links.faults.borrow_mut().delay(&self.link, packet);
+        let has_script = links.scripts.borrow().iter().any(|script| script.load == self.link.client.name);
         match from {
+            Side::Client if has_script => self.receive_requests(chunk, due + SCRIPT_DELAY),
             Side::Client => self.receive_requests(chunk, due),
             Side::Server => self.receive_replies(chunk, due),
         }
@@ -262,6 +268,7 @@ impl Relay {
                     has_passed_reply_gate: false,
                     can_give_up: None,
                     refusal: None,
+                    loses_reply: false,
                     number: log.add(self.link.peers(), self.number, self.observer.protocol(), request),
                 };
                 self.calls.extend(id.map(|id| (id, call)));
@@ -349,6 +356,10 @@ impl Relay {
             }
             return;
         }
+        if from == Side::Server && call.is_some_and(|call| call.loses_reply) {
+            self.is_reset |= ends_reply;
+            return;
+        }
         if let Some(number) = call.map(|call| call.number) {
             let log = &mut *links.log.borrow_mut();
             let is_client_there = self.pipes[Side::Client as usize].input == Input::Open;
@@ -371,7 +382,7 @@ impl Relay {
             return Gate::Closed;
         }
         let Some(hit) = self.hit(id, &[LinkFault::LoseRequest, LinkFault::FailRequest, LinkFault::Hold]) else {
-            return Gate::Open;
+            return self.follow_script(id);
         };
         let refusal = hit.error.and_then(|error| Some((error, self.observer.refusal(error)?)));
         let gate = match (hit.kind, refusal) {
@@ -400,6 +411,20 @@ impl Relay {
         };
         self.link.links.faults.borrow_mut().finish(hit.number);
         gate
+    }
+
+    fn follow_script(&mut self, id: RequestId) -> Gate {
+        let Some(open) = self.calls.get_mut(&id) else { return Gate::Open };
+        let log = self.link.links.log.borrow();
+        let Some(call) = log.calls.get(open.number) else { return Gate::Open };
+
+        let mut scripts = self.link.links.scripts.borrow_mut();
+        match scripts.iter_mut().find(|script| script.applies_to(call)).map(|script| script.follow(&call.request)) {
+            None | Some(Treatment::Forward) => {}
+            Some(Treatment::LoseReply) => open.loses_reply = true,
+            Some(Treatment::LoseRequest) => self.is_reset = true,
+        }
+        if self.is_reset { Gate::Closed } else { Gate::Open }
     }
 
     /// Answers a request in the server's place, and closes the connection.

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use ferret_text::internal::secrets;
+
 use super::{Attempt, Content, Receipt, Sender, numbered};
 use crate::{
     Error,
@@ -16,7 +18,7 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const FORM: &str = "application/x-www-form-urlencoded";
-/// An error message has this much of a response's body.
+/// An error message has this much of a body.
 const EXCERPT_CHARS: usize = 300;
 const ANSWER_BYTES_MAX: usize = 4096;
 
@@ -95,23 +97,21 @@ impl Client {
         }
 
         let outcome = format!("got status {}", response.status);
+        let is_already_done = response.status == 409 || self.method == "DELETE" && matches!(response.status, 404 | 410);
         match response.status {
             200..=299 | 302 | 303 => Attempt::Accepted(outcome),
-            409 if self.uncertain == Some(number) => {
+            _ if is_already_done && self.uncertain == Some(number) => {
                 Attempt::Accepted(format!("{outcome}, so an earlier attempt has taken effect"))
             }
-            429 => Attempt::Failed(outcome),
+            429 => Attempt::Failed(outcome + &response.detail()),
             500.. => {
                 self.note_uncertain_attempt(number);
-                Attempt::Failed(outcome)
+                Attempt::Failed(outcome + &response.detail())
             }
             _ => {
-                let body = String::from_utf8_lossy(&response.body);
-                let excerpt = Vec::from_iter(body.split_whitespace()).join(" ").chars().take(EXCERPT_CHARS).collect();
-                let location = http::header(&response.headers, "location").map(|url| format!("Location: {url}"));
-                let detail: String = location.unwrap_or(excerpt);
-                let detail = if detail.is_empty() { detail } else { format!(" ({detail})") };
-                Attempt::Refused(format!("{outcome}{detail}. Correct the request under `[[load]]`"))
+                let body = excerpt(&numbered(&self.content.body, number));
+                let sent = if body.is_empty() { body } else { format!(" for the body {body}") };
+                Attempt::Refused(format!("{outcome}{}{sent}. Correct the request under `[[load]]`", response.detail()))
             }
         }
     }
@@ -147,6 +147,13 @@ impl Sender for Client {
 }
 
 impl Response {
+    /// Returns its target or the start of its body in parentheses, or nothing.
+    fn detail(&self) -> String {
+        let location = http::header(&self.headers, "location").map(|url| format!("Location: {url}"));
+        let detail = location.unwrap_or_else(|| excerpt(&String::from_utf8_lossy(&self.body)));
+        if detail.is_empty() { detail } else { format!(" ({detail})") }
+    }
+
     fn read(stream: &mut impl BufRead, method: &str) -> io::Result<Self> {
         loop {
             let head = http::read_head(stream)?;
@@ -168,6 +175,15 @@ impl Response {
     }
 }
 
+/// Returns the start of a body on one line, without its secrets.
+fn excerpt(body: &str) -> String {
+    let mut text = body.split_whitespace().take(EXCERPT_CHARS).collect::<Vec<_>>().join(" ");
+    for secret in secrets::in_text(&text).into_iter().rev() {
+        text.replace_range(secret.range, "PASSWORD");
+    }
+    text.chars().take(EXCERPT_CHARS).collect()
+}
+
 fn read_body(stream: &mut impl BufRead, headers: &Headers) -> io::Result<Vec<u8>> {
     if let Some(body) = http::read_body(stream, headers)? {
         return Ok(body);
@@ -187,7 +203,10 @@ mod tests {
 
     /// Returns the verdict on the last of these responses to one request.
     fn verdict(responses: &[&str]) -> Attempt {
-        let mut client = client();
+        verdict_of(client(), responses)
+    }
+
+    fn verdict_of(mut client: Client, responses: &[&str]) -> Attempt {
         let judge = |response: &&str| {
             let text = format!("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 {response}\r\n\r\nno\n id");
             client.judge(1, &Response::read(&mut text.as_bytes(), "PUT").unwrap())
@@ -206,9 +225,17 @@ mod tests {
     fn only_errors_of_the_server_are_repeated() {
         assert!(matches!(verdict(&["201 Created"]), Attempt::Accepted(_)));
         assert!(matches!([verdict(&["503"]), verdict(&["429"])], [Attempt::Failed(_), Attempt::Failed(_)]));
-        let refused = |why: &str| Attempt::Refused(format!("got status {why}. Correct the request under `[[load]]`"));
+        let refused = |why: &str| Attempt::Refused(format!("got status {why} for the body [1]. Correct the request under `[[load]]`"));
         assert_eq!(verdict(&["422"]), refused("422 (no id)"));
         assert_eq!(verdict(&["307\r\nLocation: /orders/"]), refused("307 (Location: /orders/)"));
+    }
+
+    #[test]
+    fn only_a_repeated_delete_may_find_nothing() {
+        let delete = |responses| verdict_of(Client { method: "DELETE".to_owned(), ..client() }, responses);
+        assert!(matches!(delete(&["502", "404"]), Attempt::Accepted(_)));
+        assert!(matches!(delete(&["404"]), Attempt::Refused(_)));
+        assert!(matches!(verdict(&["502", "404"]), Attempt::Refused(_)));
     }
 
     #[test]
