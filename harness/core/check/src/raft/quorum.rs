@@ -191,6 +191,13 @@ impl<'h> Quorum<'h> {
         node: NodeId,
         at: Position,
     ) -> Option<Witness> {
+        // Only an entry of the log has the members at its index. A snapshot of Ra has those of the time at which it
+        // was written, and a replica that reads it adds itself.
+        let is_ra = matches!(ledger.history.conditions.broker, Broker::RabbitMq(_));
+        if is_ra && index > 0 && self.logs.of(node, group).get(index).is_none() {
+            return None;
+        }
+
         let known = match self.agreed.entry((group, index)) {
             Slot::Vacant(slot) => {
                 slot.insert((members, node, at));

@@ -87,6 +87,16 @@ fn replicas_agree_on_the_membership_at_each_index() {
 }
 
 #[test]
+fn replicas_of_ra_agree_on_the_members_of_an_entry_and_not_of_a_snapshot() {
+    let disagree = |mut story: Story| {
+        story.history.conditions.broker = Broker::RabbitMq(Some((4, 3)));
+        story.observe(N1, members(1, &[N1, N3], &[])).observe(N2, members(1, &[N1, N2, N3], &[]))
+    };
+    disagree(with_leader()).accepted(Quorum);
+    disagree(with_leader().observe(N2, appended(1, 1, 10))).rejected(Quorum, "for entry 1 of orders");
+}
+
+#[test]
 fn a_leader_begins_no_change_before_the_one_before_is_applied() {
     let begun = || with_leader().observe(N1, change(2, 1)).observe(N1, appended(2, 1, 20));
     begun().observe(N1, change(3, 1)).rejected(Quorum, "another one (entry 2");
