@@ -202,7 +202,9 @@ impl Evaluator<'_> {
         let mut results = ferret_check::internal::check(history, &config, &invariants);
 
         if scenario.has_stream_consumers() {
-            results.push(ferret_check::internal::check_stream_readers(history, &config));
+            let mut readers = ferret_check::internal::check_stream_readers(history, &config);
+            readers.required = readers.checked > 0 || readers.has_problem() || scenario.publishes_to_stream_consumers();
+            results.push(readers);
         }
         let first_found = results.len();
         results.extend(found);

@@ -18,6 +18,12 @@ impl Scenario {
         self.queues.iter().any(|queue| self.is_stream(queue))
     }
 
+    /// Returns whether a publisher names a stream that has consumers. Other streams may be meant to stay empty.
+    pub fn publishes_to_stream_consumers(&self) -> bool {
+        let mut of_streams = self.consumers.iter().filter(|group| self.is_stream(&self.queues[group.queue]));
+        of_streams.any(|consumers| self.publishers.iter().any(|publishers| publishers.queue == consumers.queue))
+    }
+
     pub fn has_stream_consumers(&self) -> bool {
         self.consumers.iter().any(|group| self.is_stream(&self.queues[group.queue]))
     }

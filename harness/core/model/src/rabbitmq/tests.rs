@@ -132,6 +132,17 @@ fn an_invalid_line_of_a_file_is_named_by_its_number() {
 }
 
 #[test]
+fn only_a_stream_that_a_publisher_names_must_have_deliveries() {
+    let needs_deliveries = |stream: &str| {
+        let queues = "queues = [{ name = 'q', type = 'stream' }, { name = 'other', type = 'stream' }]";
+        let text = format!("{queues}\n{PUBLISHER}\nconsumers = [{{ name = 'c', queue = '{stream}' }}]");
+        load(&text, "").unwrap().publishes_to_stream_consumers()
+    };
+    assert!(needs_deliveries("q"));
+    assert!(!needs_deliveries("other"));
+}
+
+#[test]
 fn a_stream_is_refused_with_what_the_checks_cannot_follow() {
     let with_stream = |keys: &str, more: &str| {
         load(&format!("queues = [{{ name = 'q', type = 'stream'{keys} }}]\n{PUBLISHER}\n{more}"), "")
