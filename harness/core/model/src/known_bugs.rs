@@ -15,6 +15,7 @@ pub enum KnownBug {
     UnsentAcks,
     StreamListener,
     StreamResend,
+    FlagsDeadlock,
 }
 
 struct Descriptor {
@@ -25,7 +26,7 @@ struct Descriptor {
 }
 
 impl KnownBug {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::StaleWrittenIndex,
         Self::TruncationToSnapshot,
         Self::ReadAfterSnapshot,
@@ -37,6 +38,7 @@ impl KnownBug {
         Self::UnsentAcks,
         Self::StreamListener,
         Self::StreamResend,
+        Self::FlagsDeadlock,
     ];
 
     fn descriptor(self) -> Descriptor {
@@ -69,6 +71,12 @@ impl KnownBug {
             Self::StalledBoot => Descriptor {
                 name: "rabbitmq-stalled-boot",
                 effect: "a restarted node hung before its first boot step, and stayed down",
+                link: None,
+                fixed_in: None,
+            },
+            Self::FlagsDeadlock => Descriptor {
+                name: "rabbitmq-flags-deadlock",
+                effect: "a boot never ended, because the controller of the feature flags waited for itself",
                 link: None,
                 fixed_in: None,
             },
@@ -142,6 +150,7 @@ impl KnownBug {
             | Self::ReadAfterSnapshot
             | Self::UnsyncedAck
             | Self::StalledBoot
+            | Self::FlagsDeadlock
             | Self::IgnoredSnapshot
             | Self::ReelectedLeader
             | Self::UnsentAcks

@@ -29,6 +29,8 @@ const SHOWN: usize = 2;
 const NOT_REGISTERED: &str = "name_not_registered";
 /// Ra saves the registration of a new replica within this time.
 const REGISTERED_WITHIN: Nanos = Nanos(1_500_000_000);
+/// `stalled_boot.erl` prints this.
+const FLAGS_DEADLOCK_TAG: &str = "ferret:flags-deadlock";
 /// This exceeds every timeout of a boot.
 const STALLED_AFTER: Duration = Duration::from_secs(420);
 
@@ -83,24 +85,33 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
 }
 
-/// Names each of the `booting` nodes that has `rabbitmq-stalled-boot`. If the scenario accepts that bug, removes the
-/// node from `booting`. The checkers then treat it like any node that is down.
+/// Names the known bug that stalls each of the `booting` nodes. If the scenario accepts that bug, removes the node from
+/// `booting`. The checkers then treat it like any node that is down.
 pub fn add_stalled_boots(
     raw: &mut RawRun,
     logs: &BTreeMap<NodeId, NodeLog>,
     booting: &mut Vec<(NodeId, Duration)>,
     scenario: &Scenario,
 ) {
-    let is_stalled = |(node, lasted): &(NodeId, Duration)| {
-        *lasted >= STALLED_AFTER
-            && logs.get(node).is_some_and(|log| hangs_before_boot_steps(&log.lines[log.last_start..]))
-    };
-    let Some((node, lasted)) = booting.iter().copied().find(is_stalled) else { return };
+    let mut named = BTreeSet::new();
+    booting.retain(|(node, lasted)| {
+        let Some(log) = logs.get(node).filter(|_| *lasted >= STALLED_AFTER) else { return true };
+        let boot = &log.lines[log.last_start..];
+        let seconds = lasted.as_secs();
+        let (bug, evidence) = if boot.iter().any(|line| line.text.ends_with(FLAGS_DEADLOCK_TAG)) {
+            (KnownBug::FlagsDeadlock, format!("{node} booted for {seconds} s, and held the lock that it waited for"))
+        } else if hangs_before_boot_steps(boot) {
+            (KnownBug::StalledBoot, format!("{node} printed its banner, and began no boot step in {seconds} s"))
+        } else {
+            return true;
+        };
 
-    let is_accepted = scenario.expect.accepted.contains(&KnownBug::StalledBoot);
-    let evidence = format!("{node} printed its banner, and began no boot step in {} s", lasted.as_secs());
-    raw.found.push(known_bugs::warning(KnownBug::StalledBoot, &evidence, is_accepted));
-    booting.retain(|boot| !is_accepted || !is_stalled(boot));
+        let is_accepted = scenario.expect.accepted.contains(&bug);
+        if named.insert(bug) {
+            raw.found.push(known_bugs::warning(bug, &evidence, is_accepted));
+        }
+        !is_accepted
+    });
 }
 
 /// Records the effect of an occurrence of an accepted bug, for the checkers.
@@ -306,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_accepted_boot_that_hangs_before_its_first_step_is_excused() {
+    fn a_boot_is_excused_only_with_the_evidence_of_an_accepted_bug() {
         let is_excused = |texts: &[&str], seconds, expect: &str| {
             let text = format!("version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n{expect}");
             let scenario = Scenario::parse_for_application("s.toml", &text).expect("the scenario is valid");
@@ -322,7 +333,13 @@ mod tests {
         assert!(!is_excused(&[banner], 489, ""));
         assert!(!is_excused(&[banner], 60, accept));
         assert!(!is_excused(&["ra: starting system coordination"], 489, accept));
-        assert!(!is_excused(&[banner, "Running boot step database defined by app rabbit"], 489, accept));
+
+        let step = "Running boot step database defined by app rabbit";
+        let accept_deadlock = "expect.accept = ['rabbitmq-flags-deadlock']";
+        assert!(!is_excused(&[banner, step], 489, accept));
+        assert!(!is_excused(&[banner, step], 489, accept_deadlock));
+        assert!(is_excused(&[banner, step, FLAGS_DEADLOCK_TAG], 489, accept_deadlock));
+        assert!(!is_excused(&[banner, step, FLAGS_DEADLOCK_TAG], 489, accept));
     }
 
     fn verdict(texts: &[&str]) -> InvariantVerdict {

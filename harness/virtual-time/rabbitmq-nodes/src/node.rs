@@ -6,6 +6,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeSet, VecDeque},
+    convert::Infallible,
     future::pending,
     io,
     os::unix::process::ExitStatusExt,
@@ -37,6 +38,9 @@ use super::{
 
 /// How often the free space of a limited disk is passed on to the node.
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// This exceeds the 300 s for which Khepri waits for its peers.
+const BOOT_EXPLAINED_AFTER: Duration = Duration::from_secs(400);
 
 pub(super) struct Node {
     pub driver: Rc<Driver>,
@@ -156,7 +160,12 @@ impl Node {
             let _ = node.agent.serve(connection, |report| node.cluster.read_report(node.id, report)).await;
         });
         self.spawn("boot", async |node| {
-            let reply = node.agent.ask(&Request::Boot(&node_name(node.id))).await;
+            let boot = node.agent.ask(&Request::Boot(&node_name(node.id)));
+            let reply = tokio::select! {
+                biased;
+                reply = boot => reply,
+                never = node.explain_stalled_boot() => match never {},
+            };
             node.has_booted.set(reply.is_ok());
             if reply.is_ok() && node.cluster.has_timeline_begun() {
                 node.begin_reports();
@@ -168,6 +177,12 @@ impl Node {
             node.was_told_to_stop.set(true);
             node.driver.change(|session| session.signal(node.vm.command, Signal::Terminate));
         });
+    }
+
+    async fn explain_stalled_boot(&self) -> Infallible {
+        self.platform.sleep(BOOT_EXPLAINED_AFTER).await;
+        drop(self.agent.ask(&Request::Compile(include_str!("stalled_boot.erl"))));
+        pending().await
     }
 
     /// Asks for the reports that the scenario needs. A boot that runs share does not have them.
