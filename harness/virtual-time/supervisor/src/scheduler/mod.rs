@@ -28,7 +28,11 @@ use std::mem;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use self::{audit::Audit, budget::Budget, threads::{State, WithoutCall}};
+use self::{
+    audit::Audit,
+    budget::Budget,
+    threads::{State, WithoutCall},
+};
 pub(crate) use self::{saving::SavedScheduler, threads::Thread, wakeups::Wakeup};
 use crate::{
     ProcessId,

@@ -2,7 +2,12 @@
 
 use rand_pcg::Pcg64Mcg;
 
-use super::{Group, Scheduler, Thread, audit::Audit, threads::{State, WithoutCall}, wakeups::Parked};
+use super::{
+    Group, Scheduler, Thread,
+    audit::Audit,
+    threads::{State, WithoutCall},
+    wakeups::Parked,
+};
 use crate::{
     ProcessId,
     clock::Nanos,
@@ -55,7 +60,9 @@ impl Thread {
         let is_between_calls = match self.tracee.last_stop() {
             Stop::CallEntry => true,
             // The kernel may still restart the call, or restore its signal mask.
-            Stop::CallExit | Stop::Idle | Stop::Signal(_) | Stop::Preempted(_) => !would_sleep(Registers::load(self.tracee.tid)?.result()),
+            Stop::CallExit | Stop::Idle | Stop::Signal(_) | Stop::Preempted(_) => {
+                !would_sleep(Registers::load(self.tracee.tid)?.result())
+            }
             Stop::Spawned { .. } | Stop::Exec => false,
         };
         let state = match &self.state {

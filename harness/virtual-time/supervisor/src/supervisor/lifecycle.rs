@@ -45,7 +45,7 @@ impl Supervisor {
         if let Some(identity) = &self.programs.process(tracee.pid).identity {
             identity.patch_auxiliary_vector(&tracee)?;
         }
-        crate::java::add_options(&tracee)
+        crate::options::add(&tracee)
     }
 
     /// Seeds `AT_RANDOM`, and replaces the vDSO. A program that cannot map the new one reads clocks by system calls.
