@@ -43,6 +43,7 @@ def api():
 def worker():
     channel = Channel("orders")
     channel.consume()
+    channel.socket.settimeout(None)
     while True:
         tag, order = channel.receive()
         if mistake == "ack-early":
@@ -105,8 +106,25 @@ fn a_request_that_got_an_error_may_count() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn an_api_need_not_repeat_the_publish_of_its_last_failed_request() {
+    let shop = shop("{ before = { confirmed = 4, process = 'api' }, reset.process = 'api' }");
+    assert_passes_after_comparison(&shop);
+    assert!(!shop.result("shop/seed-1/run.json").contains("judged before it had finished"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn tests_may_give_up_before_the_first_publish() {
+    let step = "{ before = { published = 1, process = 'api' }, kill.process = 'api', for = '3s' }";
+    assert_passes_after_comparison(&shop(step));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_test_may_give_up_on_late_work_that_is_done_exactly_once() {
-    let crash = |moment| shop(&format!("{{ {moment} = {{ acked = 2, process = 'worker' }}, kill.process = 'worker', for = '3s' }}"));
+    let crash = |moment| {
+        shop(&format!("{{ {moment} = {{ acked = 2, process = 'worker' }}, kill.process = 'worker', for = '3s' }}"))
+    };
     assert_passes_after_comparison(&crash("before"));
     crash("before").expect("MISTAKE=twice ferret run shop.toml", 100, "app-effects is violated");
     crash("after").expect("MISTAKE=ack-early ferret run shop.toml", 100, "app-effects is violated");

@@ -56,6 +56,13 @@ impl RunRecord {
         self.invariants.derive_reasons();
     }
 
+    /// Withdraws [`Reason::NothingPublished`], because the run has been judged by other evidence.
+    #[doc(hidden)]
+    pub fn allow_no_publish(&mut self) {
+        self.invariants.circumstances.problems.retain(|reason| !matches!(reason, Reason::NothingPublished));
+        self.invariants.derive_reasons();
+    }
+
     /// Withdraws all results, because the run cannot be judged. `reasons` say why.
     pub fn set_aside(&mut self, excuse: &Excuse, reasons: Vec<Reason>) {
         assert!(!reasons.is_empty(), "a run without results does not pass");

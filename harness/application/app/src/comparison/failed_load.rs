@@ -52,6 +52,10 @@ impl Comparison<'_> {
             have_errors &= has_met_error(&load, flow, usual);
         }
 
+        if is_data_judged && !usual.messages.is_empty() && record.invariants.iter().any(is_failure_of_load) {
+            record.allow_no_publish();
+        }
+
         let evidence = if is_decided(record) {
             Some("another finding explains it")
         } else if is_data_judged {
@@ -63,7 +67,8 @@ impl Comparison<'_> {
             _ if !is_failure_of_load(result) => {}
             Some(evidence) => result.excuse(ExcuseKind::FailedLoad.because(evidence)),
             None => result.finding.circumstances.push(
-                "It got no error, and Ferret could not compare all data. So it may have waited for lost work".to_owned(),
+                "It got no error, and Ferret could not compare all data. So it may have waited for lost work"
+                    .to_owned(),
             ),
         });
     }

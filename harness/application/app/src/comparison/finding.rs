@@ -53,10 +53,7 @@ impl DataFinding<'_> {
             return self.violated(result, differences, None);
         }
         if let Some(gap) = self.gaps.iter().find(|gap| rules.is_exact || is_own_dump(gap)) {
-            return with_kind(
-                result.undecided(format!("{}. {}", rows::describe_gap(gap), remedy(gap))),
-                NOT_COMPARED,
-            );
+            return with_kind(result.undecided(format!("{}. {}", rows::describe_gap(gap), remedy(gap))), NOT_COMPARED);
         }
         if let Some(doubt) = doubt {
             return self.in_doubt(result, undecided, *doubt);

@@ -51,7 +51,8 @@ pub(super) fn inputs(
             return Err(NotCompared::UnseenInputs(driver.clone()));
         }
         if Accepted::of(driver, flow, usual) != Accepted::of(driver, usual, usual) {
-            let is_load = application.processes.iter().any(|it| it.role == Role::Load && it.instances().contains(driver));
+            let is_load =
+                application.processes.iter().any(|it| it.role == Role::Load && it.instances().contains(driver));
             let script = Script::of(driver, flow, usual).filter(|_| is_load);
             scripts.push(script.ok_or_else(|| NotCompared::OtherInputs(driver.clone()))?);
         }

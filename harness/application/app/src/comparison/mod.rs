@@ -195,9 +195,9 @@ impl<'a> Comparison<'a> {
 
         let references = ScriptedRuns { runs: further_runs, scripts, measurements: Measurements::default() };
         let reference = match references.scripts.first() {
-            Some(script) => {
-                references.reference(&Variant::default()).ok_or_else(|| NotCompared::OtherInputs(script.load.clone()))?
-            }
+            Some(script) => references
+                .reference(&Variant::default())
+                .ok_or_else(|| NotCompared::OtherInputs(script.load.clone()))?,
             None => Arc::clone(&usual.outcome),
         };
         let mut judgement = ferret_outcome::judge(&data.outcome, &reference, &inputs, &rules, &references);
@@ -329,7 +329,8 @@ impl<'a> Comparison<'a> {
     fn add_result(&self, record: &mut RunRecord, mut result: InvariantResult) {
         // The damage fails the run in place of the test that has failed.
         let has_failed_test = self.severity().is_none() && record.violated().any(is_failure_of_load);
-        let is_final = result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
+        let is_final =
+            result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
         if !is_final {
             let configured = self.severity().map(|severity| (FindingName::Effects, severity)).into_iter().collect();
             result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
@@ -352,13 +353,14 @@ impl<'a> Comparison<'a> {
         let processes = self.scenario.application.processes.iter().filter(|process| process.name == group);
         // The files in the container of a helper are not compared.
         let shows_files = processes.clone().all(|it| it.command.container.is_none() || it.role != Role::Helper);
+        let usual_messages = self.baseline.into_iter().flat_map(|baseline| &baseline.flow.messages);
         let mut names = processes.flat_map(|process| process.instances()).chain([group.to_owned()]);
         names.any(|name| {
             if outcome.servers.contains(&name) {
                 return outcome.gaps.iter().all(|gap| gap.store != name || gap.table.is_some());
             }
             self.calls().any(|call| call.client.process == name && call.may_write())
-                || flow.messages.iter().any(|message| message.publisher == name)
+                || flow.messages.iter().chain(usual_messages.clone()).any(|message| message.publisher == name)
                 || (shows_files && file_writers.iter().any(|writers| writers.contains(&name)))
         })
     }
@@ -393,7 +395,9 @@ fn has_faults(record: &RunRecord) -> bool {
 
 /// Returns whether a finding fails the run whatever its data is. Missing data would only be its consequence.
 fn is_decided(record: &RunRecord) -> bool {
-    record.violated().any(|it| it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it) && !is_failure_of_load(it))
+    record.violated().any(|it| {
+        it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it) && !is_failure_of_load(it)
+    })
 }
 
 fn is_failed_check(result: &InvariantResult) -> bool {

@@ -57,7 +57,7 @@ impl Launcher {
         variables.extend(command.container.iter().map(|it| (CONTAINER_VARIABLE.to_owned(), it.process.clone())));
 
         let mut of_words = of_ferret.clone();
-of_words.extend(variables.clone());
+        of_words.extend(variables.clone());
         of_words.extend(self.placeholders.clone());
         of_words.insert("FERRET_ADDRESS".to_owned(), self.hosts.listening_address(name).to_string());
         let words = command.words.iter().map(|word| OsString::from(self.environment.expand_word(word, &of_words)));

@@ -128,8 +128,14 @@ impl Services {
         launcher: Launcher,
         interceptor: &Rc<Interceptor>,
     ) -> Result<Self, H::Error> {
-        let mut services =
-            Self { launcher, instances: Vec::new(), start_failure: None, has_links: false, groups: Vec::new(), unready: Vec::new() };
+        let mut services = Self {
+            launcher,
+            instances: Vec::new(),
+            start_failure: None,
+            has_links: false,
+            groups: Vec::new(),
+            unready: Vec::new(),
+        };
         let processes = &application.processes;
         let early = application.early_processes();
         for spec in processes.iter().cloned().map(Rc::new) {
@@ -307,8 +313,19 @@ impl Services {
         let now = self.launcher.recorder.now();
         let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
         let may_start = may_start && !self.is_early_load(index) && self.has_permission(host, index);
-        let Group { name, instances, setup, setup_output, probe_output, ready, probe_status, must_be_ready, stage, deadline, .. } =
-            &mut self.groups[index];
+        let Group {
+            name,
+            instances,
+            setup,
+            setup_output,
+            probe_output,
+            ready,
+            probe_status,
+            must_be_ready,
+            stage,
+            deadline,
+            ..
+        } = &mut self.groups[index];
         let members = &mut self.instances[instances.clone()];
         // A setup command or a probe gets the process's port, but its connections are not the process's.
         let own = members.iter().take(1).flat_map(|it| it.variables.clone());
@@ -329,7 +346,8 @@ impl Services {
         let waited = (now + READY_TIMEOUT).saturating_sub(*deadline);
         if !*must_be_ready && waited > OPTIONAL_READY_TIMEOUT && !matches!(stage, Stage::SettingUp(_)) {
             let check = describe_check(ready, *probe_status).map(|check| format!(". {check}")).unwrap_or_default();
-            self.unready.push(format!("The run continued although {name} was not ready after {} s{check}", waited / SECOND));
+            self.unready
+                .push(format!("The run continued although {name} was not ready after {} s{check}", waited / SECOND));
             return Ok(Stage::Ready);
         }
         if now > *deadline {

@@ -72,6 +72,13 @@ impl AppRun<'_> {
             }
             return result;
         }
+
+        // An API that has reported the failure to its caller owes no second attempt.
+        let is_left_to_caller = |publish| conclusion.of_failed_requests.contains(publish);
+        if self.final_activity.awaited_retries().is_some_and(|failed| failed.iter().all(is_left_to_caller)) {
+            return result;
+        }
+
         let explains = |finding: &InvariantResult| {
             let severity = finding
                 .finding_name()

@@ -52,6 +52,14 @@ impl Activity {
         }
     }
 
+    /// Returns the failed publishes, if the wait was only for their repetition.
+    pub fn awaited_retries(&self) -> Option<&[usize]> {
+        match self {
+            Self::Stalled(stall) => stall.work.failed_publishes.as_deref().filter(|failed| !failed.is_empty()),
+            _ => None,
+        }
+    }
+
     /// Says why Ferret stopped waiting for an application that had not finished. A remedy follows if one fits.
     pub fn explanation(&self) -> Option<String> {
         Some(match self {

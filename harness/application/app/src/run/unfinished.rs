@@ -25,15 +25,17 @@ pub struct Unfinished {
     pub patience: Patience,
     /// Ferret waits in case the work is coming, but the application is finished without it.
     pub is_optional: bool,
+    /// If all that is left is to repeat some publishes, their indexes.
+    pub failed_publishes: Option<Vec<usize>>,
 }
 
 impl Unfinished {
     fn required(what: String, patience: Patience) -> Self {
-        Self { what, patience, is_optional: false }
+        Self { what, patience, is_optional: false, failed_publishes: None }
     }
 
     fn optional(patience: Patience) -> Self {
-        Self { what: String::new(), patience, is_optional: true }
+        Self { what: String::new(), patience, is_optional: true, failed_publishes: None }
     }
 }
 
@@ -59,8 +61,10 @@ impl Search<'_> {
         let of_messages = [self.unconfirmed(), self.unacked(), self.waiting(), busy];
         let found: Vec<Unfinished> = of_processes.chain(of_messages.into_iter().flatten()).collect();
         let patience = found.iter().map(|work| work.patience).max()?;
+        let required = found.iter().filter(|work| !work.is_optional);
+        let failed_publishes: Option<Vec<_>> = required.map(|work| work.failed_publishes.clone()).collect();
         let first = found.into_iter().min_by_key(|work| (work.is_optional, std::cmp::Reverse(work.patience)))?;
-        Some(Unfinished { patience, ..first })
+        Some(Unfinished { patience, failed_publishes: failed_publishes.map(|all| all.concat()), ..first })
     }
 
     /// Returns what the process has not done yet after its start or after an interruption.
@@ -106,12 +110,15 @@ impl Search<'_> {
         let of_this_life = recording.publishes.iter().enumerate().rev().take_while(|(_, it)| it.at >= started);
         let publishes = of_this_life.filter(|(_, publish)| recording.client_name(publish.channel) == name);
         let answers = publishes.clone().filter(|(index, _)| !self.traffic.is_background(*index));
-        let answers = answers.filter_map(|(_, publish)| publish.answer);
-        let failed =
-            answers.filter(|(_, it)| matches!(it, Answer::Nacked | Answer::Interrupted)).map(|(at, _)| at).max();
+        let failures = answers.filter_map(|(index, publish)| match publish.answer {
+            Some((at, Answer::Nacked | Answer::Interrupted)) => Some((index, at)),
+            _ => None,
+        });
+        let failed = failures.clone().map(|(_, at)| at).max();
         if failed.is_some_and(|failed| publishes.clone().all(|(_, publish)| publish.at <= failed)) {
             let what = format!("{name} had not published again after a failed publish");
-            return Some(Unfinished::required(what, Patience::Recovery));
+            let failed_publishes = Some(failures.map(|(index, _)| index).collect());
+            return Some(Unfinished { failed_publishes, ..Unfinished::required(what, Patience::Recovery) });
         }
 
         if connections().any(|connection| connection.forgotten.is_some() && connection.end.is_none()) {
