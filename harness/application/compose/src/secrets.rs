@@ -69,8 +69,9 @@ fn for_each_template(draft: &mut Draft, visit: impl FnMut(&mut Template)) {
 
 /// Returns a command with `…` in place of its secrets.
 pub(crate) fn masked(command: &str) -> String {
-    let edits =
-        secrets::in_text(command).into_iter().map(|found| Edit { range: found.range, replacement: Template::literal("…") });
+    let edits = secrets::in_text(command)
+        .into_iter()
+        .map(|found| Edit { range: found.range, replacement: Template::literal("…") });
     Flat::new(&Flat::new(&Template::literal(command)).edited(edits.collect())).text
 }
 

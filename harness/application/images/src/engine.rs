@@ -1,9 +1,11 @@
 //! Reads images from Docker and Podman. Their command lines know the user's contexts, sockets and storage drivers.
 
 use std::{
-    fs::File, io, thread,
+    fs::File,
+    io,
     path::{Path, PathBuf},
     process::{Command, Output},
+    thread,
     time::Duration,
 };
 
@@ -80,14 +82,20 @@ impl EngineImage {
     fn new(engine: &'static str, program: PathBuf, inspection: Inspection, reference: &Reference) -> Result<Self> {
         let is_described = !inspection.platform.is_blank();
         if is_described {
- inspection.platform.check()?;
-}
+            inspection.platform.check()?;
+        }
         let mut config = inspection.config.unwrap_or_default();
         config.healthcheck = config.healthcheck.or(inspection.healthcheck);
 
         let mut pinned = inspection.repo_digests.iter().flatten().filter_map(|name| Reference::parse(name).ok());
         let repo_digest = pinned.find(|pinned| pinned.name() == reference.name()).map(|pinned| pinned.to_string());
-        Ok(Self { engine, program, id: inspection.id, repo_digest, config: is_described.then_some(config.interpret()?) })
+        Ok(Self {
+            engine,
+            program,
+            id: inspection.id,
+            repo_digest,
+            config: is_described.then_some(config.interpret()?),
+        })
     }
 
     /// Saves the image by its id, because a build may have moved the tag since the inspection.

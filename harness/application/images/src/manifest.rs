@@ -191,8 +191,8 @@ impl Descriptor {
 
 impl Platform {
     pub fn is_blank(&self) -> bool {
- self.os.is_empty() && self.architecture.is_empty()
-}
+        self.os.is_empty() && self.architecture.is_empty()
+    }
 
     pub fn check(&self) -> Result<()> {
         if self.os != "linux" || ![architecture(), std::env::consts::ARCH].contains(&self.architecture.as_str()) {

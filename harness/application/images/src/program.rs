@@ -19,7 +19,13 @@ pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration, observe
 }
 
 /// Like [`run`], with `stdout` as the program's standard output.
-pub(crate) fn run_into(stdout: Stdio, command: &mut Command, input: &str, timeout: Duration, observer: Observer) -> io::Result<Output> {
+pub(crate) fn run_into(
+    stdout: Stdio,
+    command: &mut Command,
+    input: &str,
+    timeout: Duration,
+    observer: Observer,
+) -> io::Result<Output> {
     let mut child = command.stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped()).spawn()?;
     // The program may exit without reading. Its status is then more useful than this error.
     let _ = child.stdin.take().expect("a pipe was requested").write_all(input.as_bytes());
@@ -39,8 +45,8 @@ fn collect(child: &mut Child, timeout: Duration, observer: Observer) -> io::Resu
     for _ in 0..timeout.as_millis() / POLL_INTERVAL.as_millis() {
         let status = child.try_wait()?;
         if let Some(pipe) = &mut child.stdout {
-read_available(pipe, &mut stdout)?;
-}
+            read_available(pipe, &mut stdout)?;
+        }
         read_available(child.stderr.as_mut().expect("a pipe was requested"), &mut stderr)?;
         if let Some(status) = status {
             return Ok(Output { status, stdout, stderr });

@@ -29,7 +29,9 @@ pub enum Step {
     UsingEarlierCopy,
     Decompressing,
     Connecting,
-    RateLimited { pause: Duration },
+    RateLimited {
+        pause: Duration,
+    },
     Downloading {
         layer: usize,
         layers: usize,

@@ -119,10 +119,14 @@ fn secret_arguments(words: &[&str]) -> Vec<Option<usize>> {
         let start = match (client, previous) {
             ("mysql" | "mariadb", _) if word.starts_with("-p") => Some(2),
             _ if is_option => assigned.map(|(option, _)| option.len() + 1),
-            ("redis-cli" | "valkey-cli", "-a") | ("mongo" | "rabbitmqadmin" | "sshpass", "-p") | ("sqlcmd", "-P") => Some(0),
+            ("redis-cli" | "valkey-cli", "-a") | ("mongo" | "rabbitmqadmin" | "sshpass", "-p") | ("sqlcmd", "-P") => {
+                Some(0)
+            }
             ("curl", "-u" | "--user") => word.find(':').map(|colon| colon + 1),
             (_, "Bearer") => Some(0),
-            _ => (previous.starts_with('-') && !previous.contains('=') && has_secret_value(previous, word)).then_some(0),
+            _ => {
+                (previous.starts_with('-') && !previous.contains('=') && has_secret_value(previous, word)).then_some(0)
+            }
         };
         starts.push(start.filter(|start| is_literal(&word[*start..])));
 
@@ -190,7 +194,9 @@ fn settings(text: &str) -> Vec<Setting> {
         let value = &text[next.clone()];
         let has_secret_name = has_secret_value(bare_name, value) || creates_user && name.eq_ignore_ascii_case("by");
         let is_secret = is_assigned && has_secret_name && !is_scheme_of(bare_name, value) || is_of_redis;
-        if is_secret && !gap.contains('\n') && !value.starts_with(['{', '[']) {
+        let is_text =
+            !value.starts_with(['{', '[']) && !matches!(value.trim_end_matches([',', '}']), "null" | "true" | "false");
+        if is_secret && is_text && !gap.contains('\n') {
             let begins_line = text[..key.start].trim_end_matches(' ').chars().next_back().is_none_or(|c| c == '\n');
             let is_distinct = is_quoted || is_of_redis || begins_line && name.ends_with(':');
             found.push(Setting { value: value_at(text, next.start, ""), is_distinct });
@@ -256,7 +262,10 @@ mod tests {
 
     #[test]
     fn the_ranges_of_any_text_are_in_order() {
-        let parts = ["password", "--token", "mysql", "-p", "http", "://", "@", "@tcp(", ":", "=", "<", ">", "/", " ", "\"", "'", "\\", "é"];
+        let parts = [
+            "password", "--token", "mysql", "-p", "http", "://", "@", "@tcp(", ":", "=", "<", ">", "/", " ", "\"", "'",
+            "\\", "é",
+        ];
         let mut random = rand_pcg::Pcg64::seed_from_u64(1);
         for _ in 0..5_000 {
             let text: String = (0..12).map(|_| parts[random.random_range(0..parts.len())]).collect();

@@ -97,7 +97,10 @@ const COMMANDS: [&str; 7] = [
 #[test]
 #[ignore = "second tier: real processes"]
 fn no_form_of_a_secret_reaches_a_scenario_of_init_or_an_output() {
-    use rand::{SeedableRng, distr::{Alphanumeric, SampleString}};
+    use rand::{
+        SeedableRng,
+        distr::{Alphanumeric, SampleString},
+    };
     use serde_json::json;
 
     for seed in 1..=2 {

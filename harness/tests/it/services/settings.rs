@@ -77,7 +77,9 @@ fn the_reproducer_of_an_extended_scenario_with_files_runs_from_another_folder() 
 fn a_failing_health_check_fails_the_run_only_if_it_is_required() {
     let shop = |required: bool| {
         let ready = format!("{{ command = ['sh', '-c', 'sleep 9; expr 40 + 2; exit 3'], required = {required} }}");
-        Shop::with(&format!("[[processes]]\nname = 'front'\nrole = 'helper'\ncommand = ['sleep', '999']\nready = {ready}"))
+        Shop::with(&format!(
+            "[[processes]]\nname = 'front'\nrole = 'helper'\ncommand = ['sleep', '999']\nready = {ready}"
+        ))
     };
     shop(false).expect("ferret run shop.toml", 0, "although front was not ready");
 
@@ -93,4 +95,15 @@ fn without_the_amqp_variables_a_command_gets_only_those_that_it_names() {
          [[checks]]\nname = 'variables'\ncommand = ['sh', '-c', '! printenv AMQP_URL && printenv OWN | grep amqp://']",
     );
     shop.run("ferret run shop.toml", 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_client_of_amqp_1_ends_the_run_with_its_name() {
+    let shop = Shop::with("[[processes]]\nname = 'newer'\ncommand = ['python3', 'newer.py']\nready.output = 'never'");
+    shop.0.write(
+        "newer.py",
+        "import signal, socket\nsocket.create_connection(('rabbitmq', 5672)).send(b'AMQP\\3\\1\\0\\0')\nsignal.pause()",
+    );
+    shop.expect("ferret run shop.toml", 102, "newer speaks AMQP 1.0");
 }

@@ -122,8 +122,11 @@ impl Reference {
 
             // The data of a run that fails must not excuse another. A check or a test may expect the withheld inputs,
             // or the usual ids, and such a reference explains only those.
-            let may_fail_check = !variant.withheld.is_empty() || !variant.scripts.is_empty() || variant.advances_sequences;
-            let is_expected = |result: &InvariantResult| may_fail_check && (result.finding.source == Source::Check || is_failure_of_load(result));
+            let may_fail_check =
+                !variant.withheld.is_empty() || !variant.scripts.is_empty() || variant.advances_sequences;
+            let is_expected = |result: &InvariantResult| {
+                may_fail_check && (result.finding.source == Source::Check || is_failure_of_load(result))
+            };
             let is_sound = output.record.violated().all(is_expected) || self.verdict == Verdict::Violated;
             is_sound.then_some(observations.data?.ok()?.outcome)
         };

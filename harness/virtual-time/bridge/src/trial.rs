@@ -393,7 +393,9 @@ pub(crate) fn application_key(scenario: &Scenario) -> String {
 pub(crate) fn report_late_wakeups(record: &mut RunRecord, late_wakeups: Vec<String>) -> Vec<String> {
     let reasons: Vec<String> = late_wakeups
         .into_iter()
-        .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. A scenario without images also runs with `ferret live`"))
+        .map(|wakeup| {
+            format!("{wakeup}. This is a bug in Ferret. A scenario without images also runs with `ferret live`")
+        })
         .collect();
     if record.verdict() == Verdict::Pass || reasons.is_empty() {
         return reasons;

@@ -231,7 +231,11 @@ impl<'a> Search<'a> {
     }
 
     fn account_for(&mut self, parked: &Parked) {
-        let variant = Variant { withheld: parked.messages.clone(), scripts: parked.without_failed_writes.clone(), ..Variant::default() };
+        let variant = Variant {
+            withheld: parked.messages.clone(),
+            scripts: parked.without_failed_writes.clone(),
+            ..Variant::default()
+        };
         let Some(without) = self.runs.reference(&variant) else {
             return self.doubt_tables(Doubt::ParkedWork, |_, _| true);
         };

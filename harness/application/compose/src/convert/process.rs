@@ -22,7 +22,8 @@ pub(super) fn common(container: &Container<'_>, all: &[Container<'_>], name: &st
         draft.note(&service.name, format!("A group has at most {COUNT_MAX} processes."));
     }
 
-    let mut dependents = all.iter().flat_map(|other| &other.service.dependencies).filter(|it| it.service == service.name);
+    let mut dependents =
+        all.iter().flat_map(|other| &other.service.dependencies).filter(|it| it.service == service.name);
     let http_port = service.ports.iter().map(|port| port.inside).find(may_be_http);
     Process {
         name: name.to_owned(),
@@ -30,7 +31,7 @@ pub(super) fn common(container: &Container<'_>, all: &[Container<'_>], name: &st
         file_values: container.file_values.clone(),
         count: service.replicas.min(COUNT_MAX),
         is_job: dependents.clone().any(|it| it.condition == Condition::Completed),
-must_be_healthy: dependents.any(|it| it.condition == Condition::Healthy && it.is_required),
+        must_be_healthy: dependents.any(|it| it.condition == Condition::Healthy && it.is_required),
         restart: service.restart,
         port: http_port,
         is_published: http_port.is_some(),

@@ -167,7 +167,8 @@ fn read_arguments(container: &Container<'_>, server: &mut Server, draft: &mut Dr
             "--dbpath" | "--bind_ip" | "--bind_ip_all" | "--keyFile" | "--logpath" => drop(value()),
             _ if server.kind == ServerKind::Store(Store::Mysql) && is_only_of_mysql(&text) => {
                 value();
-                draft.note(name, format!("{option} is left out, because MariaDB and some versions of MySQL refuse it."));
+                draft
+                    .note(name, format!("{option} is left out, because MariaDB and some versions of MySQL refuse it."));
             }
             _ if text.starts_with('/') || text.contains("=/") => {
                 // The option in front of the path goes with it.

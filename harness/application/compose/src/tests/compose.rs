@@ -298,7 +298,8 @@ fn a_health_check_is_required_only_if_a_service_waits_for_it() {
             "services:\n  a: {{ build: ., healthcheck: {{ test: ping }} }}\n  \
              b: {{ build: ., depends_on: {{ a: {{ condition: {condition} }} }} }}"
         );
-        convert(&[("compose.yaml", &compose), ("Dockerfile", "FROM a\nCMD a")]).expect("processes/a/ready/required", required);
+        convert(&[("compose.yaml", &compose), ("Dockerfile", "FROM a\nCMD a")])
+            .expect("processes/a/ready/required", required);
     }
 }
 

@@ -89,7 +89,7 @@ fn the_settings_of_a_service_are_carried_over() {
         ("working_dir: /app", "folder", "'/app'"),
         ("ports: ['80:8000']", "port", "8000"),
         ("scale: 2", "count", "2"),
-        ("healthcheck: { test: curl localhost }", "ready", "{ command = ['curl', 'localhost'] }"),
+        ("healthcheck: { test: curl localhost }", "ready", "{ command = ['curl', 'localhost'], required = false }"),
         ("healthcheck: { disable: true }", "ready", "{ started = true }"),
     ] {
         images(&format!("a: {{ image: a, {keys} }}")).expect(&format!("processes/a/{key}"), expected);
@@ -103,11 +103,14 @@ fn a_server_is_a_helper_that_is_ready_when_its_clients_can_use_it() {
         ("image: postgres, command: -c port=5433", "{ port = 5433 }"),
         ("image: mysql, environment: [MYSQL_TCP_PORT=3307]", "{ port = 3307 }"),
         ("image: redis, command: /a.conf, volumes: ['./redis.conf:/a.conf']", "{ port = 6380 }"),
-        ("image: redis, command: sh -c 'redis-server --port $$P'", ""),
-        ("image: mongo, healthcheck: { test: [CMD, a, rs.initiate()] }", "{ command = ['a', 'rs.initiate()'] }"),
+        ("image: redis, command: sh -c 'redis-server --port $$P'", "{ required = false }"),
+        (
+            "image: mongo, healthcheck: { test: [CMD, a, rs.initiate()] }",
+            "{ command = ['a', 'rs.initiate()'], required = false }",
+        ),
         ("image: minio/minio, command: 'server --address :9010'", "{ port = 9010 }"),
-        ("image: elasticsearch, healthcheck: { test: probe }", "{ command = ['probe'] }"),
-        ("image: elasticsearch, environment: [http.port=9201]", ""),
+        ("image: elasticsearch, healthcheck: { test: probe }", "{ command = ['probe'], required = false }"),
+        ("image: elasticsearch, environment: [http.port=9201]", "{ required = false }"),
     ] {
         let converted = images(&format!("a: {{ {keys} }}"));
         converted.expect("processes/a/role", "'helper'");
@@ -206,10 +209,4 @@ fn a_secret_in_an_inline_config_is_moved() {
         let written = converted.get("processes/a/files").unwrap()["/c"].as_str().unwrap();
         assert_eq!(expand(&converted, written), content);
     }
-}
-
-#[test]
-fn the_image_of_mysql_gets_a_note_and_that_of_mariadb_does_not() {
-    let converted = images("api: { build: . }, first: { image: 'mysql:8' }, second: { image: 'mariadb:11' }");
-    converted.expect_note("first", "MySQL does not start in virtual time");
 }

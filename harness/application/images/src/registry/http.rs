@@ -6,7 +6,10 @@ use tokio_rustls::rustls;
 use ureq::{
     Agent, Body, Proxy,
     http::Response,
-    unversioned::{resolver::DefaultResolver, transport::{ConnectProxyConnector, Connector, SocksConnector, TcpConnector}},
+    unversioned::{
+        resolver::DefaultResolver,
+        transport::{ConnectProxyConnector, Connector, SocksConnector, TcpConnector},
+    },
 };
 use url::{Host, Url};
 
@@ -176,7 +179,8 @@ fn agent(tls: TlsConnector, proxy: Option<Proxy>) -> Agent {
         .timeout_per_read(Some(SILENCE_TIMEOUT))
         .timeout_per_write(Some(SILENCE_TIMEOUT))
         .build();
-    let plain = ().chain(SocksConnector::default()).chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+    let plain =
+        ().chain(SocksConnector::default()).chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     Agent::with_parts(config, plain.chain(tls), DefaultResolver::default())
 }
 

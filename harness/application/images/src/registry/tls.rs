@@ -1,7 +1,7 @@
 //! TLS for a registry, with the certificates that the user has installed.
 //!
-//! `openssl req -x509` marks a self-signed certificate as an authority. Docker accepts it as the server's own once it is
-//! installed, and rustls does not. ureq takes no other verifier, so this module also has the connector.
+//! `openssl req -x509` marks a self-signed certificate as an authority. Docker accepts it as the server's own once it
+//! is installed, and rustls does not. ureq takes no other verifier, so this module also has the connector.
 
 use std::{
     fs,

@@ -115,8 +115,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Returns the server's Unix `socket` and its addresses. A socket outside FERRET_DATA is used only if the server has
-    /// no address, because a server of a parallel run may have replaced it.
+    /// Returns the server's Unix `socket` and its addresses. A socket outside FERRET_DATA is used only if the server
+    /// has no address, because a server of a parallel run may have replaced it.
     pub fn endpoints(&self, socket: Option<&Path>) -> Vec<Endpoint> {
         let socket = socket.filter(|path| path.starts_with(&self.data) || self.addresses.is_empty());
         let addresses = self.addresses.iter().copied().map(Endpoint::Tcp);

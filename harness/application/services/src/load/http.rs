@@ -225,7 +225,9 @@ mod tests {
     fn only_errors_of_the_server_are_repeated() {
         assert!(matches!(verdict(&["201 Created"]), Attempt::Accepted(_)));
         assert!(matches!([verdict(&["503"]), verdict(&["429"])], [Attempt::Failed(_), Attempt::Failed(_)]));
-        let refused = |why: &str| Attempt::Refused(format!("got status {why} for the body [1]. Correct the request under `[[load]]`"));
+        let refused = |why: &str| {
+            Attempt::Refused(format!("got status {why} for the body [1]. Correct the request under `[[load]]`"))
+        };
         assert_eq!(verdict(&["422"]), refused("422 (no id)"));
         assert_eq!(verdict(&["307\r\nLocation: /orders/"]), refused("307 (Location: /orders/)"));
     }

@@ -71,7 +71,11 @@ pub(crate) fn serve(options: &Options) -> Result<(), Error> {
     let wanted: Store = options.required("kind")?;
     let Installation { kind, server, .. } = &service.installation;
     if *kind != wanted {
-        println!("{NOTE}{} stands in for {}, which is not installed", kind.descriptor().title, wanted.descriptor().title);
+        println!(
+            "{NOTE}{} stands in for {}, which is not installed",
+            kind.descriptor().title,
+            wanted.descriptor().title
+        );
     }
     let user = ServerUser::prepare(&service)?;
     let address = options.address();

@@ -172,7 +172,8 @@ fn create_users(service: &Service, client: &mut Client) -> Result<(), Error> {
 
     let own_database = service.database.as_deref().filter(|database| *database != ADMIN);
     for database in [ADMIN].into_iter().chain(own_database) {
-        client.run(database, doc! { "createUser": name, "pwd": password, "roles": [{ "role": "root", "db": ADMIN }] })?;
+        client
+            .run(database, doc! { "createUser": name, "pwd": password, "roles": [{ "role": "root", "db": ADMIN }] })?;
     }
     Ok(())
 }

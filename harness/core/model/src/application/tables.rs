@@ -373,7 +373,7 @@ impl Checker<'_> {
         conditions.extend(value.started.or(false).then_some(Ready::Started));
 
         let is_of_image = value.has_only_required() && settings.container.is_some();
-if conditions.len() != 1 && !is_of_image && !self.problems.any_within(span) {
+        if conditions.len() != 1 && !is_of_image && !self.problems.any_within(span) {
             let label = "`output`, `consumes`, `command`, `port` or `started`";
             let help = Some("write `ready = { output = \"listening\" }`".to_owned());
             self.problems.add(span, "`ready` needs exactly one key", label, help);

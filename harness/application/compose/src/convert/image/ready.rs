@@ -35,7 +35,13 @@ pub(super) fn choose(container: &Container<'_>, process: &mut Process, draft: &m
     }
 
     process.ready = own_check.cloned().unwrap_or_default();
-    if own_check.is_some_and(Vec::is_empty) { ImageReady::Started } else if !has_check && container.local_image().is_some() { ImageReady::Unchecked } else { ImageReady::HealthCheck }
+    if own_check.is_some_and(Vec::is_empty) {
+        ImageReady::Started
+    } else if !has_check && container.local_image().is_some() {
+        ImageReady::Unchecked
+    } else {
+        ImageReady::HealthCheck
+    }
 }
 
 /// Returns the port of a well-known server, or `None` if it is in doubt. A wrong port would fail every run.

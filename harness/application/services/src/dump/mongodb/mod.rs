@@ -1,7 +1,7 @@
 //! Reads the collections of MongoDB. A document is a row, and each of its top-level fields is a column.
 
-pub(super) mod json;
 pub(super) mod client;
+pub(super) mod json;
 
 use bson::{DateTime, Document, Timestamp, doc};
 use ferret_outcome::{Row, Table};
@@ -67,8 +67,7 @@ fn log_in(server: &Server, client: &mut Client, output: &mut Output<'_>) -> Resu
 }
 
 fn list_databases(client: &mut Client, only_authorized: bool) -> Result<Vec<String>, ReadError> {
-    let command =
-        doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": only_authorized };
+    let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": only_authorized };
     let reply = client.call(ADMIN, command)?;
     let databases = reply["databases"].as_array().ok_or(ReadError::Malformed)?;
     Ok(databases.iter().map(|database| plain(&database["name"])).collect())
@@ -99,7 +98,7 @@ impl Collection<'_> {
 
     fn find(&self, client: &mut Client, options: Document) -> Result<Vec<Row>, ReadError> {
         let mut command = doc! { "find": self.name };
-command.extend(options);
+        command.extend(options);
         Ok(client.documents(self.database, command)?.iter().map(row_of).collect())
     }
 

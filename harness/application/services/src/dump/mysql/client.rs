@@ -93,14 +93,17 @@ impl From<mysql::Error> for ReadError {
                 1045 | 1130 | 1524 | 1698 | 3118 | 4151 => Self::Login,
                 // ER_CON_COUNT_ERROR
                 1040 => Self::NotReady(message),
-                // HA_ERR_CRASHED_ON_USAGE, ER_CRASHED_ON_USAGE, ER_CRASHED_ON_REPAIR, ER_INDEX_CORRUPT, ER_TABLE_CORRUPT
+                // HA_ERR_CRASHED_ON_USAGE, ER_CRASHED_ON_USAGE, ER_CRASHED_ON_REPAIR, ER_INDEX_CORRUPT,
+                // ER_TABLE_CORRUPT
                 145 | 1194 | 1195 | 1712 | 1877 => Self::Damaged(message),
                 _ => Self::Query(message),
             },
             mysql::Error::DriverError(DriverError::UnknownAuthPlugin(_) | DriverError::CleartextPluginDisabled) => {
                 Self::Login
             }
-            mysql::Error::DriverError(DriverError::CouldNotConnect(Some((_, _, kind)))) => Self::Connection(kind.into()),
+            mysql::Error::DriverError(DriverError::CouldNotConnect(Some((_, _, kind)))) => {
+                Self::Connection(kind.into())
+            }
             mysql::Error::IoError(error) => Self::Connection(error),
             other => Self::Connection(io::Error::other(other)),
         }

@@ -77,7 +77,9 @@ impl Client {
         let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
         loop {
             match client.receive()? {
-                Message::AuthenticationCleartextPassword => client.send(|out| frontend::password_message(password, out))?,
+                Message::AuthenticationCleartextPassword => {
+                    client.send(|out| frontend::password_message(password, out))?
+                }
                 Message::AuthenticationMd5Password(body) => {
                     let hash = md5_hash(user.as_bytes(), password, body.salt());
                     client.send(|out| frontend::password_message(hash.as_bytes(), out))?;
@@ -123,7 +125,9 @@ impl Client {
             match self.receive()? {
                 Message::RowDescription(body) => {
                     let fields = body.fields();
-                    columns = fields.map(|it| Ok(Column { name: it.name().to_owned(), type_oid: it.type_oid() })).collect()?;
+                    columns = fields
+                        .map(|it| Ok(Column { name: it.name().to_owned(), type_oid: it.type_oid() }))
+                        .collect()?;
                 }
                 Message::DataRow(body) => visit(row_of(&body, &columns)?),
                 Message::ErrorResponse(body) => error = Some(ServerError::of(&body)?),

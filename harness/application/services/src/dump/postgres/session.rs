@@ -8,7 +8,11 @@ use std::{collections::VecDeque, fs, path::PathBuf, thread, time::Duration};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::client::{Client, Start};
-use crate::dump::{ReadError, Server, cell, logins::{Login, system_user}, server::Engine};
+use crate::dump::{
+    ReadError, Server, cell,
+    logins::{Login, system_user},
+    server::Engine,
+};
 
 const TRUST: &str = "local all all trust\nhost all all 127.0.0.0/8 trust\nhost all all ::1/128 trust\n";
 const RELOAD_TIME: Duration = Duration::from_millis(20);

@@ -48,7 +48,8 @@ impl Checker<'_> {
             entrypoint: table.entrypoint.value().cloned(),
             user: table.user.value().cloned(),
             folder: table.folder.value().cloned(),
-            uses_health_check: table.ready.value().is_none_or(super::ReadyTable::has_only_required) && table.role.name() != Some("job"),
+            uses_health_check: table.ready.value().is_none_or(super::ReadyTable::has_only_required)
+                && table.role.name() != Some("job"),
             ..Container::default()
         };
         for At { value, span } in &table.volumes {
