@@ -105,7 +105,7 @@ impl Script {
 }
 
 /// Returns the messages that were published for a request of one of `loads`, if the load has seen that request fail.
-/// A request that the load has repeated with success does not count, because the system then owes its work.
+/// A request that the load has repeated with success does not count, because its work must then be done.
 pub fn messages_of_failed_requests(flow: &Flow, loads: &BTreeSet<&str>) -> BTreeSet<usize> {
     let mut succeeded = BTreeSet::new();
     let mut failed = BTreeSet::new();

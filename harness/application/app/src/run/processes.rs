@@ -73,7 +73,7 @@ impl AppRun<'_> {
             return result;
         }
 
-        // An API that has reported the failure to its caller owes no second attempt.
+        // An API that has reported the failure to its caller need not try again.
         let is_left_to_caller = |publish| conclusion.of_failed_requests.contains(publish);
         if self.final_activity.awaited_retries().is_some_and(|failed| failed.iter().all(is_left_to_caller)) {
             return result;
