@@ -118,6 +118,11 @@ impl Theme {
         !self.disconnects_nodes()
     }
 
+    /// On 4.2.5, each leader can crash after a power loss, because its log does not return a pending dead letter.
+    pub fn allows_at_least_once(self) -> bool {
+        self != Self::PowerLoss
+    }
+
     /// After a disconnect, an exclusive queue can stop receiving messages, and its consumer is not cancelled.
     pub fn allows_subscribers(self) -> bool {
         !self.disconnects_nodes()

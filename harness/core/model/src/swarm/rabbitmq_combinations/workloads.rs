@@ -199,7 +199,8 @@ impl Workloads<'_> {
             let target = self.plain_queue(kind);
             self.steady_consumer(&target);
             keys.insert("dead-letters", target.name.into());
-            if is_quorum && overflow != Some("drop-head") && !self.rng.one_in(5) {
+            let is_at_least_once = is_quorum && overflow != Some("drop-head") && !self.rng.one_in(5);
+            if is_at_least_once && self.plan.theme.allows_at_least_once() {
                 keys.insert("dead-letter-strategy", "at-least-once".into());
             }
         }
