@@ -3,7 +3,7 @@
 //! One reference does that work, and another never gets those messages. The data in which the two differ belongs to
 //! the parked work, and may be in any state between them. All other data must be as usual.
 //!
-//! The same holds for the work of a request that a load has seen fail.
+//! This also applies to the work of a failed request of a load.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@
 //! interrupt has no effect on the run.
 //!
 //! Other threads can see where it stops. For example, MongoDB's shutdown takes and releases a lock in each iteration,
-//! and waits for a thread that needs this lock. So the seed chooses the position in the cycle, anew at each preemption.
+//! and waits for a thread that needs this lock. So the seed chooses the position in the cycle at each preemption.
 //!
 //! A loop with a counter has no cycle, and looks like a computation. It is preempted after a [`SLICE`], at an
 //! instruction that depends only on its code. Its counter differs between runs.

@@ -3,7 +3,7 @@
 //! Between turns every thread is in a ptrace stop. A turn ends when the thread blocks, or after a number of calls that
 //! is drawn from the seed. Calls use up a [`Budget`], so a program that never sleeps still lets virtual time advance.
 //!
-//! There are four kinds of draw: the next thread, the length of its turn, the waiters that a futex wakes, and where a
+//! The seed decides four things: the next thread, the length of its turn, the waiters that a futex wakes, and where a
 //! spinning thread stops. All are logged. Stored seeds depend on their order.
 //!
 //! - [`threads`] adds and removes threads.
