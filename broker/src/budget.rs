@@ -2,6 +2,21 @@
 //!
 //! A budget only counts. Its user decides whether to wait or to refuse when the limit is exceeded. A connection can
 //! have a budget that is nested in a node-wide budget.
+//!
+//! Each stage of a message has a node-wide limit, which it can exceed by one message. With M for `--memory` and S for
+//! the largest message, they add up to about 9 M + 2 S + 32 MiB:
+//!
+//! - Unfinished bodies, and open transactions: M + S each.
+//! - Requests that wait for their channel, messages in queues, and output buffers: M each.
+//! - Messages submitted to durable queues and not yet applied: M, at least 32 MiB. The log encodes them once more.
+//! - Replication logs: M / 2, at least 32 MiB.
+//! - Copies of large fanouts in flight: M / 4, between 1 and 32 MiB.
+//! - Deliveries that wait for a slow consumer: M / 4.
+//! - HTTP bodies and fetched messages: M, between 8 MiB and 1 GiB.
+//! - Pages read from disk: 32 MiB.
+//!
+//! No budget covers the fixed costs: up to about 1 MiB for an AMQP connection, 400 KiB for an HTTP connection, a few
+//! KiB for a channel, and a few hundred bytes for an unacknowledged delivery.
 
 use std::{cell::Cell, rc::Rc};
 

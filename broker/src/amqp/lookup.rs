@@ -1,4 +1,8 @@
 //! Resolves the queue and exchange names that a client uses.
+//!
+//! On a lagging node, a name can refer to a deleted predecessor of the current queue. Requests still go to the known
+//! queue without a barrier: a deleted queue's log refuses them, and the name is then resolved again. A delete needs the
+//! barrier first, because a retry after a lost answer could otherwise delete two queues.
 
 use super::{
     channel::Channel,

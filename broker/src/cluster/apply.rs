@@ -2,6 +2,10 @@
 //! channels.
 //!
 //! Every replica reports every effect to observers. An observer that needs each fact once keeps the first report.
+//!
+//! At start, a node replays the metadata from its last snapshot, including queues that were later deleted. So a queue
+//! without data on the disk stays closed until the metadata is current. Otherwise a deleted queue would briefly return,
+//! with an empty log and a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

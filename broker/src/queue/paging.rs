@@ -3,6 +3,9 @@
 //! Ready messages that were never delivered can number in the millions. They are stored in runs, and only a 28-byte
 //! index entry per message stays in memory. All other messages keep their full metadata in memory and page out only
 //! their contents.
+//!
+//! Snapshots only refer to pages, but each reference costs time. A long queue therefore has larger pages and less
+//! frequent snapshots.
 
 use std::cmp::Reverse;
 

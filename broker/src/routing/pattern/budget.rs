@@ -2,6 +2,10 @@
 //!
 //! Work is counted in steps, such as one state of an automaton at one position. The count depends
 //! only on the pattern and the name, so simulations stay deterministic.
+//!
+//! A changed policy reaches the remaining queues at later ticks, and the name filter of a listing fails with 400.
+//! Exchanges have no such budget: a listing, or a policy change where a policy sets `alternate-exchange`, matches all
+//! of them at once.
 
 use std::cell::Cell;
 

@@ -1,4 +1,8 @@
 //! The files that Ferret puts into a node's data folder: its configuration, its list of plugins and its `df`.
+//!
+//! Erlang's distribution handshake hashes the statistics of the garbage collector. One more digit in the output of `df`
+//! would therefore change the bytes on the wire. Only the needed plugins are linked, because RabbitMQ searches each
+//! plugin's folder for every module that it loads.
 
 use ferret_model::Scenario;
 use ferret_rabbitmq::settings::{NodeSettings, peer_lines};

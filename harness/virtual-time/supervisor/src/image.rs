@@ -3,6 +3,13 @@
 //!
 //! A prelude is a function of its [`Start`], which includes the time. So an image replaces exactly the work that a
 //! start would do, in every run that makes the same start.
+//!
+//! An image is built when a start recurs. To make times recur, a prelude's clock starts at the last multiple of 100 ms.
+//! That time must lie after the last exit of a process, and for a check also after the last traffic. Otherwise the
+//! clock starts at the exact time. The failure points of one handler therefore share images, but swarm seeds rarely do.
+//!
+//! An image that ended at the first read of a clock would serve all times. It would save nothing, because Python and
+//! Node read a clock before they load any module.
 
 use std::{thread, time::Duration};
 

@@ -2,6 +2,19 @@
 //!
 //! A line has only virtual times, the names of commands and calls, and numbers that are the same in every run. It never
 //! has data from a program's memory, its arguments or its environment, because those can contain passwords.
+//!
+//! Times count from the start of the simulation. `billing#2` is the run's second thread, in the command `billing`.
+//! These events are not in the manual:
+//!
+//! - `starts as thread 4` gives the id that programs and error messages use.
+//! - `ends in read(5)` means that the thread died in this call.
+//! - `waits for the stalled disk` means that the thread makes its call after the stall.
+//! - `reads a clock 3x` counts the reads through the vDSO since the thread's last line.
+//! - `reads the cycle counter` stands for `rdtsc`, or a read of `CNTVCT_EL0` or its frequency.
+//! - `audits the waiting threads` is the check that no parked thread could have run.
+//!
+//! The log lacks `close`, and the calls that do not stop, such as `mmap`. Programs do not inherit
+//! `FERRET_SUPERVISOR_LOG`, because it would move their stacks.
 
 use std::{
     collections::BTreeMap,

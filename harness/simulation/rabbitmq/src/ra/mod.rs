@@ -3,6 +3,9 @@
 //! [`Replicas`] turns the probes' reports into the observations that Warren emits, so one set of checkers serves both
 //! brokers. The observations stay out of the run's history, because the checkers of queues take any observation as a
 //! sign that they also see assignments and settles. The Raft groups of Khepri and of streams are not observed.
+//!
+//! Ferret reads a probe's connection directly, so no network fault delays a report. The probe of a busy VM can still
+//! lag behind its replicas, so each report is dated by the VM's clock at its event.
 
 mod check;
 mod ignored_snapshots;

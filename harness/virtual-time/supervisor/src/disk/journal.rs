@@ -2,6 +2,9 @@
 //!
 //! The rules are those of ext4 with its default options. The *writes* to each file become durable independently of
 //! other files. All other *changes* become durable in the order in which they were made, on each machine.
+//!
+//! ext4 flushes a file that was truncated to zero and rewritten when it is closed. The journal does not see `close`, so
+//! each write in the 5 s after the truncation counts as flushed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

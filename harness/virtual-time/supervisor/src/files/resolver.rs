@@ -1,4 +1,7 @@
 //! Replaces the files from which programs resolve host names.
+//!
+//! The C library, Go and c-ares all read `/etc/hosts`. Each `open` gets the run's names, followed by the machine's
+//! entries. UTS and mount namespaces for each process could do this too, but Docker refuses them by default.
 
 use std::{io, path::Path};
 

@@ -18,6 +18,21 @@
 //! | [`system_v`] | System V shared memory and semaphores |
 //! | [`pages`] | the contents of memory and files |
 //! | [`page_files`] | the contents of memory that copies map |
+//!
+//! This state prevents a snapshot:
+//!
+//! - Processes: zombies, pending signals and further namespaces.
+//! - Threads: the effect of a call that `settings` lists, and on arm64 the registers of SVE or SME while in use.
+//! - Memory: mappings of devices, and shared mappings of a removed file of the layer.
+//! - Files: seals, and open terminals, named pipes or files of `/proc`.
+//! - Sockets: UDP after a datagram between two processes, connections that are not yet accepted, unread datagrams or
+//!   descriptors, and a socket whose file was moved.
+//! - Events: an unread inotify event, the watch of a moved file, `pidfd`, and an `epoll` with edge-triggered entries
+//!   and a pending event of another mode.
+//! - System V: message queues and `SEM_UNDO`.
+//!
+//! Hints that affect only speed, such as `mlock` and NUMA policies, are dropped. A copy gets its ids from a write to
+//! `ns_last_pid` before each `clone`. Only init keeps the capability for that.
 
 mod descriptions;
 mod files;

@@ -3,6 +3,9 @@
 //! An overlay copies a file and its folders before the first change. In a user namespace that fails with `EOVERFLOW` if
 //! one of them has another user or group, as `/var/tmp` does. The supervisor then makes the copy. It belongs to the
 //! user, and gives the user the same access as the original.
+//!
+//! A folder is created directly in the upper folder, and the overlay is remounted to drop its cached names. The
+//! kernel's documentation leaves the effect of such a change undefined.
 
 use std::{
     fs::{self, Metadata, Permissions},

@@ -1,4 +1,10 @@
 //! Replays the calls of a run while they are recorded ones, and then executes and records them.
+//!
+//! A snapshot is taken before a load starts, when the timeline begins, and after recorded calls that took longer to
+//! execute than a snapshot takes. No recording continues past a contact with a server outside.
+//!
+//! A file outside the layer is not restored, and a start-up may exist to reset it. So after a change to such a file,
+//! every run starts cold. The file of a Unix socket does not count, because a copy binds the same path again.
 
 use std::{
     mem,

@@ -3,6 +3,9 @@
 //! No thread sleeps in the kernel, where it would wake up concurrently with the running thread. A blocking call is
 //! attempted with an interrupt pending. If it would sleep, the kernel restarts it, and the thread is parked at the
 //! entry. It is attempted again after anything that could let it finish.
+//!
+//! Some calls, such as `sendfile`, `splice` and terminal writes, check for signals before they do anything. So a
+//! transfer on anything but a pipe or a socket is parked only if it also fails with `EAGAIN` when made non-blocking.
 
 use std::io;
 

@@ -1,4 +1,8 @@
 //! The interface for [disks](crate::disk), and the calls that sync files.
+//!
+//! A sync never reaches the real disk. It takes 1 ms of virtual time, so a crash can fall between two commits. A held
+//! sync instead waits for the caller. If it fails with `EIO`, the pages stay dirty, although Linux would mark them
+//! clean.
 
 use std::{fs::Metadata, io};
 
