@@ -5,6 +5,9 @@
 //!
 //! - What did a client do, and how long did it wait? [`Recording::in_client_order`] answers that.
 //! - In which order did the broker deliver a message? [`Recording::deliveries_by_publish`] answers that.
+//!
+//! The proxy reads only a limited amount behind a held frame. Later frames meet TCP backpressure, and are dated when
+//! they are read.
 
 use std::mem;
 

@@ -1,4 +1,14 @@
 //! The trait that each protocol implements.
+//!
+//! An observer must read both directions, and skip a large message without holding it. That rules out the usual crates.
+//! `pgwire`, `mysql_common` and `redis-protocol` buffer whole messages. `postgres-protocol` parses only the server's
+//! messages. `sqlparser` rejects a statement that is truncated or outside its grammar. HTTP heads use `httparse`.
+//!
+//! A connection that stops parsing counts as an unknown protocol from then on. TLS, compression, upgrades, replication,
+//! and the Redis commands `MONITOR` and `CLIENT REPLY` have that effect.
+//!
+//! `tests/record/record.py` records real clients and servers, and checks the server's state after each refusal. The
+//! tests replay, split and mutate those recordings. Set `PROPTEST_CASES=20000` for a longer run.
 
 use std::collections::VecDeque;
 

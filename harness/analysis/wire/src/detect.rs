@@ -2,6 +2,8 @@
 //!
 //! It waits only while the bytes are a prefix of a supported protocol, because an unknown server may already act on
 //! them.
+//!
+//! If an unknown protocol begins like a supported one, as `PING` without a line feed does, its first request is missed.
 
 use crate::{
     Protocol,

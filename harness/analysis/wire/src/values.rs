@@ -1,4 +1,8 @@
 //! Values as hashes of their words. A hash links a request to an id that appears elsewhere, without storing the text.
+//!
+//! The hash is not cryptographic, so a short value can be guessed from it. The decoders therefore do not hash logins,
+//! SQL that sets a password, the arguments of `AUTH`, `HELLO`, `ACL` and `CONFIG`, or any HTTP header except an
+//! idempotency key. In an unknown protocol, every word is hashed.
 
 /// The most words that are kept for one request.
 const WORDS_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! The verdict for each fate of a message in each circumstance.
 //!
 //! This table is the only place that lets a message pass. It has no default arm, so a new fate or circumstance does not
-//! compile until it has a verdict. `docs/ferret/findings.md` has the same table.
+//! compile until it has a verdict. `docs/reference/findings.md` summarizes the table.
 
 use crate::{Checks, Wait};
 

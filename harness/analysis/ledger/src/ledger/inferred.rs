@@ -1,6 +1,9 @@
 //! Routes that no known binding explains, learned from deliveries.
 //!
 //! If a message reached a queue, a later one with the same exchange, keys and headers must reach it too.
+//!
+//! The user's own cluster can have such bindings. There the proxy also sets `mandatory` on every publish, to learn
+//! which messages had no route. The application sees only the returns that it asked for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

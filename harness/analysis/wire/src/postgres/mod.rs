@@ -2,6 +2,9 @@
 //!
 //! A Query or an Execute is a request, together with the Parse, Bind, Describe and Close messages before it. A Sync
 //! joins the request before it if that is still unanswered. Otherwise a Sync or a Flush makes a separate request.
+//!
+//! A Bind has no types, so a binary parameter counts as an integer, a UUID and text, as far as its bytes allow. Binary
+//! arrays and decimals give no values. A query with several statements has the outcome of its last transaction.
 
 mod backend;
 mod frontend;

@@ -1,4 +1,7 @@
 //! Turns the lines of a run into invariants and `sometimes` conditions.
+//!
+//! An SDK writes only the first pass and the first failure in each process, so the counts are not totals. Assertions
+//! count in every start of every command, also while Ferret stops the processes at the end.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,6 @@
 //! The active faults of links. A fault of one request claims a call, and a fault of a link applies to all its data.
+//!
+//! The model omits TCP's backoff after a partition, so data resumes as soon as the fault ends.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,11 @@
 //! Groups the failed runs of an exploration by their probable cause, and states each cause in one sentence.
+//!
+//! If the requests of two runs show the place that must change, the runs share a cause if that place is the same and
+//! their remedies are related. Other runs need the same first symptom. A failure after an orderly stop is separate,
+//! because shutdown code has run. Failures from duplicates are one cause, whichever process the fault hit.
+//!
+//! Otherwise the faults must hit the same process, and the remedies must be related. If either run has no remedy, one
+//! fault must include the other, as an outage includes a cut.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,12 @@
 //!
 //! They test how a client recovers, which is the same code for all its messages. So each process gets them once as a
 //! consumer and once as a publisher, in its largest class of events. Some are planned from the run of a simpler point.
+//!
+//! If a process has two clients in one role, only one is aimed at. Most situations cut all its connections, and so
+//! reach both.
+//!
+//! A stale delivery tag is exposed by a crash after the suspect ack. Continuing the numbering on the new channel was
+//! rejected: RabbitMQ never does that, and a client that drops unknown tags would hide its mistake.
 
 mod power_loss;
 mod servers;

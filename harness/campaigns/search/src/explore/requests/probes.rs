@@ -1,4 +1,8 @@
 //! The faults that an exploration tries at a request of one process to another.
+//!
+//! An *effect* is a request that makes writes durable: a commit, a write outside a transaction, or any request of an
+//! unknown protocol. `hold` finds lost updates, and a publish that precedes its commit. It needs a second handler that
+//! can run meanwhile. `delay-reply` also finds locks that expire.
 
 use std::time::Duration;
 
