@@ -2,6 +2,12 @@
 //!
 //! The boot does not depend on the run's seed, clients, timeline or tick. So the runs of a command repeat the calls of
 //! the first one, and continue from its snapshots.
+//!
+//! Scenarios share a boot if they have the same number of nodes, settings, plugins, `consumer-timeout`, `run.net` and
+//! `run.disk`. Where snapshots are not possible, each run boots its cluster.
+//!
+//! Imported queues count as synced. RabbitMQ loses the replica of a new quorum queue if its node loses power before the
+//! kernel has written `names.dets` (the known bug `rabbitmq-17710`).
 
 use std::{
     pin::pin,

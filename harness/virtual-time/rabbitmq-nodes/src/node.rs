@@ -2,6 +2,10 @@
 //!
 //! The machine's faults reach the VM through the tasks of this process. A pause stops them, so the VM is not stepped.
 //! A kill drops them, and the cluster keeps the node's files. Each fsync lasts as long as one of the machine's disk.
+//!
+//! After a kill, the peers get a FIN or a reset. After a power loss, they get neither. The kernel of a paused node
+//! still accepts connections and data. A disk stall never holds back reads. All clocks and timers of the VM follow the
+//! machine's clock.
 
 use std::{
     cell::{Cell, RefCell},

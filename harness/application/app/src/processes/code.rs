@@ -2,6 +2,10 @@
 //!
 //! Two checkouts of one commit must have the same version, on any machine and at any path. So interpreters and
 //! installed libraries are not covered, and a compiled program counts only where it exists.
+//!
+//! Sources, lock files, settings and the project's text files that a simulated run has opened are always compared, so
+//! an added or missing one is a change. Files of variables, and hidden, binary, built or large files, are compared only
+//! if both machines have them. Keys and the files that a run writes are never compared.
 
 mod checkout;
 #[cfg(test)]

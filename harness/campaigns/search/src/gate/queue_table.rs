@@ -1,4 +1,7 @@
 //! Builds the table of queues and failures from the runs of a [`FailurePlan`].
+//!
+//! A confirmed message that no queue has delivered is *lost*. It is only *dropped*, which passes, if a TTL or a limit
+//! explains it and no other queue keeps the dead letters. So a loss can hide among expired messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

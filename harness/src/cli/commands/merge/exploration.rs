@@ -1,4 +1,8 @@
 //! Merges the outputs of `ferret explore --partition`.
+//!
+//! Each part makes the run without faults, plans all points and tries its share. A point that is planned from another
+//! point's run stays in that part. Parts that planned different points are refused. The result has the matrix, causes
+//! and exit code of one whole exploration, but the numbers in the runs' names can differ.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,8 @@
 //! Sorts the queues of a definitions file by their effective settings.
+//!
+//! Queues with the same type, arguments and policy keys form one class, across virtual hosts. Names do not count, such
+//! as that of a dead-letter exchange or its routing key. Queues with accepted cells form separate classes, so that
+//! accepting one queue does not excuse a similar one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
