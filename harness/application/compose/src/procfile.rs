@@ -1,4 +1,7 @@
 //! Turns a Procfile into processes, as foreman starts them. The URLs in `.env` say which servers they need.
+//!
+//! The host name of such a URL goes into `[hosts]`, and an IP address is replaced, so that a run does not reach the
+//! real server. `web` gets `PORT`. Each other command that uses it gets a port that is higher by a further 100.
 
 use std::path::Path;
 

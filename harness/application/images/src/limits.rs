@@ -1,4 +1,4 @@
-//! Bounds the disk space and the memory that an image can take. `docs/ferret/image-sources.md` states the same limits.
+//! Bounds the disk space and the memory that an image can take. `docs/reference/limits.md` states the main limits.
 
 use crate::error::{Problem, Result};
 

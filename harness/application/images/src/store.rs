@@ -1,4 +1,7 @@
 //! Chooses where an image comes from. For a reference, the order is a container engine, the cache, and the registry.
+//!
+//! Each build of an engine's image is copied once. If the engine does not answer, the earlier copy is used, with a
+//! warning. A cached tag is not compared with the registry.
 
 use std::{
     env, fs,

@@ -3,7 +3,15 @@
 //! A power loss models a journalling file system such as ext4 or XFS. Data is durable after a sync of its file.
 //! Metadata changes (create, unlink, rename, truncate) become durable in order, and a sync of any file commits all
 //! earlier ones, unless it is an `fdatasync` that only flushes overwritten data. POSIX guarantees less, but programs
-//! that never sync a directory work on these file systems. `docs/ferret/power-loss.md` has the rules and their limits.
+//! that never sync a directory work on these file systems. `docs/reference/limits.md` lists the limits.
+//!
+//! Without a sync, data is durable after 30 s and metadata after 5 s. A write with `O_SYNC` or `O_DSYNC` is durable at
+//! once. So are `RENAME_EXCHANGE` and a rename into or out of the data directory. If a truncation or a replacing rename
+//! survives, the file's earlier writes survive too. A file that is truncated to zero, rewritten and closed is durable
+//! after the next commit, because ext4 and XFS flush it on close.
+//!
+//! A removed file keeps its disk space for at least 30 s, because the journal holds a hard link to it. The fault's
+//! record counts lost bytes, but not undone metadata changes.
 
 mod journal;
 mod rollback;

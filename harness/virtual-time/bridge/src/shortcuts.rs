@@ -1,4 +1,9 @@
 //! The work that a run leaves out: the wake-ups of an idle system, and a shutdown that changes no data.
+//!
+//! By default, only an exploration of a large application skips eagerly. An application is large if one of its services
+//! makes 8,000 file accesses, as Django and Spring Boot do at their start. The first run with each finding is repeated
+//! without eager skipping, and with the shutdown if that could matter. If the findings differ, those of the repetition
+//! count.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! The nodes get the image's programs and plugins. Ferret configures them as it does installed ones, so the image's
 //! entrypoint and settings are not used.
+//!
+//! Unless the scenario has `plugins`, the image's `enabled_plugins` applies, without Prometheus. The management plugin
+//! is then enabled only for a scenario with processes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,6 +2,9 @@
 //!
 //! The helpers start first, then the application's `setup` runs, and then the other processes start. Each group also
 //! waits for its `depends-on`, and runs its own `setup`.
+//!
+//! A job starts with the helpers if one of them depends on it. A helper from an image that has no `depends-on` fails
+//! the run if it exits before it is ready. A database would otherwise hide a failed init script by restarting.
 
 pub mod code;
 pub mod instance;

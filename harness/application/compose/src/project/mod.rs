@@ -1,4 +1,7 @@
 //! Reads a Compose project: its files in order, with their `include` and `extends`.
+//!
+//! The Compose specification applies, with two exceptions. A missing `env_file` and a required variable that is not set
+//! give notes instead of errors.
 
 pub(crate) mod command;
 mod merge;

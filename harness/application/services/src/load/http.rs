@@ -1,4 +1,7 @@
 //! The HTTP client of the load. Each attempt has its own connection.
+//!
+//! After an attempt that may have taken effect, 409 counts as accepted, and so do 404 and 410 for a `DELETE`. A correct
+//! server gives these answers to a repeated request.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Write},

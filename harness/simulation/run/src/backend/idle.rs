@@ -1,4 +1,7 @@
 //! Decides how much idle time the simulation may skip.
+//!
+//! Reports and packet captures show no traffic between nodes for the skipped time. AMQP heartbeats and consumer
+//! timeouts are not affected.
 
 use std::time::Duration;
 

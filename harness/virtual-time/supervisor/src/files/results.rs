@@ -2,6 +2,9 @@
 //!
 //! A single run leaves its *result files* on the machine, such as a JUnit report. It must not leave the application's
 //! *state*, such as an SQLite database, because a later run would start from that and could pass wrongly.
+//!
+//! A file is a result if no process has tried to read it or checked whether it exists. Reports and coverage files are
+//! also recognized by their names. Empty files, links, removals and files in folders of libraries are discarded.
 
 use std::{
     collections::BTreeMap,

@@ -6,6 +6,8 @@
 //! - [`plan`] decides how each entry of the skeleton is provided.
 //! - [`mount`] builds the root, and [`containers`] those of the containers.
 //! - [`owners`] and [`rename`] make the changes that an overlay would refuse.
+//!
+//! A new hard link between two overlays, such as those of `/tmp` and `/home`, fails with `EXDEV`.
 
 mod containers;
 mod mount;
