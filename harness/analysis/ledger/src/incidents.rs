@@ -2,6 +2,9 @@
 //!
 //! Ferret sees neither the application's storage nor the meaning of the check's output. So an incident states only
 //! the proxy's observations, and has no remedy.
+//!
+//! The report's failure point names the faults that were active during an incident. If there are none and only one
+//! fault had an effect, it names that fault.
 
 use ferret_record::{FaultRecord, MessageIncident, took};
 

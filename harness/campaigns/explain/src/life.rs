@@ -1,5 +1,8 @@
 //! The lifecycle of one message: its client events, the log entry that contained it, and its state changes in the
 //! queue.
+//!
+//! An entry is identified by its index and term, so entries that two leaders created in one term are not distinguished.
+//! For an undelivered message, the entry is inferred from the order of events or by elimination.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

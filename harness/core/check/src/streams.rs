@@ -3,6 +3,9 @@
 //! The final drain reads each stream once, and its deliveries are the stream's content. The invariants of queues judge
 //! that content: for them, a stream is a queue that only the drain reads. This module compares the other readers with
 //! it. Offsets alone cannot show a gap, because RabbitMQ also gives offsets to its own records.
+//!
+//! After a loss that `may-lose-unsynced` allows, the stream uses the lost offsets again. A consumer that had read them
+//! skips the new messages, which is reported as not recoverable.
 
 use std::collections::{BTreeMap, BTreeSet};
 

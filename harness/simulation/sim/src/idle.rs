@@ -4,6 +4,9 @@
 //! that it creates. A skipped tick only moves the world's clock. The runtime's clock catches up before the next step.
 //!
 //! Code between two ticks can also wake a task. It must then raise the [`WakeSignal`].
+//!
+//! An application's proxy must create its timers with `Network::sleep`. Each time that a wait compares with the clock
+//! must be known to `AppRun::time_to_next_poll`, or the wait ends late.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},

@@ -9,6 +9,9 @@
 //! earliest deadline that a node has reported.
 //!
 //! Not modelled: whatever could happen to a heartbeat. The orchestrator must not allow a rest if that matters.
+//!
+//! A node's reported deadline must cover all work that it does at a tick. Cheaper heartbeats would not replace a rest,
+//! because their cost would still grow with the length of the wait.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 

@@ -5,6 +5,8 @@
 //! - forwards each message to another queue on the same channel before acking it;
 //! - cancels its subscription, requeues its unacked messages and subscribes again;
 //! - reconnects, after either acking everything and closing cleanly, or dropping the connection silently.
+//!
+//! A consumer that forwards acks after the confirm, so it ignores `requeue`, `reject` and `poison`.
 
 use std::{
     collections::{BTreeMap, VecDeque},

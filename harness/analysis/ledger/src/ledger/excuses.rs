@@ -1,4 +1,7 @@
 //! The rules by which one missing message may have left its queue: TTL, limits, purges and deletions.
+//!
+//! A TTL applies earlier by the time by which faults have moved the clocks. A limit in bytes counts only bodies. If
+//! more messages are missing than a purge removed, the ones that were published last are named as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

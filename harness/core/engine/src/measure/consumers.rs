@@ -1,6 +1,7 @@
 //! Finds the periods in which a built-in consumer wanted a message, and its queue delivered none.
 //!
 //! A consumer wants a message while it has room in its prefetch limit, or has no subscription against its will.
+//! It wants none after its own cancel, in a `client-crash`, or for a short time after it leaves.
 
 use std::collections::BTreeMap;
 

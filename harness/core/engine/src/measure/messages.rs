@@ -1,4 +1,8 @@
 //! Follows each message to its deliveries: measures its latency for each queue, and since when it was ready there.
+//!
+//! A message is ready from its confirm, the end of its `delay`, or its return to the queue. A dead letter is ready from
+//! its reject, its expiry, or the confirm that pushes it beyond `max-length`. The latency of a copy in a queue without
+//! consumers does not count if another queue has delivered the message.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,6 +3,10 @@
 //! A built-in publisher has a schedule for each channel. If it cannot send, it skips due times and later continues from
 //! the present. A due time whose publish was skipped or not confirmed waits for the publisher's next confirm. So does a
 //! publish that has timed out, because a timeout must not shorten the wait that is measured.
+//!
+//! A wait ends when the publisher stops: at its `until`, at the end of the load, or in a `client-crash`. A publish in
+//! flight still waits for its outcome, or for the end of its connection. The time for a client's first connection
+//! counts only if a fault has begun by then, or if the client never connects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,8 @@
 //!
 //! It draws a few faults of the cluster at random times, and more faults of processes, most of them at protocol events.
 //! It does not know which events a process has, so many steps never begin.
+//!
+//! `version = 1` under `[swarm]` selects this draw, and so does a stored seed without `aimed = true`.
 
 use std::collections::BTreeSet;
 

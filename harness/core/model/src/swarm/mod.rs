@@ -16,6 +16,9 @@
 //! With [`combinations`], a seed also generates whole workloads and sequences of related faults. [`rabbitmq`] has a
 //! smaller draw for RabbitMQ, [`chain`] chooses its faults during the run, and [`rabbitmq_combinations`] has its
 //! workloads and operations.
+//!
+//! On Warren with built-in clients, a seed is drawn again if no step has an effect, or if a required invariant has
+//! nothing to check. It then gets only kills, power losses and rolling restarts, with the file's clients and network.
 
 mod aimed;
 mod application;

@@ -5,6 +5,9 @@
 //!
 //! Erlang disconnects a silent node only after `net_ticktime`, and RabbitMQ takes different paths before and after
 //! that. So half of the faults that silence a node last longer than this time, if the load is long enough.
+//!
+//! This draw replaces the chain of faults if `[swarm]` has `version = 1`, if it adds to the scenario's own steps, or if
+//! the seed is stored without `aimed = true`.
 
 use std::ops::RangeInclusive;
 

@@ -8,6 +8,10 @@
 //! - [`stream`] is the socket API for processes.
 //! - [`timeouts`] are the options of an application's socket.
 //! - [`capture`] records packets for inspection.
+//!
+//! Existing stacks do not fit. The TCP of turmoil does not retransmit. turmoil-net 0.1 has no retransmission timer, and
+//! deadlocks on reads of 16 KiB or less. smoltcp 0.14 stalls under loss with reordering, and its retransmission timeout
+//! is at least 1 s. These streams lack congestion control, so under a bandwidth limit they are slower than TCP.
 
 mod capture;
 mod connection;

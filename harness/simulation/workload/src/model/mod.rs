@@ -5,6 +5,10 @@
 //! fails during a fault is excused, and may be repeated after the heal.
 //!
 //! A *long* exercise builds its state at the start of the run, and continues after the heal.
+//!
+//! An unanswered request is excused in a run with chaos points, heavy packet loss, or a disk or memory limit, because
+//! each can delay any answer. So is an exercise that is unfinished at the final drain. An exercise makes hundreds of
+//! requests, so a slow network or disk needs a long `duration`.
 
 mod access;
 pub(crate) mod client;

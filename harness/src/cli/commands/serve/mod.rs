@@ -5,6 +5,9 @@
 //!
 //! Stored files are untrusted, so each is served in a sandbox with a unique origin. A report therefore has no browser
 //! storage, and its theme setting lasts only while the page is open.
+//!
+//! A report depends only on its own runs, so trends across runs need a server. It uses hyper on the existing tokio
+//! dependency. The smaller `tiny_http` was rejected for its lack of recent releases.
 
 mod pages;
 mod search;

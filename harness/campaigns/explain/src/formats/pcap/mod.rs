@@ -5,6 +5,9 @@
 //! captured at the sender, on one interface per machine, so lost packets are included. A packet that did not arrive
 //! normally has a comment with the reason (`frame.comment` in Wireshark filters). Times are virtual and count from the
 //! start of the run.
+//!
+//! The packets come from a second simulation, because capturing would slow every run. A capture at the receiver would
+//! have gaps that look like errors. Writing the few block types here takes less code than a dependency.
 
 mod blocks;
 mod tcp;

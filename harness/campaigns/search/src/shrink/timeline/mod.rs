@@ -9,6 +9,9 @@
 //!
 //! Every choice is the first failing candidate of a list, and every limit counts candidates. So the result does not
 //! depend on how many runs are made at once.
+//!
+//! Fixed times alone help only if the removed fault did not delay the application. No fault is replaced by a crash,
+//! because a process without a restart policy would then fail any check.
 
 mod anchors;
 mod runs;

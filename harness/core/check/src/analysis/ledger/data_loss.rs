@@ -1,4 +1,8 @@
 //! Tracks which nodes have lost fsynced data, and whether a majority still has that data.
+//!
+//! A node can detect that its disk is empty, so empty disks do not excuse `one-leader-per-term`. Terms may start over
+//! only if all founding members lose their disks. After `lose-file`, a node may refuse to start, but must not start
+//! with fsynced data missing.
 
 use warren_platform::{GroupId, NodeId};
 

@@ -5,6 +5,9 @@
 //! write by hand. Each seed therefore has a [`plan`] of episodes, most of which target the same node. [`workloads`]
 //! places clients on that node and makes them burst or stop when an episode starts. [`sequences`] turns each episode
 //! into steps. With a [`focus`], a seed has one episode of a rarer kind instead.
+//!
+//! One kind of episode destroys a node's fsynced data while the others are partitioned or lagging. Warren must then
+//! stall instead of losing messages. If the scenario has steps or spares, its nodes stay and no data is destroyed.
 
 mod clients;
 mod focus;

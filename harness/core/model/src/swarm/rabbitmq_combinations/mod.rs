@@ -3,6 +3,9 @@
 //! A restart costs as much CPU time as hundreds of messages. So each seed has queues of every type at low rates, and
 //! one fault tests all of them. Consecutive seeds take the [`themes`] in turn, so that any range of seeds has each kind
 //! of failure. [`workloads`] draws the queues and exchanges, [`clients`] their users, and [`episodes`] the steps.
+//!
+//! In `faults` and `without`, `drain` also stands for policies and alarms. Drawn classic queues and streams have
+//! `may-lose-unsynced`. With `[cluster] definitions`, a seed adds no queues, so every loss fails the run.
 
 mod clients;
 mod episodes;
