@@ -1,4 +1,4 @@
-# The gate of scenarios/gate.toml, shared out over four machines. To be copied: see docs/ferret/ci.md.
+# The gate of scenarios/gate.toml, shared out over four machines. To be copied: see docs/guides/gates-and-ci.md.
 name: gate
 on:
   pull_request:

@@ -1,7 +1,7 @@
 //! Format versions of state machine snapshots and of the data folder.
 //!
 //! A format 1 snapshot has no version header and starts with a list length. Later snapshots start with an impossible
-//! list length, followed by their version. All older formats stay readable; `docs/warren/upgrade.md` lists them.
+//! list length, followed by their version. All older formats stay readable; `docs/warren/operate.md` lists them.
 
 use crate::level;
 

@@ -1,4 +1,4 @@
-# A GitLab job that runs `ferret gate` in your repository: see docs/ferret/ci.md.
+# A GitLab job that runs `ferret gate` in your repository: see docs/guides/gates-and-ci.md.
 # Set FERRET_PACKAGE to the URL of Ferret's tarball, and FERRET_SHA256 to its checksum. FERRET_POLICY is optional.
 ferret:
   image: python:3.13-bookworm # any image with glibc, curl and your application's runtime

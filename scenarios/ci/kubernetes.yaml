@@ -36,7 +36,7 @@ spec:
   template:
     spec:
       restartPolicy: Never
-      # Applications and RabbitMQ need more than the default permissions: see docs/ferret/install.md.
+      # Applications and RabbitMQ need more than the default permissions: see docs/guides/install.md.
       containers:
         - name: ferret
           image: registry.example/ferret:COMMIT # use one image for all shards: merge refuses different builds

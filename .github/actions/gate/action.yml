@@ -1,4 +1,4 @@
-# Runs `ferret gate` in your repository: see docs/ferret/ci.md. Inputs reach the shell only as variables.
+# Runs `ferret gate` in your repository: see docs/guides/gates-and-ci.md. Inputs reach the shell only as variables.
 name: Ferret gate
 description: Installs Ferret, runs a gate policy, annotates failures and uploads the report
 inputs:

@@ -17,7 +17,7 @@ pub(super) const HIDDEN: &str = "(hidden)";
 /// The remedy for a missing leader when some nodes are unreachable.
 const REMEDY_START_NODES: &str = "Start the unreachable nodes: electing a leader needs a majority.";
 const REMEDY_LOST_DISKS: &str = "All nodes respond. If this persists, most voters have lost their disks, and the data on them may be gone: See \
-     docs/warren/replace-disk.md.";
+     docs/warren/recover.md.";
 
 /// The remedy when two clusters have the same founders. This happens if the second was bootstrapped while no member of
 /// the first was reachable.

@@ -15,7 +15,7 @@ pub enum StorageError {
         "{file} is damaged{}: {detail}. This node has acknowledged that data as durable, so it cannot start without it. \
          Put back the latest version. If a majority of the cluster runs without this node, you can instead move the \
          folder away and start on an empty one: the node then copies their data. Otherwise keep the folder, and see \
-         docs/warren/damaged-data.md",
+         docs/warren/recover.md",
         if *offset > 0 { format!(" at byte {offset}") } else { String::new() }
     )]
     Corrupt { file: String, offset: u64, detail: String },

@@ -101,7 +101,7 @@ pub enum Record {
     Known(NodeId, DiskId),
     /// The cluster that this disk belongs to.
     Home(Home),
-    /// The storage format of the commands that follow, from `docs/warren/upgrade.md`. Versions that use formats 1
+    /// The storage format of the commands that follow, from `docs/warren/operate.md`. Versions that use formats 1
     /// and 2 cannot decode this record, so they refuse a log that they would misread.
     Format(u8),
 }

@@ -1,4 +1,4 @@
-//! Data written by released versions must open without loss. `docs/warren/upgrade.md` has the commit of each
+//! Data written by released versions must open without loss. `docs/warren/operate.md` has the commit of each
 //! format.
 
 use std::{collections::BTreeSet, path::Path};

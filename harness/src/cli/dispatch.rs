@@ -21,7 +21,7 @@ use crate::cli::{
     },
 };
 
-const ABOUT: &str = "Tests whether services on RabbitMQ lose messages when nodes, networks, disks or processes fail.";
+const ABOUT: &str = "Tests whether RabbitMQ or your services lose messages when nodes, networks or disks fail.";
 
 #[derive(Debug, Parser)]
 #[command(name = "ferret", version, about = ABOUT, max_term_width = 100)]

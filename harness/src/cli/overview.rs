@@ -5,12 +5,14 @@ use std::fmt::Write;
 use clap::Command;
 
 const EXAMPLES: &str = "\
-Examples:
-  ferret demo --system    find a double charge in a small system
+Test your queues in each kind of failure:
+  ferret gate builtin:rabbitmq --definitions definitions.json
+Rehearse an upgrade of RabbitMQ:
+  ferret gate builtin:rabbitmq --definitions definitions.json --from ~/rabbitmq-4.2.5
+Test your services:
   ferret init             create ferret.toml from your Compose file or Procfile
-  ferret run              run that scenario in virtual time
-  ferret explore          try every failure point of your application
-  ferret gate             run the checks of gate.toml in CI, and give one verdict";
+  ferret explore          try a fault at each kind of message and request
+  ferret demo --system    see an example, which needs nothing installed";
 
 /// Each heading with its commands.
 const GROUPS: [(&str, &[&str]); 6] = [

@@ -45,7 +45,7 @@ fn the_demo_of_a_system_needs_no_other_program_and_prints_what_the_readme_quotes
     let output = demo(&folder, &["--system", "--out", "demo"]).env("PATH", "/nonexistent").output().expect("it runs");
     let printed = String::from_utf8(output.stdout).expect("text");
     assert_eq!(output.status.code(), Some(0), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
-    let quoted = README.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a finding");
+    let quoted = README.split("```text\n").last().and_then(|rest| rest.split("```").next()).expect("a finding");
     for line in quoted.lines() {
         assert!(printed.contains(line), "README quotes {line:?}, which is not printed:\n{printed}");
     }

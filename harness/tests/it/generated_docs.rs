@@ -2,7 +2,7 @@
 //!
 //! The tests fail if a page is out of date. With `UPDATE_DOCS=1` they rewrite it.
 
-use std::{env, fs, path::Path};
+use std::{collections::BTreeMap, env, fs, path::Path};
 
 use ferret::live::{Broker, Commands, Program};
 use ferret_engine::Support;
@@ -16,9 +16,8 @@ use serde_json::Value;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p ferret --test it generated_docs";
 
-const FAULTS_INTRO: &str = r#"A scenario's *timeline* injects faults during the [load phase](phases.md). This page says when a fault begins, which
-nodes it hits, and which backends support it. The [fault reference](fault-reference.md) has the fields of each fault,
-and `ferret faults` prints a short form of it. The [faults of the application](faults-application.md) have a separate page.
+const FAULTS_INTRO: &str = r#"A scenario's *timeline* injects faults during the [load phase](../guides/scenarios.md#phases-of-a-run).
+`ferret faults` prints more examples.
 
 ## The timeline
 
@@ -33,11 +32,11 @@ steps = [
 ]
 ```
 
-A [trigger](#triggers-by-backend) starts the step. `when` waits for the first such event of the load, and `after` counts
+A [trigger](#triggers) starts the step. `when` waits for the first such event of the load, and `after` counts
 the messages of all clients and queues. With an application, `before` and `after` can also name a
-[protocol event](applications.md#faults-at-protocol-events) or a [request between processes](links.md#steps).
+[protocol event or a request between processes](../guides/service-faults.md).
 
-Most faults of nodes accept one [target](#targets-by-backend) or a list. Targets are resolved when the step starts. If
+Most faults of nodes accept one [target](#targets) or a list. Targets are resolved when the step starts. If
 the queue has no leader then, the step waits up to 10 s. In `add-member`, `spare` means the next unused spare.
 
 ### Steps without effect
@@ -49,9 +48,7 @@ A step of several parts fails the run in the same way if it does not finish: a `
 of its nodes, or a step with `every` that does not reach its `count`. `may-miss = true` allows both for one step.
 `effective-faults` under `[expect]` sets a minimum over all steps. A run without any messages also fails.
 
-The end of the load ends every fault. A step that it cuts short gives the warning `step-cut-short`, and `ferret check`
-warns of it if the file shows that. The report lists when each step began and ended on each target, with the strength
-and the effect there. A live run lists these for nodes, without the strength.
+The end of the load ends every fault. A step that it cuts short gives the warning `step-cut-short`.
 
 ## Backends
 
@@ -63,53 +60,51 @@ and the effect there. A live run lists these for nodes, without the strength.
 | live RabbitMQ | `ferret live --broker rabbitmq` |
 | existing cluster | `ferret live --broker amqp://HOST1,amqp://HOST2,amqp://HOST3` |
 
-`ferret live` lists the unsupported steps, each with the reason, before it starts anything. `--skip-impossible` leaves
-them out. `ferret run --broker rabbitmq` refuses unsupported steps too. The tables below use two conditions:
+Ferret refuses an unsupported step with the reason, before it starts anything. `ferret live --skip-impossible` leaves
+such steps out. The table uses two conditions:
 
 - *with commands*: you must supply shell commands that control the nodes, such as `--kill 'docker kill rabbit$NODE'`.
-- *built-in clients*: not available when [your application](applications.md) replaces the scenario's clients.
+- *built-in clients*: not available when [your application](../guides/services.md) replaces the scenario's clients.
 "#;
-
-const REFERENCE_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, \
-                               sizes and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
 
 const LINKS_INTRO: &str = "
 ## Between two processes
 
-These faults act on the connections to a database, a cache or another service. [Links](links.md) describes how to aim them
-at one request.
+These faults act on the connections to a database, a cache or another service. They can be
+[aimed at one request](../guides/service-faults.md).
 
-| fault | effect | example |
-|---|---|---|
 ";
 
-const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](applications.md#processes),
-on every backend unless the table says otherwise. `process` names a group, or one process of it such as `billing-2`. A fault that does not also apply to
-nodes or built-in clients can omit `process`. It then targets the whole application, including a command after `--`.
+const APPLICATION_INTRO: &str = "
+## Faults of the application
 
-- After `kill`, `power-loss` or `stop` with `for`, the process is started when the step ends. Without `for`, its
-  `restart` policy applies.
-- [Power loss of a process](power-loss.md#in-virtual-time) describes which writes are lost.
-- After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`. Checks get that port, but
-  running clients do not. In virtual time, it takes over the old one's [address](hosts.md#ports).
-- In a live run, TCP keep-alive does not detect `forget`.
+These faults target one of the scenario's [processes](../guides/services.md#processes). `process` names a group, or one
+process of it such as `billing-2`. A fault that does not also apply to nodes or built-in clients can omit `process`. It
+then targets the whole application, including a command after `--`.
 
-| fault | effect | example |
-|---|---|---|
-"#;
+After `kill`, `power-loss` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart`
+policy applies. After `deploy`, the new process is called `billing-new`. It has its own `FERRET_PORT`, which checks get
+and running clients do not. In virtual time, it takes over the old address. In a live run, TCP keep-alive does not detect
+`forget`.
 
-const KEYS_INTRO: &str = r#"This page lists every key of a scenario file. `ferret schema` prints the same keys as a JSON schema for editors.
+";
+
+const KEYS_INTRO: &str = r#"This page lists every key of a scenario file, except the [faults](faults.md). `ferret schema` prints the same keys as a JSON schema for editors.
 
 ## Value types
 
 | type | syntax |
 |---|---|
+| strings | A list of strings. |
 | duration | A number and a unit (`ns`, `us`, `ms`, `s`, `min` or `h`), such as `"250ms"`. |
 | size | A number and a unit (`B`, `KiB`, `MiB` or `GiB`), such as `"4KiB"`. |
 | range | Two durations or sizes, such as `"1ms..5ms"`. Values are drawn from it with the run's seed. |
-| target | A [selection of nodes](faults.md#targets-by-backend), such as `"leader:orders"`. |
-| event | An [event that starts a step](faults.md#triggers-by-backend), such as `"down:any"`. |
+| target | A [selection of nodes](faults.md#targets), such as `"leader:orders"`. *Targets* are one or a list. |
+| event | An [event that starts a step](faults.md#triggers), such as `"down:any"`. |
 "#;
+
+/// The keys that need no description.
+const PLAIN_KEYS: [&str; 9] = ["node", "from", "to", "queue", "name", "tags", "run", "cluster", "steps"];
 
 const TARGETS: [(&str, &str); 10] = [
     ("leader:QUEUE", "the queue's leader when the step begins"),
@@ -128,22 +123,19 @@ const TARGETS: [(&str, &str); 10] = [
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "the page assumes the preload library")]
 fn the_page_of_faults_is_current() {
     let schema = Schema::new();
-    let mut reference = REFERENCE_INTRO.to_owned();
-    for (group, faults) in GROUPS {
-        let sections: String = faults.iter().map(|fault| fault_section(&schema, fault)).collect();
-        reference += &format!("\n## {}{} faults\n{sections}", group[..1].to_uppercase(), &group[1..]);
-    }
-    assert_current("fault-reference.md", "Fault reference", &reference);
-    assert_current("faults.md", "Faults", &faults_page());
-}
+    let mut page = [FAULTS_INTRO.to_owned(), support_table(), triggers_and_targets(), overlaps()].concat();
 
-#[test]
-fn the_page_of_application_faults_is_current() {
-    let row = |fault: ProcessFault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example());
-    let of_processes = ProcessFault::ALL.map(row).concat();
-    let of_links = LinkFault::ALL.map(ProcessFault::Link).map(row).concat();
-    let body = format!("{APPLICATION_INTRO}{of_processes}{LINKS_INTRO}{of_links}");
-    assert_current("faults-application.md", "Faults of the application", &body);
+    for (group, faults) in GROUPS {
+        page += &format!("\n## {}{} faults\n", group[..1].to_uppercase(), &group[1..]);
+        page.extend(faults.iter().map(|fault| fault_section(&schema, fault)));
+    }
+
+    let item = |fault: ProcessFault| format!("- `{}`: {} `{}`\n", fault.key(), fault.summary(), fault.example());
+    page += APPLICATION_INTRO;
+    page.extend(ProcessFault::ALL.map(item));
+    page += LINKS_INTRO;
+    page.extend(LinkFault::ALL.map(ProcessFault::Link).map(item));
+    assert_current("faults.md", "Faults", &page);
 }
 
 #[test]
@@ -158,7 +150,7 @@ each excuse that was used, with its evidence. `run.json` has them under `details
 `details.set_aside` for a run without a verdict. A severity of `fail` in the scenario overrules the excuses of a finding.
 
 This table does not have the [default severities](findings.md), the behaviour that [an invariant allows](invariants.md),
-or the [differences of the data](data.md) that do not count.
+or the [differences of the data](../design/exploration.md#excused-differences) that do not count.
 
 | excuse | result | condition |
 |---|---|---|
@@ -175,7 +167,7 @@ fn the_page_of_excuses_is_current() {
 }
 
 fn assert_current(file: &str, title: &str, body: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/ferret").join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(file);
     let page = format!("# {title}\n\n<!-- Generated by `{UPDATE}`. Do not edit. -->\n\n{body}");
     if env::var("UPDATE_DOCS").is_ok_and(|value| value == "1") {
         fs::write(&path, &page).expect("the page is writable");
@@ -202,51 +194,79 @@ const OVERLAP_NOTES: &str = "
 - A step that changes nothing, because a stronger one covers all of it, has no effect.
 ";
 
-fn faults_page() -> String {
-    let head = |title: &str, columns: &str| {
-        let names = backends(true, false).map(|(name, _)| name).join(" | ");
-        format!("\n## {title} by backend\n\n| {columns} | {names} |\n|---|---|---|---|---|---|---|\n")
-    };
-    let mut page = FAULTS_INTRO.to_owned() + &head("Faults", "fault | group");
-    for (group, faults) in GROUPS {
-        for Fault { kind: key, needs, option, .. } in *faults {
-            let mut needs = Vec::from_iter(*needs);
-            page += &support_row(&format!("[`{key}`](fault-reference.md#{key})"), group, &needs);
-            if let Some(option) = option {
-                needs.push(option.needs);
-                page += &support_row(&format!("`{key}` with `{}`", option.text), group, &needs);
-            }
+fn cluster_faults() -> impl Iterator<Item = &'static Fault> {
+    GROUPS.iter().flat_map(|(_, faults)| *faults)
+}
+
+fn faults_where(is_listed: impl Fn(&Fault) -> bool) -> String {
+    code_list(cluster_faults().filter(|fault| is_listed(fault)).map(|fault| fault.key()))
+}
+
+/// Returns one row for all the faults, triggers and targets that the same backends support.
+fn support_table() -> String {
+    let mut rows: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    let mut add = |name: String, needs: &[Capability]| rows.entry(support(needs)).or_default().push(name);
+
+    for fault in cluster_faults() {
+        let mut needs = fault.needs.as_slice().to_vec();
+        add(format!("[`{0}`](#{0})", fault.key()), &needs);
+        if let Some(option) = &fault.option {
+            needs.push(option.needs);
+            add(format!("`{}` with `{}`", fault.key(), option.text), &needs);
         }
     }
-    page += OVERLAP_INTRO;
+    for (event, _) in TRIGGER_EVENTS.into_iter().chain([STEP_TRIGGER]) {
+        add(format!("`{event}`"), &needs_of(&format!("when = '{}'", event.replace("NODE", "any")), "n1"));
+    }
+    for (target, _) in TARGETS {
+        // A spare runs only after `add-member` has started it.
+        let needs = if target == "spare" { vec![Capability::Admin] } else { needs_of("at = '1s'", target) };
+        add(format!("`{target}`"), &needs);
+    }
+
+    let names = backends(true, false).map(|(name, _)| name).join(" | ");
+    let mut text = format!("\n| faults, triggers and targets | {names} |\n|---|---|---|---|---|---|\n");
+    for (cells, names) in rows.iter().rev() {
+        text += &format!("| {} | {} |\n", names.join(", "), cells.join(" | "));
+    }
+    text + &restrictions()
+}
+
+fn restrictions() -> String {
+    let preloaded = faults_where(|fault| {
+        matches!(fault.needs, Some(Capability::Machine | Capability::WallClock | Capability::FileData))
+    });
+    let without_duration = faults_where(|fault| !fault.accepts_for);
+    let not_drawn = faults_where(|fault| SwarmKind::from_name(fault.key()).is_none());
+    format!(
+        "\n- In a live run, these need `LD_PRELOAD`, and therefore Linux with glibc: {preloaded}.\n\
+         - These end by themselves, and do not accept `for`: {without_duration}.\n\
+         - These are not among the kinds of fault that `[swarm]` can name: {not_drawn}.\n"
+    )
+}
+
+fn triggers_and_targets() -> String {
+    let mut text = "\n## Triggers\n\nA step begins `at` a time, repeats with `every`, begins `after` a count of \
+                    messages, or begins `when` one of these events occurs:\n\n"
+        .to_owned();
+    for (event, what) in TRIGGER_EVENTS.into_iter().chain([STEP_TRIGGER]) {
+        text += &format!("- `{event}`: {what}\n");
+    }
+    text += "\nNODE is a node such as `n1`, or `any`. QUEUE, CLIENTS and STEP are names from the scenario.\n";
+
+    text += "\n## Targets\n\n";
+    text.extend(TARGETS.map(|(target, what)| format!("- `{target}`: {what}\n")));
+    text
+}
+
+fn overlaps() -> String {
+    let mut text = OVERLAP_INTRO.to_owned();
     for overlap in
         [Overlap::Holds, Overlap::Adds, Overlap::Chances, Overlap::Strongest, Overlap::Independent, Overlap::Ends]
     {
-        let faults = GROUPS.iter().flat_map(|(_, faults)| *faults).filter(|fault| fault.overlap == overlap);
-        page += &format!("| {} | {} |\n", overlap.text(), code_list(faults.map(|fault| fault.key())));
+        text += &format!("| {} | {} |\n", overlap.text(), faults_where(|fault| fault.overlap == overlap));
     }
-    page += OVERLAP_NOTES;
-    page += &head("Triggers", "trigger | the step begins");
-    let schedules = [
-        ("at = \"5s\"", "at a time since the start of the load"),
-        ("every = \"5s\"", "repeatedly"),
-        ("after = { confirmed = 1000 }", "at a count of `published`, `confirmed`, `delivered` or `acked` messages"),
-    ];
-    let events = TRIGGER_EVENTS
-        .into_iter()
-        .chain([STEP_TRIGGER])
-        .map(|(event, what)| (format!("when = \"{event}\""), format!("when {what}")));
-    for (trigger, what) in schedules.map(|(key, what)| (key.to_owned(), what.to_owned())).into_iter().chain(events) {
-        page += &support_row(&format!("`{trigger}`"), &what, &needs_of(&trigger.replace("NODE", "any"), "n1"));
-    }
-    page += "\nNODE is a node such as `n1`, or `any`. QUEUE, CLIENTS and STEP are names from the scenario.\n";
-    page += &head("Targets", "target | selects");
-    for (target, what) in TARGETS {
-        // A spare runs only after `add-member` has started it.
-        let needs = if target == "spare" { vec![Capability::Admin] } else { needs_of("at = '1s'", target) };
-        page += &support_row(&format!("`{target}`"), what, &needs);
-    }
-    page
+    text + OVERLAP_NOTES
 }
 
 /// Returns the capabilities that a trigger and a target need. The fault, `black-hole`, needs none.
@@ -272,73 +292,29 @@ fn backends(has_commands: bool, has_app: bool) -> [(&'static str, Support); 5] {
     ]
 }
 
-/// Returns each backend's name, its table cell for `needs`, and the reason for a restriction.
-fn support(needs: &[Capability]) -> [(&'static str, &'static str, Option<&'static str>); 5] {
+/// Returns each backend's table cell for `needs`.
+fn support(needs: &[Capability]) -> [&'static str; 5] {
     let cases = [
         ("no", backends(true, false)),
         ("with commands", backends(false, false)),
         ("built-in clients", backends(true, true)),
     ];
     std::array::from_fn(|backend| {
-        let refused = cases.iter().find_map(|(cell, backends)| Some((*cell, backends[backend].1.refusal(needs)?)));
-        let (cell, reason) = refused.unzip();
-        (cases[0].1[backend].0, cell.unwrap_or("yes"), reason)
+        let refused = cases.iter().find(|(_, backends)| backends[backend].1.refusal(needs).is_some());
+        refused.map_or("yes", |(cell, _)| *cell)
     })
-}
-
-fn support_row(name: &str, what: &str, needs: &[Capability]) -> String {
-    format!("| {name} | {what} | {} |\n", support(needs).map(|(_, cell, _)| cell).join(" | "))
 }
 
 fn fault_section(schema: &Schema, fault: &Fault) -> String {
     let property = &schema.0["$defs"]["StepTable"]["properties"][fault.key()];
-    let mut text =
-        format!("\n### {}\n", fault.key()) + &paragraph(&format!("{} {}", description(property), fault.notes));
-    if let Some(table) = schema.table(property) {
-        text += &(paragraph(&description(table)) + &schema.keys(fault.key(), table));
-    }
-    text += "\n```toml\n";
-    text.extend(fault.examples.iter().map(|(what, example)| format!("# {what}\n{example},\n")));
-    text += "```\n\n";
-    text += &backend_list(fault.needs.as_slice());
-    if let Some(option) = &fault.option
-        && let Some((.., Some(reason))) = support(&[option.needs]).iter().find(|(.., reason)| reason.is_some())
-    {
-        text += &format!("- With `{}`, {reason}.\n", option.text);
-    }
-    if matches!(fault.needs, Some(Capability::Machine | Capability::WallClock | Capability::FileData)) {
-        text += "- A live run needs Ferret's preload library (`LD_PRELOAD`), and therefore Linux with glibc.\n";
-    }
-    if fault.needs == Some(Capability::Admin) {
-        text += "- The step sends the same request as `warren ctl`.\n";
-    }
-    if !fault.accepts_for {
-        text += "- The step ends by itself, and does not accept `for`.\n";
-    }
-    if fault.key() == "frame-loss" {
-        text += "- A swarm draws this step only if its [`focus`](swarm.md#focus) lists it.\n";
-    } else if fault.key() == "restart" {
-        text += "- A swarm draws this step only after a `disk-error`, which can end the node.\n";
-    } else if SwarmKind::from_name(fault.key()).is_none() {
-        text += "- A swarm does not draw this step.\n";
-    }
-    text
-}
+    let (_, example) = fault.examples[0];
 
-/// Lists the backends that have `needs`, and then the restrictions with their reasons.
-fn backend_list(needs: &[Capability]) -> String {
-    let support = support(needs);
-    let names: Vec<&str> = support.iter().filter(|(_, cell, _)| *cell != "no").map(|(name, ..)| *name).collect();
-    let mut text = format!("- Backends: {}.\n", names.join(", "));
-    for alike in support.chunk_by(|one, other| one.2 == other.2) {
-        if let (_, cell, Some(reason)) = alike[0] {
-            let names: Vec<&str> = alike.iter().map(|(name, ..)| *name).collect();
-            text += &format!(
-                "- {} ({}): {reason}.\n",
-                if cell == "no" { "Unsupported" } else { "Condition" },
-                names.join(", ")
-            );
-        }
+    let mut text = format!("\n### {}\n", fault.key());
+    text += &paragraph(&format!("{} {}", description(property), fault.notes));
+    text += &paragraph(&format!("`{example}`"));
+    if let Some(table) = schema.table(property) {
+        text += &paragraph(&description(table));
+        text += &schema.keys(fault.key(), table);
     }
     text
 }
@@ -369,7 +345,11 @@ impl Schema {
             _ if property["type"] == "array" => format!("`[[{path}]]`"),
             _ => format!("`[{path}]`"),
         };
-        let mut text = format!("\n## {heading}\n{}{}", paragraph(&description(table)), self.keys(path, table));
+        // The key that leads to the table can have another description than the table's type.
+        let mut descriptions = vec![description(property), description(table)];
+        descriptions.dedup();
+
+        let mut text = format!("\n## {heading}\n{}{}", paragraph(descriptions.join(" ").trim()), self.keys(path, table));
         for (key, property, _) in properties(path, table) {
             if self.table(property).is_some() && !is_fault(path, key) {
                 text += &self.sections(format!("{path}.{key}").trim_start_matches('.'), property);
@@ -378,25 +358,28 @@ impl Schema {
         text
     }
 
-    /// Returns a Markdown table of the keys of `table`.
+    /// Lists the keys of `table`, except faults and optional tables, which have their own sections.
     fn keys(&self, path: &str, table: &Value) -> String {
-        let mut text = "\n| key | type | meaning |\n|---|---|---|\n".to_owned();
+        let mut text = String::new();
         for (key, property, is_required) in properties(path, table) {
-            let kind = match self.table(property) {
-                _ if is_fault(path, key) && !is_cluster_fault(key) => "[fault](faults-application.md)".to_owned(),
-                _ if is_fault(path, key) => "[fault](faults.md#faults-by-backend)".to_owned(),
-                Some(_) if property["type"] == "array" => format!("[list of tables](#{}{key})", path.replace('.', "")),
-                Some(_) => format!("[table](#{}{key})", path.replace('.', "")),
-                None => self.type_name(property),
-            };
-            let mut meaning = description(property);
-            if meaning.is_empty() {
-                meaning = plain_meaning(key).to_owned();
+            let is_table = self.table(property).is_some();
+            if is_fault(path, key) || (is_table && !is_required) {
+                continue;
             }
-            let required = if is_required { "Required. " } else { "" };
-            text += &format!("| `{key}` | {kind} | {required}{} |\n", meaning.replace('|', "\\|"));
+
+            let kind = if is_table { "table".to_owned() } else { self.type_name(property) };
+            let required = if is_required { "; required" } else { "" };
+            text += &format!("- `{key}` ({kind}{required})");
+
+            let meaning = description(property);
+            if meaning.is_empty() {
+                assert!(PLAIN_KEYS.contains(&key), "the key `{key}` needs a doc comment");
+            } else {
+                text += &format!(": {meaning}");
+            }
+            text += "\n";
         }
-        text
+        paragraph(&text)
     }
 
     fn type_name(&self, property: &Value) -> String {
@@ -410,7 +393,9 @@ impl Schema {
         }
         let name = value["title"].as_str().or(value["type"].as_str()).expect("a value has a type");
         match (name, value.get("minimum"), value.get("maximum")) {
+            ("array", ..) if value["items"]["type"] == "string" && value["items"]["enum"].is_null() => "strings".to_owned(),
             ("array", ..) => format!("list, each: {}", self.type_name(&value["items"])),
+            ("target or list of targets", ..) => "targets".to_owned(),
             ("object", ..) => "table of strings".to_owned(),
             (_, Some(min), Some(max)) => format!("{name}, {min} to {max}"),
             (_, Some(min), None) if min != 0 => format!("{name}, at least {min}"),
@@ -433,27 +418,7 @@ fn is_fault(path: &str, key: &str) -> bool {
 }
 
 fn is_cluster_fault(key: &str) -> bool {
-    GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key() == key)
-}
-
-/// Returns the meaning of a key that has no description in the schema.
-fn plain_meaning(key: &str) -> &'static str {
-    match key {
-        "node" => "The affected nodes.",
-        "from" => "The sending nodes.",
-        "to" => "The receiving nodes.",
-        "queue" => "The name of a queue.",
-        "name" => "The name on the broker.",
-        "tags" => "Names for `--filter 'tag(NAME)'`.",
-        "run" => "The duration, the seeds and the simulated environment.",
-        "cluster" => "The nodes and their settings.",
-        "queues" | "exchanges" => "A part of the broker's topology.",
-        "publishers" | "consumers" | "getters" | "lockers" | "subscribers" | "admins" => "Groups of built-in clients.",
-        "timeline" | "steps" => "The faults to inject.",
-        "expect" => "The pass criteria.",
-        "net" | "disk" => "The simulated behavior without faults.",
-        _ => panic!("the key `{key}` needs a doc comment"),
-    }
+    cluster_faults().any(|fault| fault.key() == key)
 }
 
 fn description(value: &Value) -> String {

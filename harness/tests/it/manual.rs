@@ -1,9 +1,10 @@
-//! Checks the manual against the program: links, quoted output, and coverage of all keys and names.
+//! Checks the manual against the program: size, links, commands, quoted output, and coverage of all keys and names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use ferret_model::{Invariant, Metric, Sometimes};
@@ -12,6 +13,64 @@ use serde_json::Value;
 /// Returns the text of every manual page, keyed by its path in the repository.
 pub fn pages() -> BTreeMap<PathBuf, String> {
     crate::style::files("md")
+}
+
+fn is_guide_or_reference(page: &Path) -> bool {
+    page.starts_with("docs/guides") || page.starts_with("docs/reference")
+}
+
+#[test]
+fn the_manual_stays_short() {
+    let (manual, others): (Vec<_>, Vec<_>) = pages().into_iter().partition(|(path, _)| path.starts_with("docs"));
+    let words = |pages: &[(PathBuf, String)]| -> usize { pages.iter().map(|(_, text)| text.split_whitespace().count()).sum() };
+
+    assert!(manual.len() <= 45, "docs has {} pages", manual.len());
+    assert!(words(&manual) <= 65_000, "docs has {} words", words(&manual));
+    assert!(words(&others) <= 12_000, "the pages outside docs have {} words", words(&others));
+}
+
+/// With `--help` at its end, a command parses its arguments and does nothing else. The tutorials' commands also run.
+#[test]
+fn the_program_accepts_the_arguments_of_each_command_in_the_manual() {
+    let mut commands = BTreeMap::new();
+    for (path, text) in pages() {
+        for block in text.split("```").skip(1).step_by(2) {
+            if block.starts_with("sh") || block.starts_with("console") {
+                let lines = block.replace("\\\n", " ");
+                commands.extend(lines.lines().filter_map(ferret_arguments).map(|arguments| (arguments, path.clone())));
+            }
+        }
+    }
+    assert!(commands.len() > 50, "too few commands found: {commands:?}");
+
+    for (arguments, path) in commands {
+        let output = Command::new(env!("CARGO_BIN_EXE_ferret")).args(&arguments).arg("--help").output().expect("it runs");
+        assert!(output.status.success(), "{}: {arguments:?}: {}", path.display(), String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+/// Returns the arguments that are meant for Ferret, if the line of a shell calls it.
+fn ferret_arguments(line: &str) -> Option<Vec<String>> {
+    let mut words = shlex::split(line)?.into_iter().skip_while(|word| word == "$" || word.contains('='));
+    if words.next()? != "ferret" {
+        return None;
+    }
+    Some(words.take_while(|word| word != "--" && !word.starts_with(['|', '>', '&'])).collect())
+}
+
+#[test]
+fn each_page_that_the_code_names_exists() {
+    let pages = pages();
+    let mut names = 0;
+    for (path, text) in ["rs", "toml", "py", "sh", "yml", "yaml"].into_iter().flat_map(crate::style::files) {
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"/-.".contains(c));
+        let files = words.map(|word| Path::new(word.trim_end_matches('.')));
+        for page in files.filter(|file| file.starts_with("docs") && file.extension().is_some_and(|it| it == "md")) {
+            assert!(pages.contains_key(page), "{} names {}", path.display(), page.display());
+            names += 1;
+        }
+    }
+    assert!(names > 10, "too few names found: {names}");
 }
 
 /// Returns GitHub's link anchor for a heading.
@@ -53,7 +112,7 @@ fn the_manual_quotes_current_trace_hashes() {
     let known: BTreeSet<&str> = traces.lines().filter_map(|line| line.rsplit(' ').next()).collect();
     let passes = pages
         .iter()
-        .filter(|(path, _)| path.starts_with("docs/ferret"))
+        .filter(|(path, _)| is_guide_or_reference(path))
         .flat_map(|(_, text)| text.lines())
         .filter(|line| line.starts_with("pass   "));
     let quoted = passes.filter_map(|line| line.split_once("trace ")).map(|(_, rest)| &rest[..16]);
@@ -81,9 +140,9 @@ fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let of_scenarios: Vec<&str> = of_scenarios.collect();
     assert!(of_scenarios.len() > 80, "too few names found: {of_scenarios:?}");
     let reference: String =
-        pages.into_iter().filter(|(path, _)| path.starts_with("docs/ferret")).map(|(_, text)| text).collect();
+        pages.into_iter().filter(|(path, _)| is_guide_or_reference(path)).map(|(_, text)| text).collect();
     let spellings = |name: &str| [format!("`{name}`"), format!("{name} = "), format!("[{name}]")];
     let is_missing = |name: &&str| !spellings(name).iter().any(|spelling| reference.contains(spelling));
     let missing: Vec<&str> = of_scenarios.into_iter().chain(keys(policy.as_value())).filter(is_missing).collect();
-    assert!(missing.is_empty(), "docs/ferret lacks {missing:?}");
+    assert!(missing.is_empty(), "the guides and the reference lack {missing:?}");
 }

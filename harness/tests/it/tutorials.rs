@@ -2,7 +2,7 @@
 //!
 //! A code block with `file=NAME` is saved under that name. In a `console` block, each line after `$ ` is run and must
 //! exit with 0, or with the code in a trailing `# exit N`. The lines below it must occur in its output. Numbers may
-//! differ, and `…` stands for omitted text.
+//! differ, and `…` stands for omitted text. A block with `edit=NAME` is a diff of that file.
 
 use std::{env, fs, path::Path, process::Command};
 
@@ -43,6 +43,10 @@ fn follow(page: &str) -> usize {
             fs::write(folder.path().join(name), body).expect("the folder is writable");
             continue;
         }
+        if let Some((_, name)) = info.split_once("edit=") {
+            apply_diff(&folder.path().join(name), body);
+            continue;
+        }
         assert_eq!(info, "console", "{page} has a block that is not tested");
         for step in block.split("\n$ ").skip(1) {
             let (command, quoted) = step.split_once('\n').unwrap_or((step, ""));
@@ -57,6 +61,19 @@ fn follow(page: &str) -> usize {
         }
     }
     commands
+}
+
+/// Applies hunks that have no line numbers. The old text of each must occur once.
+fn apply_diff(file: &Path, diff: &str) {
+    let mut text = fs::read_to_string(file).expect("an earlier block has saved the file");
+    for hunk in diff.split("@@\n") {
+        let without = |sign: char| -> String {
+            hunk.split_inclusive('\n').filter(|line| !line.starts_with(sign)).map(|line| &line[1..]).collect()
+        };
+        assert_eq!(text.matches(&without('+')).count(), 1, "{hunk}");
+        text = text.replace(&without('+'), &without('-'));
+    }
+    fs::write(file, text).expect("the folder is writable");
 }
 
 /// Runs a shell command with this build of `ferret`, checks its exit code, and returns its output.

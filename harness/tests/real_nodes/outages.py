@@ -1,4 +1,4 @@
-"""Measures how long real RabbitMQ nodes give no service, for comparison with docs/ferret/your-queues.md.
+"""Measures how long real RabbitMQ nodes give no service, for comparison with docs/guides/your-queues.md.
 
 Usage: RABBITMQ_HOME=... unshare -rnm python outages.py [REPEATS]
 

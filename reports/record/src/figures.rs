@@ -1,6 +1,6 @@
 //! The metrics of a run for each queue, its outages, and its recoveries from faults.
 //!
-//! [`Latency`](crate::Latency) has the worst values. `docs/ferret/thresholds.md` has the definitions.
+//! [`Latency`](crate::Latency) has the worst values. `docs/reference/metrics.md` has the definitions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

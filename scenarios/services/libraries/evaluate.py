@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Searches client libraries for bugs, reproduces each bug, and writes docs/evidence/libraries.md. See README.md."""
+"""Searches client libraries for bugs, reproduces each bug, and writes a page of results. See README.md."""
 
 import argparse
 import hashlib
@@ -48,16 +48,17 @@ def main() -> int:
         if arguments.step in ("reproduce", "page", "all"):
             problems += reproduction_problems(subject)
     if arguments.step in ("page", "all"):
-        write_page(load(work, []))
+        write_page(load(work, []), work)
     for problem in problems:
         print(problem, file=sys.stderr)
     return 1 if problems else 0
 
 
-def write_page(subjects: list[Subject]) -> None:
+def write_page(subjects: list[Subject], work: Path) -> None:
     for subject in subjects:
         subject.summary().save(subject.folder / "results.json")
-    (ROOT / "docs/evidence/libraries.md").write_text(page.render(subjects))
+    work.mkdir(parents=True, exist_ok=True)
+    (work / "results.md").write_text(page.render(subjects))
 
 
 def install(subject: Subject) -> None:

@@ -1,10 +1,10 @@
-"""Renders docs/evidence/libraries.md from the decisions and the stored results."""
+"""Renders a page from the decisions and the stored results."""
 
 import re
 
-from subjects import DECISIONS, UNDECIDED, Kind, Subject
+from subjects import DECISIONS, HERE, UNDECIDED, Kind, Subject
 
-EXAMPLES = "../../scenarios/services/libraries"
+EXAMPLES = HERE.as_uri()
 
 INTRODUCTION = """\
 # Bugs in client libraries
@@ -40,8 +40,7 @@ those in other trackers.
 ## The search
 
 The search is `ferret explore scenario.toml`, and for some libraries also `ferret run scenario.toml --swarm`. The CPU \
-time includes the example's processes. The hardware is a Linux virtual machine with two cores. \
-The figures are as of b14ddcac, or of 1d3241a8 for Java, Watermill and Symfony.
+time includes the example's processes. A library that was not searched again has its stored results.
 """
 
 

@@ -22,7 +22,7 @@ GET nodes/here => 401 401 401 401 401 401 401 ok
 GET nodes/here/activity => 401 401 401 401 401 401 401 ok:h
 PATCH queues/home-vhost/q => 404 404 404 404 404 404 404 404"#;
 
-/// Warren's answer, given RabbitMQ's. `docs/warren/rabbitmq-4.md` explains the differences.
+/// Warren's answer, given RabbitMQ's. `docs/warren/differences.md` explains the differences.
 fn expected<'a>(request: &str, user: &str, recorded: &'a str) -> &'a str {
     let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| request.starts_with(prefix));
     let is_parameter = ["parameters", "-limits", "cluster-name"].iter().any(|kind| request.contains(kind));

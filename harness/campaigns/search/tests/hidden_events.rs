@@ -228,12 +228,13 @@ fn final_members(history: &History) -> Vec<NodeId> {
 /// Repeats for each bug the run in which `ferret hunt` catches it, and each such run without a bug.
 fn print_all_bugs() {
     let scenarios = hunt_scenarios();
-    let table = fs::read_to_string(Path::new(ROOT).join("docs/evidence/planted-bugs.md")).expect("the page exists");
+    let table = fs::read_to_string(Path::new(ROOT).join("scenarios/hunt/seeds.tsv")).expect("the file exists");
 
     let mut seeds = std::collections::BTreeSet::new();
     for bug in Sabotage::ALL {
-        let Some(row) = table.lines().find(|line| line.starts_with(&format!("| `{}`: ", bug.name()))) else { continue };
-        let seed = row.split('|').nth(3).and_then(|cell| cell.trim().parse().ok()).expect("the third cell is the seed");
+        let mut rows = table.lines().filter_map(|line| line.split_once('\t'));
+        let Some((_, seed)) = rows.find(|(name, _)| *name == bug.name()) else { continue };
+        let seed = seed.parse().expect("the second cell is the seed");
         seeds.insert(seed);
         let scenario = ferret_search::internal::scenario_of(&scenarios, seed);
         println!("{} (seed {seed}): {:?}", bug.name(), seen_by_clients(scenario, seed, Some(bug)));

@@ -1,4 +1,4 @@
-//! The metrics of a run, and the thresholds that limit them. `docs/ferret/thresholds.md` has the full definitions.
+//! The metrics of a run, and the thresholds that limit them. `docs/reference/metrics.md` has the full definitions.
 
 use std::time::Duration;
 

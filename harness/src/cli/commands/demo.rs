@@ -40,7 +40,7 @@ const EXAMPLES: &str = "\
 Examples:
   ferret demo --system
       Finds a double charge in a worker that calls a payment service, and shows that the fix
-      passes at every failure point. Start here.
+      passes the same faults. Start here.
   ferret demo
       Plants a bug in a cluster of three brokers, finds it, shrinks it, explains it, writes the
       report, and shows that the same seed without the bug passes. Takes half a minute.

@@ -58,7 +58,7 @@ Examples:
       control run is either a false alarm or a real bug.
   ferret hunt --only forget-vote --seeds 200 --no-control
       Hunts one bug with up to 200 seeds.
-  ferret hunt --seeds 200 --table docs/evidence/planted-bugs.md
+  ferret hunt --seeds 200 --table results.md
       Hunts all bugs and updates the table in that file. The table replaces the text
       between the lines <!-- ferret hunt: begin --> and <!-- ferret hunt: end -->.
   ferret hunt --broker rabbitmq

@@ -186,10 +186,10 @@ impl Hunt {
         let mut scenarios: Vec<_> = crate::swarm::all_scenarios().into_iter().filter(is_of_hunt).collect();
         scenarios.sort_by(|one, other| one.path.cmp(&other.path));
 
-        let results = fs::read_to_string(root.join("docs/evidence/planted-bugs.md")).unwrap();
+        let results = fs::read_to_string(root.join("scenarios/hunt/seeds.tsv")).unwrap();
         let seed_of_row = |row: &str| {
-            let name = row.strip_prefix("| `")?.split('`').next()?;
-            Some((name.to_owned(), row.split(" | ").nth(2)?.parse().ok()?))
+            let (name, seed) = row.split_once('\t')?;
+            Some((name.to_owned(), seed.parse().ok()?))
         };
         Self { scenarios, seeds: results.lines().filter_map(seed_of_row).collect() }
     }

@@ -1,6 +1,6 @@
 //! Measures how often the comparison with a baseline misses a regression, and how often it fails without one.
 //!
-//! `docs/ferret/gates.md` has the table that this test prints with `FERRET_FIGURES=1..2000` and `--nocapture`.
+//! `docs/evidence/detection.md` has the table that this test prints with `FERRET_FIGURES=1..2000` and `--nocapture`.
 
 use ferret_reports::Verdict;
 use ferret_search::gate::{

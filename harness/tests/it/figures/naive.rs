@@ -1,4 +1,4 @@
-//! Computes the waits of a run by brute force, from the definitions in `docs/ferret/thresholds.md`.
+//! Computes the waits of a run by brute force, from the definitions in `docs/reference/metrics.md`.
 //!
 //! It shares no code with the engine. It lists every wait as an interval, and searches the events for each one.
 

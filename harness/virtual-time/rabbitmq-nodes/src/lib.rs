@@ -1,4 +1,4 @@
-//! Runs unmodified RabbitMQ nodes as the processes of simulated machines. `docs/design/rabbitmq.md` has the design.
+//! Runs unmodified RabbitMQ nodes as the processes of simulated machines. `docs/design/supervisor.md` has the design.
 //!
 //! - `vm` starts an Erlang VM under a separate supervisor, and `agent` controls it.
 //! - `node` connects a VM to its machine's network, disk and clock.

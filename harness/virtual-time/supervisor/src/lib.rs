@@ -26,7 +26,7 @@
 //!
 //! All of them reach the programs through `guest`, which has ptrace, typed pointers and all `unsafe` code.
 //!
-//! Three modules keep runs from repeating work. `docs/design/snapshots.md` has their design.
+//! Three modules keep runs from repeating work. `docs/design/supervisor.md` has their design.
 //!
 //! | Module | Purpose |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! The table of excuses: every reason for which something that Ferret found does not fail a run.
 //!
-//! docs/ferret/excuses.md is generated from it.
+//! docs/reference/excuses.md is generated from it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

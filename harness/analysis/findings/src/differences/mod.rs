@@ -1,7 +1,7 @@
 //! Warns if a run depends on behaviour that differs between brokers, so that its verdict may not hold in production.
 //!
 //! [`DIFFERENCES`] is the whole list. Each entry has a function that finds the traffic which depends on it. Only the
-//! differences that can change an application's behaviour are here. `docs/warren/rabbitmq-4.md` lists all of them.
+//! differences that can change an application's behaviour are here. `docs/warren/differences.md` lists all of them.
 
 mod declarations;
 mod faults;

@@ -89,7 +89,7 @@ pub(super) struct LiveTable {
     pub(super) jobs: Field<usize>,
 }
 
-/// Scenarios in which to try every failure point, as `ferret explore` does.
+/// Scenarios in which to try failure points, as `ferret explore` does.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["scenarios"]))]

@@ -1,9 +1,9 @@
-//! Generates `docs/ferret/invariants.md` from the descriptors, and tests that the file is current.
+//! Generates `docs/reference/invariants.md` from the descriptors, and tests that the file is current.
 
 use super::{DESCRIPTORS, DataLoss, Descriptor, FromOutside};
 use crate::liveness::checks::{CHECKS, CheckDescriptor};
 
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/ferret/invariants.md");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/invariants.md");
 
 const INTRODUCTION: &str = "\
 # Invariants
@@ -17,12 +17,10 @@ have something to check. The default, `all`, selects those that the scenario exe
 ## Guarantees
 
 On RabbitMQ and on a live cluster of Warren, queues are checked [from the clients' events](#checks-from-client-events).
-The output lists an invariant with a limit in the last column as *partly checked*. One with \"no\" is *vacuous* there, which
-fails the run only if the scenario names it. The column for RabbitMQ describes runs with the scenario's own clients. For
-an application, see [findings](findings.md).
+The output lists an invariant that has a limit there as *partly checked*. One that is not checked there is *vacuous*,
+which fails the run only if the scenario names it. These limits describe runs with the scenario's own clients. For an
+application, see [findings](findings.md).
 
-| invariant | guarantee | checked | counts | on RabbitMQ |
-|---|---|---|---|---|
 ";
 
 const EXCUSES: &str = "
@@ -92,12 +90,10 @@ A harmless fault excuses nothing. That is a simulated fault without effect, or o
 active when it begins: `duplicate`, a `latency`, `reorder`, `disk-slow` or `clock-jump` of up to 10 ms, a `loss` of up
 to 0.1%, and a `clock-drift` of up to 1%.
 
-No broker can recover from [some losses of fsynced data](output.md#not-recoverable).
+No broker can recover from [some losses of fsynced data](output-and-library.md#not-recoverable).
 Where this excuses a later violation, the verdict is *not recoverable* and the run passes. A violation that was visible
 before the loss still fails the run.
 
-| invariant | excused by unrecoverable data loss | other exceptions |
-|---|---|---|
 ";
 
 const LIVENESS: &str = r#"
@@ -112,56 +108,59 @@ check that fails, and its explanation ends with the check's name, such as `[live
 | `violated = ["liveness/unsent-delivery"]` | This check must be reported. If several are listed, one of them must be. |
 | `invariants = ["liveness/unsent-delivery"]` | The same as `liveness`. All checks run, and they share one count. |
 
-A check that does not apply during faults is skipped if faults leave no majority at the end. If the run ends before the
+Unless a check also applies during faults, it is skipped if faults leave no majority at the end. If the run ends before the
 bound, unfinished work makes the result *undecided*.
 
-| check | guarantee | during faults | on RabbitMQ |
-|---|---|---|---|
 "#;
 
 #[test]
 fn the_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
-    page.extend(DESCRIPTORS.iter().map(guarantee_row));
+    page.extend(DESCRIPTORS.iter().map(guarantee_item));
     page += EXCUSES;
-    page.extend(DESCRIPTORS.iter().map(excuse_row));
+    page += &format!("- Such a loss never excuses {}.\n", names_where(|it| matches!(it, DataLoss::NeverExcuses)));
+    page += &format!(
+        "- Only a loss that a voter could not detect excuses {}.\n",
+        names_where(|it| matches!(it, DataLoss::ExcusesAfterAmnesiacElection))
+    );
     page += LIVENESS;
-    page.extend(CHECKS.iter().map(check_row));
+    page.extend(CHECKS.iter().map(check_item));
     if std::env::var("UPDATE_DOCS").as_deref() == Ok("1") {
         std::fs::write(PATH, &page).unwrap();
     }
     assert!(
         std::fs::read_to_string(PATH).is_ok_and(|stored| stored == page),
-        "docs/ferret/invariants.md is outdated: run `UPDATE_DOCS=1 cargo test -p ferret-check manual`"
+        "docs/reference/invariants.md is outdated: run `UPDATE_DOCS=1 cargo test -p ferret-check manual`"
     );
 }
 
-fn guarantee_row(Descriptor { name, guarantee, applies, unit, from_outside, .. }: &Descriptor) -> String {
-    let checked = applies.map_or("always".to_owned(), |(condition, _)| format!("if {condition}"));
-    let rabbitmq = rabbitmq_cell(*from_outside);
-    format!("| `{name}` | {guarantee} | {checked} | {unit} | {rabbitmq} |\n")
+fn guarantee_item(Descriptor { name, guarantee, applies, from_outside, excuses, .. }: &Descriptor) -> String {
+    let mut item = format!("- `{name}`: {guarantee}.");
+    if let Some((condition, _)) = applies {
+        item += &format!(" Checked if {condition}.");
+    }
+    item += &on_rabbitmq(*from_outside);
+    if !excuses.is_empty() {
+        item += &format!("\n  - Exceptions: {excuses}");
+    }
+    item + "\n"
 }
 
-fn excuse_row(Descriptor { name, data_loss, excuses, .. }: &Descriptor) -> String {
-    let data_loss = match data_loss {
-        DataLoss::Excuses => "yes",
-        DataLoss::ExcusesAfterAmnesiacElection => "only if a voter could not detect its loss",
-        DataLoss::NeverExcuses => "no",
-    };
-    format!("| `{name}` | {data_loss} | {excuses} |\n")
+fn names_where(is_listed: impl Fn(&DataLoss) -> bool) -> String {
+    let listed = DESCRIPTORS.iter().filter(|descriptor| is_listed(&descriptor.data_loss));
+    listed.map(|descriptor| format!("`{}`", descriptor.name)).collect::<Vec<_>>().join(", ")
 }
 
-fn check_row(check: &CheckDescriptor) -> String {
-    let during_faults = if check.during_faults { "yes" } else { "no" };
-    let rabbitmq = rabbitmq_cell(check.from_outside);
-    format!("| `{}` | {} | {during_faults} | {rabbitmq} |\n", check.name, check.guarantee)
+fn check_item(check: &CheckDescriptor) -> String {
+    let during_faults = if check.during_faults { " (also during faults)" } else { "" };
+    format!("- `{}`{during_faults}: {}{}\n", check.name, check.guarantee, on_rabbitmq(check.from_outside))
 }
 
-fn rabbitmq_cell(from_outside: FromOutside) -> String {
+fn on_rabbitmq(from_outside: FromOutside) -> String {
     match from_outside {
-        FromOutside::Yes => "yes".to_owned(),
-        FromOutside::Partly(limit) => format!("yes, {limit}"),
-        FromOutside::Probe => "yes, [in virtual time](#checks-of-rabbitmqs-replicas)".to_owned(),
-        FromOutside::No(reason) => format!("no: {reason}"),
+        FromOutside::Yes => String::new(),
+        FromOutside::Partly(limit) => format!(" *Checked on RabbitMQ,* {limit}."),
+        FromOutside::Probe => " *Checked on RabbitMQ* [in virtual time](#checks-of-rabbitmqs-replicas).".to_owned(),
+        FromOutside::No(reason) => format!(" *Not checked on RabbitMQ:* {reason}."),
     }
 }

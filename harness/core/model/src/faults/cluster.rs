@@ -23,7 +23,7 @@ pub(crate) const DRAIN: Fault = Fault {
         r#"{ at = "2s", drain = { node = "leader:orders" }, for = "8s" }"#,
     )],
     notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service. \
-            RabbitMQ gets [`rabbitmq-upgrade drain`](operations.md#steps-of-an-operator).",
+            RabbitMQ gets [`rabbitmq-upgrade drain`](../guides/operations.md#steps-of-an-operator).",
     needs: Some(Capability::Maintenance),
     hit_label: ("drained", "node"),
     overlap: Overlap::Holds,

@@ -160,7 +160,8 @@ pub(crate) const DISK_FILL: Fault = Fault {
     )],
     notes: "Requires `size` under `[run.disk]`; the example suits 64MiB. A node raises its disk alarm and blocks \
             publishers while less than a quarter of its disk is free. With no space left, writes that grow a \
-            file fail with `ENOSPC`. RabbitMQ [raises its alarm](operations.md#alarms), and its writes do not fail.",
+            file fail with `ENOSPC`. RabbitMQ [raises its alarm](../guides/operations.md#alarms), and its writes \
+            do not fail.",
     needs: Some(Capability::DiskSpace),
     may_stop_node: true,
     hit_label: ("affected", "disk operation"),

@@ -43,7 +43,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     )],
     notes: "In the simulation, a sector that is being written may be lost entirely, including its synced data. A \
             live run sends SIGKILL, hides the closed connections from peers, and [undoes unsynced \
-            writes](power-loss.md#live-nodes).",
+            writes](../guides/service-faults.md).",
     needs: Some(Capability::Machine),
     may_stop_node: true,
     overlap: Overlap::Holds,
@@ -66,7 +66,7 @@ pub(crate) const WIPE: Fault = Fault {
     notes: "A wiped voter cannot vote until it has caught up. No broker can recover from the loss of a \
             majority's disks. A live run sends SIGKILL and empties the data folder. This fault destroys synced \
             data, so `invariants = [\"all\"]` does not require `durability`. On RabbitMQ, an operator then \
-            [replaces the node](operations.md#steps-of-an-operator).",
+            [replaces the node](../guides/operations.md#steps-of-an-operator).",
     needs: Some(Capability::Wipe),
     may_stop_node: true,
     overlap: Overlap::Holds,

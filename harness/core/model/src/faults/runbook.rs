@@ -73,7 +73,7 @@ pub(crate) const RUNBOOK: Fault = Fault {
         r#"{ at = "5s", runbook = { node = "n2", command = "rabbitmq-upgrade await_online_quorum_plus_one" } }"#,
     )],
     notes: "A command that fails or hangs violates `runbook`, unless the step has `expect`. See \
-            [runbooks](operations.md#runbooks).",
+            [runbooks](../guides/operations.md#runbooks).",
     needs: Some(Capability::Runbook),
     accepts_for: false,
     may_stop_node: true,

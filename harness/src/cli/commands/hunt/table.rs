@@ -1,5 +1,4 @@
-//! Renders the results of a hunt as a Markdown table, and inserts it into a file such as
-//! `docs/evidence/planted-bugs.md`.
+//! Renders the results of a hunt as a Markdown table, and inserts it into a file.
 
 use std::{fmt::Write as _, io, path::Path};
 
