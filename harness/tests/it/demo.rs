@@ -32,6 +32,7 @@ fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     let output = demo(&folder, &["--out", "demo", "--jobs", "2", "--budget", "900"]).output().expect("it runs");
     let printed = String::from_utf8(output.stdout).expect("text");
     assert_eq!(output.status.code(), Some(0), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(!printed.contains("liveness = \"1s\""), "the reproducer keeps the scenario's bound:\n{printed}");
     insta::assert_snapshot!(without_wall_time(&printed));
     for file in ["minimal/report.html", "found/report.html", "without-bug/report.html", "power-cut.toml"] {
         assert!(folder.path().join("demo").join(file).is_file(), "{file}");

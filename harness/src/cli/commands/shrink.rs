@@ -269,14 +269,17 @@ impl Search<'_> {
         });
         let exact = start.record.trace_hash == first.record.trace_hash;
         let before = start.size();
-        let best = ferret_search::internal::shrink(goal, start, &mut runner);
+        let mut best = ferret_search::internal::shrink(goal, start.clone(), &mut runner);
+        let stopped = if ferret_search::internal::Trials::over(&runner) { ", stopped early" } else { "" };
+        if best.scenario.run.liveness != start.scenario.run.liveness {
+            best = runner.smallest_with_liveness(start.scenario.run.liveness).unwrap_or(start);
+        }
         runner.clear_progress();
         let runs = runner.runs;
         let spent = runner.elapsed();
         let removed = best.size().less_than(&before);
         let repro = self.write(goal, &best, &removed, out)?;
         let style = streams.out_style;
-        let stopped = if interrupt.asked() { ", stopped early" } else { "" };
         writeln!(
             streams.out,
             "shrunk            {}  seed {}: {removed} ({runs} runs in {:.0} s{stopped})",

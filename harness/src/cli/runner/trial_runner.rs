@@ -42,6 +42,8 @@ pub(crate) struct TrialRunner<'a, 'b, S> {
     tried: BTreeSet<u64>,
     pub(crate) runs: u64,
     best: String,
+    /// Each accepted scenario, the smallest last.
+    improvements: Vec<Scenario>,
 }
 
 impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
@@ -65,6 +67,7 @@ impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
             tried: BTreeSet::new(),
             runs: 0,
             best: String::new(),
+            improvements: Vec::new(),
         }
     }
 
@@ -81,6 +84,23 @@ impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
             self.requires_planted_bug = !fails_without_its_bug(self.simulate, scenario, self.goal, self.interrupt);
         }
         found
+    }
+
+    /// Returns the smallest accepted scenario that still fails with this liveness bound. The search shortens the bound
+    /// to save time, but a correct broker cannot meet so short a bound.
+    pub(crate) fn smallest_with_liveness(&mut self, liveness: Duration) -> Option<Reproduction> {
+        while let Some(mut scenario) = self.improvements.pop() {
+            scenario.run.liveness = liveness;
+            let Ok(scenario) = Scenario::parse(&scenario.path, &scenario.to_toml()) else { continue };
+
+            // This run ignores Ctrl-C, which must keep the best result.
+            self.runs += 1;
+            let found = run_trial(self.simulate, &scenario, self.goal, &Interrupt::default());
+            if found.is_some() || self.interrupt.asked() {
+                return found;
+            }
+        }
+        None
     }
 
     fn show_progress(&mut self) {
@@ -156,6 +176,7 @@ impl<S: Simulate> Trials for TrialRunner<'_, '_, S> {
     fn better(&mut self, best: &Reproduction) {
         let Size { faults, messages, .. } = best.size();
         self.best = format!("{faults} faults, {messages} messages");
+        self.improvements.push(best.scenario.clone());
         self.show_progress();
     }
 }
