@@ -10,7 +10,7 @@ use std::{
         net::UnixStream,
     },
     path::PathBuf,
-    process::{Command, Stdio},
+    process::Command,
     thread,
     time::Duration,
 };
@@ -38,16 +38,8 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 const PARAMETERS: [(&str, &str); 2] =
     [("diagnosticDataCollectionEnabled", "false"), ("shutdownTimeoutMillisForSignaledShutdown", "100")];
-/// Virtual time needs these from the versions that have them.
-const SUPERVISED_OPTIONS: [&str; 2] = [
-    // The default seed comes from the processor, so two runs would differ.
-    "--initializerShuffleSeed=1",
-    // With this feature, a thread spins while the member becomes the primary. Only secondaries use that thread.
-    "--setParameter=featureFlagReduceMajorityWriteLatency=false",
-];
 
 pub(super) fn initialize(service: &Service, user: &ServerUser, address: &str, port: u16) -> Result<(), Error> {
-    save_supported_options(service, user).map_err(Error::io("find the options of MongoDB"))?;
     create_files(service).map_err(Error::io("create the files of MongoDB"))?;
 
     // Clients connect to the address that the member announces. The member must listen there to recognize itself.
@@ -77,7 +69,6 @@ pub(super) fn server(service: &Service, user: &ServerUser, address: &str, port: 
 
 fn command(service: &Service, user: &ServerUser, address: &str, port: u16, args: &[String]) -> Command {
     let mut server = user.command(&service.installation.server);
-    server.args(fs::read_to_string(options_file(service)).unwrap_or_default().lines());
     server.args(defaults(args)).args(args).arg("--dbpath").arg(service.data());
     server.arg(format!("--bind_ip={address},{}", socket(service).display()));
     server.arg(format!("--port={port}")).arg("--nounixsocket");
@@ -125,26 +116,6 @@ fn without_access_control(args: &[String]) -> Vec<String> {
     kept
 }
 
-/// Tries each of [`SUPERVISED_OPTIONS`] once, so that restarts need not.
-fn save_supported_options(service: &Service, user: &ServerUser) -> io::Result<()> {
-    if !service.is_supervised {
-        return Ok(());
-    }
-
-    let mut supported = Vec::new();
-    for option in SUPERVISED_OPTIONS {
-        let mut trial = user.command(&service.installation.server);
-        trial.args(&supported).args([option, "--outputConfig"]);
-        if trial.stdout(Stdio::null()).stderr(Stdio::null()).status()?.success() {
-            supported.push(option);
-        }
-    }
-
-    let mut file = File::create(options_file(service))?;
-    file.write_all(supported.join("\n").as_bytes())?;
-    file.sync_all()
-}
-
 fn create_files(service: &Service) -> io::Result<()> {
     fs::create_dir(service.data())?;
 
@@ -180,10 +151,6 @@ fn create_users(service: &Service, client: &mut Client) -> Result<(), Error> {
 
 fn socket(service: &Service) -> PathBuf {
     service.folder.join("mongodb.sock")
-}
-
-fn options_file(service: &Service) -> PathBuf {
-    service.folder.join("options")
 }
 
 fn key_file(service: &Service) -> PathBuf {
