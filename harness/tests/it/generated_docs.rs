@@ -130,7 +130,7 @@ fn the_page_of_faults_is_current() {
         page.extend(faults.iter().map(|fault| fault_section(&schema, fault)));
     }
 
-    let item = |fault: ProcessFault| format!("- `{}`: {} `{}`\n", fault.key(), fault.summary(), fault.example());
+    let item = |fault: ProcessFault| format!("- `{}`: {}. `{}`\n", fault.key(), fault.summary(), fault.example());
     page += APPLICATION_INTRO;
     page.extend(ProcessFault::ALL.map(item));
     page += LINKS_INTRO;
@@ -349,7 +349,8 @@ impl Schema {
         let mut descriptions = vec![description(property), description(table)];
         descriptions.dedup();
 
-        let mut text = format!("\n## {heading}\n{}{}", paragraph(descriptions.join(" ").trim()), self.keys(path, table));
+        let mut text =
+            format!("\n## {heading}\n{}{}", paragraph(descriptions.join(" ").trim()), self.keys(path, table));
         for (key, property, _) in properties(path, table) {
             if self.table(property).is_some() && !is_fault(path, key) {
                 text += &self.sections(format!("{path}.{key}").trim_start_matches('.'), property);
@@ -393,7 +394,9 @@ impl Schema {
         }
         let name = value["title"].as_str().or(value["type"].as_str()).expect("a value has a type");
         match (name, value.get("minimum"), value.get("maximum")) {
-            ("array", ..) if value["items"]["type"] == "string" && value["items"]["enum"].is_null() => "strings".to_owned(),
+            ("array", ..) if value["items"]["type"] == "string" && value["items"]["enum"].is_null() => {
+                "strings".to_owned()
+            }
             ("array", ..) => format!("list, each: {}", self.type_name(&value["items"])),
             ("target or list of targets", ..) => "targets".to_owned(),
             ("object", ..) => "table of strings".to_owned(),

@@ -22,7 +22,8 @@ fn is_guide_or_reference(page: &Path) -> bool {
 #[test]
 fn the_manual_stays_short() {
     let (manual, others): (Vec<_>, Vec<_>) = pages().into_iter().partition(|(path, _)| path.starts_with("docs"));
-    let words = |pages: &[(PathBuf, String)]| -> usize { pages.iter().map(|(_, text)| text.split_whitespace().count()).sum() };
+    let words =
+        |pages: &[(PathBuf, String)]| -> usize { pages.iter().map(|(_, text)| text.split_whitespace().count()).sum() };
 
     assert!(manual.len() <= 45, "docs has {} pages", manual.len());
     assert!(words(&manual) <= 65_000, "docs has {} words", words(&manual));
@@ -44,8 +45,14 @@ fn the_program_accepts_the_arguments_of_each_command_in_the_manual() {
     assert!(commands.len() > 50, "too few commands found: {commands:?}");
 
     for (arguments, path) in commands {
-        let output = Command::new(env!("CARGO_BIN_EXE_ferret")).args(&arguments).arg("--help").output().expect("it runs");
-        assert!(output.status.success(), "{}: {arguments:?}: {}", path.display(), String::from_utf8_lossy(&output.stderr));
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_ferret")).args(&arguments).arg("--help").output().expect("it runs");
+        assert!(
+            output.status.success(),
+            "{}: {arguments:?}: {}",
+            path.display(),
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 

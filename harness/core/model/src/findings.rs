@@ -76,8 +76,8 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_finding_with_its_default() {
-        let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/findings.md")).unwrap();
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/findings.md"))
+            .unwrap();
         for name in FindingName::ALL {
             let severity = name.default_severity();
             assert!(page.contains(&format!("| `{name}` | {} |", severity.name())), "{name}");
