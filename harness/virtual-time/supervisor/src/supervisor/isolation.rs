@@ -3,7 +3,7 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
-    path::{Path, PathBuf},
+    path::{self, Path, PathBuf},
 };
 
 use super::{SnapshotError, Supervisor};
@@ -28,6 +28,13 @@ const PROXY_VARIABLES: [&str; 11] = [
     "npm_config_proxy",
     "npm_config_https_proxy",
 ];
+/// These describe the shell, terminal or login from which Ferret was started, so they differ between two commands.
+///
+/// Runtimes copy every variable to their heap, so even an unused one moves later objects. That reorders Python's sets,
+/// and changes the calls of Go's runtime.
+const SESSION_VARIABLES: &str = "_ INVOCATION_ID JOURNAL_STREAM OLDPWD PWD SHLVL SSH_CLIENT \
+                                 SSH_CONNECTION SSH_TTY STY SUDO_COMMAND SYSTEMD_EXEC_PID TERM_SESSION_ID TMUX \
+                                 TMUX_PANE WINDOWID WT_SESSION XDG_SESSION_ID XDG_VTNR";
 /// The subfolder of a copy of the data folder that has the files of the layer.
 const OTHER_FILES: &str = "other-files";
 
@@ -89,6 +96,9 @@ impl Supervisor {
         let mut variables = Vec::new();
         if program.container.is_none() {
             variables.extend(env::vars_os().filter(|(name, _)| is_inherited(name)));
+            if let Some(folder) = working_directory(program) {
+                variables.push(("PWD".into(), folder.into()));
+            }
         }
         variables.push(("HOSTNAME".into(), host_name(&program.name).into()));
         if self.init.why_no_layer().is_some() {
@@ -99,6 +109,16 @@ impl Supervisor {
     }
 }
 
+/// Returns the same path wherever Ferret was started.
+fn working_directory(program: &Program) -> Option<PathBuf> {
+    let folder = Path::new(".").join(&program.folder);
+    // The data folder may exist only inside the run.
+    folder.canonicalize().or_else(|_| path::absolute(&folder)).ok()
+}
+
 fn is_inherited(name: &OsStr) -> bool {
+    if SESSION_VARIABLES.split_whitespace().any(|other| name == other) {
+        return false;
+    }
     !OWN_VARIABLES.iter().chain(&PROXY_VARIABLES).any(|other| name.eq_ignore_ascii_case(other))
 }

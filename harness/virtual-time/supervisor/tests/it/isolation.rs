@@ -274,3 +274,29 @@ fn a_name_server_gets_no_name_of_the_run_and_nothing_from_a_closed_network() {
     look_up("api.pay.test.", false);
     assert!(server.recv(&mut [0]).is_ok());
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_shell_that_starts_ferret_does_not_change_a_run() {
+    if env::var_os(CHILD).is_some() {
+        let mut driver = Driver::with_own_data(1);
+        let process = driver.python(
+            "assert os.environ['PWD'] == os.getcwd() and os.environ['COLOUR'] == 'blue'
+print(sorted(os.environ), [id(item) for item in [bytes(size) for size in range(99)]])",
+        );
+        driver.finish(process);
+        return println!("<<<{}>>>", driver.output);
+    }
+
+    let run_with = |variables: &[(&str, &str)]| {
+        let [program, args @ ..] = this_test();
+        let mut command = Command::new(program);
+        command.args(args).env(CHILD, "1").env("COLOUR", "blue").envs(variables.iter().copied());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        text.split_once("<<<").unwrap().1.rsplit_once(">>>").unwrap().0.to_owned()
+    };
+    let other_shell = [("OLDPWD", "/an/earlier/folder"), ("PWD", "/"), ("SSH_TTY", "/dev/pts/1"), ("_", "/bin/time")];
+    assert_eq!(run_with(&other_shell), run_with(&[]));
+}
