@@ -5,6 +5,7 @@
 //! to find modules, whether or not the application uses their other files. Therefore:
 //!
 //! - Those listings have only the entries that Python looks for. `importer` recognises them.
+//! - They lack the folders that `--out` has named, although Python could import any folder as a package.
 //! - No listing has Ferret's reproducers or its default output folder.
 //! - Python finds no `__pycache__` in the application's own folders, because compiling and loading leave different
 //!   heaps.
@@ -31,6 +32,12 @@ use crate::{
     guest::{FileId, abi::FolderEntry, file_id, memory::GuestType},
     programs::Context,
 };
+
+/// An output folder has this file while Ferret writes to it.
+const LOCK_FILE: &str = ".ferret.lock";
+/// An output folder has this file afterwards. The mark distinguishes it from an application's file of that name.
+const SWEEP_FILE: &str = "sweep.json";
+const SWEEP_MARK: &str = r#""build": "ferret "#;
 
 impl Files {
     /// Handles `getdents64`.
@@ -132,8 +139,24 @@ fn is_ferrets(folder: &Path, name: &Path) -> bool {
 fn is_relevant(search: Search, folder: &Path, name: &Path) -> bool {
     let text = name.to_string_lossy();
     match search {
-        Search::Modules if text.contains('.') => [".py", ".pyc", ".so"].iter().any(|suffix| text.ends_with(suffix)),
-        Search::Modules => folder.join(name).is_dir(),
+        Search::Modules if text.contains('.') => is_module(&text),
+        Search::Modules => folder.join(name).is_dir() && !has_only_results(&folder.join(name)),
         Search::Distributions => ["dist-info", "egg-info"].iter().any(|suffix| text.to_lowercase().ends_with(suffix)),
     }
+}
+
+/// Returns whether Ferret writes or has written its results to `folder`, and no Python module is beside them.
+fn has_only_results(folder: &Path) -> bool {
+    let is_output_folder = folder.join(LOCK_FILE).exists()
+        || fs::read_to_string(folder.join(SWEEP_FILE)).is_ok_and(|text| text.contains(SWEEP_MARK));
+    if !is_output_folder {
+        return false;
+    }
+
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    !entries.any(|entry| is_module(&entry.file_name().to_string_lossy()) || entry.path().join("__init__.py").exists())
+}
+
+fn is_module(name: &str) -> bool {
+    [".py", ".pyc", ".so"].iter().any(|suffix| name.ends_with(suffix))
 }

@@ -69,6 +69,26 @@ assert times[0] == 10**18 and times[0] < times[1] < times[2] and max(times) < ti
     run_main(folder.path());
 }
 
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_importer_sees_an_output_folder_only_if_it_has_modules() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("running/.ferret.lock", ""),
+        ("finished/sweep.json", r#"{ "build": "ferret 0.1.1" }"#),
+        ("mixed/.ferret.lock", ""),
+        ("mixed/module.py", ""),
+        ("unrelated/sweep.json", "{}"),
+        ("main.py", "import sys, mixed.module\nprint(*sorted(sys.path_importer_cache[sys.path[0]]._path_cache))"),
+    ] {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    assert_eq!(run_main(folder.path()), "main.py mixed unrelated\n");
+}
+
 replays! {
     figures_in_proc_are_fixed: "
 files = [open('/proc/' + name) for name in ('meminfo', 'stat', 'loadavg', 'self/statm', 'self/stat')]
