@@ -7,6 +7,7 @@ use std::{
     path::{Component, Path},
 };
 
+use super::counters;
 use crate::{
     clock::{Clock, SECOND, TICK},
     container::machine,
@@ -73,7 +74,10 @@ impl FixedFiles {
         if flags & libc::O_ACCMODE != libc::O_RDONLY {
             return Ok(None);
         }
-        if let Some(text) = describe_process(context, path).or_else(|| machine::describe(context, path)) {
+        let text = describe_process(context, path)
+            .or_else(|| machine::describe(context, path))
+            .or_else(|| counters::describe(context.caller, path));
+        if let Some(text) = text {
             return Ok(self.open_text(context, &text, flags)?.map(|opened| opened.outcome));
         }
         self.replacement(path).map_or(Ok(None), |replacement| open_instead(context, replacement, flags))

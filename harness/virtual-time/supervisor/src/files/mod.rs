@@ -7,7 +7,7 @@
 //! - [`disk`] recognises the calls that wait for a stalled disk.
 //! - [`durability`], [`unsynced`] and [`volume`] record the changes that a power loss can undo.
 //! - [`machines`] and [`rollback`] undo those of some commands, and [`writers`] notes which commands write files.
-//! - [`fixed`] replaces files of `/proc`.
+//! - [`fixed`] replaces files of `/proc`, and [`counters`] hides the machine's activity.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
 //! - [`ownership`] and [`portable_listing`] give a container its owners, and the order of its folders.
@@ -17,6 +17,7 @@
 mod bytecode;
 mod changing;
 mod constant;
+mod counters;
 mod disk;
 mod durability;
 mod fixed;
@@ -54,6 +55,7 @@ use std::{
 pub(crate) use self::{
     changing::ChangedPaths,
     constant::{FilesAtStart, Inquiry, is_null_device},
+    counters::answer_statfs,
     disk::changes_disk,
     durability::{SyncEnd, WriteMode},
     fixed::describe_memory,

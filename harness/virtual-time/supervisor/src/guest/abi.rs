@@ -35,6 +35,18 @@ guest_structs! {
         pid: i32,
     }
 
+    /// The start of `struct statfs`.
+    struct FileSystemStatus {
+        kind: u64,
+        block_size: u64,
+        blocks: u64,
+        free_blocks: u64,
+        available_blocks: u64,
+        inodes: u64,
+        free_inodes: u64,
+        id: u64,
+    }
+
     /// `stack_t`.
     struct SignalStack {
         start: u64,

@@ -119,6 +119,11 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
 }
 
 impl Caller {
+    /// Decodes a [`Call::Plain`] further.
+    pub fn asks_for_disk_space(&self) -> bool {
+        matches!(Sysno::new(self.registers.number() as usize), Some(Sysno::statfs | Sysno::fstatfs))
+    }
+
     /// Decodes a [`FileCall::Create`] further.
     pub fn creates_folder(&self) -> bool {
         matches!(Sysno::new(self.registers.number() as usize), Some(Sysno::mkdir | Sysno::mkdirat))

@@ -5,7 +5,7 @@ use std::io;
 use super::{Flow, Supervisor};
 use crate::{
     dotnet,
-    files::{can_sync, changes_disk},
+    files::{answer_statfs, can_sync, changes_disk},
     guest::{
         Caller, Pid,
         abi::PeerCredentials,
@@ -49,6 +49,10 @@ impl Supervisor {
             && let Some(result) = identity.handle(caller)?
         {
             return caller.answer(result).map(|()| Flow::Quiet);
+        }
+        // A broker node bases its disk alarm on the real figures.
+        if caller.asks_for_disk_space() && !self.programs.is_dedicated {
+            return answer_statfs(caller).map(|()| Flow::Quiet);
         }
 
         let mut context = self.programs.context(caller, &self.clock, &mut self.report);

@@ -97,4 +97,13 @@ texts = [file.read() for file in files]
 assert texts[3] == open(f'/proc/{os.getpid()}/statm').read() and texts[4].startswith(f'{os.getpid()} (')
 assert texts[4].split()[21:24] == open('/proc/self/stat').read().split()[21:24] == ['0', '409600000', '30000']
 print(texts, os.fstat(os.pipe()[0])[:3])";
+
+    the_counters_of_the_kernel_are_zero: "
+import glob
+names = ['vmstat', 'net/dev', 'net/snmp', f'{os.getpid()}/net/dev', 'self/io', 'self/schedstat']
+for path in filter(os.path.exists, ['/proc/' + name for name in names] + glob.glob('/sys/dev/block/*/stat')):
+    assert {word for word in open(path).read().split() if word.isdigit()} == {'0'}, path
+assert all(set(line.split()[3:]) == {'0'} for line in open('/proc/diskstats'))
+assert 'lo: 0 0' in open('/proc/net/dev').read()
+fails(FileNotFoundError, open, '/proc/99999999/io')";
 }

@@ -133,6 +133,14 @@ after = open(f'/proc/{pid}/stat').read().split()
 assert (after[2], after[21]) == ('S', before[21])
 join(pid)";
 
+    a_copy_has_the_same_free_disk_space: "
+file = os.open('reserved', os.O_CREAT | os.O_RDWR); os.posix_fallocate(file, 0, 1 << 20)
+wait()
+for status in os.statvfs('.'), os.statvfs(file), os.statvfs('/'):
+    assert status.f_bavail == status.f_blocks > 0
+    print(status, status.f_fsid)
+fails(FileNotFoundError, os.statvfs, 'missing')";
+
     shared_memory_stays_shared: "
 import mmap, multiprocessing
 anonymous = mmap.mmap(-1, 64 << 20); anonymous[1 << 20] = 1
