@@ -108,6 +108,11 @@ impl Thread {
         }
         (self.busy.cpu_time >= BUSY_MAX).then_some(Preemption::Busy)
     }
+
+    /// Returns whether it has used up a slice of CPU time since its last call.
+    pub fn was_busy(&self) -> bool {
+        !self.busy.cpu_time.is_zero()
+    }
 }
 
 impl Scheduler {

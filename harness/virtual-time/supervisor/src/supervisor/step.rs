@@ -136,6 +136,13 @@ impl Supervisor {
         }
 
         let mut calls_left = u64::from(self.scheduler.begin_turn(&mut self.log));
+        // A loop with a counter always stops at one instruction, where it may hold a lock. Its next call then wakes the
+        // waiting thread, which must get the lock before the loop takes it again.
+        let was_busy = self.scheduler.current().was_busy();
+        if was_busy {
+            calls_left = 1;
+        }
+
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
             let Arrival { stop, calls } = self.run_to_stop(calls_left)?;
@@ -147,6 +154,10 @@ impl Supervisor {
             };
         }
         self.finish_call(flow)?;
+        if was_busy && self.scheduler.is_current_ready() {
+            self.scheduler.delay(self.clock.now() + MILLISECOND, &mut self.log);
+        }
+
         self.update_sockets();
         self.scheduler.retry_after_turn(&self.programs, self.files.has_named_pipes());
         if flow == Flow::Killed {

@@ -71,6 +71,28 @@ fn a_waiting_loop_with_a_counter_is_preempted_with_a_caveat() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_lock_that_a_preempted_loop_releases_goes_to_the_waiting_thread() {
+    // The machine code counts in a register until the byte is set.
+    let script = r"
+code = arm(0x91000442, 0x39400001, 0x34ffffc1, 0xd65f03c0) if ARM else b'\x48\xff\xc0\x80\x3f\x00\x74\xf8\xc3'
+lock = threading.Lock(); is_awaited = ctypes.c_ubyte()
+def wait():
+    is_awaited.value = 1
+    lock.acquire()
+lock.acquire()
+threading.Timer(0.01, wait).start()
+function(code, None, ctypes.c_void_p)(ctypes.byref(is_awaited))
+lock.release()
+print(lock.acquire(blocking=False), flush=True)
+os._exit(0)";
+    let mut driver = Driver::new(1);
+    let process = driver.python(script);
+    driver.finish(process);
+    assert_eq!(driver.output.trim(), "False");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn the_seed_alone_decides_where_a_spinning_thread_stops() {
     // The machine code stores the numbers 1 to 200 in turn, and jumps back to its start.
     let script = r"
