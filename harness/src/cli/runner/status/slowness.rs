@@ -12,6 +12,8 @@ const SLOW: Duration = Duration::from_secs(3);
 const LONG_PHASE: Duration = Duration::from_secs(10);
 /// Ten inputs can cause this many publishes in a pipeline.
 const FEW_PUBLISHES_MAX: u64 = 40;
+/// With a smaller share of the CPU time, a change of that process would save little.
+const ADVISED_PERCENT_MIN: f64 = 50.0;
 
 pub(crate) struct Slowness {
     pub(super) kind: Kind,
@@ -112,7 +114,9 @@ impl fmt::Display for Slowness {
             Kind::Restart => write!(out, "to start {process} again. Move one-time work into its `setup`"),
             Kind::Load => write!(out, "in {process}. The load lasts {seconds} s: lower `duration` in [run]"),
             Kind::Quiet => write!(out, "in {process}. Each run waits {seconds} s: lower `quiet` in [application]"),
-            Kind::Fault | Kind::LateWork if self.is_helper => write!(out, "in {process}, during a wait of {seconds} s"),
+            Kind::Fault | Kind::LateWork if self.is_helper || percent < ADVISED_PERCENT_MIN => {
+                write!(out, "in {process}, during a wait of {seconds} s")
+            }
             Kind::Fault => write!(out, "in {process}, with a fault of {seconds} s. Let {process} poll less often"),
             Kind::LateWork => {
                 write!(out, "in {process}. Ferret waited {seconds} s for work to end. Let {process} poll less often")
