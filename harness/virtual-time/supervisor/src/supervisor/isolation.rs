@@ -35,6 +35,9 @@ const PROXY_VARIABLES: [&str; 11] = [
 const SESSION_VARIABLES: &str = "_ INVOCATION_ID JOURNAL_STREAM OLDPWD PWD SHLVL SSH_CLIENT \
                                  SSH_CONNECTION SSH_TTY STY SUDO_COMMAND SYSTEMD_EXEC_PID TERM_SESSION_ID TMUX \
                                  TMUX_PANE WINDOWID WT_SESSION XDG_SESSION_ID XDG_VTNR";
+/// Clears the bits of `rdrand` and `rdseed`. Before 1.1.1, OpenSSL mixes their results into its random numbers, and
+/// Node seeds `Math.random` from those.
+const WITHOUT_RDRAND: &str = "~0x4000000000000000:~0x40000";
 /// The subfolder of a copy of the data folder that has the files of the layer.
 const OTHER_FILES: &str = "other-files";
 
@@ -93,7 +96,7 @@ impl Supervisor {
             return Vec::new();
         }
 
-        let mut variables = Vec::new();
+        let mut variables = vec![("OPENSSL_ia32cap".into(), WITHOUT_RDRAND.into())];
         if program.container.is_none() {
             variables.extend(env::vars_os().filter(|(name, _)| is_inherited(name)));
             if let Some(folder) = working_directory(program) {

@@ -300,3 +300,18 @@ print(sorted(os.environ), [id(item) for item in [bytes(size) for size in range(9
     let other_shell = [("OLDPWD", "/an/earlier/folder"), ("PWD", "/"), ("SSH_TTY", "/dev/pts/1"), ("_", "/bin/time")];
     assert_eq!(run_with(&other_shell), run_with(&[]));
 }
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+#[ignore = "second tier: real processes"]
+fn openssl_does_not_see_the_random_numbers_of_the_processor() {
+    let mut driver = Driver::new(1);
+    let process = driver.python(
+        "import re, subprocess
+features = subprocess.check_output(['openssl', 'version', '-c'], text=True)
+basic, extended = [int(word, 16) for word in re.findall('0x[0-9a-f]+', features)[:2]]
+print('rdrand', basic >> 62 & 1, 'rdseed', extended >> 18 & 1)",
+    );
+    driver.finish(process);
+    assert_eq!(driver.output.trim(), "rdrand 0 rdseed 0");
+}
