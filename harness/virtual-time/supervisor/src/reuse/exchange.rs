@@ -250,3 +250,14 @@ impl From<io::Error> for Refusal {
         }
     }
 }
+
+impl Reply {
+    /// Returns the command whose output is the first difference between two steps.
+    pub fn differing_command(&self, other: &Self) -> Option<ProcessId> {
+        let (Self::Step(step, _), Self::Step(other, _)) = (self, other) else { return None };
+        match step.events.iter().zip(&other.events).find(|(event, other)| event != other)? {
+            (Event::Output(command, _), Event::Output(other, _)) if command == other => Some(*command),
+            _ => None,
+        }
+    }
+}

@@ -180,8 +180,11 @@ impl Session {
         let is_step = |exchange: &Exchange| matches!(exchange.request, Request::Step(_));
         let mut steps_left = exchanges.iter().filter(|(exchange, _)| is_step(exchange)).count();
         for (exchange, position) in exchanges {
-            if self.execute(&exchange.request) != exchange.reply {
-                return Err(self.abandon("a program behaved differently in two runs with the same inputs".into()));
+            let reply = self.execute(&exchange.request);
+            if reply != exchange.reply {
+                let command = reply.differing_command(&exchange.reply).zip(self.supervisor.as_ref());
+                let name = command.map_or("a program", |(command, supervisor)| supervisor.name_of(command));
+                return Err(self.abandon(format!("{name} behaved differently in two runs with the same inputs")));
             }
             steps_left -= usize::from(is_step(exchange));
             let Some(sharing) = &mut self.sharing else { continue };

@@ -361,6 +361,10 @@ impl Supervisor {
         sentences.into_iter().collect()
     }
 
+    pub(crate) fn name_of(&self, command: ProcessId) -> &str {
+        self.programs.command(command).name()
+    }
+
     /// Returns the real CPU time that the programs have used.
     pub fn cpu_time(&self) -> Duration {
         self.programs.cpu_time()
