@@ -346,11 +346,10 @@ impl Schema {
             _ => format!("`[{path}]`"),
         };
         // The key that leads to the table can have another description than the table's type.
-        let mut descriptions = vec![description(property), description(table)];
+        let mut descriptions = vec![description(table), description(property)];
         descriptions.dedup();
 
-        let mut text =
-            format!("\n## {heading}\n{}{}", paragraph(descriptions.join(" ").trim()), self.keys(path, table));
+        let mut text = format!("\n## {heading}\n{}{}", paragraph(&descriptions.join("\n\n")), self.keys(path, table));
         for (key, property, _) in properties(path, table) {
             if self.table(property).is_some() && !is_fault(path, key) {
                 text += &self.sections(format!("{path}.{key}").trim_start_matches('.'), property);

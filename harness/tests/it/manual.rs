@@ -148,7 +148,7 @@ fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     assert!(of_scenarios.len() > 80, "too few names found: {of_scenarios:?}");
     let reference: String =
         pages.into_iter().filter(|(path, _)| is_guide_or_reference(path)).map(|(_, text)| text).collect();
-    let spellings = |name: &str| [format!("`{name}`"), format!("{name} = "), format!("[{name}]")];
+    let spellings = |name: &str| [format!("`{name}`"), format!("{name} = "), format!("[{name}]"), format!(".{name}]")];
     let is_missing = |name: &&str| !spellings(name).iter().any(|spelling| reference.contains(spelling));
     let missing: Vec<&str> = of_scenarios.into_iter().chain(keys(policy.as_value())).filter(is_missing).collect();
     assert!(missing.is_empty(), "the guides and the reference lack {missing:?}");
