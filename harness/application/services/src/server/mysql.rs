@@ -115,7 +115,9 @@ fn settings(service: &Service, user: &ServerUser) -> Vec<OsString> {
     words.extend(SETTINGS);
     words.extend(if is_mariadb { &MARIADB_SETTINGS[..] } else { &MYSQL_SETTINGS });
     // MySQL and MariaDB 11.4 offer TLS by default. Clients then use it, and Ferret cannot read their requests.
-    if !asks_for_tls(&service.args) {
+    // But many clients send a password to MySQL's default login, `caching_sha2_password`, only over TLS.
+    let login_needs_tls = !is_mariadb && root_password(service).is_some_and(|password| !password.is_empty());
+    if !login_needs_tls && !asks_for_tls(&service.args) {
         words.push(if is_mariadb { "--skip-ssl" } else { "--tls-version=" });
     }
     words.extend(service.args.iter().map(String::as_str));
