@@ -87,7 +87,7 @@ install_debian() {
 install_conda() {
   [ ! -x "$2/$1" ] || return 0
   command -v micromamba >/dev/null || { echo "install micromamba: it is needed to install $3" >&2; return 1; }
-  micromamba create -q -y -p "$2" -c conda-forge "$3"
+  micromamba create -q -y -p "$2" -c conda-forge "${@:3}"
 }
 
 install_pika() {
