@@ -437,7 +437,10 @@ fn run_gate<S: Simulate>(
         Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
     let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
     if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
-        record.verdict = record.verdict.max(check.verdict);
+        // If a failure has stopped the runs, it keeps its exit code.
+        if check.verdict != Verdict::Incomplete || record.verdict == Verdict::Pass {
+            record.verdict = record.verdict.max(check.verdict);
+        }
         record.checks.push(check);
     }
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();

@@ -61,7 +61,7 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
     }
 }
 
-/// Says which queues were tested. It fails if a cell has a violation, or a run did not have the planned failure.
+/// Says which queues were tested. It fails if a cell has a violation or no result, or a run had another failure.
 pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
     let tested: usize = table.rows.iter().map(|row| row.queues.len()).sum();
     let all = tested + table.untested.iter().map(|it| it.queues.len()).sum::<usize>();
@@ -73,7 +73,8 @@ pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
 
     let cells = || table.rows.iter().flat_map(|row| &row.cells);
     let with = |verdict| cells().find(|cell| cell.verdict == verdict);
-    let failed = with(Verdict::Violated).or_else(|| with(Verdict::Vacuous));
+    let failed =
+        [Verdict::Violated, Verdict::Vacuous, Verdict::Undecided, Verdict::Incomplete].into_iter().find_map(with);
     let problem = table.worst_damage(Verdict::Violated).or_else(|| failed?.problem.clone());
     finding.extend(problem.map(|problem| format!("; {problem}")));
     GateCheck {

@@ -54,6 +54,13 @@ fn cells(records: &[RunRecord], thresholds: &[Threshold]) -> [String; 2] {
     })
 }
 
+/// Checks only the first column, because the others have no runs.
+fn verdict_of_kills(table: &QueueTable) -> Verdict {
+    let mut table = table.clone();
+    table.rows.iter_mut().for_each(|row| row.cells.truncate(1));
+    check_queue_table(&table, 1).verdict
+}
+
 #[test]
 fn a_cell_has_the_worst_of_its_own_queue() {
     let mut lossy = killed(1);
@@ -98,7 +105,7 @@ fn a_time_fails_only_against_a_limit() {
 
 #[test]
 fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
-    let verdict = |record: RunRecord| check_queue_table(&queue_table(&plan(), &[record], &[]), 1).verdict;
+    let verdict = |record: RunRecord| verdict_of_kills(&queue_table(&plan(), &[record], &[]));
     let mut spread = killed(1);
     spread.faults[0].nodes.push("n2".to_owned());
     assert_eq!([verdict(killed(1)), verdict(spread)], [Verdict::Pass, Verdict::Vacuous]);
@@ -145,9 +152,16 @@ fn with_undelivered(arguments: &str) -> QueueTable {
 fn a_ttl_does_not_excuse_a_message_that_its_dead_letter_queue_never_got() {
     let counts = |table: &QueueTable| {
         let cell = &table.rows.iter().find(|row| row.tested == "mail").unwrap().cells[0];
-        (cell.lost, cell.dropped, check_queue_table(table, 1).verdict)
+        (cell.lost, cell.dropped, verdict_of_kills(table))
     };
     let forwarded = with_undelivered(r#", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders""#);
     assert_eq!(counts(&forwarded), (10, 0, Verdict::Violated));
     assert_eq!(counts(&with_undelivered("")), (0, 10, Verdict::Pass));
+}
+
+#[test]
+fn a_table_with_missing_runs_does_not_pass() {
+    let table = queue_table(&plan(), &[killed(1)], &[]);
+    assert_eq!(check_queue_table(&table, 1).verdict, Verdict::Incomplete);
+    assert_eq!(verdict_of_kills(&table), Verdict::Pass);
 }
