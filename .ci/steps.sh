@@ -83,7 +83,7 @@ install_debian() {
   fi
 }
 
-# install_conda FILE PREFIX PACKAGE: installs a package of conda-forge, unless PREFIX has the executable FILE.
+# install_conda FILE PREFIX PACKAGE...: installs packages of conda-forge, unless PREFIX has the executable FILE.
 install_conda() {
   [ ! -x "$2/$1" ] || return 0
   command -v micromamba >/dev/null || { echo "install micromamba: it is needed to install $3" >&2; return 1; }

@@ -185,8 +185,8 @@ fn an_edited_reproducer_does_not_prove_a_fix() {
     let still = "the file was edited since it was written: another trace, but no-confirmed-loss is still violated";
     assert_eq!((code, message.as_str()), (100, still));
     let (code, message) = replay(&edited, &FakeSimulator::default());
-    let hint = "no-confirmed-loss is not violated, but this does not prove a fix; if the edit is intended, remove \
-                `text-hash` from";
+    let hint = "no-confirmed-loss is not violated, but this does not prove a fix; if the edit is intended, give \
+                the file to `ferret run`";
     assert!(code == 104 && message.contains(hint), "{message}");
     let older: Vec<&str> = edited.lines().filter(|line| !line.starts_with("text-hash")).collect();
     let (code, message) = replay(&older.join("\n"), &FakeSimulator::default());

@@ -21,9 +21,9 @@ fn find(home: Option<PathBuf>, path: &OsStr) -> Option<PathBuf> {
         .or_else(|| first_in(env::split_paths(path).chain([PathBuf::from(SYSTEM_SCRIPTS)])))
 }
 
-/// The `rabbitmq-server` of the installation in `home`.
+/// The `rabbitmq-server` of the installation in `home`, which may also be a prefix such as conda's.
 pub fn in_home(home: &Path) -> Option<PathBuf> {
-    first_in(["sbin", "bin"].iter().map(|folder| home.join(folder)))
+    first_in(["lib/rabbitmq/sbin", "lib/rabbitmq/bin", "sbin", "bin"].iter().map(|folder| home.join(folder)))
 }
 
 fn first_in(folders: impl Iterator<Item = PathBuf>) -> Option<PathBuf> {
@@ -91,6 +91,7 @@ mod tests {
             fs::create_dir_all(file.with_file_name("")).and_then(|()| fs::write(&file, "")).expect("a file");
             file
         });
+        assert_eq!(in_home(&prefix).as_ref(), Some(&server));
         symlink(wrapper, prefix.join("bin").join(PROGRAM)).expect("a link");
         assert_eq!(find(None, prefix.join("bin").as_os_str()).as_ref(), Some(&server));
         assert_eq!(find(Some(prefix), OsStr::new("")).as_ref(), Some(&server));

@@ -273,8 +273,8 @@ fn report_outcome<S>(
         // The edit may have removed the trigger of the violation.
         (_, false) if edited && record.verdict() == Verdict::Pass => {
             let text = format!(
-                "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove \
-                 `text-hash` from the file's [repro]"
+                "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, give \
+                 the file to `ferret run`"
             );
             (style.warning(&text), Exit::Vacuous)
         }

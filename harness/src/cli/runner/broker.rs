@@ -178,7 +178,10 @@ pub(crate) fn announce_boot<'a>(
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     let Some(scenario) = scenarios.into_iter().find(|scenario| scenario.uses_rabbitmq()) else { return Ok(()) };
-    let broker = describe(&scenario.broker);
+    let mut broker = describe(&scenario.broker);
+    if let Some(older) = &scenario.from {
+        broker = format!("{older}, for an upgrade to {broker},");
+    }
     writeln!(streams.err, "booting {broker} in virtual time; this takes about 30 s for each cluster")?;
     streams.err.flush()
 }

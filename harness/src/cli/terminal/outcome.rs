@@ -110,7 +110,9 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         let (_, names) = groups.entry(weight).or_insert_with(|| (result.verdict().word(), Vec::new()));
         names.push(format!("{name} ({} {})", grouped(checked), result.unit));
     }
-    let named = if unchecked.is_empty() { String::new() } else { format!(" ({})", unchecked.join(", ")) };
+    let has_others = groups.get(&VACUOUS_OPTIONAL).is_some_and(|(_, names)| names.len() > unchecked.len());
+    let prefix = if has_others { "among them " } else { "" };
+    let named = if unchecked.is_empty() { String::new() } else { format!(" ({prefix}{})", unchecked.join(", ")) };
 
     let mut text = String::new();
     let collapsed_count = |weight: u8| if verbose { None } else { groups.get(&weight).map(|(_, names)| names.len()) };

@@ -67,7 +67,7 @@ fn start_script(path: &Path) -> Option<PathBuf> {
     if path.is_file() {
         return path.ends_with("rabbitmq-server").then(|| path.to_owned());
     }
-    installation::in_home(&path.join("lib/rabbitmq")).or_else(|| installation::in_home(path))
+    installation::in_home(path)
 }
 
 fn series(version: &str) -> Series {
