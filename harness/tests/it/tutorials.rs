@@ -32,7 +32,7 @@ fn the_upgrade_tutorial_works_as_written_with_rabbitmq() {
     assert!(follow("5-upgrade.md") >= 2);
 }
 
-/// Returns the number of commands that were run.
+/// Returns the number of commands that were run, including edits.
 fn follow(page: &str) -> usize {
     let text = fs::read_to_string(workspace_root().join("docs/learn").join(page)).expect("the page exists");
     let folder = tempfile::tempdir().expect("a folder for the test");
@@ -45,6 +45,7 @@ fn follow(page: &str) -> usize {
         }
         if let Some((_, name)) = info.split_once("edit=") {
             apply_diff(&folder.path().join(name), body);
+            commands += 1;
             continue;
         }
         assert_eq!(info, "console", "{page} has a block that is not tested");
