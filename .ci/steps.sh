@@ -10,12 +10,25 @@ export FERRET_IMAGE_ENGINE=none FERRET_IMAGE_PULL=never FERRET_IMAGES=$PWD/targe
 records=$(mktemp -d)
 touch "$records/table"
 failures=0
+selected_steps=
 declare -A background_jobs=()
 trap 'summarize $?' EXIT
 trap 'exit 1' HUP INT TERM # Otherwise `$?` could be 0 after a signal.
 
+# select_steps FUNCTION...: skips all other steps, except the required ones. Without arguments, every step runs.
+select_steps() {
+  local name
+  for name; do
+    grep -qE "(^| )(step|start) $name\$" ".ci/${0##*/}" || { echo "$0 has no step $name" >&2 && exit 2; }
+  done
+  selected_steps=$*
+}
+
+is_selected() { [[ -z $selected_steps || " $selected_steps " == *" $1 "* ]]; }
+
 # step FUNCTION: runs a function in a subshell, where its first failed command ends it.
 step() {
+  is_selected "$1" || return 0
   printf '\n== %s (after %s)\n' "$1" "$(clock $SECONDS)"
   # Not `timed || …`: in a condition, bash ignores `set -e` even inside the function.
   set +e
@@ -27,12 +40,13 @@ step() {
 # required_step FUNCTION: like `step`, but ends the script if the function fails.
 required_step() {
   local failures_before=$failures
-  step "$1"
+  selected_steps=$1 step "$1"
   ((failures == failures_before)) || exit 1
 }
 
 # start FUNCTION [NICENESS]: runs a step in the background, on the CPU time that the other steps leave unused.
 start() {
+  is_selected "$1" || return 0
   set -m # The job gets its own process group, so that `summarize` can stop all of it.
   (
     set +em
@@ -45,6 +59,7 @@ start() {
 
 # finish FUNCTION: waits for a background step, and prints its output.
 finish() {
+  is_selected "$1" || return 0
   wait "${background_jobs[$1]}" || count_failure $?
   unset "background_jobs[$1]"
   printf '\n== %s, from the background (after %s)\n' "$1" "$(clock $SECONDS)"
