@@ -32,7 +32,7 @@ def check(scenario, *options):
     assert published.value == record["messages"]["published"], published
     assert published.labels == {"scenario": record["scenario"]["name"], "seed": "1"}, published
     counts = [sample for sample in families["ferret_confirm_latency_seconds"].samples if sample.name.endswith("_count")]
-    assert [count.value for count in counts] == [record["messages"]["confirmed"]], counts
+    assert [count.value for count in counts] == [record["messages"]["published"]], counts
     [info] = families["ferret_run"].samples
     assert info.labels["verdict"] == record["verdict"], info
     print(f"{scenario.stem}: {len(families)} families of metrics, verdict {info.labels['verdict']}")

@@ -91,7 +91,7 @@ def test_seeds_are_legible_with_failures_first_and_lead_to_their_runs(browser: B
 
 def test_a_gate_shows_its_checks_and_its_matrix(browser: Browser, store: Store) -> None:
     browser.open(store.report("gate"), size=PHONE)
-    assert "checks failed" in browser.text("h1") and is_in_sight(browser, "#policy .bad h3")
+    assert "app-command is violated" in browser.text("h1") and is_in_sight(browser, "#policy .bad h3")
     click(browser, "#explorations .matrix a")
     assert "app.explore.0" in browser.driver.title, browser.driver.title
 
