@@ -1,8 +1,8 @@
 //! Reduces the records of runs to what a sweep keeps: a hash, a record without charts, and a seed that failed.
 
-use ferret_record::{RunRecord, Timeline, Verdict};
+use ferret_record::{RunRecord, Verdict};
 
-use crate::{compat::results::hash_released, regressions::StoredSeed};
+use crate::{compat::results::hash_released, gate::queue_table::is_planned, regressions::StoredSeed};
 
 /// Maximum length of a stored failure reason, in characters.
 const REASON_CHARACTERS_MAX: usize = 160;
@@ -15,7 +15,11 @@ pub fn results_hash<'a>(records: impl IntoIterator<Item = &'a RunRecord>) -> Str
 
 /// Removes the chart data (timeline and latency buckets), which is nearly all of a record's size.
 pub fn slim(mut record: RunRecord) -> RunRecord {
-    record.timeline = Timeline::default();
+    let timeline = std::mem::take(&mut record.timeline);
+    // The table of queues compares outages with these spans.
+    if is_planned(&record) {
+        record.timeline.down = timeline.down;
+    }
     record.latency.buckets.clear();
     record
 }

@@ -30,7 +30,9 @@ use ferret_search::{
         comparison::{Comparison, compare_runs},
         judge::PlantedBugResult,
     },
-    internal::{Evidence, ParsedPolicy, Results, Unit, check_queue_table, queue_table, seed_range},
+    internal::{
+        Evidence, ParsedPolicy, Results, Unit, check_queue_table, queue_table, remove_unselected_failures, seed_range,
+    },
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -425,7 +427,11 @@ fn run_gate<S: Simulate>(
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
     let more = (is_comparable && can_change_verdict).then_some(&more);
     let limits: Vec<_> = thresholds.iter().map(|threshold| threshold.what.clone()).collect();
-    let queues = failure_plan.map(|plan| queue_table(&plan, &sweep_result.records, &limits));
+    let queues = failure_plan.map(|plan| {
+        let mut table = queue_table(&plan, &sweep_result.records, &limits);
+        remove_unselected_failures(&mut table, &plan, &selection.scenarios);
+        table
+    });
     let results = Results { records: &sweep_result.records, queues: queues.as_ref() };
     let (runs, edits) = baseline.as_mut().map(|baseline| results.match_with(baseline, args.compare_edited)).unzip();
     let extended = baseline.zip(runs).map(|(baseline, runs)| compare(&policy, &baseline, runs, more));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_check::Invariant;
 use ferret_engine::Measured;
 use ferret_model::{
-    Metric, QueueKind, Threshold,
+    Metric, QueueKind, Scenario, Threshold,
     failures::{self, Failure, FailurePlan, QueueClass},
 };
 use ferret_record::{InvariantResult, InvariantVerdict, LongestOutage, Reason, RunRecord, Service};
@@ -19,8 +19,10 @@ use ferret_reports::{
 
 use super::comparison::pluralize;
 
+const SECOND: u64 = 1_000_000_000;
+
 /// Returns whether the run is one of a [`FailurePlan`].
-pub(super) fn is_planned(record: &RunRecord) -> bool {
+pub(crate) fn is_planned(record: &RunRecord) -> bool {
     record.scenario.tags.iter().any(|tag| tag == failures::TAG)
 }
 
@@ -50,7 +52,6 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
         std::cmp::Reverse((worst, row.cells.iter().filter(|cell| cell.stops()).count()))
     });
 
-    let column = |it: &Failure| FailureColumn { name: it.name(), clause: it.clause(), seconds: it.seconds };
     let untested = plan.untested.clone().into_iter().map(|(reason, queues)| UntestedQueues { reason, queues });
     QueueTable {
         nodes: plan.nodes,
@@ -58,6 +59,36 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
         rows,
         untested: untested.collect(),
         left_out: plan.left_out.iter().cloned().collect(),
+    }
+}
+
+fn column(failure: &Failure) -> FailureColumn {
+    let clause = match failure.older_version() {
+        Some(older) => format!("{}, starting from {older}", failure.clause()),
+        None => failure.clause(),
+    };
+    FailureColumn { name: failure.name(), clause, seconds: failure.seconds }
+}
+
+/// Removes each column of which a filter has `selected` no scenario, and lists it as not tested.
+pub fn remove_unselected_failures(table: &mut QueueTable, plan: &FailurePlan, selected: &[Scenario]) {
+    let names: BTreeSet<&str> = selected.iter().map(|scenario| scenario.name.as_str()).collect();
+    let scenarios = plan.scenarios.iter().filter(|scenario| names.contains(scenario.name.as_str()));
+    let kept: BTreeSet<usize> = scenarios.map(|scenario| scenario.failure).collect();
+    // A table without columns would pass, although it has tested no queue.
+    if kept.is_empty() {
+        return;
+    }
+
+    let mut removed = Vec::new();
+    for index in (0..plan.failures.len()).rev().filter(|index| !kept.contains(index)) {
+        removed.insert(0, table.failures.remove(index).name);
+        for row in &mut table.rows {
+            row.cells.remove(index);
+        }
+    }
+    if !removed.is_empty() {
+        table.left_out.push(format!("{}: left out by the policy's `filter`", removed.join(", ")));
     }
 }
 
@@ -137,7 +168,7 @@ impl CellReader<'_> {
             cell.delivery_outage = None;
         }
         let mut outages = cell.publish_outage.into_iter().chain(cell.delivery_outage);
-        cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * 500_000_000);
+        cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * SECOND / 2);
 
         let problems = self.problems(run, &cell);
         if let Some((verdict, problem)) = problems.into_iter().rev().max_by_key(|(verdict, _)| *verdict) {
@@ -192,14 +223,25 @@ impl CellReader<'_> {
     }
 
     fn downtime(&self, run: &RunRecord, service: Service, longest: LongestOutage) -> Downtime {
-        let repaired = run.faults.first().and_then(|fault| fault.ended_ns).unwrap_or(u64::MAX);
-        let mut outages = run.figures.iter().flat_map(|figures| &figures.outages);
+        let half_ns = self.failure.turn_seconds().unwrap_or(self.failure.seconds) * SECOND / 2;
+        let repairs = self.repair_times(run);
+
+        let all = run.figures.iter().flat_map(|figures| &figures.outages);
+        let mut outages = all.filter(|outage| outage.queue == self.class.queue && outage.service == service);
         let outlasts_failure = outages.any(|outage| {
             // A short outage can also begin just before the repair.
-            let has_waited = outage.from_ns.saturating_add(self.failure.seconds * 500_000_000) <= repaired;
-            outage.queue == self.class.queue && outage.service == service && has_waited && outage.to_ns >= repaired
+            let after_wait = outage.from_ns.saturating_add(half_ns)..=outage.to_ns;
+            repairs.iter().any(|repaired| after_wait.contains(repaired))
         });
         Downtime { outlasts_failure: outlasts_failure || longest.unended_ns.is_some(), length_ns: longest.length_ns }
+    }
+
+    /// Returns when the failure ended. If the nodes stop in turn, it ends whenever one of them is started.
+    fn repair_times(&self, run: &RunRecord) -> Vec<u64> {
+        match self.failure.turn_seconds() {
+            Some(seconds) => run.timeline.down.iter().map(|down| down.from_ns + seconds * SECOND).collect(),
+            None => run.faults.first().and_then(|fault| fault.ended_ns).into_iter().collect(),
+        }
     }
 }
 

@@ -1,13 +1,9 @@
 use ferret_engine::{RunOptions, blank_record};
-use ferret_model::{
-    Scenario,
-    failures::{ClusterLayout, Request},
-};
-use ferret_record::{FaultRecord, Figures, Outage, QueueFigures};
+use ferret_model::failures::{ClusterLayout, Request};
+use ferret_record::{DownSpan, FaultRecord, Figures, Outage, QueueFigures};
 
 use super::*;
 
-const SECOND: u64 = 1_000_000_000;
 const DEFINITIONS: &str = r#"{"queues": [{"name": "mail"}, {"name": "orders", "type": "quorum"}]}"#;
 
 fn plan() -> FailurePlan {
@@ -15,7 +11,10 @@ fn plan() -> FailurePlan {
 }
 
 fn plan_of(definitions: &str) -> FailurePlan {
-    let layout = &ClusterLayout::default();
+    plan_with(definitions, &ClusterLayout::default())
+}
+
+fn plan_with(definitions: &str, layout: &ClusterLayout) -> FailurePlan {
     FailurePlan::new(Request { file: "d", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] })
         .unwrap()
 }
@@ -164,4 +163,48 @@ fn a_table_with_missing_runs_does_not_pass() {
     let table = queue_table(&plan(), &[killed(1)], &[]);
     assert_eq!(check_queue_table(&table, 1).verdict, Verdict::Incomplete);
     assert_eq!(verdict_of_kills(&table), Verdict::Pass);
+}
+
+#[test]
+fn a_queue_stops_in_an_upgrade_if_it_waits_for_one_node() {
+    let plan = plan_with(DEFINITIONS, &ClusterLayout { from: Some("rabbitmq:4.2.5".into()), ..Default::default() });
+    let word_after = |outage_seconds| {
+        let mut record = killed(outage_seconds);
+        record.scenario.name = "upgrade".to_owned();
+        record.faults[0].nodes = ["n1", "n2", "n3"].map(String::from).into();
+        record.faults[0].ended_ns = Some(35 * SECOND);
+        let down = DownSpan { node: "n1".into(), from_ns: 6 * SECOND, to_ns: Some(9 * SECOND), how: "stopped".into() };
+        record.timeline.down.push(down);
+
+        let table = queue_table(&plan, &[crate::summary::slim(record)], &[]);
+        let orders = table.rows.iter().find(|row| row.tested == "orders").unwrap();
+        orders.cells.last().unwrap().word().to_owned()
+    };
+
+    assert_eq!(word_after(4), "stops");
+    assert_eq!(word_after(2), "ok");
+}
+
+/// Returns the table of a gate that has selected the first `count` scenarios, and has run only `kill`.
+fn filtered_table(count: usize) -> QueueTable {
+    let plan = plan();
+    let selected: Vec<_> =
+        plan.scenarios[..count].iter().map(|it| Scenario::parse("s.toml", &it.text).unwrap()).collect();
+    let mut table = queue_table(&plan, &[killed(1)], &[]);
+    remove_unselected_failures(&mut table, &plan, &selected);
+    table
+}
+
+#[test]
+fn failures_outside_the_filter_are_listed_as_not_tested() {
+    let table = filtered_table(1);
+    assert_eq!(check_queue_table(&table, 1).verdict, Verdict::Pass);
+    assert_eq!(table.failures.iter().map(|it| &it.name).collect::<Vec<_>>(), ["kill"]);
+    assert!(table.omissions()[0].starts_with("power-loss, cut-off, "), "{table:?}");
+}
+
+#[test]
+fn a_filter_excuses_neither_a_missing_run_nor_an_empty_table() {
+    assert_eq!(check_queue_table(&filtered_table(2), 1).verdict, Verdict::Incomplete);
+    assert_eq!(check_queue_table(&filtered_table(0), 1).verdict, Verdict::Incomplete);
 }

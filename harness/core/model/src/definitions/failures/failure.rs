@@ -120,8 +120,13 @@ impl Failure {
     }
 
     /// Returns the version with which the nodes begin, if this is an upgrade.
-    pub(super) fn older_version(&self) -> Option<&str> {
+    pub fn older_version(&self) -> Option<&str> {
         if let Kind::Upgrade { from } = &self.kind { Some(from) } else { None }
+    }
+
+    /// Returns how long each node stays stopped, if the nodes stop in turn.
+    pub fn turn_seconds(&self) -> Option<u64> {
+        self.older_version().map(|_| UPGRADE_DOWN_SECONDS)
     }
 
     /// Returns a clause about a queue, such as `its node is killed`.
