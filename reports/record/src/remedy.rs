@@ -120,7 +120,7 @@ impl Remedy {
             }
             Self::SyncFirst => {
                 "Make each write durable before the ack or the publish that depends on it: call `fsync` on the file, \
-                 or switch on the synchronous commits of the database"
+                 or switch on the synchronous commits of the database (in SQLite, `synchronous = extra`)"
             }
             Self::FinishOnSigterm => {
                 "On SIGTERM, stop consuming, and ack the work in progress before closing the connection"

@@ -39,7 +39,7 @@ pub enum OverrideError {
     Unreadable { file: String, error: io::Error },
     #[error("cannot use the definitions {file}: {reason}")]
     Unusable { file: String, reason: CoverageError },
-    #[error("cannot use the definitions {file}: {reason}")]
+    #[error("cannot plan the runs for {file}: {reason}")]
     NoPlan { file: String, reason: PlanError },
     #[error("these scenarios need `definitions` under `[cluster]`")]
     NoDefinitions,

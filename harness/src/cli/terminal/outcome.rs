@@ -108,7 +108,9 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             unchecked.push(name);
         }
         let (_, names) = groups.entry(weight).or_insert_with(|| (result.verdict().word(), Vec::new()));
-        names.push(format!("{name} ({} {})", grouped(checked), result.unit));
+        // Beside a violation, a bare count would read as the damage.
+        let suffix = if result.has_occurred() && Invariant::from_name(name).is_some() { " checked" } else { "" };
+        names.push(format!("{name} ({} {}{suffix})", grouped(checked), result.unit));
     }
     let has_others = groups.get(&VACUOUS_OPTIONAL).is_some_and(|(_, names)| names.len() > unchecked.len());
     let prefix = if has_others { "among them " } else { "" };

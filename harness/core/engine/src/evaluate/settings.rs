@@ -25,7 +25,8 @@ pub(super) fn of_rabbitmq(scenario: &Scenario) -> Option<InvariantResult> {
     (has_settings && !scenario.uses_rabbitmq()).then(|| {
         let promise = "the nodes have all of the scenario's definitions, settings and plugins";
         let lost = "Warren ran without the scenario's settings and plugins for RabbitMQ".to_owned();
-        InvariantResult::warning("left-out", promise, lost, "Add `--broker rabbitmq` to test them".to_owned())
+        let advice = "Add `--broker rabbitmq` to test them, or remove them from `[cluster]`".to_owned();
+        InvariantResult::warning("left-out", promise, lost, advice)
     })
 }
 
