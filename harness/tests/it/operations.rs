@@ -107,7 +107,9 @@ fn two_copies_of_an_installation_give_one_trace_with_rabbitmq() {
 #[test]
 #[ignore = "needs RABBITMQ_HOME"]
 fn an_allowed_power_loss_hides_no_other_loss_with_rabbitmq() {
-    const CLASSIC: &str = "version = 1\nname = 's'\nrun.duration = '8s'\ncluster = { nodes = 1, broker = 'rabbitmq' }\n\
+    // The load outlasts the node's boot, so that the run has deliveries to check.
+    const CLASSIC: &str = "version = 1\nname = 's'\nrun.duration = '20s'\n\
+        cluster = { nodes = 1, broker = 'rabbitmq' }\n\
         queues = [{ name = 'jobs', type = 'classic', may-lose-unsynced = true }]\n\
         publishers = [{ name = 'pub', queue = 'jobs', rate = 5 }]\n";
     const HELPER: &str = "processes = [{ name = 'h', role = 'helper', command = ['sleep', '1000'] }]\n";
