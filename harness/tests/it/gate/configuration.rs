@@ -127,7 +127,7 @@ fn the_table_fails_for_a_loss_unless_the_cell_is_accepted_with_rabbitmq() {
     let words = || {
         let file: Value = serde_json::from_str(&workspace.read("out/gate.json")).unwrap();
         let rows = file["queues"]["rows"].as_array().unwrap().iter();
-        let cell = |row: &Value| json!([row["queues"][0], row["cells"][1]["verdict"], row["cells"][1]["lost"] != 0]);
+        let cell = |row: &Value| json!([row["queues"][0], row["cells"][0]["verdict"], row["cells"][0]["lost"] != 0]);
         Value::from_iter(rows.map(cell))
     };
 
