@@ -85,7 +85,7 @@ fn an_exploration_finds_a_skipped_charge_without_a_check() {
 #[ignore = "second tier: real processes"]
 fn an_exploration_cuts_the_power_of_a_mock_only_on_request() {
     let is_spared = |setting| {
-        let output = shop(setting).run("ferret explore shop.toml --budget 2s --jobs 1", 5);
+        let output = shop(setting).run("ferret explore shop.toml --partition slice:1/100 --jobs 1", 0);
         output.contains("a power loss of payments, because payments is a helper that serves HTTP")
     };
     assert_eq!([is_spared(""), is_spared("faults = true")], [true, false]);
