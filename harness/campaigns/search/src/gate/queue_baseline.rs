@@ -9,7 +9,10 @@ use ferret_model::{Metric, failures::TAG};
 use ferret_record::RunRecord;
 use ferret_reports::internal::QueueTable;
 
-use super::baseline::{BaselineRun, Metrics};
+use super::{
+    baseline::{BaselineRun, Metrics},
+    queue_table::delivery_outage,
+};
 
 /// Returns an entry for each queue, failure and seed.
 pub(super) fn measure(table: &QueueTable, records: &[RunRecord]) -> Vec<BaselineRun> {
@@ -18,10 +21,7 @@ pub(super) fn measure(table: &QueueTable, records: &[RunRecord]) -> Vec<Baseline
         for (cell, failure) in row.cells.iter().zip(&table.failures) {
             let Some(worst) = &cell.worst_run else { continue };
             for record in records.iter().filter(|record| record.scenario.name == worst.scenario) {
-                let Some(mut metrics) = outages(record, &row.tested) else { continue };
-                if cell.delivery_outage.is_none() {
-                    metrics.remove(Metric::DeliveryOutageMax.name());
-                }
+                let Some(metrics) = outages(record, &row.tested) else { continue };
                 runs.extend(row.queues.iter().map(|queue| BaselineRun {
                     scenario: format!("queue {queue} in {}", failure.name),
                     text_hash: TAG.to_owned(),
@@ -37,7 +37,7 @@ pub(super) fn measure(table: &QueueTable, records: &[RunRecord]) -> Vec<Baseline
 fn outages(record: &RunRecord, queue: &str) -> Option<Metrics> {
     let figures = record.figures.as_ref()?.queues.iter().find(|figures| figures.queue == queue)?;
     let mut metrics = Metrics::from([(Metric::PublishOutageMax.name().to_owned(), figures.publish_outage?.length_ns)]);
-    if let Some(outage) = figures.delivery_outage {
+    if let Some(outage) = delivery_outage(record, queue) {
         metrics.insert(Metric::DeliveryOutageMax.name().to_owned(), outage.length_ns);
     }
     Some(metrics)

@@ -117,6 +117,21 @@ pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
     }
 }
 
+/// Returns the longest delivery outage of a queue in one run, or `None` if it is unknown.
+///
+/// Only a later delivery proves that a message has waited. If messages are missing, the recorded outage can be far too
+/// short.
+pub(super) fn delivery_outage(run: &RunRecord, queue: &str) -> Option<LongestOutage> {
+    let figures = run.figures.as_ref()?.queues.iter().find(|figures| figures.queue == queue)?;
+
+    let losses = [Invariant::NoConfirmedLoss, Invariant::SettleApplied].map(|invariant| run.result(invariant.name()));
+    let lost: u64 = losses.into_iter().flatten().filter_map(|loss| loss.finding.cases_by_queue.get(queue)).sum();
+    if lost > 0 || figures.undelivered > 0 {
+        return None;
+    }
+    figures.delivery_outage
+}
+
 /// Reads the results of one queue from the runs of one failure.
 struct CellReader<'a> {
     class: &'a QueueClass,
@@ -143,7 +158,7 @@ impl CellReader<'_> {
             repeated: figures.map_or(0, |figures| figures.repeated),
             reordered: figures.map_or(0, |figures| figures.reordered),
             publish_outage: figures.and_then(|it| Some(self.downtime(run, Service::Confirms, it.publish_outage?))),
-            delivery_outage: figures.and_then(|it| Some(self.downtime(run, Service::Deliveries, it.delivery_outage?))),
+            delivery_outage: delivery_outage(run, queue).map(|it| self.downtime(run, Service::Deliveries, it)),
             problem: None,
             worst_run: Some(worst_run),
         };
@@ -163,10 +178,6 @@ impl CellReader<'_> {
         let unacked = run.result(Invariant::SettleApplied.name()).and_then(|it| it.finding.cases_by_queue.get(queue));
         cell.lost += unacked.unwrap_or(&0);
 
-        // Only a later delivery proves that a message has waited, and the missing ones have none.
-        if cell.lost > 0 || figures.is_some_and(|figures| figures.undelivered > 0) {
-            cell.delivery_outage = None;
-        }
         let mut outages = cell.publish_outage.into_iter().chain(cell.delivery_outage);
         cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * SECOND / 2);
 

@@ -3,6 +3,7 @@ use ferret_model::failures::{ClusterLayout, Request};
 use ferret_record::{DownSpan, FaultRecord, Figures, Outage, QueueFigures};
 
 use super::*;
+use crate::gate::{Tolerance, comparison::compare_runs, measure::Results};
 
 const DEFINITIONS: &str = r#"{"queues": [{"name": "mail"}, {"name": "orders", "type": "quorum"}]}"#;
 
@@ -112,8 +113,6 @@ fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
 
 #[test]
 fn a_baseline_compares_a_queue_with_itself_after_it_has_moved_to_another_row() {
-    use crate::gate::{Tolerance, comparison::compare_runs, measure::Results};
-
     // `mail` becomes a quorum queue, for which `orders` stands. `refunds` is new.
     let quorum = r#"{"queues": [{"name": "orders", "type": "quorum"}, {"name": "refunds", "type": "quorum"}]}"#;
     let mut after = plan_of(quorum);
@@ -133,6 +132,29 @@ fn a_baseline_compares_a_queue_with_itself_after_it_has_moved_to_another_row() {
     assert!(finding.contains("publish-outage.max of queue mail in kill, from 17.0s to 5.5s"), "{finding}");
     assert!(finding.contains("queue refunds in kill was added or removed"), "{finding}");
     assert_eq!(compare(&after, &plan()).0, Verdict::Regression);
+}
+
+#[test]
+fn a_baseline_has_the_delivery_outage_only_of_seeds_without_missing_messages() {
+    let with_outage = |seed, length_ns| {
+        let mut record = killed(seed);
+        let mail = &mut record.figures.as_mut().unwrap().queues[0];
+        mail.delivery_outage = Some(LongestOutage { length_ns, unended_ns: None });
+        record
+    };
+    let complete = with_outage(1, 17 * SECOND);
+    let mut lossy = with_outage(2, SECOND / 100);
+    violate(&mut lossy, Invariant::NoConfirmedLoss, |it| it.finding.cases_by_queue = [("mail".into(), 4)].into());
+    let mut expired = with_outage(3, SECOND / 100);
+    expired.figures.as_mut().unwrap().queues[0].undelivered = 4;
+
+    let records = [complete, lossy, expired];
+    let table = queue_table(&plan(), &records, &[]);
+    let baseline = Results { records: &records, queues: Some(&table) }.to_baseline("");
+
+    let runs = baseline.runs.iter().filter(|run| run.scenario == "queue mail in kill");
+    let outages: Vec<_> = runs.map(|run| run.metrics.get(Metric::DeliveryOutageMax.name()).copied()).collect();
+    assert_eq!(outages, [Some(17 * SECOND), None, None]);
 }
 
 /// Returns the table of a retry queue in a killed node, after 10 of its messages were never delivered.
