@@ -75,6 +75,18 @@ configs: { c: { content: 'password: s3cret-of-file' } }";
     ferret_model::Scenario::parse("ferret.toml", &scenario).unwrap();
 }
 
+#[test]
+fn the_example_load_of_a_system_without_an_api_is_valid() {
+    let compose = "services: { mq: { image: rabbitmq }, worker: { build: ., command: python3 app.py } }";
+    let workspace = project();
+    workspace.write("compose.yaml", compose);
+    assert_eq!(workspace.spawn(&["init", "--host"]).code, 0);
+
+    let scenario = with_examples(&workspace.read("ferret.toml"));
+    assert!(scenario.contains("\npublish = "), "{scenario}");
+    ferret_model::Scenario::parse("ferret.toml", &scenario).unwrap();
+}
+
 /// Removes the comment signs from the examples of a load and a check.
 fn with_examples(scenario: &str) -> String {
     let (head, examples) = scenario.split_at(scenario.find("# [[load]]").expect("it has an example"));

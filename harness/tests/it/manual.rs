@@ -1,4 +1,4 @@
-//! Checks the manual against the program: size, links, commands, quoted output, and coverage of all keys and names.
+//! Checks the manual against the program: size, links, commands, TOML, quoted output, and coverage of keys and names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,8 @@ use std::{
     process::Command,
 };
 
-use ferret_model::{Invariant, Metric, Sometimes};
+use ferret_model::{Invariant, Metric, Sometimes, shape};
+use ferret_text::problem::Problems;
 use serde_json::Value;
 
 /// Returns the text of every manual page, keyed by its path in the repository.
@@ -63,6 +64,41 @@ fn ferret_arguments(line: &str) -> Option<Vec<String>> {
         return None;
     }
     Some(words.take_while(|word| word != "--" && !word.starts_with(['|', '>', '&'])).collect())
+}
+
+#[test]
+fn each_toml_example_is_a_part_of_a_scenario_or_a_policy() {
+    let scenario = ferret_model::schema().to_value();
+    let policy = ferret::gate::schema().to_value();
+
+    let mut examples = 0;
+    for (path, text) in pages() {
+        for block in text.split("```").skip(1).step_by(2).filter(|block| block.starts_with("toml")) {
+            let (_, example) = block.split_once('\n').expect("a block has several lines");
+            let is_cargo_manifest = example.contains("dependencies]");
+            if is_cargo_manifest {
+                continue;
+            }
+
+            let errors = [&scenario, &policy].map(|schema| schema_errors(schema, example));
+            assert!(errors.iter().any(Vec::is_empty), "{}: {errors:?} in\n{example}", path.display());
+            examples += 1;
+        }
+    }
+    assert!(examples > 30, "too few examples found: {examples}");
+}
+
+/// Validates a part of a file, which may lack required keys.
+fn schema_errors(schema: &Value, example: &str) -> Vec<String> {
+    let mut schema = schema.clone();
+    schema["required"] = Value::Null;
+    for table in schema["$defs"].as_object_mut().expect("the schema has tables").values_mut() {
+        table["required"] = Value::Null;
+    }
+
+    let mut problems = Problems::new("example.toml", example);
+    shape::read::<toml::Table>("example", "", &schema, example, &mut problems);
+    problems.into_sorted().into_iter().map(|problem| problem.message).collect()
 }
 
 #[test]

@@ -377,7 +377,7 @@ impl Writer<'_> {
         let published = self.draft.processes.iter().filter(|process| process.is_published && !process.is_job);
         match published.filter_map(|process| Some((&process.name, process.port?))).next() {
             Some((name, port)) => self.line(&format!("# http = \"POST http://{name}:{port}/orders\"")),
-            None => self.line("# publish = { queue = \"orders\" }\n# id = \"order-{n}\"  # the id that your data has"),
+            None => self.line("# publish = { queue = \"orders\", id = \"order-{n}\" }  # the id that your data has"),
         }
         self.line("# json = '{\"id\": \"order-{n}\"}'\n# count = 4");
         self.line("\n# A check of the application's data, after each run.\n# [[checks]]\n# name = \"all-done\"");
