@@ -14,10 +14,7 @@ from . import compiler, declared
 from .checks import Check, Generator
 from .interface import Interface, Json
 
-RELEASE = "2e1cb54e"
-
-# In the release, a package whose description has these words is not part of the stable interface.
-INTERNAL = "internal to ferret"
+RELEASE = "b581b18c"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -39,8 +36,9 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def internal_crates(workspace: Path) -> set[str]:
-    packages = compiler.published_packages(workspace)
-    return {package["name"].replace("-", "_") for package in packages if INTERNAL in package["description"].lower()}
+    """Returns the crates that the workspace's list of public items does not name."""
+    crates = {package["name"].replace("-", "_") for package in compiler.published_packages(workspace)}
+    return crates - declared.read(workspace)
 
 
 def released_interface(cargo: str, cache: Path) -> Interface:
@@ -63,11 +61,10 @@ def generated(cargo: str, cache: Path) -> Json:
 
 
 def check_declared(cargo: str, cache: Path, adds_new_items: bool) -> bool:
-    listed = declared.read()
-    crates = {package["name"].replace("-", "_") for package in compiler.published_packages(Path.cwd())}
+    listed = declared.read(Path.cwd())
     with tempfile.TemporaryDirectory(dir=cache) as scratch:
         compiler.document(cargo, Path.cwd(), Path(scratch, "json"))
-        found = declared.public_paths(Interface(Path(scratch, "json"), crates - listed))
+        found = declared.public_paths(Interface(Path(scratch, "json"), internal_crates(Path.cwd())))
     if adds_new_items:
         listed |= found
         declared.write(listed)

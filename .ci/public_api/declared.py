@@ -9,8 +9,8 @@ from .interface import Interface, Item
 FILE = Path(".ci/public-api.txt")
 
 
-def read() -> set[str]:
-    return set(FILE.read_text().split())
+def read(workspace: Path) -> set[str]:
+    return set((workspace / FILE).read_text().split())
 
 
 def write(paths: set[str]) -> None:
