@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use warren_collections::CollectTree;
+
 pub use crate::management::{Definitions, Inventory};
 use crate::{
     amqp::{self, AmqpConfig, Server},
@@ -342,8 +344,8 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     );
     wal.record_incarnation(start.incarnation).await?;
     let is_established = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
-    let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
-    let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
+    let named: BTreeSet<NodeId> = config.founders.iter().copied().collect_set();
+    let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect_set();
     // A node that took part in the bootstrap has recorded all other founders.
     let knows_all = wal.home().is_some_and(|home| home.original);
     let omits_known_founder = wal.known().keys().any(|founder| !named.contains(founder));

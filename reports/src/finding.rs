@@ -1,6 +1,7 @@
 //! The headline and the reasons of a run's verdict, which all report formats share.
 
 use ferret_record::{InvariantResult, Passage, RunRecord, violated};
+use warren_collections::SharedSort;
 
 use crate::{
     InvariantVerdict, SkippedRuns, Verdict,
@@ -145,7 +146,7 @@ pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
 pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResult> {
     let mut others: Vec<&InvariantResult> =
         invariants.iter().filter(|invariant| invariant.verdict() != InvariantVerdict::Violated).collect();
-    others.sort_by_key(|invariant| {
+    others.shared_sort_by_key(|invariant| {
         let rank = match invariant.verdict() {
             InvariantVerdict::Violated | InvariantVerdict::Undecided => 1,
             InvariantVerdict::NotRecoverable => 2,
@@ -232,7 +233,7 @@ fn verb<'a>(n: usize, singular: &'a str, plural: &'a str) -> &'a str {
 pub fn simulated_brokers(runs: &[RunRecord]) -> Option<String> {
     let mut brokers: Vec<String> = runs.iter().filter_map(RunRecord::simulated_rabbitmq).collect();
     let share = if brokers.len() < runs.len() { format!("{} of them ", brokers.len()) } else { String::new() };
-    brokers.sort();
+    brokers.shared_sort();
     brokers.dedup();
     (!brokers.is_empty()).then(|| format!("{share}on {}, in virtual time", brokers.join(" and ")))
 }

@@ -1,6 +1,7 @@
 //! Why a run failed, as the lists of `ferret serve` show it.
 
 use ferret_record::{InvariantVerdict, RunRecord};
+use warren_collections::SharedSort;
 
 #[derive(Clone, Debug)]
 pub struct RunFailure {
@@ -14,7 +15,7 @@ impl RunFailure {
         let results = record.invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated);
         let mut violated: Vec<String> = results.map(|result| result.name.clone()).collect();
         if let Some(first) = record.reasons().first() {
-            violated.sort_by_key(|name| !first.reports_violation_of(name));
+            violated.shared_sort_by_key(|name| !first.reports_violation_of(name));
         }
 
         Self { violated, reason: record.first_reason() }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_record::{FindingName, InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity};
+use warren_collections::{CollectTree, set_of};
 
 use crate::coverage::{Reach, by_broker};
 
@@ -13,7 +14,7 @@ pub(crate) fn broker(run: &RunRecord) -> String {
 
 /// Returns the invariants that none of the runs has checked. A finding about an application is not one of them.
 pub(crate) fn unchecked<'a>(runs: &[&'a RunRecord]) -> Vec<&'a str> {
-    let mut names = BTreeSet::from(REPLICATION_INVARIANTS);
+    let mut names = set_of(REPLICATION_INVARIANTS);
     let mut checked = BTreeSet::new();
     for result in runs.iter().flat_map(|run| &run.invariants) {
         if result.verdict() != InvariantVerdict::Vacuous {
@@ -31,7 +32,7 @@ fn is_of_broker(result: &InvariantResult) -> bool {
 
 /// Names the brokers of the runs, the invariants that no run has checked, and any coverage. `None` without runs.
 pub fn scope(runs: &[&RunRecord]) -> Option<String> {
-    let brokers: BTreeSet<String> = runs.iter().map(|run| broker(run)).collect();
+    let brokers: BTreeSet<String> = runs.iter().map(|run| broker(run)).collect_set();
     if brokers.is_empty() {
         return None;
     }

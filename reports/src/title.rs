@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_record::RunRecord;
+use warren_collections::CollectTree;
 
 use crate::SkippedRuns;
 
@@ -17,7 +18,7 @@ impl<'a> Titles<'a> {
         for (name, path) in executed.chain(planned) {
             paths.entry(name).or_default().insert(path);
         }
-        Self(paths.into_iter().filter(|(_, paths)| paths.len() > 1).map(|(name, _)| name).collect())
+        Self(paths.into_iter().filter(|(_, paths)| paths.len() > 1).map(|(name, _)| name).collect_set())
     }
 
     /// `leader-loss`, or `leader-loss (gate/a.toml)`.

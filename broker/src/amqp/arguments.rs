@@ -4,13 +4,14 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
+use warren_collections::CollectTree;
 
 use super::codec;
 use crate::routing::{Arguments, Value};
 
 /// Converts a field table to `Arguments`.
 pub(crate) fn arguments(table: &FieldTable) -> Arguments {
-    table.inner().iter().map(|(name, value)| (name.to_string(), self::value(value))).collect()
+    table.inner().iter().map(|(name, value)| (name.to_string(), self::value(value))).collect_map()
 }
 
 /// Returns the headers of a message as `Arguments`.

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use warren_collections::map_of;
+
 pub use warren_platform::defaults::{BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST};
 
 use super::CertificateName;
@@ -62,7 +64,7 @@ impl AmqpConfig {
 impl Default for AmqpConfig {
     fn default() -> Self {
         Self {
-            users: BTreeMap::from([("guest".to_owned(), "guest".to_owned())]),
+            users: map_of([("guest".to_owned(), "guest".to_owned())]),
             guest_is_local: false,
             vhosts: BTreeSet::new(),
             heartbeat: Duration::from_secs(60),

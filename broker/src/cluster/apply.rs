@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending};
 use crate::{
     format, level,
@@ -81,7 +83,7 @@ impl<P: Platform> Inner<P> {
         if let Some(cluster) = state.cluster() {
             self.driver.named(DiskId(cluster));
         }
-        let kept: BTreeSet<GroupId> = open.iter().map(|(group, ..)| *group).collect();
+        let kept: BTreeSet<GroupId> = open.iter().map(|(group, ..)| *group).collect_set();
         let gone = self.queues.borrow().keys().filter(|group| !kept.contains(group)).copied().collect::<Vec<_>>();
         let transient: Vec<GroupId> = {
             let before = &self.meta.borrow().state;
@@ -228,7 +230,7 @@ impl<P: Platform> Inner<P> {
             let before = queue.state.applied(self.session).unwrap_or(0);
             let applied = state.applied(self.session).unwrap_or(0);
             let missed: BTreeMap<u64, Operation> =
-                queue.pending.take_applied(applied, self.platform.now()).into_iter().collect();
+                queue.pending.take_applied(applied, self.platform.now()).into_iter().collect_map();
             let known = planted!(
                 self.platform,
                 known_deliveries(self.session, &queue.state, &missed),
@@ -365,7 +367,7 @@ fn known_deliveries(
         }
     }
     let applied = before.applied(session).unwrap_or(0);
-    let mut known: BTreeSet<_> = before.reconcile(session, applied).iter().filter_map(delivery_key).collect();
+    let mut known = before.reconcile(session, applied).iter().filter_map(delivery_key).collect_set();
     known.retain(|(message, to, _)| !settled.contains(&(to.channel.channel, *message)));
     known
 }
@@ -402,7 +404,7 @@ fn revoked_channels(
         .consumers()
         .filter(|key| key.channel.session == session)
         .map(|key| (key.channel.channel, key.consumer))
-        .collect();
+        .collect_set();
     for operation in missed.values() {
         match operation {
             Operation::Attach { channel, consumer, .. }
@@ -418,7 +420,7 @@ fn revoked_channels(
     expected.retain(|&(channel, consumer)| {
         !after.has_consumer(ConsumerKey { channel: ChannelKey { session, channel }, consumer })
     });
-    expected.into_iter().map(|(channel, _)| channel).collect()
+    expected.into_iter().map(|(channel, _)| channel).collect_set()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use warren_collections::CollectTree;
 
 use super::{ChannelEvent, Inner, pending::OperationBatch};
 use crate::{
@@ -108,7 +109,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 
     fn groups(&self) -> BTreeSet<GroupId> {
-        let mut groups: BTreeSet<GroupId> = self.inner.queues.borrow().keys().copied().collect();
+        let mut groups: BTreeSet<GroupId> = self.inner.queues.borrow().keys().copied().collect_set();
         groups.insert(GroupId::META);
         groups
     }
@@ -118,7 +119,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 
     fn members(&self) -> BTreeSet<NodeId> {
-        self.inner.meta.borrow().state.members().collect()
+        self.inner.meta.borrow().state.members().collect_set()
     }
 
     fn removed(&self) -> BTreeSet<NodeId> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
+use warren_collections::CollectTree;
 
 use super::{Management, response::ApiResponse};
 use crate::{
@@ -93,7 +94,7 @@ impl<P: Platform> Management<P> {
                 Reply::WaitingConsumers(waiting) => waiting,
                 _ => Vec::new(),
             });
-        self.cluster.waiting_consumers().into_iter().chain(others).collect()
+        self.cluster.waiting_consumers().into_iter().chain(others).collect_set()
     }
 
     /// Closes the named connection on the node that has it.

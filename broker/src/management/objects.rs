@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json, json};
+use warren_collections::{CollectTree, SharedSort};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Management, cluster_view::ClusterView, join::join_all, rates, values};
@@ -104,7 +105,7 @@ impl<P: Platform> Management<P> {
         let effective_policy = effective_policy
             .into_iter()
             .map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value))
-            .collect();
+            .collect_map();
         let queue = json!({
             "name": name, "vhost": vhost, "type": kind, "state": location.state,
             "durable": spec.durable, "exclusive": spec.exclusive, "auto_delete": spec.auto_delete,
@@ -196,7 +197,7 @@ pub(super) fn is_quorum_critical(queue: &Json, nodes: usize) -> bool {
 pub(super) fn sorted_by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
     let mut items: Vec<Json> = items.into_iter().collect();
     let text = |item: &Json, field: &str| item[field].as_str().unwrap_or_default().to_owned();
-    items.sort_by_cached_key(|item| (text(item, "vhost"), text(item, "name")));
+    items.shared_sort_by_cached_key(|item| (text(item, "vhost"), text(item, "name")));
     items
 }
 

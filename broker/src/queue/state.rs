@@ -4,6 +4,8 @@ mod limits;
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
+use warren_collections::CollectTree;
+
 use super::{
     Acks, ChannelKey, Command, ConsumerKey, DeadLetter, Effect, Message, MessageAttributes, MessageNumber, Operation,
     Outcome, Overflow, Reason, Rules, Settle,
@@ -541,7 +543,7 @@ impl QueueState {
 
     /// The channels of `session` that have consumers or hold messages.
     fn channels_of(&self, session: Session) -> BTreeSet<ChannelKey> {
-        self.consumers.channels_of(session).chain(self.messages.channels_of(session)).collect()
+        self.consumers.channels_of(session).chain(self.messages.channels_of(session)).collect_set()
     }
 
     /// Delivers ready messages in order until messages or consumer credit run out. Discards expired messages, except

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use raft::{INVALID_ID, ProgressState};
 use tokio::sync::oneshot;
+use warren_collections::CollectTree;
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, Term},
@@ -152,7 +153,7 @@ impl Group {
         let progress = self.node.raft.prs();
         let last = raft.raft_log.last_index();
         let lacks = progress.iter().map(|(node, it)| (NodeId(*node), last.saturating_sub(it.matched)));
-        if self.leads() { lacks.collect() } else { BTreeMap::new() }
+        if self.leads() { lacks.collect_map() } else { BTreeMap::new() }
     }
 
     pub(super) fn transfer(&mut self, to: NodeId, is_reachable: impl Fn(NodeId) -> bool) -> Result<(), Refusal> {

@@ -22,6 +22,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 
 use crate::{
     planted::EnabledBug,
@@ -83,8 +84,8 @@ impl Bootstrap {
         Self {
             node,
             disk,
-            founders: founders.iter().copied().collect(),
-            founder_disks: known.iter().map(|(node, disk)| (*node, (*disk, true))).collect(),
+            founders: founders.iter().copied().collect_set(),
+            founder_disks: known.iter().map(|(node, disk)| (*node, (*disk, true))).collect_map(),
             recorded_by: BTreeMap::new(),
             home,
             ticks: 0,

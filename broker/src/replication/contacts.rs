@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 
 use crate::platform::NodeId;
 
@@ -114,10 +115,10 @@ impl Contacts {
         if is_unchanged {
             return BTreeSet::new();
         }
-        let now: BTreeMap<NodeId, u64> = processes().collect();
+        let now: BTreeMap<NodeId, u64> = processes().collect_map();
         let before = std::mem::replace(&mut self.reported, now);
         let peers = before.keys().chain(self.reported.keys());
-        peers.filter(|peer| before.get(peer) != self.reported.get(peer)).copied().collect()
+        peers.filter(|peer| before.get(peer) != self.reported.get(peer)).copied().collect_set()
     }
 
     /// The peers that can lead, reach every node that this node reaches, and reach at least one more.
@@ -126,13 +127,14 @@ impl Contacts {
             let covers = self.reached().all(|(peer, _)| peer == *candidate || heartbeat.reaches.contains(&peer));
             heartbeat.can_lead && covers && heartbeat.reaches.iter().any(|peer| !self.reaches(*peer))
         };
-        self.reached().filter(is_better).map(|(peer, _)| peer).collect()
+        self.reached().filter(is_better).map(|(peer, _)| peer).collect_set()
     }
 
     /// This node's own heartbeat.
     pub(super) fn heartbeat(&mut self, can_lead: bool) -> NodeHeartbeat {
-        let receives_from = self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect();
-        let reaches = self.reached().map(|(peer, _)| peer).collect();
+        let receives_from =
+            self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect_set();
+        let reaches = self.reached().map(|(peer, _)| peer).collect_set();
         let receives_large = std::mem::take(&mut self.receives_large);
         NodeHeartbeat { process: self.process, receives_from, reaches, receives_large, can_lead, memory_alarm: false }
     }

@@ -1,6 +1,8 @@
 //! Exchanges of type `x-delayed-message`, as in RabbitMQ's plugin. Each exchange stores delayed messages in a dedicated
 //! queue. The queue is created for the first delayed message and deleted with the exchange.
 
+use warren_collections::CollectTree;
+
 use super::{Arguments, ExchangeSpec, QueueSpec, Refusal, Value, full_name, split};
 
 /// The name of the delayed exchange type.
@@ -34,7 +36,7 @@ pub(crate) fn pending_delay(delay: &Value) -> Option<u64> {
 /// Returns the full name and the spec of the queue that stores the delayed messages of `exchange`.
 pub(crate) fn delay_queue(exchange: &str) -> (String, QueueSpec) {
     let (vhost, name) = split(exchange);
-    let arguments = [(DELAYED_EXCHANGE.to_owned(), Value::text(name))].into_iter().collect();
+    let arguments = [(DELAYED_EXCHANGE.to_owned(), Value::text(name))].into_iter().collect_map();
     (full_name(vhost, &format!("amq.delayed.{name}")), QueueSpec { arguments, ..QueueSpec::default() })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 pub use warren_types::ExchangeKind;
 
 use super::{
@@ -205,7 +206,7 @@ impl Exchange {
     /// Returns all bindings that share a routing key with a binding to `to`. Used only by a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn bindings_sharing_keys_with(&self, to: &Destination) -> Vec<Binding> {
-        let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect();
+        let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect_set();
         self.bindings.iter().filter(|binding| keys.contains(&binding.routing_key)).cloned().collect()
     }
 
@@ -214,10 +215,10 @@ impl Exchange {
         match &self.index {
             Index::Direct(keys) => {
                 let places = routing_keys.iter().filter_map(|key| keys.node(ROOT).next.get(*key));
-                places.flat_map(|place| keys.node(*place).destinations.keys()).collect()
+                places.flat_map(|place| keys.node(*place).destinations.keys()).collect_set()
             }
-            Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect(),
-            Index::Fanout(all) => all.node(ROOT).destinations.keys().collect(),
+            Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect_set(),
+            Index::Fanout(all) => all.node(ROOT).destinations.keys().collect_set(),
             Index::Headers(conditions) => conditions.matching(headers),
         }
     }

@@ -8,6 +8,7 @@ use std::{
 
 use fancy_regex::Regex;
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -152,13 +153,13 @@ impl Policies {
             let pattern = compile_pattern(&policy.pattern).ok()?;
             Some((key, (policy, pattern)))
         };
-        let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect(), ..Self::default() };
+        let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect_map(), ..Self::default() };
         policies.rehash();
         policies
     }
 
     pub(super) fn saved(&self) -> BTreeMap<PolicyKey, Policy> {
-        self.iter().map(|(key, policy)| (key.clone(), policy.clone())).collect()
+        self.iter().map(|(key, policy)| (key.clone(), policy.clone())).collect_map()
     }
 
     /// Iterates over all policies in key order.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_collections::map_of;
 
 use super::{
     Access, Arguments, Binding, ExchangeKind, ExchangeSpec, MetaState, Policy, PolicyKey, QueueRecord,
@@ -51,7 +52,7 @@ impl Saved {
         let exchange = |name: &str, spec| (name.to_owned(), (spec, BTreeSet::new()));
         let trace = ExchangeSpec { internal: true, ..ExchangeSpec::durable(ExchangeKind::Topic) };
         Self {
-            exchanges: BTreeMap::from([
+            exchanges: map_of([
                 exchange("amq.direct", ExchangeSpec::durable(ExchangeKind::Direct)),
                 exchange("amq.fanout", ExchangeSpec::durable(ExchangeKind::Fanout)),
                 exchange("amq.topic", ExchangeSpec::durable(ExchangeKind::Topic)),

@@ -6,6 +6,7 @@ mod names;
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use serde::Serialize;
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -76,7 +77,7 @@ impl Default for MetaState {
 impl MetaState {
     /// Returns the initial metadata of a cluster with these founders.
     pub fn founded_by(founders: impl IntoIterator<Item = NodeId>) -> Self {
-        let members = founders.into_iter().map(|node| (node, None)).collect();
+        let members = founders.into_iter().map(|node| (node, None)).collect_map();
         Self { members, ..Self::default() }
     }
 
@@ -120,7 +121,7 @@ impl MetaState {
             (name.clone(), (exchange.spec.clone(), exchange.bindings().clone()))
         };
         Saved {
-            exchanges: self.exchanges.iter().map(exchange).collect(),
+            exchanges: self.exchanges.iter().map(exchange).collect_map(),
             queues: self.queues.clone(),
             next_group: self.next_group,
             sessions: self.sessions.clone(),
@@ -527,7 +528,7 @@ impl MetaState {
     fn update_policy_alternates(&mut self) {
         // All exchanges are matched in one step, so skip the virtual hosts where no policy can set an alternate.
         let with_alternate = self.policies.iter().filter(|(_, it)| it.definition.contains_key(ALTERNATE_EXCHANGE));
-        let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect();
+        let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect_set();
         for (name, exchange) in &mut self.exchanges {
             exchange.policy_alternate = vhosts.contains(split(name).0).then(|| self.policies.alternate(name)).flatten();
         }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use warren_collections::CollectTree;
+
 use super::{
     Destination,
     trie::{ROOT, Trie},
@@ -49,7 +51,7 @@ impl Topics {
                 break;
             }
         }
-        states.into_iter().flat_map(|(state, _)| self.0.node(state).destinations.keys()).collect()
+        states.into_iter().flat_map(|(state, _)| self.0.node(state).destinations.keys()).collect_set()
     }
 
     /// Adds `state` to `states`, with all states reachable from it by matching `#` against zero words.

@@ -19,6 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 pub use warren_platform::defaults::PAGE_FILE_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -306,7 +307,7 @@ impl<D: Disk> Pages<D> {
         places
             .iter()
             .filter_map(|&place| Some((place, own.get_mut(&without_location(place))?.pop()?.clone())))
-            .collect()
+            .collect_map()
     }
 
     /// Bytes of the pages that are to be written.
@@ -443,7 +444,7 @@ impl<D: Disk> Pages<D> {
         let names = |named: &VecDeque<SnapshotPages>| {
             named.iter().flat_map(|named| &named.pages).any(|(page, _)| moved.contains(page))
         };
-        Ok(table.snapshots.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect())
+        Ok(table.snapshots.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect_set())
     }
 
     /// Frees unreferenced files. A few are kept for recycling, and the rest are deleted.

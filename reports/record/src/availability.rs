@@ -13,6 +13,8 @@ mod incremental;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::{CollectTree, SharedSort};
+
 pub use self::incremental::AvailabilityTracker;
 use crate::Outcome;
 
@@ -99,7 +101,7 @@ impl Availability {
         }
         events.extend(connected.into_iter().map(|(at, client)| (at, Event::Connected(client))));
         events.extend(load_stopped_ns.map(|at| (at, Event::LoadStopped)));
-        events.sort_unstable();
+        events.shared_sort();
         let mut tracker = OutageTracker::default();
         for (at, event) in &events {
             tracker.apply(*at, *event);
@@ -135,7 +137,7 @@ impl Availability {
     /// The recovery after each fault end time in `ended`, in the same order.
     pub fn recoveries(&self, ended: &[u64]) -> Vec<Recovery> {
         let mut sorted: Vec<u64> = ended.iter().copied().filter(|at| *at < self.load_stopped).collect();
-        sorted.sort_unstable();
+        sorted.shared_sort();
         let healed_at_end = self.ended_with_load(ended);
         let recovery = |&at: &u64| {
             if at >= self.load_stopped {
@@ -217,7 +219,7 @@ impl AvailabilityByQueue {
             let connected = connections.remove(&queue).unwrap_or_default();
             (queue, Availability::new(attempts, connected, load_stopped_ns, end_ns))
         };
-        Self { queues: by_queue.into_iter().map(queue).collect() }
+        Self { queues: by_queue.into_iter().map(queue).collect_map() }
     }
 
     /// Iterates in order of queue index.

@@ -1,6 +1,7 @@
 //! The released view of an exploration's matrix, which names faults by their aliases.
 
 use ferret_record::PointFault;
+use warren_collections::SharedSort;
 
 use crate::{ExplorationRecord, exploration::distinct, matrix::layout::Matrix};
 
@@ -19,7 +20,7 @@ impl ExplorationRecord {
     pub fn columns(&self) -> Vec<&str> {
         let skipped = self.skipped_points.iter().map(|point| point.fault.as_str());
         let mut faults = distinct(self.points.iter().map(|point| point.fault.as_str()).chain(skipped));
-        faults.sort_by_key(|fault| !fault.starts_with("crash"));
+        faults.shared_sort_by_key(|fault| !fault.starts_with("crash"));
         faults
     }
 

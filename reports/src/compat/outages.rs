@@ -1,6 +1,7 @@
 //! Derives the outages and recoveries for a record that has none: one of an earlier version, or of the released type.
 
 use ferret_record::{FaultRecovery, OUTAGE_MIN_NS, Outage, RunRecord, Service};
+use warren_collections::SharedSort;
 
 use crate::{Attempt, AvailabilityByQueue, EventLog, html::ServiceSummary};
 
@@ -21,7 +22,7 @@ pub(crate) fn former_service(run: &RunRecord, log: &EventLog) -> ServiceSummary 
             *slowest = recovery.rank().map(|rank| (rank, queue)).max(*slowest);
         }
     }
-    outages.sort_by_key(|outage| outage.from_ns);
+    outages.shared_sort_by_key(|outage| outage.from_ns);
 
     let recoveries = faults.into_iter().zip(slowest).filter_map(|(fault, slowest)| {
         let ((is_unfinished, length_ns), queue) = slowest?;

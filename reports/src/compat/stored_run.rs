@@ -1,6 +1,7 @@
 //! Reads why a run failed from the sentences of a [`StoredRun`], for callers that have no typed record.
 
 use ferret_record::compat::{is_reason, parse_passage};
+use warren_collections::SharedSort;
 
 use crate::{InvariantVerdict, StoredRun, run_failure::RunFailure};
 
@@ -10,7 +11,7 @@ impl StoredRun {
         let violated = self.invariants.iter().filter(|invariant| invariant.verdict == InvariantVerdict::Violated);
         let mut names: Vec<&str> = violated.map(|invariant| invariant.name.as_str()).collect();
         let reason = self.reasons.first().map_or("", String::as_str);
-        names.sort_by_key(|name| !is_reason(reason, name));
+        names.shared_sort_by_key(|name| !is_reason(reason, name));
         names.into_iter()
     }
 

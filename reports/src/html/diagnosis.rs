@@ -8,6 +8,7 @@
 
 use ferret_record::{FaultRecord, InvariantResult, Passage, Reason, RunRecord};
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::application::{Application, Check, stack_summary};
 use crate::{
@@ -110,7 +111,7 @@ impl<'a> FailurePoint<'a> {
         let effective = named.len();
         let is_narrowed = named.iter().any(|(index, _)| coincides(index));
         named.retain(|(index, _)| !is_narrowed || coincides(index));
-        named.sort_by_key(|(_, fault)| fault.began_ns);
+        named.shared_sort_by_key(|(_, fault)| fault.began_ns);
         named.truncate(FAULTS_MAX);
         Self { named, effective, is_narrowed }
     }

@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use ferret_record::{RunRecord, compat::parse_passage};
 use maud::{Markup, html};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     LinkedRun, badge, column, coverage, exploration, icon, layout, number_column,
@@ -37,7 +38,7 @@ pub fn render_gate_html(
     let worst_run = records.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Pass);
     let (accepted, others): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|check| is_accepted_bug(check));
     let (passed, mut failed): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.verdict == Verdict::Pass);
-    failed.sort_by_key(|check| Reverse(check.verdict));
+    failed.shared_sort_by_key(|check| Reverse(check.verdict));
     let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, index == 0));
     let passed_cards = passed.iter().map(|check| check_card(gate, check, false));
     let body = html! {
@@ -127,7 +128,7 @@ fn change_row(change: &MetricMove) -> Markup {
 
 fn exploration_list(explorations: &[&ExplorationRecord]) -> Markup {
     let mut sorted = explorations.to_vec();
-    sorted.sort_by_key(|record| record.causes.is_empty());
+    sorted.shared_sort_by_key(|record| record.causes.is_empty());
     let cards = sorted.iter().enumerate().map(|(index, record)| exploration::gate_section(record, index == 0));
     html! {
         @if !sorted.is_empty() {
@@ -142,7 +143,8 @@ fn exploration_list(explorations: &[&ExplorationRecord]) -> Markup {
 
 /// Omits the runs of failure points, which the matrices summarise. Each would appear as a separate scenario.
 fn without_points<'a>(runs: &[LinkedRun<'a>], explorations: &[&ExplorationRecord]) -> Vec<LinkedRun<'a>> {
-    let points: BTreeSet<&str> = explorations.iter().flat_map(|it| &it.points).map(|it| it.folder.as_str()).collect();
+    let points: BTreeSet<&str> =
+        explorations.iter().flat_map(|it| &it.points).map(|it| it.folder.as_str()).collect_set();
     let is_point = |page: &str| page.rsplit_once('/').is_some_and(|(folder, _)| points.contains(folder));
     runs.iter().filter(|run| !is_point(run.page)).copied().collect()
 }

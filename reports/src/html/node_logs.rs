@@ -3,6 +3,7 @@
 use ferret_record::RunRecord;
 use maud::{Markup, html};
 use serde_json::{Value, json};
+use warren_collections::SharedSort;
 
 use super::time_link;
 use crate::{
@@ -44,9 +45,9 @@ pub(super) fn section(run: &RunRecord, all: &[NodeLine]) -> Markup {
 fn select(all: &[NodeLine]) -> Vec<&NodeLine> {
     let is_wanted = |line: &NodeLine| line.at_ns > 0 || line.topic() == Some(Topic::Error);
     let mut lines: Vec<(usize, &NodeLine)> = all.iter().enumerate().filter(|(_, line)| is_wanted(line)).collect();
-    lines.sort_by_cached_key(|(_, line)| (!line.is_notable(), line.topic()));
+    lines.shared_sort_by_cached_key(|(_, line)| (!line.is_notable(), line.topic()));
     lines.truncate(LINES_MAX);
-    lines.sort_by_key(|(position, _)| *position);
+    lines.shared_sort_by_key(|(position, _)| *position);
     lines.into_iter().map(|(_, line)| line).collect()
 }
 

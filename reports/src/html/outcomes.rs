@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use ferret_record::RunRecord;
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::{column, excess, message_link, names, number_column};
 use crate::{
@@ -69,7 +70,7 @@ pub(super) fn table(run: &RunRecord, log: &EventLog) -> Markup {
         }
     };
     // List possibly missing messages first.
-    unknown.sort_by_key(|row| Reverse(resolution(*row)));
+    unknown.shared_sort_by_key(|row| Reverse(resolution(*row)));
     let mut counts: BTreeMap<Resolution, u64> = BTreeMap::new();
     counts.extend((pruned > 0).then_some((Resolution::Received, pruned)));
     for row in &unknown {

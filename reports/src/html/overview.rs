@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_record::{Reason, RunRecord, ScenarioWarning};
 use maud::{Markup, html};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     LinkedRun, badge, excess, join, layout, paragraph,
@@ -103,7 +104,7 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     if causes.is_empty() {
         return Markup::default();
     }
-    causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
+    causes.shared_sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
     html! {
         section #causes {
             h2 { "Failures by cause: " (plural(causes.len(), "cause")) }
@@ -139,7 +140,7 @@ fn cause_card(number: usize, cause: &Cause<'_>) -> Markup {
 }
 
 fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
-    let names: BTreeSet<&str> = runs.iter().map(|run| run.record.scenario.name.as_str()).collect();
+    let names: BTreeSet<&str> = runs.iter().map(|run| run.record.scenario.name.as_str()).collect_set();
     html! {
         (join(names.iter().take(NAMED_MAX), ", "))
         @if let Some(more) = excess(names.len(), NAMED_MAX) { " and " (count(more)) " more" }
@@ -230,7 +231,7 @@ pub(super) fn totals(runs: &[&RunRecord], listed: &[LinkedRun<'_>]) -> String {
             format!("{} simulated in {}{ratio}", seconds(simulated), seconds(wall))
         }
     };
-    let scenarios: BTreeSet<&str> = listed.iter().map(|run| run.record.scenario.name.as_str()).collect();
+    let scenarios: BTreeSet<&str> = listed.iter().map(|run| run.record.scenario.name.as_str()).collect_set();
     format!(
         "{} over {}: {} published and {} confirmed under {}, {took}.",
         capitalize(&plural(scenarios.len(), "scenario")),

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use ferret_record::{FaultRecord, FaultRecovery, FindingName, OUTAGE_MIN_NS, Outage, RunRecord, Service};
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::{column, fault_id, join, number_column, time_link};
 use crate::{
@@ -32,7 +33,7 @@ impl ServiceSummary {
     /// Returns the outages for the timeline, in time order. One that lies within another is omitted.
     pub(super) fn outermost_outages(&self) -> Vec<&Outage> {
         let mut outages: Vec<&Outage> = self.outages.iter().collect();
-        outages.sort_by_key(|outage| (outage.from_ns, Reverse(outage.to_ns)));
+        outages.shared_sort_by_key(|outage| (outage.from_ns, Reverse(outage.to_ns)));
         let mut shown_until = 0;
         outages.retain(|outage| {
             let longer = outage.to_ns > shown_until;
@@ -48,9 +49,9 @@ pub(super) fn table(run: &RunRecord, service: &ServiceSummary, number: usize) ->
         return Markup::default();
     }
     let mut longest: Vec<&Outage> = service.outages.iter().collect();
-    longest.sort_by_key(|outage| Reverse(outage.length_ns()));
+    longest.shared_sort_by_key(|outage| Reverse(outage.length_ns()));
     longest.truncate(OUTAGES_MAX);
-    longest.sort_by_key(|outage| outage.from_ns);
+    longest.shared_sort_by_key(|outage| outage.from_ns);
     html! {
         div.columns {
             section #silences { (outage_table(run, &longest, number)) }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use ferret_record::{InvariantResult, RunRecord};
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::{column, fault_id, number_column, prose::prose};
 use crate::{
@@ -59,7 +60,7 @@ fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Lifeline<'a>> 
         }
     }
     let position = |who: &str| run.timeline.nodes.iter().position(|node| node == who).map_or(0, |index| index + 1);
-    lines.sort_by_key(|line| (position(line.who), line.disk));
+    lines.shared_sort_by_key(|line| (position(line.who), line.disk));
     if lines.len() > LINES_MAX {
         lines.clear();
     }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use ferret_record::{RunRecord, compat::parse_passage};
+use warren_collections::CollectTree;
 
 use super::{
     MARKDOWN_BYTES_MAX, NOTES_BYTES, TEXT_CHARACTERS_MAX, cell, code, details, explained, gate_summary, push_while,
@@ -65,7 +66,7 @@ pub fn render_gate_summary(
     }
     // The sections have the warnings of the points. The first part of a point's folder is the name of its scenario.
     let points = explorations.iter().flat_map(|record| &record.points);
-    let explored: BTreeSet<&str> = points.filter_map(|point| point.folder.split('/').next()).collect();
+    let explored: BTreeSet<&str> = points.filter_map(|point| point.folder.split('/').next()).collect_set();
     render(runs, unmade, verdict, prefix, &|run| !explored.contains(run.scenario.name.as_str()))
 }
 

@@ -9,6 +9,7 @@ use ferret_record::{Passage, compat::parse_passage};
 
 pub use self::exploration::{render_exploration_markdown, render_exploration_summary, render_gate_summary};
 use ferret_record::{RunRecord, ScenarioWarning};
+use warren_collections::set_of;
 
 use crate::{
     GateRecord, InvariantVerdict, SkippedRuns, Verdict,
@@ -119,7 +120,7 @@ fn not_run(unmade: &SkippedRuns, titles: &Titles<'_>) -> String {
     for run in &unmade.runs {
         match scenarios.iter_mut().find(|entry| (entry.0, entry.1) == (run.scenario.as_str(), run.path.as_str())) {
             Some(entry) => drop(entry.2.insert(run.seed)),
-            None => scenarios.push((&run.scenario, &run.path, BTreeSet::from([run.seed]))),
+            None => scenarios.push((&run.scenario, &run.path, set_of([run.seed]))),
         }
     }
     let mut out = String::new();

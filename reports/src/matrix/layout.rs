@@ -1,8 +1,7 @@
 //! Arranges the points of an exploration in tables, rows and columns.
 
-use std::collections::BTreeSet;
-
 use ferret_record::PointFault;
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{MatrixCell, PointOutcome};
 use crate::{ExplorationRecord, RequestRow, RowDetails, compat};
@@ -70,7 +69,7 @@ impl<'a> Matrix<'a> {
     /// Returns the outcomes that the cells show, for a legend. The worst comes first.
     pub(crate) fn outcomes(&self) -> Vec<PointOutcome> {
         let cells = self.tables.iter().flat_map(|table| &table.rows).flat_map(|row| &row.cells).flatten();
-        let outcomes: BTreeSet<_> = cells.map(|cell| cell.outcome).collect();
+        let outcomes = cells.map(|cell| cell.outcome).collect_set();
         outcomes.into_iter().rev().collect()
     }
 }
@@ -83,7 +82,7 @@ impl<'a> Table<'a> {
             own.map(|point| point.column.table()).max() == Some(kind)
         });
         if kind != TableKind::Events {
-            events.sort_by_key(|event| record.planned_rows.iter().position(|row| row == event));
+            events.shared_sort_by_key(|event| record.planned_rows.iter().position(|row| row == event));
         }
 
         let mut columns = Vec::new();
@@ -92,7 +91,7 @@ impl<'a> Table<'a> {
                 columns.push(point.column);
             }
         }
-        columns.sort_by_key(|column| PointFault::all().position(|fault| *column == Column::Known(fault)));
+        columns.shared_sort_by_key(|column| PointFault::all().position(|fault| *column == Column::Known(fault)));
 
         let mut rows = Vec::new();
         for event in events {

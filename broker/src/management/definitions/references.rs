@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use serde_json::Value as Json;
+use warren_collections::CollectTree;
 
 use super::{
     Definitions,
@@ -70,7 +71,7 @@ impl Inventory {
         let objects = |list: List| {
             export[list.name()].as_array().into_iter().flatten().filter_map(move |json| Object::defined_by(list, json))
         };
-        Self(List::ALL.into_iter().flat_map(objects).collect())
+        Self(List::ALL.into_iter().flat_map(objects).collect_set())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use warren_collections::CollectTree;
 
 use super::{Saved, SavedMessage};
 use crate::{
@@ -86,7 +87,7 @@ impl From<Saved1> for Saved2 {
             sessions: old.sessions,
             number_last: old.number_last,
             ticket_last: old.ticket_last,
-            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect(),
+            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect_map(),
             ready: old.ready.into_iter().map(SavedMessage2::from).collect(),
             held: old.held.into_iter().map(|(message, by, taker)| (message.into(), by, taker)).collect(),
             ended: false,
@@ -112,7 +113,7 @@ impl From<Saved2> for Saved {
             sessions: old.sessions,
             number_last: old.number_last,
             ticket_last: old.ticket_last,
-            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect(),
+            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect_map(),
             ready: old.ready.into_iter().map(SavedMessage::from).collect(),
             held: old.held.into_iter().map(|(message, by, taker)| (message.into(), by, taker)).collect(),
             ended: old.ended,

@@ -10,6 +10,7 @@ use ferret_ledger::{
     recording::{Connection, EndCause, ExitCause, NEVER, Process, Recording, Time},
 };
 use ferret_record::{InvariantResult, Remedy};
+use warren_collections::CollectTree;
 
 use super::{counted, duration, seconds};
 
@@ -48,7 +49,7 @@ impl Scope {
     pub fn of_process(recording: &Recording, process: &Option<Process>) -> Self {
         let all = (0..).map(ClientId).zip(&recording.connections);
         let own = all.filter(|(_, connection)| process.is_none() || connection.process == *process);
-        Self(own.map(|(client, _)| client).collect())
+        Self(own.map(|(client, _)| client).collect_set())
     }
 
     /// The connections that have published or subscribed.
@@ -76,7 +77,7 @@ impl Scope {
     }
 
     pub fn of_channels(recording: &Recording, channels: impl IntoIterator<Item = ChannelId>) -> Self {
-        Self(channels.into_iter().map(|channel| recording.channel(channel).client).collect())
+        Self(channels.into_iter().map(|channel| recording.channel(channel).client).collect_set())
     }
 
     fn connections<'a>(&'a self, recording: &'a Recording) -> impl Iterator<Item = (&'a str, &'a Connection)> {

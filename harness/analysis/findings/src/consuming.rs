@@ -8,6 +8,7 @@ use ferret_ledger::{
     recording::{Delivery, EndCause, Recording, Time},
 };
 use ferret_record::{FindingName, InvariantResult, Remedy};
+use warren_collections::SharedSort;
 
 use super::{
     Case,
@@ -51,7 +52,7 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
         .filter(|delivery| delivery.deaths.is_empty() && topology.rules(delivery.queue, delivery.at).single_active);
     let mut acks: Vec<_> =
         ordered.filter_map(|delivery| Some((delivery.acked()?, delivery.publish?, delivery))).collect();
-    acks.sort_by_key(|(at, index, _)| (*at, *index));
+    acks.shared_sort_by_key(|(at, index, _)| (*at, *index));
     let mut finished = BTreeSet::new();
     let mut latest = BTreeMap::new();
     let mut cases = Vec::new();

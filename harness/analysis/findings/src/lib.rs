@@ -37,6 +37,7 @@ use ferret_ledger::{
     Account, Entry, Ledger,
     recording::{ExitCause, MILLISECOND, Recording, SECOND, Time},
 };
+use warren_collections::CollectTree;
 
 /// A witness shows at most this many events.
 const SHOWN: usize = 5;
@@ -199,7 +200,7 @@ fn violated_by(
 
     result.finding.cases = count as u64;
     result.finding.lists_cases = true;
-    result.finding.subjects.clients = result.witness.iter().map(|event| event.who.clone()).collect();
+    result.finding.subjects.clients = result.witness.iter().map(|event| event.who.clone()).collect_set();
     result.finding.advice = remedy.map(Advice::from);
     result
 }

@@ -10,6 +10,7 @@ use ferret_ledger::{
     recording::{Connection, FailedDial, NEVER, Process, Time},
 };
 use ferret_record::Service;
+use warren_collections::SharedSort;
 
 /// A period in which a queue served none of the clients that waited for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub fn find(ledger: &Ledger<'_>) -> Vec<Unserved> {
         confirms.entry(queue).or_default().extend(account.publish.confirmed());
         publishers.entry(&connection.process).or_default().insert(account.publish.at, queue);
     }
-    confirms.values_mut().for_each(|times| times.sort_unstable());
+    confirms.values_mut().for_each(|times| times.shared_sort());
 
     let mut found = Vec::new();
     for (process, publishes) in publishers {
@@ -41,7 +42,7 @@ pub fn find(ledger: &Ledger<'_>) -> Vec<Unserved> {
         let name = process.as_ref().map(|process| &process.name);
         let is_own = |dial: &&FailedDial| dial.process.is_none() || dial.process.as_ref() == name;
         let mut dials: Vec<&FailedDial> = recording.failed_dials.iter().filter(is_own).collect();
-        dials.sort_by_key(|dial| dial.began);
+        dials.shared_sort_by_key(|dial| dial.began);
         for Period { from, to } in disconnections(connections) {
             let first = dials.partition_point(|dial| dial.began < from);
             let attempts = &dials[first..dials.partition_point(|dial| dial.began < to)];

@@ -3,7 +3,7 @@
 //! Work is publishing to an exchange or queue, or consuming from a queue. An idle connection has none, so it need not
 //! be opened again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, ClientId, QueueId};
 use ferret_ledger::{
@@ -12,6 +12,7 @@ use ferret_ledger::{
     recording::{Address, Connection, EndCause, ExitCause, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
 };
 use ferret_record::{FindingName, InvariantResult, Remedy, WitnessEvent, WitnessKind};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     Case, Conclusion,
@@ -112,7 +113,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let mut interrupted_publishers = 0;
     for (work, by_client) in &activities {
         let mut in_order: Vec<_> = by_client.values().collect();
-        in_order.sort_by_key(|activity| activity.until());
+        in_order.shared_sort_by_key(|activity| activity.until());
         // Each `basic.consume` replaces one consumer.
         let mut replaced: BTreeMap<ChannelId, u64> = BTreeMap::new();
         for activity in in_order {
@@ -411,7 +412,7 @@ fn is_replaced(recording: &Recording, channel: ChannelId, at: Time) -> bool {
 /// Channels that the broker closed during their setup, on a connection that never did any work.
 fn closed_before_work(evidence: &Evidence<'_>, activities: &Activities<'_>, ended: Time) -> Vec<Case> {
     let recording = evidence.recording;
-    let working: BTreeSet<_> = activities.values().flat_map(BTreeMap::keys).collect();
+    let working = activities.values().flat_map(BTreeMap::keys).collect_set();
     let abandoned = closed_channels(recording).filter(|(channel, (at, end))| {
         let is_existence_test = matches!(end, EndCause::ChannelError { code: NOT_FOUND, .. });
         let has_worked = working.contains(&recording.channel(*channel).client);
@@ -427,7 +428,7 @@ fn backoff(recording: &Recording) -> InvariantResult {
     let ends = application(recording).filter_map(|connection| Some((connection.end.as_ref()?.0, -1)));
     let mut changes: Vec<(Time, isize)> =
         application(recording).map(|connection| (connection.opened, 1)).chain(ends).collect();
-    changes.sort_unstable();
+    changes.shared_sort();
     let (_, peak) =
         changes.iter().fold((0, 0), |(open, peak), (_, change)| (open + change, isize::max(peak, open + change)));
     let limit = DIALS_MAX + DIALS_PER_CONNECTION * peak as usize;
@@ -440,7 +441,7 @@ fn backoff(recording: &Recording) -> InvariantResult {
     let unseen = "a live run cannot count the attempts that the port of a dead node refused";
     result.explanation = recording.last_closed_port.map(|_| unseen.to_owned());
     let mut starts: Vec<Time> = recording.failed_dials.iter().map(|dial| dial.began).collect();
-    starts.sort_unstable();
+    starts.shared_sort();
     if let Some(burst) = starts.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
         let what = format!("failed to connect more than {limit} times within a second");
         result = result.violated(None, format!("the application {what}"));

@@ -12,6 +12,7 @@ use ferret_ledger::{
     recording::{Consumer, EndCause, ExitCause, NEVER, Process, SECOND, Time},
 };
 use ferret_record::{FindingName, InvariantResult, Remedy, Service};
+use warren_collections::SharedSort;
 
 use super::{Case, Unserved, counted, duration, holds, violated_by};
 
@@ -60,7 +61,7 @@ pub fn find(ledger: &Ledger<'_>, ended: Time) -> Vec<Stall> {
         }
     }
     stalls.retain(|stall| stall.length >= STALL_MIN);
-    stalls.sort_by_key(|stall| std::cmp::Reverse(stall.length));
+    stalls.shared_sort_by_key(|stall| std::cmp::Reverse(stall.length));
     stalls
 }
 

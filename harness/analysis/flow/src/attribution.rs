@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ferret_wire::Word;
+use warren_collections::{CollectTree, SharedSort, set_of};
 
 use crate::{Flow, Instant, Origin};
 
@@ -86,7 +87,7 @@ pub(crate) fn attribute(flow: &mut Flow) {
         worked_while_open: BTreeMap::new(),
         first_actions: BTreeMap::new(),
     };
-    for word in flow.works.iter().flat_map(|work| BTreeSet::from_iter(flow.words_of(work))) {
+    for word in flow.works.iter().flat_map(|work| set_of(flow.words_of(work))) {
         *attribution.frequency.entry(*word).or_default() += 1;
     }
     let first_choices = attribution.choose_all(&actions, &BTreeSet::new());
@@ -114,7 +115,7 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
     let of_calls = transactions.into_values().map(|calls| Action {
         process: &flow.calls[calls[0]].client.process,
         at: flow.calls[calls[0]].sent,
-        words: calls.iter().flat_map(|call| &flow.calls[*call].request.values).copied().collect(),
+        words: calls.iter().flat_map(|call| &flow.calls[*call].request.values).copied().collect_set(),
         statements: calls.iter().map(|call| &*flow.calls[*call].request.shape).collect(),
         subject: Subject::Calls(calls),
     });
@@ -122,12 +123,12 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
     let of_publishes = messages.map(|(index, message)| Action {
         process: &message.publisher,
         at: message.published,
-        words: message.words.iter().copied().collect(),
+        words: message.words.iter().copied().collect_set(),
         statements: Vec::new(),
         subject: Subject::Publish(index),
     });
     let mut actions: Vec<_> = of_calls.chain(of_publishes).collect();
-    actions.sort_by_key(|action| action.at);
+    actions.shared_sort_by_key(|action| action.at);
     actions
 }
 
@@ -144,7 +145,7 @@ fn find_polls(actions: &[Action<'_>], choices: &[Option<Choice>]) -> BTreeSet<us
         let certain = occurrences.iter().filter(|index| choices[**index].is_some_and(|it| it.is_certain)).count();
         idle >= POLLS_MIN && idle > certain
     };
-    by_statements.into_values().filter(is_poll).flatten().collect()
+    by_statements.into_values().filter(is_poll).flatten().collect_set()
 }
 
 impl<'a> Attribution<'a> {
@@ -223,8 +224,7 @@ impl<'a> Attribution<'a> {
     }
 
     fn score(&self, work: usize, words: &BTreeSet<Word>) -> Score {
-        let own =
-            BTreeSet::from_iter(self.flow.words_of(&self.flow.works[work]).iter().filter(|it| words.contains(it)));
+        let own = set_of(self.flow.words_of(&self.flow.works[work]).iter().filter(|it| words.contains(it)));
         let learners = words.iter().filter_map(|word| self.learned.get(word)).filter(|works| works.contains(&work));
         Score {
             of_message: own.into_iter().map(|word| UNIQUE_SCORE / self.frequency[word]).sum(),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_wire::{Protocol, RequestKind, Word};
+use warren_collections::{CollectTree, SharedSort, set_of};
 
 use crate::{Call, Flow, Origin};
 
@@ -54,7 +55,7 @@ impl Flow {
         let mut classes = Vec::new();
         for ((group, name, is_unnamed), paths) in by_name {
             let mut paths = Vec::from_iter(paths);
-            paths.sort_by_key(|(_, works)| (usize::MAX - works.len(), works[0]));
+            paths.shared_sort_by_key(|(_, works)| (usize::MAX - works.len(), works[0]));
             let rare = paths.split_off(paths.len().min(PATHS_MAX));
             let class = |difference, works, is_mixed| WorkClass {
                 group: group.clone(),
@@ -76,12 +77,12 @@ impl Flow {
                 let is_warm_up = extends_usual && *works == [first_work];
                 classes.push(WorkClass { is_warm_up, ..class(label, works.clone(), false) });
             }
-            let others = BTreeSet::from_iter(rare.into_iter().flat_map(|(_, works)| works));
+            let others = set_of(rare.into_iter().flat_map(|(_, works)| works));
             if !others.is_empty() {
                 classes.push(class(" (other paths)".to_owned(), Vec::from_iter(others), true));
             }
         }
-        classes.sort_by_key(|class| class.works[0]);
+        classes.shared_sort_by_key(|class| class.works[0]);
         classes
     }
 
@@ -112,7 +113,7 @@ impl Flow {
             let count = surplus.entry((&call.client.group, self.statement(call))).or_default();
             *count += if call.work.is_none() { 1 } else { -1 };
         }
-        surplus.into_iter().filter(|(_, count)| *count > 0).map(|(write, _)| write).collect()
+        surplus.into_iter().filter(|(_, count)| *count > 0).map(|(write, _)| write).collect_set()
     }
 
     /// Returns a call's request without its values. A path or a key can have a value that looks like a word, such as a

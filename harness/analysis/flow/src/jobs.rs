@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_wire::Word;
+use warren_collections::CollectTree;
 
 use crate::{Flow, Origin, Work};
 
@@ -45,7 +46,7 @@ enum Identity<'a> {
 pub(crate) fn jobs<'a>(flow: &'a Flow, without_faults: &Flow) -> Vec<Job<'a>> {
     let mut seen = BTreeSet::new();
     let bodies = without_faults.messages.iter().map(|message| (&message.name, message.body_hash));
-    let common_bodies: BTreeSet<u64> = bodies.filter(|body| !seen.insert(*body)).map(|(_, hash)| hash).collect();
+    let common_bodies: BTreeSet<u64> = bodies.filter(|body| !seen.insert(*body)).map(|(_, hash)| hash).collect_set();
     let mut jobs: Vec<Job<'_>> = Vec::new();
     let mut known: BTreeMap<JobKey<'_>, usize> = BTreeMap::new();
     let mut job_of_work: Vec<usize> = Vec::new();

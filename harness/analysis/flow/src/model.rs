@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::application::{ProcessFault, RequestError, RequestLabels};
 use ferret_wire::{Protocol, Reply, Request, RequestKind, ServerError, Transaction, Word};
+use warren_collections::SharedSort;
 
 #[derive(Clone, Debug, Default)]
 pub struct Flow {
@@ -244,7 +245,7 @@ impl Flow {
                 self.works.push(Work { peer: call.server.clone(), origin: Origin::Request(index), began, ended });
             }
         }
-        self.works.sort_by_key(|work| work.began);
+        self.works.shared_sort_by_key(|work| work.began);
         crate::attribution::attribute(self);
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     Flow, Instant, Origin,
     jobs::{Job, JobKey, jobs},
@@ -42,7 +44,7 @@ fn handlings_by_group<'a>(flow: &'a Flow, without_faults: &Flow) -> BTreeMap<&'a
     }
 
     for handlings in groups.values_mut() {
-        handlings.sort_by_key(|handling| handling.began);
+        handlings.shared_sort_by_key(|handling| handling.began);
     }
     groups
 }
@@ -70,7 +72,7 @@ fn has_overlap(handlings: &[Handling<'_>]) -> bool {
 
 /// Returns the position in `usual` of each handling's message, or `None` if the messages cannot be matched.
 fn usual_positions(handlings: &[Handling<'_>], usual: &[Handling<'_>]) -> Option<Vec<usize>> {
-    let mut unmatched: BTreeMap<_, _> = usual.iter().enumerate().map(|(position, it)| (it.key, position)).collect();
+    let mut unmatched = usual.iter().enumerate().map(|(position, it)| (it.key, position)).collect_map();
     let mut positions = vec![0; handlings.len()];
     let mut new = Vec::new();
     for (index, handling) in handlings.iter().enumerate() {
@@ -91,8 +93,8 @@ fn usual_positions(handlings: &[Handling<'_>], usual: &[Handling<'_>]) -> Option
     for (key, position) in unmatched {
         old.push((key.class, usual[position].published?, position));
     }
-    old.sort();
-    new.sort();
+    old.shared_sort();
+    new.shared_sort();
     if !old.iter().map(|(class, ..)| class).eq(new.iter().map(|(class, ..)| class)) {
         return None;
     }

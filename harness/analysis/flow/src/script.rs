@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use warren_collections::CollectTree;
+
 use crate::{Call, Flow, Origin, Protocol, Request, Word};
 
 /// Matching the writes of two runs takes quadratic time.
@@ -127,7 +129,7 @@ pub fn messages_of_failed_requests(flow: &Flow, loads: &BTreeSet<&str>) -> BTree
             failed.insert(index);
         }
     }
-    (0..flow.messages.len()).filter(|index| serves(flow.messages[*index].work, &failed)).collect()
+    (0..flow.messages.len()).filter(|index| serves(flow.messages[*index].work, &failed)).collect_set()
 }
 
 /// A test may expect an error, and then gets the same one without faults.
@@ -155,7 +157,7 @@ fn messages(load: &str, flow: &Flow) -> usize {
 }
 
 fn values(call: &Call) -> BTreeSet<Word> {
-    call.request.values.iter().copied().collect()
+    call.request.values.iter().copied().collect_set()
 }
 
 fn shared(values: &BTreeSet<Word>, request: &Request) -> usize {

@@ -7,6 +7,7 @@
 //! fault had an effect, it names that fault.
 
 use ferret_record::{FaultRecord, MessageIncident, took};
+use warren_collections::SharedSort;
 
 use crate::{
     Account, Ledger, Outcome,
@@ -22,7 +23,7 @@ pub fn incidents(accounts: &[&Account<'_>], ledger: &Ledger<'_>, faults: &[Fault
     let with_drain: Vec<&Delivery> = accounts.iter().flat_map(|it| it.deliveries.iter().copied()).collect();
     let mut deliveries = with_drain.clone();
     deliveries.retain(|delivery| !recording.connection(delivery.channel).is_drain);
-    deliveries.sort_by_key(|delivery| (delivery.queue, delivery.sent));
+    deliveries.shared_sort_by_key(|delivery| (delivery.queue, delivery.sent));
     let found = [
         accounts.last().and_then(|last| unfinished(last, &deliveries, ledger, faults)),
         deliveries.windows(2).find_map(|pair| repeat(pair[0], pair[1], recording, faults)),

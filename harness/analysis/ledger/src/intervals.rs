@@ -2,6 +2,7 @@
 
 use ferret_events::{EventKind, History};
 use ferret_record::{FaultEffect, FaultRecord};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use crate::recording::{Connection, NEVER, SECOND, Time};
@@ -18,7 +19,7 @@ pub struct Intervals(Vec<(Time, Time)>);
 impl FromIterator<(Time, Time)> for Intervals {
     fn from_iter<T: IntoIterator<Item = (Time, Time)>>(intervals: T) -> Self {
         let mut intervals: Vec<_> = intervals.into_iter().filter(|(from, to)| from <= to).collect();
-        intervals.sort_unstable();
+        intervals.shared_sort();
         intervals.dedup_by(|(next_from, next_to), (_, kept_to)| {
             let overlaps = next_from <= kept_to;
             if overlaps {

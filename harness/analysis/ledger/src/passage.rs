@@ -12,6 +12,7 @@
 use std::mem;
 
 use ferret_events::Nanos;
+use warren_collections::SharedSort;
 
 use crate::{
     intervals::TRANSIT_TIME_MAX,
@@ -94,7 +95,7 @@ impl Recording {
         let positions = self.seen.iter().enumerate();
         let mut events: Vec<_> =
             positions.map(|(position, (_, seen))| (Nanos(self.passage(position).sent), seen)).collect();
-        events.sort_by_key(|(at, _)| *at);
+        events.shared_sort_by_key(|(at, _)| *at);
         events
     }
 
@@ -108,7 +109,7 @@ impl Recording {
         }
 
         for deliveries in &mut by_publish {
-            deliveries.sort_by_key(|delivery| delivery.sent);
+            deliveries.shared_sort_by_key(|delivery| delivery.sent);
             self.move_unread_first(deliveries);
         }
         by_publish

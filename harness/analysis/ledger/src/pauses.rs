@@ -11,6 +11,7 @@ use std::{
 
 use ferret_events::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
 use ferret_record::Standstill;
+use warren_collections::{CollectTree, SharedSort};
 
 use crate::{
     intervals::TRANSIT_TIME_MAX,
@@ -83,7 +84,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     }
     let spans = connection_spans(state, seen(), &of_channel);
     let first = first_connections(&spans);
-    let last: BTreeMap<usize, usize> = first.iter().copied().zip(0..).collect();
+    let last: BTreeMap<usize, usize> = first.iter().copied().zip(0..).collect_map();
     let mut by_client: BTreeMap<usize, ClientProgress> = BTreeMap::new();
     let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
     for (at, seen) in seen() {
@@ -151,7 +152,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
             Some(Standstill { client, from_ns: from.0, to_ns: to.0, went_on: resumed_on.is_some(), went_on_as })
         })
         .collect();
-    pauses.sort_by_key(|one| Reverse(one.lasted_ns()));
+    pauses.shared_sort_by_key(|one| Reverse(one.lasted_ns()));
     pauses.truncate(REPORTED_MAX);
     pauses
 }
@@ -245,7 +246,7 @@ fn link_successors<'a, K: Ord>(
     let mut lost: Vec<(Nanos, usize)> =
         spans.iter().enumerate().filter_map(|(number, span)| Some((span.lost?, number))).collect();
     lost.retain(|(_, number)| successors[*number].is_none());
-    lost.sort_unstable();
+    lost.shared_sort();
     for (at, number) in lost {
         let next = keys(&spans[number]).into_iter().filter_map(|key| {
             let free = free.get_mut(&key)?;

@@ -1,6 +1,8 @@
 //! An answer may differ after a fault, as "pending" does from "done". These two kinds of difference are wrong anyway.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use warren_collections::{CollectTree, map_of};
 
 use crate::{Difference, Kind, Outcome, Row, Rules, TableKind, times};
 
@@ -25,7 +27,7 @@ pub(crate) fn with_unknown_ids(run: &Outcome, usual: &Outcome, rules: &Rules) ->
 
         let [stored, usually_stored] = [run, usual].map(stored_ids);
         let request = |row: &Row| Vec::from_iter(table.key.iter().map(|column| row.get(column).cloned()));
-        let usual_answers = BTreeMap::from_iter(table.rows.iter().map(|row| (request(row), row)));
+        let usual_answers = map_of(table.rows.iter().map(|row| (request(row), row)));
         for answer in run.rows(id) {
             let Some(expected) = usual_answers.get(&request(answer)) else { continue };
             let is_unknown = |column: &&String| {
@@ -57,7 +59,7 @@ pub(crate) fn with_unknown_ids(run: &Outcome, usual: &Outcome, rules: &Rules) ->
 
 fn stored_ids(outcome: &Outcome) -> BTreeSet<&str> {
     let rows = outcome.tables.values().filter(|table| table.kind.is_lasting()).flat_map(|table| &table.rows);
-    rows.flat_map(Row::values).flat_map(|text| words(text)).filter(|word| is_id(word)).collect()
+    rows.flat_map(Row::values).flat_map(|text| words(text)).filter(|word| is_id(word)).collect_set()
 }
 
 fn is_id(text: &str) -> bool {

@@ -7,6 +7,8 @@ use std::{
     rc::Rc,
 };
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     Difference, EXPIRY, Extent, Kind, Outcome, Row, Rules, Table, TableId, TableKind,
     large::{self, Listed},
@@ -61,7 +63,7 @@ impl<'a> Comparison<'a> {
 
     /// Lists the tables that can be compared.
     pub fn tables(&self) -> BTreeSet<&'a TableId> {
-        self.run.tables.keys().chain(self.reference.tables.keys()).filter(|id| self.can_compare(id)).collect()
+        self.run.tables.keys().chain(self.reference.tables.keys()).filter(|id| self.can_compare(id)).collect_set()
     }
 
     pub fn can_compare(&self, id: &TableId) -> bool {
@@ -235,7 +237,7 @@ impl<'a> TableComparison<'_, 'a> {
         for row in &rows {
             *counts.entry(quoted_ids(row)).or_default() += 1;
         }
-        rows.sort_by_cached_key(|row| Reverse(counts[&quoted_ids(row)]));
+        rows.shared_sort_by_cached_key(|row| Reverse(counts[&quoted_ids(row)]));
         rows
     }
 
@@ -248,7 +250,7 @@ impl<'a> TableComparison<'_, 'a> {
         let new_cells: Vec<&Row> = new_rows.iter().map(|row| &row.cells).collect();
         let weak_columns = if has_key { generated.clone() } else { [&generated[..], &self.table.key].concat() };
         let mut pairing = Pairing::of(&missing_cells, &new_cells, key, &weak_columns).completed();
-        pairing.similar.sort_unstable();
+        pairing.similar.shared_sort();
 
         let mut differences = Vec::new();
         for (missing, new) in pairing.similar {
@@ -269,7 +271,8 @@ impl<'a> TableComparison<'_, 'a> {
 
             columns.extend(self.columns_with_wrong_times(actual, expected, &columns));
             // The sentence names the first, and a changed value says more than a null.
-            columns.sort_by_key(|column| !(actual.raw.contains_key(column) && expected.raw.contains_key(column)));
+            columns
+                .shared_sort_by_key(|column| !(actual.raw.contains_key(column) && expected.raw.contains_key(column)));
             differences.push(Difference { columns, ..self.difference(Kind::Different, &[actual], &[expected]) });
         }
 
@@ -288,7 +291,7 @@ impl<'a> TableComparison<'_, 'a> {
         let mut differences: Vec<Difference> = Vec::new();
         for index in 0..run[0].times.len() {
             for rows in [&mut run, &mut reference] {
-                rows.sort_by(|one, other| one.times[index].1.seconds.total_cmp(&other.times[index].1.seconds));
+                rows.shared_sort_by(|one, other| one.times[index].1.seconds.total_cmp(&other.times[index].1.seconds));
             }
 
             for (actual, expected) in run.iter().zip(&reference) {
@@ -312,7 +315,7 @@ impl<'a> TableComparison<'_, 'a> {
         let is_equal = |(column, _): &&(&str, Time)| !known.iter().any(|other| other == column);
         let times = actual.times.iter().filter(is_equal).zip(expected.times.iter().filter(is_equal));
         let wrong = times.filter(|((_, own), (_, usual))| !self.is_plausible_time(*own, *usual));
-        wrong.map(|((column, _), _)| (*column).to_owned()).collect()
+        wrong.map(|((column, _), _)| (*column).to_owned()).collect_set()
     }
 
     /// A time is a reading of the clock plus a period. The period must be the same in both runs. Each reading lies
@@ -393,7 +396,7 @@ impl<'a> TableComparison<'_, 'a> {
             columns: Vec::new(),
             identity,
             is_of_time: false,
-            has_new_ids: actual.iter().map(|row| &row.ids).collect::<BTreeSet<_>>().len() > expected.len(),
+            has_new_ids: actual.iter().map(|row| &row.ids).collect_set().len() > expected.len(),
             may_vary: growth.is_some_and(|growth| !is_steady(&growth.steady_rows))
                 || (is_one_sided && self.variation().is_some_and(|it| it.has_varying_rest)),
             bookkeeping: BTreeSet::new(),
@@ -406,7 +409,7 @@ fn differ_only_in_new_keys(missing: &[&MaskedRow<'_>], new: &[&MaskedRow<'_>], k
     let sorted_cells = |rows: &[&MaskedRow<'_>], of_key: bool| {
         let mut rows: Vec<Row> = rows.iter().map(|row| row.cells.clone()).collect();
         rows.iter_mut().for_each(|row| row.retain(|column, _| key.contains(column) == of_key));
-        rows.sort();
+        rows.shared_sort();
         rows
     };
 
@@ -417,7 +420,7 @@ fn differ_only_in_new_keys(missing: &[&MaskedRow<'_>], new: &[&MaskedRow<'_>], k
 
 /// Returns as many of `rows` as `others` lacks. It prefers those that `others` does not have with the same real values.
 fn without_equal_rows<'m, 'a>(mut rows: Vec<&'m MaskedRow<'a>>, others: &[&MaskedRow<'a>]) -> Vec<&'m MaskedRow<'a>> {
-    let present: BTreeSet<&Row> = others.iter().map(|row| row.raw).collect();
-    rows.sort_by_key(|row| !present.contains(row.raw));
+    let present: BTreeSet<&Row> = others.iter().map(|row| row.raw).collect_set();
+    rows.shared_sort_by_key(|row| !present.contains(row.raw));
     rows.split_off(others.len())
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use warren_collections::{SharedSort, map_of};
+
 use crate::{EXPIRY, Row, Table, TableId, TableKind};
 
 /// A sentence has at most this many columns of a row, and this many characters of a value.
@@ -60,7 +62,7 @@ impl Kind {
 impl Difference {
     /// `count` is `None` if the run has not touched the table, and has therefore not read it.
     pub(crate) fn of_hashes(id: &TableId, table: &Table, count: Option<u64>, usual_count: u64) -> Self {
-        let row = |count: u64| Row::from([(ROW_COUNT.to_owned(), count.to_string())]);
+        let row = |count: u64| map_of([(ROW_COUNT.to_owned(), count.to_string())]);
         Self {
             table: id.clone(),
             table_kind: table.kind,
@@ -241,7 +243,7 @@ impl Difference {
 fn describe_cells(row: &Row, mut columns: Vec<&String>) -> String {
     // An id such as `order-3` says more than an amount or a status.
     let is_id = |text: &str| text.contains(char::is_numeric) && text.contains(char::is_alphabetic);
-    columns.sort_by_key(|column| !is_id(&row[*column]));
+    columns.shared_sort_by_key(|column| !is_id(&row[*column]));
 
     match columns[..] {
         [] => String::new(),

@@ -6,6 +6,7 @@ use std::{
 };
 
 use ferret_flow::script::Script;
+use warren_collections::CollectTree;
 
 use crate::{
     Difference, Gap, Kind, Outcome, Parked, Rules, TableId, TableKind, Withheld, compare::Comparison, search::Search,
@@ -153,7 +154,7 @@ pub fn judge(run: &Outcome, usual: &Arc<Outcome>, inputs: &Inputs, rules: &Rules
     late.open_differences().for_each(|difference| runs.note_lasting(difference));
 
     // The late outcome also has the large tables that the first one has skipped.
-    let remaining: BTreeSet<TableId> = late.open_differences().map(|it| it.table.clone()).collect();
+    let remaining: BTreeSet<TableId> = late.open_differences().map(|it| it.table.clone()).collect_set();
     judgement.differences.retain(|it| remaining.contains(&it.table) && !it.is_of_skipped_table());
     if judgement.differences.is_empty() { late } else { judgement }
 }

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     Outcome, Row, Rules, TableId, TableKind,
     mask::{ID_BYTES_MIN, Id},
@@ -143,7 +145,7 @@ impl Link {
         let first_dangling = |ends: &Ends<'_, '_>| {
             let targets = self.to.iter().zip(&ends.to);
             let known: BTreeSet<&Id> =
-                targets.flat_map(|(to, rows)| rows.iter().filter_map(|it| to.id_in(it))).collect();
+                targets.flat_map(|(to, rows)| rows.iter().filter_map(|it| to.id_in(it))).collect_set();
             ends.from.iter().position(|row| self.from.id_in(row).is_some_and(|id| !known.contains(id)))
         };
         first_dangling(run).filter(|_| first_dangling(reference).is_none()).map(|index| run.from[index].raw)
@@ -156,7 +158,7 @@ impl Link {
                 targets.entry(id).or_default().push(&row.cells);
             }
         }
-        targets.values_mut().for_each(|rows| rows.sort());
+        targets.values_mut().for_each(|rows| rows.shared_sort());
 
         let sources: Vec<_> =
             ends.from.iter().enumerate().filter_map(|(index, row)| Some((index, row, self.from.id_in(row)?))).collect();

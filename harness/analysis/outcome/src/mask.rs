@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     times::Reading,
     tokens::{Words, token_ranges, tokens},
@@ -215,13 +217,13 @@ impl Slot {
             slot.around_id = Some(around_id);
         }
 
-        let moved_words: BTreeSet<&str> = moved.iter().flat_map(|pair| [pair.before, pair.after]).collect();
+        let moved_words: BTreeSet<&str> = moved.iter().flat_map(|pair| [pair.before, pair.after]).collect_set();
         slot.bytes_min = moved_words.iter().map(|word| word.len()).min().unwrap_or(0);
 
         // If most rows have drawn another short value, the others have drawn the same one by chance.
         if !is_drawn {
             let words = fixed.iter().map(|pair| pair.before).filter(|word| !moved_words.contains(word));
-            slot.fixed = words.map(str::to_owned).collect();
+            slot.fixed = words.map(str::to_owned).collect_set();
         }
         slot
     }
@@ -234,7 +236,7 @@ impl Slot {
     fn add_motions(&mut self, pair: &WordPair<'_>, unmoved: &mut BTreeSet<String>) -> Option<usize> {
         let before = tokens(pair.before);
         let after = tokens(pair.after);
-        let others: BTreeSet<_> = after.iter().collect();
+        let others = after.iter().collect_set();
         let moved_bytes: usize = before.iter().filter(|token| !others.contains(token)).map(|token| token.len()).sum();
         self.has_doubtful_id |= moved_bytes > ID_BYTES_MAX;
 
@@ -349,7 +351,7 @@ impl Renumbering {
 /// Returns whether the second items of the pairs are the first ones in some order.
 fn have_same_items<T: Ord>(pairs: impl Iterator<Item = (T, T)>) -> bool {
     let (mut first, mut second): (Vec<T>, Vec<T>) = pairs.filter(|(one, other)| one != other).unzip();
-    first.sort();
-    second.sort();
+    first.shared_sort();
+    second.shared_sort();
     first == second
 }

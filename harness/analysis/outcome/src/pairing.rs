@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{Row, tokens::tokens};
 
 /// A row is compared with at most this many others for each of its rarest tokens, which keeps the time linear.
@@ -26,7 +28,7 @@ impl Pairing {
     /// `key` is empty unless it identifies a row in both tables.
     pub fn of(left: &[&Row], right: &[&Row], key: &[String], generated: &[String]) -> Self {
         let mut pairing =
-            Self { similar: Vec::new(), left: (0..left.len()).collect(), right: (0..right.len()).collect() };
+            Self { similar: Vec::new(), left: (0..left.len()).collect_set(), right: (0..right.len()).collect_set() };
         pairing.pair_equal(|index| left[index], |index| right[index]);
 
         if !key.is_empty() {
@@ -56,8 +58,8 @@ impl Pairing {
     }
 
     fn pair_by_tokens(&mut self, left: &[&Row], right: &[&Row], generated: &[String]) {
-        let left_features: BTreeMap<_, _> = self.left.iter().map(|index| (*index, features(left[*index]))).collect();
-        let right_features: BTreeMap<_, _> = self.right.iter().map(|index| (*index, features(right[*index]))).collect();
+        let left_features = self.left.iter().map(|index| (*index, features(left[*index]))).collect_map();
+        let right_features = self.right.iter().map(|index| (*index, features(right[*index]))).collect_map();
         let weights = weights(left_features.values(), right_features.values(), generated);
 
         let mut holders: BTreeMap<Feature<'_>, BTreeSet<usize>> = BTreeMap::new();
@@ -70,7 +72,7 @@ impl Pairing {
         for (index, own) in &left_features {
             let mut shared: Vec<_> =
                 own.iter().filter(|it| holders.get(*it).is_some_and(|it| !it.is_empty())).collect();
-            shared.sort_by(|one, other| weights[*other].total_cmp(&weights[*one]));
+            shared.shared_sort_by(|one, other| weights[*other].total_cmp(&weights[*one]));
             let score = |candidate: usize| -> f64 {
                 shared.iter().filter(|it| right_features[&candidate].contains(**it)).map(|it| weights[*it]).sum()
             };
@@ -95,7 +97,7 @@ impl Pairing {
 }
 
 fn features(row: &Row) -> BTreeSet<Feature<'_>> {
-    row.iter().flat_map(|(column, text)| tokens(text).into_iter().map(|token| (column.as_str(), token))).collect()
+    row.iter().flat_map(|(column, text)| tokens(text).into_iter().map(|token| (column.as_str(), token))).collect_set()
 }
 
 /// Weighs the tokens that both sides have. A rare one counts more. So does one of a column that mostly agrees, because

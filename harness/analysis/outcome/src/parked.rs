@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_flow::script::Script;
+use warren_collections::CollectTree;
 
 use crate::{Difference, Kind, Row, tokens::tokens, variation::TableVariation};
 
@@ -50,7 +51,7 @@ impl Evidence<'_> {
         for effect in self.of_withholding.iter().filter(|it| matches!(it.kind, Kind::Missing | Kind::Different)) {
             effects.entry(&effect.expected[0]).or_default().push(effect);
         }
-        let beyond: BTreeSet<&Row> = self.beyond_withholding.iter().flat_map(|it| &it.actual).collect();
+        let beyond: BTreeSet<&Row> = self.beyond_withholding.iter().flat_map(|it| &it.actual).collect_set();
         let has_other_hashes = self.beyond_withholding.iter().any(|it| it.kind == Kind::Hashed);
         // Equal rows are interchangeable, so the reference must lack as many as the run does.
         let lacks_more = self.beyond_withholding.iter().any(|it| matches!(it.kind, Kind::Missing | Kind::Different));

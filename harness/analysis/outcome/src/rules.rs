@@ -4,6 +4,7 @@ use std::{borrow::Cow, collections::BTreeSet};
 
 use ferret_catalog::celery;
 use ferret_text::internal::wildcard::matches;
+use warren_collections::CollectTree;
 
 use crate::{Outcome, Row, TableId, bookkeeping};
 
@@ -66,7 +67,7 @@ impl Rules {
 }
 
 pub(crate) fn columns_of<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeSet<&'a str> {
-    rows.into_iter().flat_map(Row::keys).map(String::as_str).collect()
+    rows.into_iter().flat_map(Row::keys).map(String::as_str).collect_set()
 }
 
 fn replace_name(text: &str, name: &str) -> String {

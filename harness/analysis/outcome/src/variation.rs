@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use warren_collections::CollectTree;
+
 use crate::{
     Extent, Outcome, Row, Rules, Table, TableId, TableKind,
     large::{self, Listed},
@@ -60,7 +62,7 @@ impl Variation {
     pub fn measure(experiments: &[Experiment], rules: &Rules) -> Self {
         let shifts: Vec<Shift> = experiments.iter().map(Experiment::shift).collect();
         let outcomes = experiments.iter().flat_map(|it| [&it.reference, &it.twin]);
-        let tables: BTreeMap<&TableId, &Table> = outcomes.flat_map(|outcome| &outcome.tables).collect();
+        let tables: BTreeMap<&TableId, &Table> = outcomes.flat_map(|outcome| &outcome.tables).collect_map();
 
         let mut variation = Self::default();
         for (id, table) in tables.into_iter().filter(|(id, _)| !rules.ignores_table(id)) {
@@ -124,11 +126,11 @@ pub(crate) fn has_sequence(outcome: &Outcome) -> bool {
 
 /// Hibernate draws from a sequence itself, so the store does not know that its key is generated.
 pub(crate) fn id_columns(table: &Table) -> BTreeSet<&String> {
-    table.generated.iter().chain(table.key.first().filter(|_| table.key.len() == 1)).collect()
+    table.generated.iter().chain(table.key.first().filter(|_| table.key.len() == 1)).collect_set()
 }
 
 fn numbers(rows: &[Row], column: &str) -> BTreeSet<u64> {
-    rows.iter().filter_map(|row| row.get(column)?.parse().ok()).collect()
+    rows.iter().filter_map(|row| row.get(column)?.parse().ok()).collect_set()
 }
 
 impl TableVariation {
@@ -203,11 +205,11 @@ impl TableVariation {
 
         // Fewer rows are distinct by chance.
         let are_distinct = |rows: &&[Row]| {
-            let contents: BTreeSet<Row> = rows.iter().map(|row| self.content(table, row, &columns)).collect();
+            let contents: BTreeSet<Row> = rows.iter().map(|row| self.content(table, row, &columns)).collect_set();
             rows.len() >= 3 && contents.len() == rows.len()
         };
         Growth {
-            steady_rows: steady.map(|(row, _)| row.clone()).collect(),
+            steady_rows: steady.map(|(row, _)| row.clone()).collect_set(),
             has_distinct_rows: experiments.iter().flatten().all(are_distinct),
         }
     }

@@ -13,6 +13,7 @@ use ferret_ledger::{
 use ferret_model::application::name_pattern;
 use ferret_proxy::links::CallLog;
 use serde_json::Value;
+use warren_collections::{CollectTree, SharedSort};
 
 use crate::processes::instance::Instance;
 
@@ -30,7 +31,7 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
         changes: changes(recording, instances),
         control_messages: (0..recording.publishes.len())
             .filter(|index| recording.publishes[*index].is_control_traffic())
-            .collect(),
+            .collect_set(),
         is_truncated: log.is_truncated() || recording.publishes.len() > FLOW_MESSAGES_MAX,
         ..Flow::default()
     };
@@ -54,7 +55,7 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
     }
 
     let by_publish = recording.deliveries_by_publish();
-    let groups: BTreeMap<&str, &str> = instances.iter().map(|it| (&*it.owner.name, &*it.owner.group)).collect();
+    let groups: BTreeMap<&str, &str> = instances.iter().map(|it| (&*it.owner.name, &*it.owner.group)).collect_map();
     for (began, delivery) in deliveries {
         let process = recording.connection(delivery.channel).service();
         let Some((process, group)) = process.and_then(|name| groups.get_key_value(name)) else { continue };
@@ -183,6 +184,6 @@ fn changes(recording: &Recording, instances: &[Instance]) -> Vec<ProcessChange> 
             changes.push(ProcessChange { is_injected, ..change(exit.at, life.end.clone()) });
         }
     }
-    changes.sort_by_key(|change| change.at_ns);
+    changes.shared_sort_by_key(|change| change.at_ns);
     changes
 }

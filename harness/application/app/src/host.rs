@@ -20,6 +20,7 @@ use ferret_proxy::{
 use ferret_record::FaultRecord;
 pub use ferret_record::LostWrites;
 use serde_json::Value;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::{hosts::Resolver, run::Idleness};
@@ -160,5 +161,5 @@ pub type OutputSink = Rc<dyn Fn(&[u8])>;
 /// Returns the variables for a cluster with these URLs. The first node listens on `port` of 127.0.0.1.
 pub fn amqp_variables(urls: &[String], port: u16) -> Variables {
     let values = [urls[0].clone(), urls.join(","), "127.0.0.1".to_owned(), port.to_string()];
-    ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT"].map(str::to_owned).into_iter().zip(values).collect()
+    ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT"].map(str::to_owned).into_iter().zip(values).collect_map()
 }

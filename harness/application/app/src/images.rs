@@ -10,6 +10,7 @@ use std::{
 
 use ferret_images::{Image, Store, Wanted};
 use ferret_model::Scenario;
+use warren_collections::CollectTree;
 
 /// By the folder that a relative path refers to, and by name.
 static LOADED: Mutex<BTreeMap<(PathBuf, String), Arc<Image>>> = Mutex::new(BTreeMap::new());
@@ -49,5 +50,5 @@ pub fn present_images(scenario: &Scenario) -> BTreeMap<&str, Arc<Image>> {
         matches!(found, Ok(Some(_)))
     };
     let present = scenario.images().into_iter().filter(is_present);
-    present.filter_map(|name| Some((name, load_image(name, folder).ok()?))).collect()
+    present.filter_map(|name| Some((name, load_image(name, folder).ok()?))).collect_map()
 }

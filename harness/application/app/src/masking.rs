@@ -8,6 +8,7 @@ use ferret_events::{EventKind, History};
 use ferret_record::traffic::Traffic;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use warren_collections::CollectTree;
 use warren_platform::Observation;
 
 use crate::run::{Judged, Observations};
@@ -68,10 +69,11 @@ fn mask_traffic(secrets: &Secrets, traffic: &mut Traffic) {
     for connection in &mut traffic.connections {
         connection.name.iter_mut().for_each(mask);
         connection.subscriptions.iter_mut().for_each(|subscription| mask(&mut subscription.queue));
-        connection.received_from = connection.received_from.iter().map(|queue| secrets.mask_values(queue)).collect();
+        connection.received_from =
+            connection.received_from.iter().map(|queue| secrets.mask_values(queue)).collect_set();
         let addresses = connection.published_to.iter();
         connection.published_to =
-            addresses.map(|(exchange, key)| (secrets.mask_values(exchange), secrets.mask_values(key))).collect();
+            addresses.map(|(exchange, key)| (secrets.mask_values(exchange), secrets.mask_values(key))).collect_set();
     }
     for message in &mut traffic.messages {
         message.id.iter_mut().for_each(mask);

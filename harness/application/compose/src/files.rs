@@ -5,6 +5,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use warren_collections::SharedSort;
 use warren_types::text::decode;
 
 use crate::error::{ErrorKind, InitError};
@@ -65,6 +66,6 @@ pub(crate) fn base_name(path: &str) -> &str {
 /// Returns the entries of a folder in the order of their names, or none if it cannot be read.
 pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path()).collect();
-    paths.sort();
+    paths.shared_sort();
     paths
 }

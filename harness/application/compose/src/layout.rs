@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use warren_collections::SharedSort;
+
 use crate::files::{entries, join, parent};
 
 /// A file or folder of the host that is copied or mounted into a container.
@@ -68,7 +70,7 @@ impl Layout {
         let of_folders = of_folders.filter_map(|host| Some(folder.join(host.file_name()?)));
         let single = all().filter(|it| it.inside.parent() == Some(folder)).map(|it| it.inside.clone());
         let mut paths: Vec<PathBuf> = of_folders.chain(single).collect();
-        paths.sort();
+        paths.shared_sort();
         paths.dedup();
         let mappings = paths.into_iter().filter_map(|inside| Some(Mapping { host: self.host_path(&inside)?, inside }));
         mappings.filter(|mapping| mapping.host.is_file()).collect()

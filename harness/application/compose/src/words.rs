@@ -4,6 +4,7 @@ use std::ops::Range;
 
 pub(crate) use ferret_text::internal::secrets::HOLE;
 use ferret_text::internal::variables::{Operator, Part, Reference, Template};
+use warren_collections::SharedSort;
 
 use crate::files::base_name;
 
@@ -54,7 +55,7 @@ impl Flat {
 
     /// Applies `edits`. Of two that overlap, only the one that starts first applies.
     pub(crate) fn edited(&self, mut edits: Vec<Edit>) -> Template {
-        edits.sort_by_key(|edit| edit.range.start);
+        edits.shared_sort_by_key(|edit| edit.range.start);
         let mut template = Template::default();
         let mut done = 0;
         for edit in edits {

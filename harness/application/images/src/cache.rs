@@ -25,6 +25,7 @@ use std::{
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tempfile::TempDir;
+use warren_collections::CollectTree;
 
 use crate::{
     compression::BUFFER_BYTES,
@@ -132,7 +133,7 @@ impl Cache {
             repo_digest: target.repo_digest,
             config: record.config,
             root: folder.join("root").canonicalize().in_cache(&folder)?,
-            attributes: record.attributes.into_iter().map(|(path, attributes)| (path.into(), attributes)).collect(),
+            attributes: record.attributes.into_iter().map(|(path, attributes)| (path.into(), attributes)).collect_map(),
             _in_use: Arc::new(Lock::wait(&folder.join(RECORD), Access::Shared, observer)?),
         })
     }

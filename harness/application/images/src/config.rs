@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, de::IgnoredAny};
+use warren_collections::{CollectTree, SharedSort};
 
 use crate::error::{Problem, Result};
 
@@ -52,7 +53,7 @@ impl RawConfig {
         let exposed = self.exposed_ports.unwrap_or_default();
         let mut ports: Vec<u16> =
             exposed.keys().filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
-        ports.sort_unstable();
+        ports.shared_sort();
         ports.dedup();
 
         let stop_signal = match self.stop_signal {
@@ -64,7 +65,7 @@ impl RawConfig {
         Ok(Config {
             entrypoint: self.entrypoint.unwrap_or_default(),
             command: self.cmd.unwrap_or_default(),
-            env: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            env: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map(),
             user: self.user.unwrap_or_default(),
             folder: self.working_dir.unwrap_or_default(),
             health_check: self.healthcheck.and_then(|check| check.words(self.shell.unwrap_or_default())),

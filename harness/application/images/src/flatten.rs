@@ -11,6 +11,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::map_of;
+
 use crate::{
     cache::{set_mode, set_time},
     error::{Problem, Result, WithPath},
@@ -60,7 +62,7 @@ const IMPLIED_FOLDER: Node = Node {
 
 impl Tree {
     pub fn new() -> Self {
-        Self { nodes: BTreeMap::from([("/".into(), IMPLIED_FOLDER)]), layer: 0, usage: Usage::default() }
+        Self { nodes: map_of([("/".into(), IMPLIED_FOLDER)]), layer: 0, usage: Usage::default() }
     }
 
     /// Applies the next layer, whose files are in `folder`.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     cache::{Access, IMAGES, LAYERS, LOCKS, Lock, RECORD, SCRATCH},
     digest::Digest,
@@ -51,7 +53,7 @@ impl Store {
                 bytes: self.cache.record(&id).map_or(0, |record| record.bytes),
             });
         }
-        images.sort_by(|left, right| left.names.cmp(&right.names));
+        images.shared_sort_by(|left, right| left.names.cmp(&right.names));
         Ok(images)
     }
 
@@ -111,7 +113,8 @@ impl Store {
 
     fn remove_unused_layers(&self) -> Result<()> {
         let images = self.stored(IMAGES)?;
-        let used = images.iter().filter_map(|id| self.cache.record(id).ok()).flat_map(|record| record.layers).collect();
+        let used =
+            images.iter().filter_map(|id| self.cache.record(id).ok()).flat_map(|record| record.layers).collect_set();
 
         for layer in self.stored(LAYERS)?.difference(&used) {
             self.remove(&self.cache.folder.join(LAYERS).join(layer.hex()))?;
@@ -128,6 +131,11 @@ impl Store {
         if !self.cache.folder.join(kind).try_exists().in_cache(&self.cache.folder)? {
             return Ok(BTreeSet::new());
         }
-        Ok(self.cache.children(kind)?.iter().filter_map(|path| Digest::parse(path.file_name()?.to_str()?)).collect())
+        Ok(self
+            .cache
+            .children(kind)?
+            .iter()
+            .filter_map(|path| Digest::parse(path.file_name()?.to_str()?))
+            .collect_set())
     }
 }

@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, io::Read};
 
 use serde::{Deserialize, de::DeserializeOwned};
+use warren_collections::SharedSort;
 
 use crate::{
     config::{Config, RawConfig},
@@ -140,7 +141,7 @@ impl Search<'_> {
     fn choose(&mut self, mut entries: Vec<Descriptor>) -> Result<Manifest> {
         // The lowest variant runs on every processor, so that all machines choose the same image.
         entries.retain(|entry| !entry.is_attestation());
-        entries.sort_by_key(|entry| entry.platform.as_ref().and_then(|platform| platform.variant.clone()));
+        entries.shared_sort_by_key(|entry| entry.platform.as_ref().and_then(|platform| platform.variant.clone()));
 
         let mut platforms = Vec::new();
         for entry in &entries {
@@ -215,7 +216,7 @@ pub(crate) fn wrong_platform(mut found: Vec<String>) -> Problem {
     if found.is_empty() {
         return Problem::damaged("the index lists no image");
     }
-    found.sort();
+    found.shared_sort();
     found.dedup();
     Problem::WrongPlatform { found, needed: format!("linux/{}", architecture()) }
 }

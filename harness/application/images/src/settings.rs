@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use warren_collections::CollectTree;
+
 use crate::error::{Problem, Result};
 
 #[derive(Clone, Default)]
@@ -23,7 +25,7 @@ pub(crate) struct Settings {
 impl Settings {
     pub fn of_process() -> Self {
         Self {
-            variables: env::vars_os().collect(),
+            variables: env::vars_os().collect_map(),
             proxy: ureq::Proxy::try_from_env(),
             system_root: "/".into(),
             retry_pause: Duration::from_millis(500),

@@ -18,6 +18,7 @@ use ferret_ledger::{
     recording::{DIRECT_REPLY, Drained, Recorder, Seen, Time},
     topology::Exports,
 };
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::{
@@ -113,7 +114,7 @@ impl Drain {
             .into_iter()
             .flat_map(|(account, _)| &account.entries)
             .filter_map(|entry| entry.queue);
-        let with_missing: BTreeSet<_> = missing.filter(is_readable).collect();
+        let with_missing = missing.filter(is_readable).collect_set();
         let routed = ledger.entries().filter_map(|(_, entry)| entry.queue);
         let named = recording.requests.iter().filter_map(|request| request.change.as_ref()?.declared_queue());
         let consumed =
@@ -121,7 +122,7 @@ impl Drain {
         // Only their owners can read exclusive queues, and a run can have thousands.
         let used = routed.chain(named).chain(consumed).filter(|queue| is_readable(queue) && !rules(queue).exclusive);
         let undrained = used.chain(with_missing.iter().copied()).filter(|queue| !recording.drained.contains_key(queue));
-        Candidates { undrained: undrained.collect(), with_missing }
+        Candidates { undrained: undrained.collect_set(), with_missing }
     }
 
     async fn drain_all(&self, queues: BTreeSet<QueueId>) {
@@ -136,7 +137,7 @@ impl Drain {
                     .map(|connection| &connection.login)
                     .filter(|login| login.vhost == vhost)
                     .cloned()
-                    .collect()
+                    .collect_set()
             };
             let mut result = self.drain(&mut open, &Login { vhost: vhost.clone(), ..self.login.clone() }, queue).await;
             for login in if result.is_err() { of_application(&vhost) } else { BTreeSet::new() } {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use ferret_catalog::{Engine, Store};
+use warren_collections::SharedSort;
 
 /// The programs of a server.
 #[derive(Clone, Debug)]
@@ -117,7 +118,7 @@ fn versions(parent: impl AsRef<Path>, prefix: &str) -> Vec<PathBuf> {
         Some((Reverse(major), entry.path().join("bin")))
     };
     let mut found = Vec::from_iter(fs::read_dir(parent).into_iter().flatten().flatten().filter_map(version));
-    found.sort();
+    found.shared_sort();
     found.into_iter().map(|(_, folder)| folder).collect()
 }
 

@@ -12,6 +12,7 @@ use ferret_check::{
 };
 use ferret_events::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
 use ferret_record::{FaultRecord, InvariantResult, RunRecord, Subjects, WitnessKind};
+use warren_collections::SharedSort;
 
 use crate::{
     Lifecycle, MessageName,
@@ -273,7 +274,7 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle, knows_entries: 
         let fates =
             life.replicas.iter().flat_map(|one| one.absences.iter().map(|(time, fate)| (*time, one.node, fate)));
         let mut gone: Vec<_> = fates.collect();
-        gone.sort_by_key(|(time, node, _)| (*time, *node));
+        gone.shared_sort_by_key(|(time, node, _)| (*time, *node));
         sentences.extend(gone.iter().map(|(time, node, fate)| format!("At {} {node} {fate}", at(*time))));
     }
     if knows_entries && life.carrier == EntryLookup::Nothing {

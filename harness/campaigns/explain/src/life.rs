@@ -16,6 +16,7 @@ use ferret_check::internal::{
 };
 use ferret_events::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_record::WitnessEvent;
+use warren_collections::{CollectTree, SharedSort};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 
 #[doc(hidden)]
@@ -175,7 +176,7 @@ impl Narrator<'_> {
                 }
             }
         }
-        positions.sort_unstable();
+        positions.shared_sort();
         positions.dedup();
         let first = positions.first().map_or(Nanos(0), |at| ledger.time(*at));
         let last = positions.last().map_or(first, |at| ledger.time(*at));
@@ -266,7 +267,7 @@ impl Narrator<'_> {
             Observation::Appended { group: of, index: at, term, .. } if of == group && at.0 == index => Some(term),
             _ => None,
         });
-        let terms: BTreeSet<Term> = appended_terms.collect();
+        let terms: BTreeSet<Term> = appended_terms.collect_set();
         let term_matches = |entry: &AppliedEntry| match term {
             Some(term) => entry.term.0 == term,
             None => terms.len() == 1,

@@ -5,6 +5,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use ferret_check::internal::verdict::describe_exit;
 use ferret_events::{EventKind, Nanos};
+use warren_collections::CollectTree;
 use warren_platform::{NodeId, Observation};
 
 use crate::{life::Entry, narrator::Narrator};
@@ -40,7 +41,7 @@ impl Narrator<'_> {
     pub(super) fn replicas(&self, entry: Entry, since: Nanos) -> Vec<Replica> {
         let ledger = &self.ledger;
         let new = |node: &NodeId| (*node, Replica::new(*node));
-        let mut replicas: BTreeMap<NodeId, Replica> = ledger.history.nodes.iter().map(new).collect();
+        let mut replicas: BTreeMap<NodeId, Replica> = ledger.history.nodes.iter().map(new).collect_map();
         let mut leader = None;
         let applied = self.entries(entry.group).into_iter().find(|one| one.index == entry.index);
         let mut slot = LogSlot { entry, contents: None, replaced: applied.is_some_and(|one| one.term != entry.term) };

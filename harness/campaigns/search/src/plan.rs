@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use ferret_reports::{PlannedRun, Slice};
+use warren_collections::CollectTree;
 
 pub use crate::compat::plan::*;
 
@@ -62,10 +63,10 @@ pub fn plan(scenarios: &[Seeds], order: Order) -> Vec<PlannedRun> {
     let mut runs = Vec::new();
     let run = |scenario: usize, seed| PlannedRun { scenario: scenario as u32, seed };
     for (index, seeds) in scenarios.iter().enumerate() {
-        let stored: BTreeSet<u64> = seeds.stored.iter().copied().collect();
+        let stored: BTreeSet<u64> = seeds.stored.iter().copied().collect_set();
         runs.extend(stored.into_iter().map(|seed| run(index, seed)));
     }
-    let mut seen: BTreeSet<PlannedRun> = runs.iter().copied().collect();
+    let mut seen: BTreeSet<PlannedRun> = runs.iter().copied().collect_set();
     let mut next = |index: usize, offset: u64| {
         let seeds = &scenarios[index];
         let inside = seeds.count.is_none_or(|count| offset < count);

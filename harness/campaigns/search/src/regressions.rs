@@ -15,6 +15,7 @@ use ferret_text::{
     problem::{Problem, Problems},
 };
 use serde::Deserialize;
+use warren_collections::SharedSort;
 
 pub use crate::compat::regressions::*;
 
@@ -115,7 +116,7 @@ pub fn render(seeds: &[StoredSeed]) -> String {
 #[doc(hidden)]
 pub fn render_entries(seeds: &[Entry]) -> String {
     let mut sorted: Vec<&Entry> = seeds.iter().collect();
-    sorted.sort_by_key(|stored| stored.seed);
+    sorted.shared_sort_by_key(|stored| stored.seed);
     sorted.dedup_by_key(|stored| stored.seed);
     let mut text = String::from(
         "# Seeds that once failed. They run first, whatever other seeds are asked for. Written by --save-failures.\n\

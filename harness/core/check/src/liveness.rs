@@ -31,6 +31,7 @@ pub(crate) use consumer_timeout::consumer_timeout_ns;
 use ferret_events::nanos;
 use ferret_record::ExcuseKind;
 pub(crate) use starvation::consumer_priority;
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId};
 
 use crate::{
@@ -210,7 +211,7 @@ fn unrecoverable_reason(
         .iter()
         .filter(|(node, since)| since.is_none() && !exits.contains_key(node))
         .map(|(node, _)| *node)
-        .collect();
+        .collect_set();
     if !running.is_empty() && gone.len() * 2 >= running.len() {
         let gone = gone.len();
         let all = running.len();

@@ -11,6 +11,7 @@ use ferret_events::{
     ChannelId, Delivery, Event, EventKind, History, MessageId, Nanos, Overview, PrunedEvents, QueueId, Settle,
 };
 use ferret_record::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
+use warren_collections::{CollectTree, map_of};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::measure;
@@ -29,8 +30,8 @@ pub fn event_log(history: &History) -> EventLog {
             links: history.samples.links.clone(),
             ..EventLog::default()
         },
-        nodes: (0..).zip(&history.nodes).map(|(index, node)| (*node, index)).collect(),
-        groups: BTreeMap::from([(GroupId::META, 0)]),
+        nodes: (0..).zip(&history.nodes).map(|(index, node)| (*node, index)).collect_map(),
+        groups: map_of([(GroupId::META, 0)]),
         ..EventLogBuilder::default()
     };
     for event in &history.events {
@@ -225,8 +226,11 @@ fn gaps(builder: &EventLogBuilder, forgotten: &PrunedEvents) -> PrunedSummary {
         objection: forgotten.objection.clone(),
         service,
         deliveries,
-        depths: depths.into_iter().filter_map(|(group, peaks)| Some((*builder.groups.get(&group)?, peaks))).collect(),
-        retried: builder.published.iter().filter_map(retry).collect(),
+        depths: depths
+            .into_iter()
+            .filter_map(|(group, peaks)| Some((*builder.groups.get(&group)?, peaks)))
+            .collect_map(),
+        retried: builder.published.iter().filter_map(retry).collect_map(),
     }
 }
 
@@ -267,7 +271,7 @@ fn number_messages(builder: &mut EventLogBuilder) {
             .min();
         let Some((_, key)) = best else { continue };
         taken.insert(key);
-        let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect();
+        let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect_map();
         for row in received {
             let receipt = &builder.log.receipts[row];
             if let Some(publish) = receipt.publish
@@ -286,7 +290,7 @@ fn number_messages(builder: &mut EventLogBuilder) {
 /// Returns the total time between sending and receiving these deliveries, or `None` if the two lists cannot be of the
 /// same channel.
 fn total_delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64> {
-    let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect();
+    let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect_map();
     let compared = received.iter().take(COMPARED_MAX).map(|row| &log.receipts[*row]);
     compared.map(|receipt| receipt.at_ns.checked_sub(times.get(&receipt.tag)?.0)).sum()
 }
@@ -296,7 +300,7 @@ fn total_delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64>
 /// A gap is filled only if its count of unused numbers equals its count of unnumbered messages, or of the confirmed
 /// ones among them.
 fn fill_gaps(log: &mut EventLog) {
-    let used: BTreeSet<(u32, u64)> = log.publishes.iter().map(|publish| (publish.queue, publish.number)).collect();
+    let used: BTreeSet<(u32, u64)> = log.publishes.iter().map(|publish| (publish.queue, publish.number)).collect_set();
     let mut streams: BTreeMap<(u32, u32), Vec<usize>> = BTreeMap::new();
     for (row, publish) in log.publishes.iter().enumerate() {
         streams.entry((publish.queue, publish.channel)).or_default().push(row);

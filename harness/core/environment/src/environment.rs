@@ -14,6 +14,7 @@ use ferret_model::application::{Application, Command};
 use ferret_text::internal::variables::{
     EnvFile, EnvFileError, EnvFileErrorKind, Lookup, Template, TemplateError, interpolate,
 };
+use warren_collections::CollectTree;
 
 /// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
@@ -130,7 +131,9 @@ impl Environment {
     pub fn files<'a>(&self, application: &'a Application) -> BTreeMap<&'a Path, Arc<EnvFile>> {
         let of_commands = application.commands().flat_map(|command| &command.env_files);
         let names = application.variable_files.iter().flatten().chain(of_commands);
-        names.filter_map(|name| Some((name.as_path(), read_once(&self.folder.join(name), "env-file").ok()?))).collect()
+        names
+            .filter_map(|name| Some((name.as_path(), read_once(&self.folder.join(name), "env-file").ok()?)))
+            .collect_map()
     }
 
     /// Returns a note if `env` or a key such as `password` refers to an unset variable, and gives no default for it.
@@ -187,7 +190,7 @@ impl Environment {
 }
 
 fn inherited() -> Variables {
-    env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
+    env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect_map()
 }
 
 /// Returns whether Ferret sets this variable in a run.

@@ -21,6 +21,7 @@ use ferret_text::internal::{
     secret_names::{header_credentials, is_masked_variable, is_scheme_of, is_secret_header, takes_secret},
     variables::{Operator, Reference, Template},
 };
+use warren_collections::{CollectTree, SharedSort};
 
 use self::{clients::Client, fields::mask_fields};
 pub use self::{
@@ -39,14 +40,14 @@ const QUOTING: [char; 3] = ['"', '\'', '\\'];
 pub fn mask_scenario(text: &str, application: &Application) -> String {
     let mut text = text.to_owned();
     let mut spans = Vec::from_iter(application.secrets.iter().map(|(_, span)| span));
-    spans.sort_by_key(|span| span.start);
+    spans.shared_sort_by_key(|span| span.start);
     // A service and its checks share a password.
     spans.dedup();
     spans.into_iter().rev().for_each(|span| text.replace_range(span.clone(), &format!("\"{MASK}\"")));
     let of_commands = application.commands().flat_map(|command| &command.env).map(|(name, value)| (&**name, value));
     let of_cluster = application.credentials.iter().map(|credentials| ("password", &credentials.password));
     let defaults: BTreeSet<String> =
-        of_commands.chain(of_cluster).flat_map(|(name, value)| secret_defaults(name, value)).collect();
+        of_commands.chain(of_cluster).flat_map(|(name, value)| secret_defaults(name, value)).collect_set();
     for default in defaults {
         text = text.replace(&format!("-{default}}}"), &format!("-{MASK}}}"));
     }
@@ -173,7 +174,7 @@ fn argument_values(text: &str) -> Vec<Range<usize>> {
 
     // The value of an option can contain a header.
     values.extend(header_credentials(text));
-    values.sort_by_key(|value| value.start);
+    values.shared_sort_by_key(|value| value.start);
     values.dedup_by(|next, kept| {
         let overlaps = next.start < kept.end;
         if overlaps {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use warren_collections::SharedSort;
 use warren_platform::{GroupId, GroupMembers, LogIndex, NodeId, Observation, Term};
 
 /// The leaders and members of all Raft groups, merged from the reports of all nodes.
@@ -70,7 +71,7 @@ impl ClusterView {
     pub fn cluster(&self) -> Option<Vec<NodeId>> {
         let (_, [voters, learners]) = self.members.get(&GroupId::META)?;
         let mut nodes: Vec<NodeId> = voters.iter().chain(learners).copied().collect();
-        nodes.sort_unstable();
+        nodes.shared_sort();
         Some(nodes)
     }
 

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::map_of;
+
 use super::{
     history::{Operation, Outcome},
     model::Verb,
@@ -132,7 +134,7 @@ pub(super) fn remove_unobserved(operations: &mut Vec<TimedAction<Action>>) {
 /// Returns the first operation that observed a value before any write of that value had started. Always returns `None`
 /// if the history contains appends.
 pub(super) fn find_unwritten_read(operations: &[TimedAction<Action>], initial: u32) -> Option<&TimedAction<Action>> {
-    let mut written: BTreeMap<u32, u64> = BTreeMap::from([(initial, 0)]);
+    let mut written: BTreeMap<u32, u64> = map_of([(initial, 0)]);
     for operation in operations {
         match operation.action {
             Action::Write(value) | Action::Cas { to: value, .. } => {

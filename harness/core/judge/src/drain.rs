@@ -11,6 +11,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use ferret_check::fifo::{self, Interval, Operation, Pattern, Verdict};
+use warren_collections::CollectTree;
 
 /// The interval indices of one drain, in step order: its removals, then a final step that found the queue empty.
 pub(super) type Drain = Range<usize>;
@@ -111,7 +112,7 @@ fn serialize_drains(
     // Stretch each timestamp, so that its removals fit after the intervals that start then and before those that end
     // then.
     let times = intervals.iter().flat_map(|interval| [interval.start, interval.end.max(interval.start)]);
-    let mut scale: BTreeMap<u64, (u64, u64)> = times.map(|time| (time, (0, 0))).collect();
+    let mut scale: BTreeMap<u64, (u64, u64)> = times.map(|time| (time, (0, 0))).collect_map();
     let mut ordered = intervals.to_vec();
     let mut lasts: BTreeMap<usize, u64> = BTreeMap::new();
     let mut next = 0;

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use serde_json::{Map, Number, Value};
+use warren_collections::SharedSort;
 
 use super::numbers;
 
@@ -116,7 +117,7 @@ impl<'t> Reader<'t> {
                 // Tags were skipped above, so this is a set. Sort its members, because their order is not significant.
                 self.skip('#');
                 let mut items = self.items(begin, '}', depth + 1)?;
-                items.sort_by_cached_key(Value::to_string);
+                items.shared_sort_by_cached_key(Value::to_string);
                 Ok(Some(Value::Array(items)))
             }
             '"' => self.string(begin).map(|text| Some(Value::String(text))),

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use serde_json::Value;
+use warren_collections::SharedSort;
 
 use super::{
     edn, jsonl,
@@ -125,7 +126,7 @@ impl History {
     pub(super) fn overlaps(&self) -> Vec<(usize, usize)> {
         let mut order: Vec<usize> = (0..self.operations.len()).collect();
         // Clocks may be coarse, so operations with equal start times are ordered by end time.
-        order.sort_by_key(|&index| {
+        order.shared_sort_by_key(|&index| {
             let Operation { process, start, end, .. } = self.operations[index];
             (process, start, end.unwrap_or(start), index)
         });

@@ -52,6 +52,7 @@ pub use model::{ModelKind, Verb};
 pub use numbers::inexact;
 use search::Limits;
 use serde_json::Value;
+use warren_collections::SharedSort;
 
 /// The default of [`Options::budget`].
 pub const BUDGET: u64 = 5_000_000;
@@ -226,7 +227,7 @@ pub fn judge(
                 if judgement.raise(Verdict::Violated, finding.sentence) {
                     judgement.offending = finding.offending;
                     judgement.witness = finding.witness;
-                    judgement.witness.sort_by_key(|&index| (history.operations[index].start, index));
+                    judgement.witness.shared_sort_by_key(|&index| (history.operations[index].start, index));
                     judgement.witness.dedup();
                 }
             }

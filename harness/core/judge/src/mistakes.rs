@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ferret_text::problem::{Problem, Problems};
+use warren_collections::SharedSort;
 
 use super::truncate::{Excerpt, excerpt, shortened};
 
@@ -41,7 +42,7 @@ impl Mistakes {
     /// Converts the errors to diagnostics for the file at `path`, sorted by position.
     pub fn into_problems(self, path: &str, text: &str) -> Vec<Problem> {
         let mut found = self.found;
-        found.sort_by_key(|mistake| (mistake.span.start, mistake.span.len()));
+        found.shared_sort_by_key(|mistake| (mistake.span.start, mistake.span.len()));
         let to_problems = |Mistake { span, mut message, label, help }| {
             let Excerpt { text, span, column } = excerpt(text, &span);
             if let Some(column) = column {

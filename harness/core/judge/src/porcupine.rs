@@ -12,6 +12,8 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
+use warren_collections::CollectTree;
+
 use super::{
     event_line::{self, EventFields, looks_like_event},
     events::{Event, Events, Kind},
@@ -136,7 +138,7 @@ fn unmatched_strays(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> 
             let process = history.processes[operation.process as usize].as_str();
             (process, operation.verb, operation.value.to_string())
         })
-        .collect();
+        .collect_set();
     let is_known = |EventFields { process, kind, verb, value, .. }: &EventFields| {
         let any = || {
             history

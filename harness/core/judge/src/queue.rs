@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::fifo::{self, Interval, Pattern};
 use serde_json::Value;
+use warren_collections::CollectTree;
 
 use super::{
     drain::{self, Drain},
@@ -216,7 +217,7 @@ pub(super) fn remove_unobserved(operations: &mut Vec<TimedAction<Action>>) {
             Action::Dequeue(value) => value,
             Action::Enqueue(_) | Action::UnknownDequeue => None,
         })
-        .collect();
+        .collect_set();
     operations.retain(|operation| match operation.action {
         Action::Enqueue(value) => operation.end.is_some() || seen.contains(&value),
         Action::Dequeue(_) | Action::UnknownDequeue => true,

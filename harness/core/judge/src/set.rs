@@ -9,6 +9,8 @@ use std::{
     rc::Rc,
 };
 
+use warren_collections::SharedSort;
+
 use super::{
     history::{Operation, Outcome},
     model::Verb,
@@ -53,8 +55,8 @@ pub(super) fn order(operations: &[TimedAction<Action>]) -> Option<Vec<usize>> {
             Action::Read(_) => {}
         }
     }
-    additions.values_mut().for_each(|all| all.sort_by_key(|&index| operations[index].start));
-    reads.sort_by_key(|(elements, _)| elements.len());
+    additions.values_mut().for_each(|all| all.shared_sort_by_key(|&index| operations[index].start));
+    reads.shared_sort_by_key(|(elements, _)| elements.len());
     // (stage, operation) pairs. A stage holds either reads with the same result or the additions between two different
     // results.
     let mut stages: Vec<(usize, usize)> = Vec::with_capacity(operations.len());

@@ -12,6 +12,8 @@
 
 use std::collections::BTreeMap;
 
+use warren_collections::{SharedSort, map_of};
+
 use super::{cell::Action, search::TimedAction};
 
 pub(super) enum SweepResult {
@@ -80,7 +82,7 @@ pub(super) fn sweep(operations: &[TimedAction<Action>], initial: u32) -> SweepRe
 /// Groups the operations by value. Returns `Err` with the final result if zones do not apply or a violation is already
 /// evident.
 fn group_by_value(operations: &[TimedAction<Action>], initial: u32) -> Result<BTreeMap<u32, ValueOps>, SweepResult> {
-    let mut by_value: BTreeMap<u32, ValueOps> = BTreeMap::from([(initial, ValueOps::default())]);
+    let mut by_value: BTreeMap<u32, ValueOps> = map_of([(initial, ValueOps::default())]);
     let mut open: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let mut seen: Vec<u32> = Vec::new();
     let write = |by_value: &mut BTreeMap<u32, ValueOps>, value: u32, index: usize| {
@@ -193,6 +195,6 @@ fn order_zones(zones: Vec<Zone>) -> Option<Vec<usize>> {
         placed.push((at, zone.order));
     }
     placed.extend(forward.into_iter().map(|zone| (zone.first_end, zone.order)));
-    placed.sort_by_key(|(at, _)| *at);
+    placed.shared_sort_by_key(|(at, _)| *at);
     Some(placed.into_iter().flat_map(|(_, order)| order).collect())
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ferret_events::{ClusterView, Event, EventKind, History, Nanos};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::{Scenario, Seeds, Spread, Step, Target, resolve};
@@ -76,7 +77,7 @@ impl Scenario {
                 ..written.clone()
             });
         }
-        concrete.steps.sort_by_key(|step| step.at.min);
+        concrete.steps.shared_sort_by_key(|step| step.at.min);
         concrete.run.seeds = Seeds { from: seed, count: 1 };
         concrete
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{QueueId, QueueRules};
+use warren_collections::{CollectTree, set_of};
 
 use super::{
     Scenario,
@@ -130,7 +131,7 @@ impl Scenario {
         exchange: usize,
         arriving: &BTreeSet<KeyAndHeaders>,
     ) -> (BTreeSet<QueueId>, Option<String>) {
-        let unnamed = BTreeSet::from([(self.queues[queue].name.clone(), BTreeMap::new())]);
+        let unnamed = set_of([(self.queues[queue].name.clone(), BTreeMap::new())]);
         let mut to = BTreeSet::new();
         let mut lost = None;
         for (original_key, headers) in if arriving.is_empty() { &unnamed } else { arriving } {
@@ -145,7 +146,7 @@ impl Scenario {
     /// The queues that clients publish to.
     pub(super) fn published_to(&self) -> BTreeSet<usize> {
         let published = self.keys_from_clients();
-        (0..self.queues.len()).filter(|queue| !published[*queue].is_empty()).collect()
+        (0..self.queues.len()).filter(|queue| !published[*queue].is_empty()).collect_set()
     }
 
     /// Returns, for each queue, the routing keys and headers of the messages that clients publish to it.

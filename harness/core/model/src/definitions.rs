@@ -31,6 +31,7 @@ use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     Problem, Problems, ScenarioFiles,
@@ -169,7 +170,7 @@ fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<Strin
     }
     changes.push((text.len()..text.len(), end));
     // Apply the edits back to front, so that earlier offsets stay valid.
-    changes.sort_by_key(|(place, _)| place.start);
+    changes.shared_sort_by_key(|(place, _)| place.start);
     let mut text = text;
     for (place, new) in changes.into_iter().rev() {
         text.replace_range(place, &new);
@@ -269,7 +270,7 @@ fn mentions(document: &DeTable<'_>) -> Mentions {
 fn defined_names(document: &DeTable<'_>, list: &str) -> BTreeSet<String> {
     let items = document.get(list).and_then(|list| list.get_ref().as_array());
     let names = items.into_iter().flat_map(|items| items.iter());
-    names.filter_map(|item| Some(item.get_ref().as_table()?.get("name")?.get_ref().as_str()?.to_owned())).collect()
+    names.filter_map(|item| Some(item.get_ref().as_table()?.get("name")?.get_ref().as_str()?.to_owned())).collect_set()
 }
 
 #[cfg(test)]

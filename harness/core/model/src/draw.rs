@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::{Action, Scenario, Spread, Target};
@@ -66,7 +67,7 @@ impl Scenario {
                 });
             }
         }
-        drawn.sort_by_key(|step| (self.steps[step.step].trigger.is_some(), step.at));
+        drawn.shared_sort_by_key(|step| (self.steps[step.step].trigger.is_some(), step.at));
         drawn
     }
 
@@ -106,7 +107,7 @@ impl Scenario {
             taken.push(node);
             drawn.push(node);
         }
-        drawn.sort();
+        drawn.shared_sort();
         drawn.into_iter().map(DrawnTarget::Node).collect()
     }
 }
@@ -143,7 +144,7 @@ pub fn resolve(
         let leader = leader(queue);
         let [voters, _] = members(queue);
         let mut followers: Vec<NodeId> = voters.into_iter().filter(|node| Some(*node) != leader).collect();
-        followers.sort();
+        followers.shared_sort();
         followers
     };
     let ranked = |nodes: Vec<NodeId>, rank: u64| {
@@ -160,13 +161,13 @@ pub fn resolve(
             }
             DrawnTarget::OneLearner { queue, rank } => {
                 let [_, mut learners] = members(queue);
-                learners.sort();
+                learners.shared_sort();
                 nodes.extend(ranked(learners, rank));
             }
             DrawnTarget::Node(node) => nodes.push(node),
         }
     }
-    nodes.sort();
+    nodes.shared_sort();
     nodes.dedup();
     nodes
 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use warren_collections::CollectTree;
+
 use super::{
     AcquireMode, Lockers, Scenario, Spread,
     check::{Checker, line_of, named},
@@ -13,7 +15,7 @@ use super::{
 impl Scenario {
     /// The queues that are used as locks, in order.
     pub fn locks(&self) -> BTreeSet<usize> {
-        self.lockers.iter().map(|lockers| lockers.queue).collect()
+        self.lockers.iter().map(|lockers| lockers.queue).collect_set()
     }
 }
 

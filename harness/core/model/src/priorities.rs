@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use warren_collections::CollectTree;
+
 use crate::{Invariant, Publishers, QueueKind, Scenario};
 
 const NORMAL_MAX: u8 = 4;
@@ -19,7 +21,7 @@ impl Scenario {
 
         let higher = self.publishers.iter().filter(|other| other.priority > group.priority);
         let higher: BTreeSet<u8> =
-            higher.filter(|other| self.reaches_queue_with_levels(other)).map(|other| other.priority).collect();
+            higher.filter(|other| self.reaches_queue_with_levels(other)).map(|other| other.priority).collect_set();
         group.priority.min(NORMAL_MAX.saturating_sub(higher.len() as u8))
     }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::QueueRules;
+use warren_collections::CollectTree;
 
 use super::{AckMode, AcquireMode, Action, Invariant, MachineFault, Publishers, Scenario};
 
@@ -89,7 +90,7 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
             // check if the broker refuses every admin request.
             _ => false,
         })
-        .collect()
+        .collect_set()
 }
 
 /// Returns the queues that get messages: from clients, or as dead letters that must occur.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use warren_collections::CollectTree;
+
 use super::{AckMode, QueueKind, Scenario, findings::FindingName};
 
 /// One setting that loses messages.
@@ -58,7 +60,7 @@ impl Scenario {
         let is_certain = !self.needs_application();
         let mut confirming = self.clone();
         confirming.publishers.retain(|group| group.confirms || group.transactions);
-        let queues = if is_certain { confirming.reached_queues() } else { (0..self.queues.len()).collect() };
+        let queues = if is_certain { confirming.reached_queues() } else { (0..self.queues.len()).collect_set() };
         let hidden = if self.uses_rabbitmq() {
             ""
         } else {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use amq_protocol::types::{AMQPValue, FieldTable};
 use ferret_events::QueueId;
+use warren_collections::CollectTree;
 pub use warren_types::ExchangeKind;
 
 use super::{Queue, Scenario};
@@ -172,7 +173,7 @@ impl Scenario {
         // Caches the queues that the message reaches through each downstream exchange.
         let mut downstream: BTreeMap<usize, BTreeSet<QueueId>> = BTreeMap::new();
         let mut reaches = |next: usize, queue: QueueId| {
-            let matched = || self.matching_bindings(next, key, headers).into_iter().map(|(to, _)| to).collect();
+            let matched = || self.matching_bindings(next, key, headers).into_iter().map(|(to, _)| to).collect_set();
             downstream.entry(next).or_insert_with(matched).contains(&queue)
         };
         let mut is_matched = false;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use ferret_text::problem::{Problems, suggestion};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::{
@@ -133,7 +134,7 @@ impl StepChecker<'_> {
         );
         let link_keys = at.value.link_keys();
         given.extend(link_keys.iter().map(|&(fault, span)| (ProcessFault::Link(fault).key(), span)));
-        given.sort_by_key(|(_, span)| span.start);
+        given.shared_sort_by_key(|(_, span)| span.start);
         match given[..] {
             [_] => {
                 if let Some(&(fault, span)) = link_keys.first() {

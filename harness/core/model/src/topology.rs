@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
+use warren_collections::CollectTree;
+
 use super::{
     Admins, Binding, BindingPath, ConsumerBehavior, Exchange, ExchangeKind, Publishers, Request, Routing, Scenario,
     check::{Checker, named},
@@ -99,7 +101,7 @@ impl Checker<'_> {
             self.problems.add(&at.span, message, "not defined yet", Some(help.to_owned()));
             return None;
         };
-        let reached: BTreeSet<usize> = earlier[next].bindings.iter().map(|binding| binding.queue).collect();
+        let reached: BTreeSet<usize> = earlier[next].bindings.iter().map(|binding| binding.queue).collect_set();
         if reached.is_empty() {
             let help = format!("add `queues` or `bindings` to `{}`", at.value);
             let message = format!("`{}` does not route to any queue", at.value);

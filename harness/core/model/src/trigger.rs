@@ -3,6 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use ferret_text::problem::{closest, suggestion};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::{
@@ -159,7 +160,7 @@ impl StepChecker<'_> {
         let given = [("at", span(at)), ("after", span(after)), ("before", span(before)), ("when", span(when))];
         let mut given: Vec<(&str, &Range<usize>)> =
             given.into_iter().filter_map(|(name, span)| Some((name, span?))).collect();
-        given.sort_by_key(|(_, span)| span.start);
+        given.shared_sort_by_key(|(_, span)| span.start);
         if let [(first, _), (second, span), ..] = given[..] {
             let help = "write one of them; `delay` lets a step wait after `after` or `when`".to_owned();
             let message = format!("this step has two start conditions: `{first}` and `{second}`");

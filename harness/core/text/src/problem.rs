@@ -3,6 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use miette::{Diagnostic, NamedSource, SourceSpan};
+use warren_collections::SharedSort;
 
 use crate::visible;
 
@@ -120,7 +121,7 @@ impl Problems {
 
     /// Returns the problems sorted by position in the file.
     pub fn into_sorted(mut self) -> Vec<Problem> {
-        self.found.sort_by_key(|problem| (problem.span.offset(), problem.span.len()));
+        self.found.shared_sort_by_key(|problem| (problem.span.offset(), problem.span.len()));
         self.found
     }
 }

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use warren_collections::SharedSort;
+
 use crate::secret_names::{has_secret_value, header_credentials, is_flag, is_scheme_of, is_secret_name, name_before};
 
 /// Stands for a reference to a variable. No variable or argument can hold this character.
@@ -57,7 +59,7 @@ pub fn in_command(words: &[&str]) -> Vec<Vec<Secret>> {
 
 fn in_order(mut found: Vec<Secret>, text: &str) -> Vec<Secret> {
     found.retain(|secret| is_literal(&text[secret.range.clone()]));
-    found.sort_by_key(|secret| secret.range.start);
+    found.shared_sort_by_key(|secret| secret.range.start);
     found.dedup_by(|next, kept| next.range.start < kept.range.end);
     found
 }

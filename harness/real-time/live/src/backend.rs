@@ -14,6 +14,7 @@ use ferret_events::{Event, EventKind, History, Nanos, nanos, recorder::Recorder}
 use ferret_model::{Action, Scenario};
 use ferret_rabbitmq::{LeaderSpans, installation::search_path, policies};
 use ferret_record::FaultRecord;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -195,7 +196,7 @@ impl LiveBackend {
 
     /// Returns the address and credentials for clients of each node.
     pub fn endpoints(&self) -> BTreeMap<NodeId, NodeEndpoint> {
-        self.cluster.nodes().into_iter().zip(self.endpoints.iter().cloned()).collect()
+        self.cluster.nodes().into_iter().zip(self.endpoints.iter().cloned()).collect_map()
     }
 
     /// Records the nodes whose process has exited.

@@ -14,6 +14,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{net::TcpListener, task::AbortHandle};
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -237,7 +238,7 @@ impl Cluster {
             Host::Managed { running, .. } => running.as_ref(),
             Host::External { .. } => None,
         });
-        let mut groups: BTreeMap<u32, u64> = children.map(|child| (child.id(), 0)).collect();
+        let mut groups: BTreeMap<u32, u64> = children.map(|child| (child.id(), 0)).collect_map();
         for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
             if let Some(group) = process_group_of(&process.path()) {
                 groups.entry(group).and_modify(|memory| *memory += memory_of(&process.path()).unwrap_or(0));

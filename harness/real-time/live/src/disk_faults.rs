@@ -20,6 +20,7 @@ use std::{collections::BTreeSet, fs, io, os::unix::fs::FileExt, path::Path};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
+use warren_collections::SharedSort;
 
 use super::machine::page::REMOVED;
 
@@ -60,7 +61,7 @@ pub fn flip_bits(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
             }
         }
     }
-    files.sort_unstable();
+    files.shared_sort();
     let mut rng = Pcg64::seed_from_u64(seed);
     let sizes = files.iter().map(|file| Ok(file.metadata()?.len())).collect::<io::Result<Vec<u64>>>()?;
     let total: u64 = sizes.iter().sum();

@@ -16,6 +16,7 @@ use warren::{
     platform::real::RealAdminTransport,
     process, routing,
 };
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -125,7 +126,7 @@ pub(super) async fn start(
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let mut free = free_ports(2 * nodes.len()).await?.into_iter();
     let mut port = || free.next().expect("two ports were reserved for each node");
-    let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect();
+    let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect_map();
     let mut cluster = Cluster::new(folder, wires.clone());
     for (&node, [clients, cluster_address]) in &ports {
         let mut peers = BTreeMap::new();

@@ -8,6 +8,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use ferret_events::ClusterView;
 use serde::Deserialize;
+use warren_collections::SharedSort;
 use warren_platform::{GroupMembers, Members, NodeId, Term};
 
 use crate::QueueNames;
@@ -88,7 +89,7 @@ impl Tracker {
             let leader = row.leader.or(row.node).as_deref().and_then(node_id);
             let others = row.members.iter().chain(&row.slave_nodes).filter_map(|name| node_id(name));
             let mut voters: Vec<NodeId> = leader.into_iter().chain(others).collect();
-            voters.sort_unstable();
+            voters.shared_sort();
             voters.dedup();
             let has_logged_election = self.elections.contains_key(&(row.vhost.clone(), row.name.clone()));
             if !has_logged_election {

@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::CollectTree;
+
 use crate::datatype::Datatype;
 
 /// The Erlang application of the broker itself.
@@ -25,7 +27,7 @@ impl Catalog {
             let name = entry.file_name().to_str()?.split_once('-')?.0.to_owned();
             Some((name, entry.path()))
         });
-        Self(named.collect())
+        Self(named.collect_map())
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {

@@ -7,6 +7,7 @@ use ferret_model::{Queue, QueueKind, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT}
 pub use ferret_workload::internal::policy_definitions;
 use ferret_workload::{internal::policies, policies::MIRRORED};
 use serde_json::{Value, json};
+use warren_collections::map_of;
 use warren_platform::NodeId;
 
 use crate::features::is_at_least_4;
@@ -36,7 +37,7 @@ pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Valu
 
 /// The policies by name. Only one policy applies to a queue, so each queue has at most one.
 pub fn for_scenario(scenario: &Scenario, lift_default_limit: bool) -> BTreeMap<String, Value> {
-    let mut policies = BTreeMap::from_iter(policies(scenario, NodeId(1)));
+    let mut policies = map_of(policies(scenario, NodeId(1)));
     for queue in &scenario.queues {
         let mut keys = scenario.exported(queue).map(|exported| exported.policy.clone()).unwrap_or_default();
         if queue.kind == QueueKind::Mirrored && !keys.contains_key("ha-mode") {

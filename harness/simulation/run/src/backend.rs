@@ -26,6 +26,7 @@ use ferret_model::Scenario;
 use ferret_record::{ChaosRecord, InvariantVerdict};
 use ferret_sim::{ChaosCount, LogLine, MachineId, SimError, StreamConfig, TraceMode, World, WorldConfig, stable_hash};
 use ferret_workload::{Phase, WorkloadState, model::Disturbances};
+use warren_collections::CollectTree;
 use warren_platform::{Chaos, NodeId, Observation};
 
 use self::recovery::{EVENTS_MAX, Replicas};
@@ -361,7 +362,8 @@ impl<'a> SimBackend<'a> {
         let mut faults = self.nemesis.into_records();
         let mut history = self.recorder.close();
         if is_external {
-            history.conditions.absent_nodes = self.nodes.keys().copied().filter(|it| !members.contains(it)).collect();
+            history.conditions.absent_nodes =
+                self.nodes.keys().copied().filter(|it| !members.contains(it)).collect_set();
         } else {
             history.stored_at_end = self.sampler.stored(&self.world);
         }

@@ -8,6 +8,7 @@ use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::internal::definitions;
 use serde_json::{Value as Json, json};
 use warren::node::{self, Config, Definitions};
+use warren_collections::CollectTree;
 use warren_platform::{NodeId, Platform};
 
 use crate::addresses::{client_address, cluster_address};
@@ -115,7 +116,7 @@ pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, Machine
         }
     };
     let add = |node: NodeId| (node, world.add_machine(&node.to_string(), node, boot(node)));
-    let mut machines: BTreeMap<NodeId, MachineId> = scenario.cluster.node_ids().map(add).collect();
+    let mut machines: BTreeMap<NodeId, MachineId> = scenario.cluster.node_ids().map(add).collect_map();
     for spare in scenario.cluster.spare_ids() {
         let (node, machine) = add(spare);
         world.kill(machine);
@@ -156,7 +157,7 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
     NodePlan {
         node,
         client_address: client_address(node),
-        peers: founders.iter().copied().chain([node]).map(|node| (node, cluster_address(node))).collect(),
+        peers: founders.iter().copied().chain([node]).map(|node| (node, cluster_address(node))).collect_map(),
         founders: founders.to_vec(),
         compact_after,
         segment_bytes,

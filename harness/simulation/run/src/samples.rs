@@ -8,6 +8,7 @@ use ferret_events::{Nanos, Samples, Stored};
 use ferret_record::{DiskSample, LinkSample};
 use ferret_sim::{DiskCounters, LinkCounters, MachineId, World};
 use warren::storage::{PAGE_FILE_PREFIX, RESERVE_FILE};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 /// The sampling interval. 500 ms would hide a short partition, and 10 ms would cover only a packet or two.
@@ -158,7 +159,7 @@ impl Sampler {
             return;
         }
         disks.iter_mut().for_each(|disk| disk.sample /= factor);
-        disks.sort_by_key(|disk| (disk.sample, disk.node));
+        disks.shared_sort_by_key(|disk| (disk.sample, disk.node));
         disks.dedup_by(|later, disk| {
             let same = (later.sample, later.node) == (disk.sample, disk.node);
             if same {
@@ -175,7 +176,7 @@ impl Sampler {
             same
         });
         links.iter_mut().for_each(|link| link.sample /= factor);
-        links.sort_by_key(|link| (link.sample, link.from, link.to));
+        links.shared_sort_by_key(|link| (link.sample, link.from, link.to));
         links.dedup_by(|later, link| {
             let same = (later.sample, later.from, later.to) == (link.sample, link.from, link.to);
             if same {

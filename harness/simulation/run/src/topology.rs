@@ -6,6 +6,7 @@ use ferret_events::{Change, ExchangeId, QueueId};
 use ferret_model::{Admins, Binding, BindingPath, Exchange, ExchangeKind, Publishers, Request, Scenario};
 use ferret_workload::admin::{BindingSetup, BindingTarget, ExchangeSetup};
 use warren::routing::ALTERNATE_EXCHANGE;
+use warren_collections::CollectTree;
 
 /// Returns the changes that create the initial queues, exchanges and bindings. `only` restricts the queues and bindings
 /// to one queue.
@@ -53,7 +54,7 @@ pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> Exchan
         internal: *internal,
         arguments,
         key: (*kind == ExchangeKind::Fanout).then(String::new),
-        bindings: exchange.numbered().map(binding).collect(),
+        bindings: exchange.numbered().map(binding).collect_map(),
     }
 }
 

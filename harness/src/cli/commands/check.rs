@@ -1,9 +1,6 @@
 //! `ferret check`: validates scenario and policy files without running them.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ferret_app::internal::program_problems;
@@ -12,6 +9,7 @@ use ferret_model::{Scenario, Setting, findings::Severity};
 use ferret_search::gate;
 use ferret_search::internal::ParsedPolicy;
 use ferret_text::visible;
+use warren_collections::set_of;
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -175,9 +173,8 @@ fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<
     let (ParsedPolicy { policy, entries, .. }, plan) = read_policy(path, ErrorOutput::PLAIN, streams)?;
     // The parser has looked for the files, but it does not know the built-in scenarios.
     if policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
-        let mut notes = BTreeSet::from_iter(
-            plan.iter().flat_map(|plan| ferret_search::internal::queue_table(plan, &[], &[]).omissions()),
-        );
+        let mut notes =
+            set_of(plan.iter().flat_map(|plan| ferret_search::internal::queue_table(plan, &[], &[]).omissions()));
         for mut scenario in select(&policy, ErrorOutput::PLAIN, streams)?.scenarios {
             BrokerOption::default().prepare(&mut scenario, simulate)?;
             notes.extend(left_out(&scenario));

@@ -9,6 +9,7 @@ use ferret_explain::{
     internal::{Narrator, Story},
 };
 use ferret_reports::internal::NodeLine;
+use warren_collections::SharedSort;
 
 use crate::cli::{
     error::{CommandResult, usage::UsageError},
@@ -171,7 +172,7 @@ fn replica_table(life: &Lifecycle) -> String {
         replica.fates.iter().map(|(at, fate)| (*at, replica.node, fate.clone())).collect()
     };
     let mut fates: Vec<_> = replicas.iter().flat_map(fates).collect();
-    fates.sort_by_key(|(at, node, _)| (*at, *node));
+    fates.shared_sort_by_key(|(at, node, _)| (*at, *node));
     for (at, node, fate) in fates {
         text += &line(at.0, &node.to_string(), &fate);
     }

@@ -13,6 +13,7 @@ use ferret_images::{Config, Store, Wanted};
 use ferret_model::{Problem, Scenario};
 use ferret_search::gate;
 use ferret_text::visible::escape_line;
+use warren_collections::CollectTree;
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -101,7 +102,7 @@ pub(crate) fn init(args: &InitArgs, streams: &mut Streams<'_>) -> CommandResult 
         files: named_file.into_iter().chain(args.files.iter().cloned()).collect(),
         profiles: args.profiles.clone(),
         env_files: args.env_files.clone(),
-        environment: environment.collect(),
+        environment: environment.collect_map(),
         scenario_folder: folder.to_owned(),
         use_images: args.use_images(),
     };

@@ -17,6 +17,7 @@ use ferret_reports::{
 };
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
+use warren_collections::SharedSort;
 
 use crate::cli::{
     error::{CommandResult, argument::ArgumentError, usage::UsageError},
@@ -410,7 +411,7 @@ fn report_record(path: &str, history: &History, judgement: &Judgement) -> Histor
             operation.key == key && overlaps
         });
         shown.extend(near.map(|(index, _)| index).take(SHOWN_MAX));
-        shown.sort_by_key(|&index| (history.operations[index].start, index));
+        shown.shared_sort_by_key(|&index| (history.operations[index].start, index));
         shown.dedup();
     }
     let operations = shown.into_iter().map(|index| {

@@ -15,6 +15,7 @@ use ferret_model::Scenario;
 use ferret_record::RunRecord;
 use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
 use ferret_search::internal::results_hash;
+use warren_collections::SharedSort;
 use warren_types::text::quoted;
 
 use crate::cli::terminal::failure::failure;
@@ -184,7 +185,7 @@ fn describe_run(run: &Outcome, width: usize, verbose: bool, style: Style) -> Str
     let Outcome { record, observations } = run;
     let mut text = outcome::run_line(record, width, style) + "\n";
     let mut faults: Vec<_> = record.faults.iter().filter(|fault| fault.bit).collect();
-    faults.sort_by_key(|fault| fault.began_ns);
+    faults.shared_sort_by_key(|fault| fault.began_ns);
     for fault in faults {
         let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
         text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);

@@ -11,6 +11,7 @@ use ferret_explain::internal::Narrator;
 use ferret_model::Scenario;
 use ferret_model::{Repro, duration};
 use ferret_reports::{Verdict, internal::summarize_stacks};
+use warren_collections::SharedSort;
 
 use crate::cli::{
     error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
@@ -202,7 +203,7 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
             lines.push((line.at, format!("{machine:<8}  {:<5} {}", line.level, line.text)));
         }
     }
-    lines.sort_by_key(|(at, _)| *at);
+    lines.shared_sort_by_key(|(at, _)| *at);
     for (at, line) in lines {
         writeln!(streams.out, "{:>12.6} s  {line}", at.seconds())?;
     }

@@ -23,6 +23,7 @@ use ferret_search::{
 };
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
+use warren_collections::set_of;
 
 use crate::cli::{
     commands::options::{budget_parser, check_client, client_parser, sabotage_parser},
@@ -362,7 +363,7 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
     scenario.tags.clear();
     scenario.repro = None;
     // Naming these invariants changes the clients.
-    let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
+    let named = set_of([Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel]);
     let Expect { invariants, tolerated, severities, fates, accepted, only_tolerates, tolerated_losses, .. } =
         scenario.expect;
     scenario.expect = Expect {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use ferret_search::gate;
+use warren_collections::SharedSort;
 
 use super::{cluster_options, overridden::is_overridden};
 
@@ -39,7 +40,7 @@ const FORMER: [(&str, &str); 8] = [
 pub fn register_builtin_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
     let files = files.into_iter().filter(|(path, _)| path.ends_with(".toml"));
     let (policies, mut scenarios): (Vec<_>, Vec<_>) = files.partition(|(path, _)| gate::is_policy(Path::new(path)));
-    scenarios.sort_unstable();
+    scenarios.shared_sort();
     // Ignore a second registration, because the first set of scenarios may be in use.
     let _ = SCENARIOS.set(scenarios);
     let _ = POLICIES.set(policies);

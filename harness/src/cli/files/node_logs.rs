@@ -12,6 +12,7 @@ use std::{
 use ferret_record::RunRecord;
 use ferret_reports::internal::NodeLine;
 use ferret_sim::LogLine;
+use warren_collections::SharedSort;
 
 use crate::cli::files::{
     reading::read_verbatim,
@@ -41,7 +42,7 @@ pub(crate) fn of_run(record: &RunRecord, log: &[LogLine], machines: &[String]) -
             None => lines.push(line),
         }
     }
-    lines.sort_by_key(|line| line.at_ns);
+    lines.shared_sort_by_key(|line| line.at_ns);
     lines
 }
 
@@ -73,7 +74,7 @@ pub(crate) fn read(run_folder: &Path, record: &RunRecord) -> Vec<NodeLine> {
     }
     let of_node = |node: String| parse(&node, &read_verbatim(&path(run_folder, &node)).unwrap_or_default());
     let mut lines: Vec<NodeLine> = node_names().flat_map(of_node).collect();
-    lines.sort_by_key(|line| line.at_ns);
+    lines.shared_sort_by_key(|line| line.at_ns);
     lines
 }
 

@@ -10,6 +10,7 @@ use ferret_app::internal::unmask_copy;
 use ferret_model::{Place, Problem, Scenario, ScenarioFiles, SimulatedBroker, Step};
 use ferret_search::{filter::Filter, gate, internal::unmatched_conditions, regressions};
 use ferret_text::visible::escape_line;
+use warren_collections::{CollectTree, SharedSort};
 
 use crate::cli::{
     files::{builtin, reading::read_text},
@@ -116,7 +117,7 @@ impl Selection {
             Err(error) if error.kind() == io::ErrorKind::NotFound || builtin::is_builtin(file) => Vec::new(),
             Err(error) => return self.unreadable.push((stored, error)),
         };
-        scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect();
+        scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect_set();
         self.scenarios.push(scenario);
         self.regression_seeds.push(entries.iter().map(|entry| entry.seed).collect());
     }
@@ -213,7 +214,7 @@ impl NoMatch {
         Self {
             filter: filter.to_owned(),
             count: all.len(),
-            tags: all.into_iter().flat_map(|scenario| scenario.tags).collect(),
+            tags: all.into_iter().flat_map(|scenario| scenario.tags).collect_set(),
         }
     }
 }
@@ -253,7 +254,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     }
     let mut entries: Vec<PathBuf> =
         fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;
-    entries.sort();
+    entries.shared_sort();
     // Skip Ferret's output folder, which contains generated scenarios.
     for entry in entries.into_iter().filter(|entry| !entry.ends_with("target/ferret")) {
         let is_toml = entry.extension().is_some_and(|extension| extension == "toml");

@@ -10,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::SharedSort;
+
 use crate::cli::files::{
     layout::{HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
     node_logs,
@@ -117,7 +119,7 @@ fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
             folders.push(entry.path());
         }
     }
-    folders.sort();
+    folders.shared_sort();
     Ok(folders)
 }
 

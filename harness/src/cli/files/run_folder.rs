@@ -12,6 +12,7 @@ use ferret_record::RunRecord;
 use ferret_reports::Verdict;
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
+use warren_collections::SharedSort;
 
 use crate::cli::{
     files::{
@@ -282,7 +283,7 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> io::Result<()> 
         .into_iter()
         .filter(|path| path.is_dir())
         .collect();
-    folders.sort_by_key(|folder| natural_sort_key(folder));
+    folders.shared_sort_by_key(|folder| natural_sort_key(folder));
     folders.iter().try_for_each(|folder| collect(folder, depth - 1, found))
 }
 

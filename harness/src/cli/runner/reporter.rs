@@ -17,6 +17,7 @@ use ferret_reports::{
 };
 
 use ferret_record::DataLine;
+use warren_collections::CollectTree;
 
 use crate::cli::{
     files::artifacts::read_observations,
@@ -103,8 +104,8 @@ pub(crate) fn run_with_text_output<'a, S: Simulate>(
     screen.borrow_mut().clear(streams.err)?;
 
     // Also summarise scenarios that were only partly run when the sweep stopped.
-    let begun: BTreeSet<usize> = finished.jobs.iter().map(|job| job.group).collect();
-    let whole: BTreeSet<usize> = finished.jobs.iter().filter(|job| job.last).map(|job| job.group).collect();
+    let begun: BTreeSet<usize> = finished.jobs.iter().map(|job| job.group).collect_set();
+    let whole: BTreeSet<usize> = finished.jobs.iter().filter(|job| job.last).map(|job| job.group).collect_set();
     for group in begun.difference(&whole) {
         write!(streams.out, "{}", block(&finished, *group))?;
     }

@@ -13,6 +13,7 @@ use ferret_live::{
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
 use ferret_reports::internal::{NodeLine, summarize_stacks};
+use warren_collections::SharedSort;
 
 use crate::cli::{
     files::{
@@ -178,7 +179,7 @@ impl Trials<'_> {
             },
         )?;
 
-        results.sort_by_key(|(index, _)| *index);
+        results.shared_sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 

@@ -13,6 +13,8 @@ use std::{
     time::Duration,
 };
 
+use warren_collections::SharedSort;
+
 use crate::cli::runner::ticker::Ticker;
 
 /// How often progress is shown.
@@ -71,7 +73,7 @@ impl Workers {
             }
         });
 
-        results.sort_by_key(|(index, _)| *index);
+        results.shared_sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 

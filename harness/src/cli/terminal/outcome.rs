@@ -15,6 +15,7 @@ use ferret_reports::{
     internal::{remarks, simulated_brokers},
 };
 use ferret_text::visible;
+use warren_collections::CollectTree;
 
 use crate::cli::terminal::{
     assertions,
@@ -84,7 +85,8 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
 pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) -> String {
     let mut worst: BTreeMap<&str, (u8, &InvariantResult, u64)> = BTreeMap::new();
     let mut order = Vec::new();
-    let warned: BTreeSet<&String> = records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect();
+    let warned: BTreeSet<&String> =
+        records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect_set();
     for result in records.iter().flat_map(|record| &record.invariants) {
         if result.verdict() == InvariantVerdict::Holds && warned.contains(&result.name) {
             continue;
@@ -136,7 +138,8 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         let _ = writeln!(text, "{}", if weight >= 4 { style.bad(&block) } else { block });
         if weight == NOT_RECOVERABLE {
             let excused = worst.values().filter(|(weight, ..)| *weight == NOT_RECOVERABLE);
-            let why: BTreeSet<String> = excused.filter_map(|(_, result, _)| Some(result.evidence()?.prose)).collect();
+            let why: BTreeSet<String> =
+                excused.filter_map(|(_, result, _)| Some(result.evidence()?.prose)).collect_set();
             for why in why {
                 let _ = writeln!(text, "{}", wrapped("    because       ", &why, style.width));
             }
@@ -157,7 +160,7 @@ fn partly_checked(records: &[&RunRecord], verbose: bool, style: Style) -> String
         .flat_map(|record| &record.invariants)
         .filter(|result| result.verdict() == InvariantVerdict::Holds && result.explanation.is_some())
         .filter_map(|result| Some((&*result.name, limit_without_internal_events(Invariant::from_name(&result.name)?)?)))
-        .collect();
+        .collect_map();
     if limits.is_empty() {
         return String::new();
     }
@@ -208,7 +211,8 @@ pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
         let _ = writeln!(text, "{}", style.warning(&wrapped("  warning: ", &lines, style.width)));
     }
 
-    let names: BTreeSet<String> = others.iter().map(|result| format!("{} {}", result.word(), result.name)).collect();
+    let names: BTreeSet<String> =
+        others.iter().map(|result| format!("{} {}", result.word(), result.name)).collect_set();
     if !names.is_empty() {
         let _ = writeln!(text, "{}", wrapped("  in the report: ", &Vec::from_iter(names).join(", "), style.width));
     }

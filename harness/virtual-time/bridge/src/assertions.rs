@@ -2,6 +2,7 @@
 
 use ferret_app::internal::{AssertionOutput, Gap, Written};
 use ferret_supervisor::internal::{AssertionWrite, AssertionWrites};
+use warren_collections::CollectTree;
 
 /// The run's clock starts at `zero_ns` of the supervisor's.
 pub(crate) fn output(recorded: AssertionWrites, zero_ns: u64) -> AssertionOutput {
@@ -15,6 +16,6 @@ pub(crate) fn output(recorded: AssertionWrites, zero_ns: u64) -> AssertionOutput
     let gaps = [recorded.is_cut_off.then_some(Gap::TooLarge), recorded.has_unseen_bytes.then_some(Gap::NotWritten)];
     AssertionOutput {
         writes: recorded.writes.into_iter().map(written).collect(),
-        gaps: gaps.into_iter().flatten().collect(),
+        gaps: gaps.into_iter().flatten().collect_set(),
     }
 }

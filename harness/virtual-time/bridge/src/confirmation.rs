@@ -8,6 +8,7 @@ use std::{
 
 use ferret_app::internal::Judged;
 use ferret_record::{InvariantResult, InvariantVerdict, Source, Verdict};
+use warren_collections::set_of;
 
 /// The symptoms that such repetitions have shown.
 #[derive(Default)]
@@ -59,7 +60,7 @@ impl Repetition {
             symptom(&result.name, &result.finding.kind, subjects)
         };
 
-        let mut symptoms = BTreeSet::from_iter(record.violated().map(of_result));
+        let mut symptoms = set_of(record.violated().map(of_result));
         if self == Self::ColdStart {
             return symptoms;
         }

@@ -26,6 +26,7 @@ use ferret_rabbitmq_nodes::{
 use ferret_record::{ExcuseKind, REPLICATION_INVARIANTS, Reason, RunRecord, Verdict};
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
 use ferret_supervisor::internal::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
+use warren_collections::SharedSort;
 
 use crate::{
     builtin::not_upgraded_warning,
@@ -283,7 +284,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     let rebase = |point: StackPoint| StackPoint { at_ns: point.at_ns.saturating_sub(zero), ..point };
     observations.stack_points = points.noted.into_values().map(rebase).collect();
-    observations.stack_points.sort_by_key(|point| point.at_ns);
+    observations.stack_points.shared_sort_by_key(|point| point.at_ns);
     if let Some((point, dumps)) = stack_point.zip(points.dumps) {
         observations.application.stacks = stacks_at(point, scenario, dumps);
     }

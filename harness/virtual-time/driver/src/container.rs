@@ -1,9 +1,10 @@
 //! Describes an unpacked image to the supervisor.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use ferret_images::{Attributes, Image};
 use ferret_supervisor::internal::{Container, ContainerUser, Ownership};
+use warren_collections::{CollectTree, map_of};
 
 /// Nothing listens there, so a name that the hosts file lacks fails at once.
 const NO_NAME_SERVER: &str = "nameserver 127.0.0.11\n";
@@ -17,7 +18,7 @@ pub fn container_of(name: &str, image: &Image) -> Container {
         .map(|(path, &Attributes { user, group, mode })| (path.clone(), Ownership { user, group, mode: Some(mode) }));
 
     // The supervisor replaces the contents of the hosts file.
-    let files = BTreeMap::from([
+    let files = map_of([
         ("/.dockerenv".into(), String::new()),
         ("/etc/hostname".into(), format!("{name}\n")),
         ("/etc/hosts".into(), "127.0.0.1 localhost\n".to_owned()),
@@ -27,7 +28,7 @@ pub fn container_of(name: &str, image: &Image) -> Container {
     Container {
         name: name.to_owned(),
         image: image.root.clone(),
-        owners: Arc::new(owners.collect()),
+        owners: Arc::new(owners.collect_map()),
         user: ContainerUser::default(),
         folder: Path::new("/").join(&image.config.folder),
         mounts: Vec::new(),

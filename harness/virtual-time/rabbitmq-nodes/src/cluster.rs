@@ -22,6 +22,7 @@ use ferret_record::{CommandRecord, FunctionCoverage};
 use ferret_run::internal::{Command, ExternalBroker, NodeStatus, Service, disk_free_limit};
 use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH, internal::WakeSignal};
 use ferret_supervisor::internal::{Disk, Reuse, Session, Setup, Summary};
+use warren_collections::{CollectTree, set_of};
 use warren_platform::{GroupMembers, Members, NodeId, Platform, Term};
 use warren_types::ROOT;
 
@@ -177,7 +178,7 @@ impl Cluster {
             stop: Arc::clone(stop),
             seed,
             keeps_unsynced_writes: scenario.rabbitmq.keeps_unsynced_writes,
-            nodes: RefCell::new(all_nodes.map(|node| (node, NodeState::default())).collect()),
+            nodes: RefCell::new(all_nodes.map(|node| (node, NodeState::default())).collect_map()),
             modules: OnceCell::new(),
             last_started: Cell::new(NodeId(1)),
             has_timeline_begun: Cell::new(false),
@@ -392,24 +393,24 @@ impl Cluster {
             }
             Report::Queues(rows) => {
                 for (id, state) in self.nodes.borrow_mut().iter_mut().filter(|_| self.watched.status) {
-                    let queues = BTreeSet::from_iter(rows.iter().filter_map(|row| row.name_if_replicated_on(*id)));
+                    let queues = set_of(rows.iter().filter_map(|row| row.name_if_replicated_on(*id)));
                     // The replacement of a node is over once it has its replicas back.
                     state.is_wiped &= state.process.is_none()
                         || state.replicated_queues.iter().any(|queue| !queues.contains(queue.as_str()));
                     if !state.is_wiped {
-                        state.replicated_queues = queues.into_iter().map(str::to_owned).collect();
+                        state.replicated_queues = queues.into_iter().map(str::to_owned).collect_set();
                     }
                 }
                 if self.watched.status && self.status(node).service == Service::Serving {
                     let follows_command = self.commands.borrow().earliest_cause((self.world().clock)()).is_some();
-                    let queues = rows.iter().map(|row| row.name().to_owned()).collect();
+                    let queues = rows.iter().map(|row| row.name().to_owned()).collect_set();
                     self.rules.borrow_mut().read_listing(node, queues, follows_command);
                 }
                 self.tracker.borrow_mut().read_rows(rows);
                 self.note_leaders();
             }
             Report::Coverage(modules) => {
-                let reported = FunctionCoverage(modules.into_iter().map(|(name, it)| (name, it.into())).collect());
+                let reported = FunctionCoverage(modules.into_iter().map(|(name, it)| (name, it.into())).collect_map());
                 self.coverage.borrow_mut().merge(&reported);
             }
             Report::Definitions(queues) => {

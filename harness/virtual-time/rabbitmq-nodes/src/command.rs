@@ -29,6 +29,7 @@ use ferret_supervisor::{
     internal::{Disk, Program, Session, Setup},
 };
 use tokio::sync::Notify;
+use warren_collections::CollectTree;
 use warren_platform::Platform;
 
 use super::{
@@ -153,7 +154,7 @@ impl Shell {
         session.spawn(with_line(":"))?;
         let process = session.spawn(with_line(line))?;
 
-        let peers = ports.peers.iter().map(|(peer, port)| (peer.to_string(), *port)).collect();
+        let peers = ports.peers.iter().map(|(peer, port)| (peer.to_string(), *port)).collect_map();
         let clock = platform.clone();
         let began = platform.now();
         Ok(Rc::new(Self {

@@ -19,6 +19,7 @@ use ferret_rabbitmq::{
 };
 use ferret_record::{FindingName, InvariantResult};
 use ferret_sim::LogLine;
+use warren_collections::{CollectTree, SharedSort, set_of};
 use warren_platform::NodeId;
 
 /// A node's further lines are dropped, so that one that logs in a loop cannot use up the memory.
@@ -61,7 +62,7 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
     raw.found.extend(crash_findings(&logs, replicas, raw.load_began, accepted));
 
     // A run with an application tests that application, so a known bug fails it only by losing entries.
-    let tolerated = if scenario.has_processes() { &KnownBug::ALL.into() } else { accepted };
+    let tolerated = if scenario.has_processes() { &set_of(KnownBug::ALL) } else { accepted };
     let results = replicas.check(&raw.history, raw.load_began, tolerated).results;
     let destruction = replicas.destruction(&results, raw.load_began);
     raw.found.extend(results);
@@ -81,7 +82,7 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
     }
 
     raw.log = logs.into_values().flat_map(|log| log.lines).collect();
-    raw.log.sort_by_key(|line| line.at);
+    raw.log.shared_sort_by_key(|line| line.at);
     raw.log.iter_mut().for_each(|line| line.at = line.at.since(raw.load_began));
 }
 
@@ -214,7 +215,7 @@ fn all_crashes(logs: &BTreeMap<NodeId, NodeLog>, replicas: &Replicas, zero: Nano
             found.push(NodeCrash { at: at.since(zero), node, crash, known_bug });
         }
     }
-    found.sort_by_key(|crash| crash.at);
+    found.shared_sort_by_key(|crash| crash.at);
     found
 }
 
@@ -236,7 +237,7 @@ fn crash_finding(logs: &BTreeMap<NodeId, NodeLog>, found: Vec<NodeCrash>) -> Inv
         return result;
     }
 
-    result.finding.subjects.nodes = kinds.iter().map(|crash| crash.node.to_string()).collect();
+    result.finding.subjects.nodes = kinds.iter().map(|crash| crash.node.to_string()).collect_set();
     let lost = format!("{count} Erlang {} crashed", if count == 1 { "process" } else { "processes" });
     result.violated(lost, kinds.iter().map(NodeCrash::describe).collect::<Vec<_>>().join(" "))
 }

@@ -19,6 +19,7 @@ use ferret_images::Image;
 use ferret_model::rabbitmq::parse_plugins;
 use ferret_rabbitmq::{installation, plugins::MANAGEMENT, settings::NodeSettings};
 use ferret_supervisor::internal::Container;
+use warren_collections::CollectTree;
 
 use super::{Installation, InstallationError};
 
@@ -66,7 +67,7 @@ impl NodeImage {
         let text = fs::read_to_string(file).unwrap_or_default();
 
         let is_used = |name: &String| name != "rabbitmq_prometheus" && (has_application || name != MANAGEMENT);
-        parse_plugins(&text).unwrap_or_default().into_iter().filter(is_used).collect()
+        parse_plugins(&text).unwrap_or_default().into_iter().filter(is_used).collect_set()
     }
 
     /// Returns the image's variables that do not configure the node, such as `LD_LIBRARY_PATH`.

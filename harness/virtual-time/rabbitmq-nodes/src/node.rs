@@ -31,6 +31,7 @@ use ferret_supervisor::{
     internal::{Session, SyncOutcome},
 };
 use tokio::sync::Notify;
+use warren_collections::CollectTree;
 use warren_platform::{Disk, NodeId, Platform, Sabotage};
 
 use super::{
@@ -119,7 +120,7 @@ impl Node {
         let id = platform.node();
         let port_of =
             |(peer, port): (&NodeId, &u16)| (peer.to_string(), if *peer == id { DISTRIBUTION_PORT } else { *port });
-        let mut mapper = PortMapper::new(vm.ports.mapper, vm.ports.peers.iter().map(port_of).collect());
+        let mut mapper = PortMapper::new(vm.ports.mapper, vm.ports.peers.iter().map(port_of).collect_map());
         mapper.skip_registrations(cluster.count_start(id));
         let clock = platform.clone();
         Rc::new(Self {

@@ -6,6 +6,7 @@ use ferret_rabbitmq::leaders::{Row, node_id};
 use ferret_record::ModuleCoverage;
 use ferret_run::internal::{NodeStatus, Service};
 use serde::Deserialize;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::rules::QueueDefinition;
@@ -32,7 +33,7 @@ pub(super) struct ReportedModule {
 
 impl From<ReportedModule> for ModuleCoverage {
     fn from(ReportedModule { area, functions, unreached }: ReportedModule) -> Self {
-        Self { area, functions, unreached: unreached.split_whitespace().map(str::to_owned).collect() }
+        Self { area, functions, unreached: unreached.split_whitespace().map(str::to_owned).collect_set() }
     }
 }
 

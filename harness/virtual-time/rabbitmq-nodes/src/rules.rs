@@ -7,6 +7,7 @@ use ferret_events::{History, Nanos, QueueRules, conditions::RuleChange};
 use ferret_model::rabbitmq::{DEFAULT_DELIVERY_LIMIT, ExportedQueue};
 use serde::Deserialize;
 use serde_json::Value;
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use crate::upgrade::Series;
@@ -108,7 +109,7 @@ impl ReportedRules {
             }
         }
 
-        changes.sort_by_key(|change| change.earliest);
+        changes.shared_sort_by_key(|change| change.earliest);
         history.conditions.rule_changes = changes;
         rerouted.iter().for_each(|queue| allow_any_route(history, queue));
         rerouted

@@ -15,6 +15,7 @@ use ferret_model::{
 use ferret_record::{REPLICATION_INVARIANTS, RunRecord, Verdict};
 use ferret_run::internal::SimBackend;
 use ferret_sim::SimError;
+use warren_collections::set_of;
 
 use super::Cluster;
 
@@ -103,7 +104,7 @@ impl Search {
         // A new run reaches the other states at little cost.
         let is_rare = combination.contains(&ReplicaState::Truncated)
             || combination.contains(&ReplicaState::ReceivingSnapshot)
-            || combination.is_superset(&[ReplicaState::Returning, ReplicaState::DeposedLeader].into());
+            || combination.is_superset(&set_of([ReplicaState::Returning, ReplicaState::DeposedLeader]));
         if !is_rare || self.runs == RUNS_MAX || !self.seen.insert(combination) {
             return false;
         }

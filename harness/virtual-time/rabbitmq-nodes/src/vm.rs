@@ -18,6 +18,7 @@ use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{HostTable, Program, Session},
 };
+use warren_collections::{CollectTree, map_of};
 use warren_platform::NodeId;
 
 use super::{
@@ -90,8 +91,8 @@ pub(super) fn hosts(node: NodeId) -> HostTable {
     const EVERY_PORT: u16 = 0;
     let peers = (1..=NODES_MAX).map(NodeId).filter(|peer| *peer != node);
     HostTable {
-        addresses: [(PROGRAM_NAME.to_owned(), node_address(node))].into(),
-        bridged: peers.map(|peer| SocketAddr::from((node_address(peer), EVERY_PORT))).collect(),
+        addresses: map_of([(PROGRAM_NAME.to_owned(), node_address(node))]),
+        bridged: peers.map(|peer| SocketAddr::from((node_address(peer), EVERY_PORT))).collect_set(),
         ..HostTable::default()
     }
 }

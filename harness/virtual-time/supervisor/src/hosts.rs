@@ -10,6 +10,8 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
+use warren_collections::CollectTree;
+
 use crate::{
     container::machine::{KERNEL_RELEASE, KERNEL_VERSION, LOCAL_HOSTS},
     guest::failure,
@@ -147,7 +149,7 @@ fn describe(names: &Names, real_file: &str) -> String {
     for (name, addresses) in names {
         addresses.iter().for_each(|address| _ = writeln!(text, "{address} {name}"));
     }
-    let taken: BTreeSet<String> = names.keys().map(|name| name.to_lowercase()).collect();
+    let taken: BTreeSet<String> = names.keys().map(|name| name.to_lowercase()).collect_set();
     for line in real_file.lines() {
         let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
         let Some(address) = words.next() else { continue };

@@ -12,6 +12,7 @@ use std::{
 
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
@@ -261,7 +262,7 @@ impl Programs {
 
     pub fn large_commands(&self) -> BTreeSet<String> {
         let large = self.commands.iter().filter(|command| command.file_accesses >= LARGE_FILE_ACCESSES);
-        large.map(|command| command.name.clone()).collect()
+        large.map(|command| command.name.clone()).collect_set()
     }
 
     pub fn context<'a>(&'a mut self, caller: &'a Caller, clock: &'a Clock, report: &'a mut Report) -> Context<'a> {

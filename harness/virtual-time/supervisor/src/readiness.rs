@@ -9,6 +9,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, epoll, poll},
     io::retry_on_intr,
 };
+use warren_collections::SharedSort;
 
 use crate::{
     guest::{
@@ -231,7 +232,7 @@ fn take_events(caller: &Caller, instance: &Probe) -> io::Result<Polled> {
 
 /// Writes the results of `epoll_wait`, sorted. The kernel's order depends on earlier events, which a snapshot lacks.
 pub(crate) fn write_events(caller: &Caller, mut events: Vec<EpollEvent>) -> io::Result<()> {
-    events.sort_by_key(|event| (event.data, event.events));
+    events.shared_sort_by_key(|event| (event.data, event.events));
     caller.write_bytes(caller.pointer(1), &to_bytes(&events))
 }
 

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use warren_collections::{CollectTree, SharedSort};
+
 use super::{Availability, AvailabilityByQueue, Event, OUTAGE_MIN_NS, OutageTracker};
 use crate::Outcome;
 
@@ -70,7 +72,7 @@ impl AvailabilityTracker {
             let OutageTracker { silences, confirms, waited_until, .. } = tracker;
             (number, Availability { silences, confirms, waited_until, load_stopped })
         };
-        AvailabilityByQueue { queues: self.queues.into_iter().map(availability).collect() }
+        AvailabilityByQueue { queues: self.queues.into_iter().map(availability).collect_map() }
     }
 
     fn push(&mut self, at: u64, event: Event, queue: Option<u32>) {
@@ -93,7 +95,7 @@ impl AvailabilityTracker {
     fn flush(&mut self) {
         let now = self.now;
         let mut pending = std::mem::take(&mut self.pending);
-        pending.sort_unstable();
+        pending.shared_sort();
         for (event, queue) in pending.drain(..) {
             let ended = self.ended;
             let stopped = self.load_stopped;

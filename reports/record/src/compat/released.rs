@@ -5,6 +5,7 @@
 
 use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize, Serializer};
+use warren_collections::SharedSort;
 
 use crate::{
     ApplicationRecord, ChaosRecord, Growth, InvariantVerdict, Latency, MessageCounts, MessageLedger, PANIC,
@@ -103,7 +104,7 @@ pub fn violated(invariants: &[InvariantResult]) -> impl Iterator<Item = &Invaria
     let mut violated: Vec<_> =
         invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
     let is_internal = |result: &InvariantResult| REPLICATION_INVARIANTS.contains(&result.name.as_str());
-    violated.sort_by_key(|result| (!result.required, is_internal(result), result.broken_ns()));
+    violated.shared_sort_by_key(|result| (!result.required, is_internal(result), result.broken_ns()));
     violated.into_iter()
 }
 

@@ -1,5 +1,7 @@
 //! Lists the texts of the typed results in which an application can have put a secret.
 
+use warren_collections::CollectTree;
+
 use crate::{Finding, InvariantResult, MessageReference, Reason, Results, RunRecord, Subjects};
 
 impl RunRecord {
@@ -78,9 +80,9 @@ impl InvariantResult {
         for text in texts {
             *text = mask(text);
         }
-        *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect();
+        *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect_map();
         for names in [clients, nodes, queues] {
-            *names = names.iter().map(|name| mask(name)).collect();
+            *names = names.iter().map(|name| mask(name)).collect_set();
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, mem, ops::Deref};
 
+use warren_collections::SharedSort;
+
 use super::{Excuse, InvariantResult, InvariantVerdict, Reason, violated};
 use crate::RunRecord;
 
@@ -132,7 +134,7 @@ impl Results {
 
         // The wrong kind of an expected violation comes first.
         let mut violations: Vec<_> = violated(results).collect();
-        violations.sort_by_key(|result| !expected.contains_key(&result.name));
+        violations.shared_sort_by_key(|result| !expected.contains_key(&result.name));
         for result in violations {
             let kind = &result.finding.kind;
             let allows = |kinds: &Vec<String>| kinds.is_empty() || kind.is_empty() || kinds.contains(kind);
@@ -157,7 +159,7 @@ impl Results {
         }
 
         reasons.extend(problems.iter().cloned());
-        reasons.sort_by_key(|reason| !matches!(reason, Reason::Internal { .. }));
+        reasons.shared_sort_by_key(|reason| !matches!(reason, Reason::Internal { .. }));
         if *has_failed_to_start {
             reasons = reasons.into_iter().rev().max_by_key(Reason::verdict).into_iter().collect();
         }
@@ -165,7 +167,7 @@ impl Results {
 
         // A reason keeps its place, and a new one comes last. Only a difference between two runs explains all others.
         let place = |reason: &Reason| self.reasons.iter().position(|known| known == reason).unwrap_or(usize::MAX);
-        reasons.sort_by_cached_key(|reason| (!matches!(reason, Reason::RunsDiffer { .. }), place(reason)));
+        reasons.shared_sort_by_cached_key(|reason| (!matches!(reason, Reason::RunsDiffer { .. }), place(reason)));
         self.reasons = reasons;
     }
 }

@@ -2,6 +2,7 @@
 
 use ferret_record::RunRecord;
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use crate::{
     ApplicationRecord, ProcessRecord,
@@ -39,7 +40,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
         .flat_map(|(number, process)| process_entries(number, process, Ids::of(application)))
         .collect();
     entries.extend(fault_entries(run));
-    entries.sort_by_key(|entry| (entry.at_ns, entry.kind));
+    entries.shared_sort_by_key(|entry| (entry.at_ns, entry.kind));
     let lines = application.processes.iter().map(|process| process.output.len()).sum();
     html! {
         section { details.fold #log open {

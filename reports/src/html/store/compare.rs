@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::{
     super::{
@@ -64,7 +65,7 @@ fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &Sto
     let one = index_runs(first);
     let other = index_runs(second);
     let mut both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
-    both.sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
+    both.shared_sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
     let same = both.iter().filter(|(one, other)| details.have_same_trace(one, other) == Some(true)).count();
     let unmatched =
         |mine: &RunIndex<'_>, theirs: &RunIndex<'_>| mine.keys().filter(|key| !theirs.contains_key(*key)).count();

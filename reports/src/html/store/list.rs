@@ -7,6 +7,7 @@ use std::{
 
 use ferret_record::compat::parse_passage;
 use maud::{Markup, Render, html};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     super::{
@@ -126,7 +127,7 @@ fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter, failed_only: b
         }
     }
     let mut tags: BTreeSet<&str> =
-        calls.iter().flat_map(|call| &call.runs).flat_map(|run| &run.scenario.tags).map(String::as_str).collect();
+        calls.iter().flat_map(|call| &call.runs).flat_map(|run| &run.scenario.tags).map(String::as_str).collect_set();
     tags.extend(filter.tag.as_deref());
     let mut tagged = Vec::new();
     for tag in tags {
@@ -221,7 +222,7 @@ pub(super) fn broker_lines(call: &StoredInvocation, details: &StoreDetails) -> M
 
 fn failed_checks(checks: &[GateCheck]) -> Markup {
     let mut failed: Vec<_> = checks.iter().filter(|check| check.verdict != Verdict::Pass).collect();
-    failed.sort_by_key(|check| Reverse(check.verdict));
+    failed.shared_sort_by_key(|check| Reverse(check.verdict));
     let line = |check: &GateCheck| {
         html! { p.failed { b { (check.name) } ": " (clip(&parse_passage(&check.finding).prose, 160)) } }
     };
@@ -229,7 +230,7 @@ fn failed_checks(checks: &[GateCheck]) -> Markup {
 }
 
 fn scenario_links(runs: &[&StoredRun]) -> Markup {
-    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
+    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect_set();
     html! {
         (join(names.iter().copied().take(NAMED_MAX).map(scenario_link), ", "))
         @if let Some(more) = excess(names.len(), NAMED_MAX) { ", " (more) " more" }
@@ -238,7 +239,7 @@ fn scenario_links(runs: &[&StoredRun]) -> Markup {
 
 /// Summarizes seeds: `seed 7`, `seeds 1 to 20`, `12 seeds between 3 and 417`.
 fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
-    let seeds: BTreeSet<u64> = seeds.collect();
+    let seeds: BTreeSet<u64> = seeds.collect_set();
     match (seeds.first(), seeds.last()) {
         (Some(first), Some(last)) if first == last => format!("seed {first}"),
         (Some(first), Some(last)) if last - first == seeds.len() as u64 - 1 => format!("seeds {first} to {last}"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::{
     super::{
@@ -114,7 +115,7 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value:
     let mut times: BTreeMap<_, usize> = BTreeMap::new();
     healthy().for_each(|(.., run)| *times.entry(series(run)).or_default() += 1);
     let mut seeds: Vec<_> = times.keys().copied().collect();
-    seeds.sort_by_key(|seed| std::cmp::Reverse(times[seed]));
+    seeds.shared_sort_by_key(|seed| std::cmp::Reverse(times[seed]));
     seeds.truncate(LINES_MAX);
     let hue = |run: &StoredRun| {
         let index = seeds.iter().position(|known| *known == series(run));
@@ -144,7 +145,7 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value:
 /// Lists the runs, failures first and then newest first.
 fn table(runs: &[(u64, &StoredRun)], details: &StoreDetails) -> Markup {
     let mut rows: Vec<_> = runs.iter().rev().collect();
-    rows.sort_by_key(|(_, run)| run.verdict == Verdict::Pass);
+    rows.shared_sort_by_key(|(_, run)| run.verdict == Verdict::Pass);
     html! {
         section {
             h2 { "Runs, failures first" }

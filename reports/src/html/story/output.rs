@@ -2,6 +2,7 @@
 
 use ferret_record::RunRecord;
 use maud::{Markup, html};
+use warren_collections::SharedSort;
 
 use super::Ids;
 use crate::{
@@ -43,7 +44,7 @@ pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[Proces
 
     let differences = story.arrows.iter().filter(|arrow| arrow.difference.is_some()).map(|arrow| arrow.at_ns);
     let moments_ns: Vec<u64> = differences.chain([centre_ns]).collect();
-    near.sort_by_cached_key(|entry| {
+    near.shared_sort_by_cached_key(|entry| {
         let has_id = entry.lines.iter().any(|line| ids.occur_in(&line.text));
         let distance_ns = moments_ns.iter().map(|at| at.abs_diff(entry.at_ns())).min();
         (!entry.is_traceback(), !has_id, distance_ns)
@@ -51,7 +52,7 @@ pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[Proces
     let mut room = LINES_MAX;
     near.retain(|entry| room.checked_sub(entry.lines.len()).inspect(|rest| room = *rest).is_some());
     near.truncate(ENTRIES_MAX);
-    near.sort_by_key(|entry| (entry.at_ns(), entry.process, entry.position));
+    near.shared_sort_by_key(|entry| (entry.at_ns(), entry.process, entry.position));
     html! {
         @if total > 0 {
             div.nearby {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use ferret_ledger::{Ledger, recording::Time};
 use ferret_model::findings::Severity;
 use ferret_record::{FaultRecord, FindingName, InvariantResult};
+use warren_collections::SharedSort;
 
 use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
@@ -196,7 +197,7 @@ fn judge(finding: Finding, run: &Run<'_>) -> InvariantResult {
     }
     if !topics.is_empty() {
         sentences.extend(finding.next_step.map(str::to_owned));
-        witness.sort_by_key(|event| event.at_ns);
+        witness.shared_sort_by_key(|event| event.at_ns);
         result = result.violated(format!("{} {}", finding.summary, topics.join(" and ")), sentences.join(". "));
         result.witness = witness;
         result.finding.kind = topics.join(", ");

@@ -10,6 +10,7 @@ use ferret_ledger::{
     recording::{Delivery, EndCause, ExitCause, Process, Time},
     topology::Window,
 };
+use warren_collections::CollectTree;
 
 use super::table::{Consumer, Holding, NoConsumer, Situation};
 use crate::{Conclusion, Wait, recovery::AbandonedQueues};
@@ -45,7 +46,7 @@ impl<'a> Leftovers<'a> {
     pub fn of(ledger: &'a Ledger<'a>, abandoned: &AbandonedQueues, conclusion: &'a Conclusion) -> Self {
         let evidence = ledger.evidence;
         let recording = evidence.recording;
-        let mut used: BTreeSet<QueueId> = ledger.entries().filter_map(|(_, entry)| entry.queue).collect();
+        let mut used: BTreeSet<QueueId> = ledger.entries().filter_map(|(_, entry)| entry.queue).collect_set();
         used.extend(recording.deliveries.iter().map(|delivery| delivery.queue));
         let dead_letter_queues = dead_letter_queues(evidence, conclusion.ending.at);
         let mut leftovers = Self {

@@ -25,6 +25,7 @@ pub(super) use self::{
     table::{Consumer, Finding},
 };
 use ferret_ledger::{Account, Entry, Ledger, recording::Delivery};
+use warren_collections::{CollectTree, SharedSort};
 
 use self::{
     kind::Kind,
@@ -111,7 +112,7 @@ impl<'a> Verdicts<'a> {
             let more = if queues.len() > SHOWN { ", and others" } else { "" };
             (!names.is_empty()).then(|| format!("{what}: {}{more}", names.join(", ")))
         };
-        let idle = self.situations.leftovers.idle_queues.iter().map(|idle| idle.queue).collect();
+        let idle = self.situations.leftovers.idle_queues.iter().map(|idle| idle.queue).collect_set();
         let notes = [
             list("queues with messages and no consumer", self.outputs.clone()),
             list("queues whose consumer received nothing", idle),
@@ -177,7 +178,7 @@ impl<'a> Verdicts<'a> {
         let worst = all.iter().min_by_key(|it| (Reverse((effective_level(it), it.level)), it.situation));
         let Some(situation) = worst.map(|judged| judged.situation) else { return all };
         all.retain(|judged| Kind::of(judged.situation) == Kind::of(situation));
-        all.sort_by_key(|judged| judged.situation != situation);
+        all.shared_sort_by_key(|judged| judged.situation != situation);
 
         // A publish counts once, however many queues it reached.
         all.dedup_by(|one, other| match (one.subject, other.subject) {

@@ -11,6 +11,7 @@ use ferret_ledger::{
     topology::{QueueRules, RemovalCause, Subscribers},
 };
 use ferret_record::Fate;
+use warren_collections::CollectTree;
 
 use super::{
     Copies,
@@ -56,7 +57,7 @@ impl<'a> Situations<'a> {
             leftovers: Leftovers::of(ledger, abandoned, conclusion),
             lineage: Lineage::of(recording),
             copies,
-            with_crashed_consumer: crashed.map(|consumer| consumer.queue).collect(),
+            with_crashed_consumer: crashed.map(|consumer| consumer.queue).collect_set(),
         }
     }
 

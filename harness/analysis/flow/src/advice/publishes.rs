@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_record::{Advice, Remedy};
+use warren_collections::CollectTree;
 
 use super::{Runs, advice_at, has_changed_data};
 use crate::{Flow, Message, Origin, jobs::jobs};
@@ -13,10 +14,11 @@ impl Runs<'_> {
         let flow = self.run.flow;
         let expected = enqueued_by_work(self.reference.flow);
         let arrived = enqueued_by_work(flow);
-        let bodies: BTreeSet<u64> = flow.messages.iter().filter(|it| it.is_enqueued).map(|it| it.body_hash).collect();
+        let bodies: BTreeSet<u64> =
+            flow.messages.iter().filter(|it| it.is_enqueued).map(|it| it.body_hash).collect_set();
 
         let of_reference = jobs(self.reference.flow, self.reference.flow);
-        let first_works: BTreeMap<_, _> = of_reference.iter().map(|job| (job.key, job.works[0])).collect();
+        let first_works = of_reference.iter().map(|job| (job.key, job.works[0])).collect_map();
         jobs(flow, self.reference.flow).iter().find_map(|job| {
             let usual_work = *first_works.get(&job.key)?;
             let usual_message = *expected.get(&usual_work)?;
@@ -48,5 +50,5 @@ impl Runs<'_> {
 /// Returns for each work one of its messages that reached a queue.
 fn enqueued_by_work(flow: &Flow) -> BTreeMap<usize, &Message> {
     let enqueued = flow.messages.iter().filter(|message| message.is_enqueued);
-    enqueued.filter_map(|message| Some((message.work?, message))).collect()
+    enqueued.filter_map(|message| Some((message.work?, message))).collect_map()
 }

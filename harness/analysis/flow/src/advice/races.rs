@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_record::{Advice, Remedy};
 use ferret_wire::Word;
+use warren_collections::SharedSort;
 
 use super::{IndexedFlow, Runs, advice_at, has_changed_data, has_same_object, is_read};
 use crate::{Call, RequestKind};
@@ -64,7 +65,7 @@ struct Assignment<'a> {
 impl<'a> IndexedFlow<'a> {
     fn writes_in_commit_order(&self) -> Vec<&'a Call> {
         let mut writes: Vec<&Call> = self.flow.calls.iter().filter(|call| has_changed_data(call)).collect();
-        writes.sort_by_key(|call| self.commit_of(call));
+        writes.shared_sort_by_key(|call| self.commit_of(call));
         writes
     }
 

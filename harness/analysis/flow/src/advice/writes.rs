@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_record::{Advice, Remedy};
+use warren_collections::CollectTree;
 
 use super::{Runs, advice_at, has_changed_data, has_same_object, is_read};
 use crate::{Call, Origin, Protocol, RequestKind, Work, effects::Difference};
@@ -26,7 +27,7 @@ impl Runs<'_> {
     pub fn advice_without_faults(&self) -> Option<Advice> {
         let flow = self.run.flow;
         // A handler that publishes may have scheduled its own retry.
-        let publishers: BTreeSet<usize> = flow.messages.iter().filter_map(|message| message.work).collect();
+        let publishers: BTreeSet<usize> = flow.messages.iter().filter_map(|message| message.work).collect_set();
         let has_given_up = |work: &usize| {
             // A framework may store the handler's error in Redis.
             let has_worked = self.run.calls(*work).any(|it| it.protocol != Protocol::Redis && has_changed_data(it));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_wire::{Protocol, Word};
+use warren_collections::CollectTree;
 
 use crate::{Call, Flow, Outcome, classes::Statement, jobs::Job};
 
@@ -21,7 +22,7 @@ pub(super) struct JobEvidence<'a> {
 impl<'a> JobEvidence<'a> {
     pub fn of(job: &Job<'_>, flow: &'a Flow, calls_by_work: &[Vec<usize>]) -> Self {
         let calls = job.works.iter().flat_map(|work| &calls_by_work[*work]).map(|call| &flow.calls[*call]).collect();
-        let words = job.works.iter().flat_map(|work| flow.words_of(&flow.works[*work])).copied().collect();
+        let words = job.works.iter().flat_map(|work| flow.words_of(&flow.works[*work])).copied().collect_set();
         Self { flow, calls, words }
     }
 
@@ -67,7 +68,7 @@ impl<'a> JobEvidence<'a> {
     }
 
     fn shared_values(&self, call: &Call) -> BTreeSet<Word> {
-        call.request.values.iter().copied().filter(|value| self.words.contains(value)).collect()
+        call.request.values.iter().copied().filter(|value| self.words.contains(value)).collect_set()
     }
 
     fn transaction_of(&self, call: &Call) -> impl Iterator<Item = &'a Call> {

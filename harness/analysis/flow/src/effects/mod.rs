@@ -11,6 +11,7 @@ mod evidence;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_wire::{Protocol, RequestKind, Word};
+use warren_collections::{CollectTree, set_of};
 
 use self::evidence::JobEvidence;
 use crate::{
@@ -110,7 +111,7 @@ impl<'a> Expectation<'a> {
     fn of(reference: &'a Writes<'a>) -> Self {
         let mut expectation = Self { by_job: BTreeMap::new(), by_class: BTreeMap::new(), nothing: BTreeSet::new() };
         for (job, tallies) in &reference.jobs {
-            let once: BTreeSet<_> = tallies.iter().filter(|(_, it)| it.attempts == 1).map(|(key, _)| key).collect();
+            let once = tallies.iter().filter(|(_, it)| it.attempts == 1).map(|(key, _)| key).collect_set();
             let shared = expectation.by_class.entry(job.key.class).or_insert_with(|| once.clone());
             shared.retain(|statement| once.contains(statement));
             expectation.by_job.insert(job.key, once);
@@ -140,7 +141,7 @@ impl<'a> Writes<'a> {
         let mut of_messages = jobs(flow, without_faults);
         of_messages.retain(|job| flow.message_of(&flow.works[job.works[0]]).is_some());
         let with_tallies = |job: Job<'a>| {
-            let own = BTreeSet::from_iter(job.works.iter().flat_map(|work| &calls[*work]).copied());
+            let own = set_of(job.works.iter().flat_map(|work| &calls[*work]).copied());
             (job, tally(flow, own))
         };
         Self {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_model::application::{LinkFault, ProcessFault};
 use ferret_record::{Arrow, ArrowKind, ArrowOperation, DifferenceKind, FaultRecord};
 use ferret_wire::{RequestKind, Word};
+use warren_collections::{CollectTree, SharedSort, set_of};
 
 use super::Id;
 use crate::{Answer, Call, Flow, Instant, Message, Origin, Outcome, Transit, Work};
@@ -35,9 +36,8 @@ impl Diagram<'_> {
     pub fn with_faults(&self, works: &BTreeSet<usize>, faults: &[FaultRecord]) -> Vec<Arrow> {
         let flow = self.flow;
         let is_chosen = |work: Option<usize>| work.is_some_and(|work| works.contains(&work));
-        let mut calls = BTreeSet::from_iter((0..flow.calls.len()).filter(|call| is_chosen(flow.calls[*call].work)));
-        let mut messages =
-            BTreeSet::from_iter((0..flow.messages.len()).filter(|it| is_chosen(flow.messages[*it].work)));
+        let mut calls = set_of((0..flow.calls.len()).filter(|call| is_chosen(flow.calls[*call].work)));
+        let mut messages = set_of((0..flow.messages.len()).filter(|it| is_chosen(flow.messages[*it].work)));
         let mut placed = Vec::new();
         for work in works.iter().map(|work| &flow.works[*work]) {
             match work.origin {
@@ -49,10 +49,10 @@ impl Diagram<'_> {
         placed.extend(messages.into_iter().map(|message| self.publish(&flow.messages[message])));
         placed.extend(self.calls(&calls, faults));
         placed.extend(self.overtaking_writes(&calls));
-        let marked = BTreeSet::from_iter(calls.iter().filter_map(|call| flow.calls[*call].fault));
+        let marked = set_of(calls.iter().filter_map(|call| flow.calls[*call].fault));
         let events = self.process_events(&placed, faults, &marked);
         placed.extend(events);
-        placed.sort_by_key(|(at, _)| *at);
+        placed.shared_sort_by_key(|(at, _)| *at);
         let mut arrows: Vec<Arrow> = placed.into_iter().map(|(_, arrow)| arrow).collect();
         let mut excess = arrows.len().saturating_sub(ARROWS_MAX);
         arrows.retain(|arrow| {
@@ -71,7 +71,7 @@ impl Diagram<'_> {
         let peers =
             flow.calls.iter().flat_map(|call| [&call.client, &call.server]).chain(flow.works.iter().map(|it| &it.peer));
         let groups: BTreeMap<&str, &String> =
-            peers.filter(|it| it.process != it.group).map(|it| (&*it.process, &it.group)).collect();
+            peers.filter(|it| it.process != it.group).map(|it| (&*it.process, &it.group)).collect_map();
         for arrow in arrows {
             let is_delivery = matches!(arrow.operation, Some(ArrowOperation::Deliver | ArrowOperation::Redeliver));
             if is_delivery && groups.contains_key(&*arrow.to) {
@@ -93,7 +93,7 @@ impl Diagram<'_> {
         let works = flow.works.iter().filter(|work| flow.words_of(work).contains(&word)).take(limit);
         let mut placed: Vec<_> = calls.map(|call| self.call(call)).collect();
         placed.extend(messages.map(|message| self.publish(message)).chain(works.flat_map(|work| self.delivery(work))));
-        placed.sort_by_key(|(at, _)| *at);
+        placed.shared_sort_by_key(|(at, _)| *at);
         placed.into_iter().map(|(_, arrow)| arrow).take(limit).collect()
     }
 
@@ -155,7 +155,7 @@ impl Diagram<'_> {
     /// Returns the faults that no call shows, and the exits and restarts of the diagram's processes.
     fn process_events(&self, placed: &[Placed], faults: &[FaultRecord], marked: &BTreeSet<u32>) -> Vec<Placed> {
         let flow = self.flow;
-        let processes = BTreeSet::from_iter(placed.iter().flat_map(|(_, arrow)| [&*arrow.from, &*arrow.to]));
+        let processes = set_of(placed.iter().flat_map(|(_, arrow)| [&*arrow.from, &*arrow.to]));
         let last_ns = placed.iter().map(|(at, _)| at.at_ns).max().unwrap_or(0);
         let mut events = Vec::new();
         for (number, fault) in (0..).zip(faults).filter(|(number, fault)| fault.bit && !marked.contains(number)) {

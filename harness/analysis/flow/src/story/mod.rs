@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use ferret_record::{ArrowKind, ArrowOperation, DifferenceKind, FaultRecord, LinkedId, WorkStory};
 use ferret_wire::{Word, words};
+use warren_collections::{CollectTree, set_of};
 
 use self::arrows::Diagram;
 pub use self::arrows::HELD_NS_MIN;
@@ -84,7 +85,7 @@ impl Evidence<'_> {
         let flows = || [Some(self.flow), self.without_faults].into_iter().flatten();
         let of_calls = flows().flat_map(|flow| &flow.calls).flat_map(|call| &call.request.values);
         let of_messages = flows().flat_map(|flow| &flow.messages).flat_map(|message| &message.words);
-        let in_traffic: BTreeSet<&Word> = of_calls.chain(of_messages).collect();
+        let in_traffic: BTreeSet<&Word> = of_calls.chain(of_messages).collect_set();
         // A short number is a count or an amount, and a plain word is part of the sentence or a status.
         let is_id = |text: &&str| {
             let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
@@ -156,7 +157,7 @@ impl<'a> Graph<'a> {
     /// Returns these works with those that caused them, that they caused, and that repeat them.
     fn connected(&self, works: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
         let mut order: Vec<usize> = works.into_iter().take(WORKS_MAX).collect();
-        let mut found = BTreeSet::from_iter(order.iter().copied());
+        let mut found = set_of(order.iter().copied());
         let mut next = 0;
         while let Some(&work) = order.get(next) {
             for &neighbour in &self.neighbours[work] {
@@ -187,12 +188,12 @@ impl<'a> Graph<'a> {
 
 /// Marks the writes and the publishes of the run without faults that the other run lacks.
 fn mark_differences(story: &mut WorkStory) {
-    let happened: BTreeSet<_> = story
+    let happened = story
         .arrows
         .iter()
         .filter(|arrow| !arrow.is_lost && arrow.difference_kind != Some(DifferenceKind::NoEffect))
         .map(|arrow| (&arrow.to, arrow.operation, &arrow.name))
-        .collect();
+        .collect_set();
 
     for arrow in &mut story.without_faults {
         let is_effect = arrow.kind == ArrowKind::Write || arrow.operation == Some(ArrowOperation::Publish);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
+use warren_collections::SharedSort;
 
 use super::Evidence;
 use crate::{
@@ -107,7 +108,7 @@ impl Absence {
             self.0[get.queue.0 as usize].empty.extend(get.answered.map(|at| Proof { entered_by: get.asked, at }));
         }
         for empty in self.0.iter_mut().flat_map(|queue| queue.overtaken.values_mut().chain([&mut queue.empty])) {
-            empty.sort_unstable();
+            empty.shared_sort();
             let mut earliest = NEVER;
             for Proof { at, .. } in empty.iter_mut().rev() {
                 earliest = earliest.min(*at);
@@ -166,7 +167,7 @@ impl Absence {
             queue.in_transit = transits.iter().map(|it| (it.from, it.to)).collect();
             queue.in_transit_auto_ack = transits.iter().filter(|it| it.no_ack).map(|it| (it.from, it.to)).collect();
             queue.transit_ends = transits.iter().map(|it| it.to).collect();
-            queue.transit_ends.sort_unstable();
+            queue.transit_ends.shared_sort();
         }
     }
 }

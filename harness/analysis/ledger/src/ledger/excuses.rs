@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::QueueId;
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{Account, Discard, Entry, Evidence, Outcome, absence::Absence};
 use crate::{
@@ -73,7 +74,7 @@ impl<'a> Excuses<'a> {
                     limited.inspect(|queue| stays.entry(*queue).or_default().push(Occupant { account, entry }));
                 }
             }
-            stays.into_iter().map(|(queue, stays)| (queue, Contents::of(evidence, queue, stays))).collect()
+            stays.into_iter().map(|(queue, stays)| (queue, Contents::of(evidence, queue, stays))).collect_map()
         });
         let unmarked = evidence.recording.deliveries.iter().filter(|delivery| delivery.publish.is_none());
         Self {
@@ -82,7 +83,7 @@ impl<'a> Excuses<'a> {
             contents,
             explained: BTreeMap::new(),
             readers: super::streams::Readers::of(evidence.recording),
-            shared: unmarked.map(|delivery| delivery.queue).collect(),
+            shared: unmarked.map(|delivery| delivery.queue).collect_set(),
         }
     }
 
@@ -104,7 +105,7 @@ impl<'a> Excuses<'a> {
         let mut discards: Vec<_> =
             reasons.into_iter().filter_map(|(at, why)| Some((at?.max(last_seen), why))).collect();
         discards.retain(|(at, _)| *at <= missing.gone);
-        discards.sort_by_key(|(at, _)| *at);
+        discards.shared_sort_by_key(|(at, _)| *at);
         discards
     }
 
@@ -178,7 +179,7 @@ struct Occupant<'a> {
 impl Contents {
     fn of(evidence: &Evidence<'_>, queue: QueueId, mut stays: Vec<Occupant<'_>>) -> Self {
         assert!(stays.iter().all(|stay| stay.entry.queue == Some(queue)), "an entry belongs to another queue");
-        stays.sort_by_key(|stay| stay.entry.entered.earliest);
+        stays.shared_sort_by_key(|stay| stay.entry.entered.earliest);
         let size = |account: &Account<'_>| account.publish.body.bytes;
         let mut bytes_before = vec![0];
         for (position, Occupant { account, .. }) in stays.iter().enumerate() {

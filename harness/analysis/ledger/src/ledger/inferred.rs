@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::QueueId;
 use serde_json::json;
+use warren_collections::CollectTree;
 
 use super::{Evidence, Routed};
 use crate::{
@@ -83,5 +84,7 @@ fn routing_input<'a>(Routed { publish, properties, route, .. }: &Routed<'a>) -> 
 
 fn unexplained(routed: &Routed<'_>, deliveries: &[&Delivery]) -> BTreeSet<QueueId> {
     let queues = deliveries.iter().filter(|delivery| delivery.deaths.is_empty()).map(|delivery| delivery.queue);
-    queues.filter(|queue| routed.route.queues.get(queue).is_none_or(|known| *known == Certainty::Unobserved)).collect()
+    queues
+        .filter(|queue| routed.route.queues.get(queue).is_none_or(|known| *known == Certainty::Unobserved))
+        .collect_set()
 }

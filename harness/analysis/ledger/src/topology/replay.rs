@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ClientId, QueueId};
 use serde_json::Value;
+use warren_collections::SharedSort;
 
 use super::{
     Binding, Change, Destination, Exports, Lifetimes, Policies, Queue, QueueRules, Removal, RemovalCause, Topology,
@@ -87,7 +88,7 @@ fn events(recording: &Recording) -> Vec<(Time, Event<'_>)> {
     for (client, connection) in (0..).map(ClientId).zip(&recording.connections) {
         events.extend(connection.end.iter().map(|(at, end)| (*at, Event::Disconnect(client, end))));
     }
-    events.sort_by_key(|(at, _)| *at);
+    events.shared_sort_by_key(|(at, _)| *at);
     events
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use ferret_catalog::celery;
 use ferret_text::internal::wildcard::matches;
+use warren_collections::{CollectTree, SharedSort};
 
 use crate::{Difference, EXPIRY, Kind, Outcome, Row, TableId, TableKind, times::Reading, tokens::tokens};
 
@@ -61,10 +62,10 @@ impl Guesser<'_> {
         let guessed = patterns.filter(|(index, _)| {
             is_whole_row || difference.columns.get(*index).is_some_and(|column| self.is_cell(difference, column))
         });
-        difference.bookkeeping = guessed.map(|(_, pattern)| pattern).collect();
+        difference.bookkeeping = guessed.map(|(_, pattern)| pattern).collect_set();
 
         let Difference { table, columns, bookkeeping, .. } = difference;
-        columns.sort_by_cached_key(|column| bookkeeping.contains(&format!("{table}.{column}")));
+        columns.shared_sort_by_cached_key(|column| bookkeeping.contains(&format!("{table}.{column}")));
     }
 
     /// Returns whether any difference of the table is probably bookkeeping.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use warren_collections::{CollectTree, SharedSort};
+
 use super::Search;
 use crate::{Gap, Kind, Outcome, TableId, TableKind, compare::Comparison};
 
@@ -63,8 +65,12 @@ impl Search<'_> {
         if variation.growth.is_none() && !variation.has_varying_rest && !comparison.is_hashed(id) {
             return gaps;
         }
-        let unjudged: BTreeSet<Kind> =
-            comparison.differences_despite_variation(id).iter().filter(|it| it.may_vary).map(|it| it.kind).collect();
+        let unjudged: BTreeSet<Kind> = comparison
+            .differences_despite_variation(id)
+            .iter()
+            .filter(|it| it.may_vary)
+            .map(|it| it.kind)
+            .collect_set();
         if unjudged.contains(&Kind::Hashed) {
             // The hashes leave out the columns that the scenario ignores.
             let reason = "the table is too large for memory, and its hashes vary without faults";
@@ -80,6 +86,6 @@ impl Search<'_> {
 
 fn values<'a>(outcome: &'a Outcome, id: &TableId, column: &str) -> Vec<Option<&'a String>> {
     let mut values: Vec<_> = outcome.rows(id).iter().map(|row| row.get(column)).collect();
-    values.sort();
+    values.shared_sort();
     values
 }

@@ -11,6 +11,8 @@ use std::{
     sync::{Arc, PoisonError},
 };
 
+use warren_collections::{CollectTree, SharedSort};
+
 use crate::{
     Difference, Doubt, Inputs, Judgement, Kind, Outcome, Parked, Rules, Runs, TableId, TableKind, Variant,
     answers::{is_mixed_up, with_unknown_ids},
@@ -85,10 +87,10 @@ impl<'a> Search<'a> {
         }
 
         let mut open: Vec<_> = mem::take(&mut self.open).into_iter().collect();
-        open.sort_by_key(|(_, differences)| differences.iter().map(|difference| difference.kind).min());
+        open.shared_sort_by_key(|(_, differences)| differences.iter().map(|difference| difference.kind).min());
         for (id, mut differences) in open {
             // Within a table, one row more or less often explains the others, as with a running balance.
-            differences.sort_by_key(|difference| (difference.kind == Kind::Different, difference.kind));
+            differences.shared_sort_by_key(|difference| (difference.kind == Kind::Different, difference.kind));
             if let Some(doubt) = self.doubts.get(&id) {
                 self.judgement.doubt.get_or_insert(*doubt);
                 self.judgement.undecided.extend(differences);
@@ -99,7 +101,7 @@ impl<'a> Search<'a> {
 
         self.add_unknown_ids();
         // The finding quotes the first differences.
-        self.judgement.differences.sort_by_key(Difference::is_bookkeeping);
+        self.judgement.differences.shared_sort_by_key(Difference::is_bookkeeping);
         if !self.judgement.differences.is_empty() {
             self.judgement.unused_patterns = self.rules.unused([self.run, self.usual]);
         }
@@ -318,7 +320,7 @@ impl<'a> Search<'a> {
                 }
 
                 let damage =
-                    difference.patterns().into_iter().filter(|it| !difference.bookkeeping.contains(it)).collect();
+                    difference.patterns().into_iter().filter(|it| !difference.bookkeeping.contains(it)).collect_set();
                 if self.open.contains_key(id) {
                     self.judgement.bookkeeping.extend(difference.without(&damage));
                 } else {
@@ -347,5 +349,5 @@ fn is_dead_letter(difference: &Difference, parked: &Parked) -> bool {
 }
 
 fn patterns(differences: &[Difference]) -> BTreeSet<String> {
-    differences.iter().flat_map(Difference::patterns).collect()
+    differences.iter().flat_map(Difference::patterns).collect_set()
 }

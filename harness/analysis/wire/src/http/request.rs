@@ -2,6 +2,7 @@
 
 use httparse::Header;
 use percent_encoding::percent_decode;
+use warren_collections::SharedSort;
 
 use super::message::header;
 use crate::{
@@ -47,7 +48,7 @@ pub(super) fn describe(method: &str, target: &str, headers: &[Header], values: &
             keys.push(key);
         }
     }
-    keys.sort_unstable();
+    keys.shared_sort();
     keys.dedup();
     for (index, key) in keys.iter().enumerate() {
         shape.push_str(&format!("{}{key}=?", if index == 0 { '?' } else { '&' }));

@@ -13,6 +13,7 @@ use std::{
 
 use ferret_ledger::recording::Time;
 use tempfile::TempDir;
+use warren_collections::SharedSort;
 
 use super::{APPENDED_FILE, AssertionOutput, Gap, Written};
 
@@ -86,7 +87,7 @@ impl Folder {
     fn poll(&mut self, name: &str, now: Time, progress: &mut Progress, output: &mut AssertionOutput) -> io::Result<()> {
         let mut paths = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| is_assertion_file(path));
-        paths.sort();
+        paths.shared_sort();
         for path in paths {
             let metadata = path.metadata()?;
             let file = self.files.entry(path.clone()).or_insert_with(|| progress.follow());

@@ -25,6 +25,7 @@ pub use self::{
 };
 use ferret_environment::{Environment, Variables, passwords::Secrets};
 use ferret_ledger::recording::Time;
+use warren_collections::{CollectTree, map_of};
 
 /// The file to which an SDK writes.
 const FILE_VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
@@ -54,14 +55,14 @@ impl Assertions {
     /// `recorded_file` is [`Host::assertion_file`](crate::host::Host::assertion_file).
     pub fn new(application: &Application, recorded_file: Option<PathBuf>) -> Self {
         let environment = Environment::of_checked(application);
-        let set: Variables = application.commands().flat_map(|it| environment.preview(it)).flatten().collect();
+        let set: Variables = application.commands().flat_map(|it| environment.preview(it)).flatten().collect_map();
         let is_set = |variable: &&str| set.contains_key(*variable);
         Self {
             source: recorded_file.map_or_else(|| Source::Files(Files::default()), Source::Host),
             output: AssertionOutput::default(),
             starts: BTreeMap::new(),
-            checks: application.checks.iter().map(|check| check.name.clone()).collect(),
-            overridden: [FILE_VARIABLE, FOLDER_VARIABLE].into_iter().filter(is_set).collect(),
+            checks: application.checks.iter().map(|check| check.name.clone()).collect_set(),
+            overridden: [FILE_VARIABLE, FOLDER_VARIABLE].into_iter().filter(is_set).collect_set(),
         }
     }
 
@@ -81,7 +82,7 @@ impl Assertions {
             }
         };
         let folder = file.parent().unwrap_or(&file);
-        Variables::from([
+        map_of([
             (FILE_VARIABLE.to_owned(), file.display().to_string()),
             (FOLDER_VARIABLE.to_owned(), folder.display().to_string()),
         ])

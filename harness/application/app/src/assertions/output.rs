@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_ledger::recording::Time;
+use warren_collections::SharedSort;
 
 #[derive(Default)]
 pub struct AssertionOutput {
@@ -65,6 +66,6 @@ pub fn lines<'a>(writes: impl Iterator<Item = &'a Written>) -> Vec<Line<'a>> {
         }
     }
     lines.extend(unfinished.into_values());
-    lines.sort_by_key(|line| line.at);
+    lines.shared_sort_by_key(|line| line.at);
     lines
 }

@@ -8,6 +8,7 @@ use ferret_flow::{Call, Flow, Origin, Outcome, Work, advice::Runs, effects};
 use ferret_outcome::{Difference, Kind, TableKind};
 use ferret_record::{InvariantResult, Remedy};
 use ferret_wire::Protocol;
+use warren_collections::SharedSort;
 
 use super::{SHOWN, requests, rows};
 
@@ -130,7 +131,7 @@ impl Causes<'_> {
 
         // A prefetched message that was requeued has not been handled. Its consumer was still at the first one.
         let mut repeated: Vec<_> = deliveries.into_values().filter(|works| works.len() > 1).collect();
-        repeated.sort_by_key(|works| works[0].began);
+        repeated.shared_sort_by_key(|works| works[0].began);
         let is_answered = |works: &Vec<&Work>| matches!(works[0].origin, Origin::Delivery { answer: Some(_), .. });
         if repeated.iter().any(is_answered) {
             repeated.retain(is_answered);

@@ -6,6 +6,7 @@ use ferret_findings::{counted, holds};
 use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Doubt, Gap, Judgement};
 use ferret_record::{ExcuseKind, FindingName, InvariantResult};
+use warren_collections::CollectTree;
 
 use super::{SHOWN, causes::Causes, effects_severity, rows};
 use crate::run::NotCompared;
@@ -139,7 +140,7 @@ impl DataFinding<'_> {
     fn explanation(&self, differences: &[Difference], reason: Option<&str>) -> String {
         let mut sentences = Vec::from_iter(reason.map(str::to_owned));
         sentences.extend(differences[1..].iter().take(SHOWN - 1).map(|it| format!("Also, {}", it.describe())));
-        let patterns: BTreeSet<String> = differences.iter().flat_map(Difference::patterns).collect();
+        let patterns: BTreeSet<String> = differences.iter().flat_map(Difference::patterns).collect_set();
         if differences.len() == 1 && patterns.len() == 1 && reason.is_none() {
             sentences.push("That is the only difference that counts".to_owned());
         } else if differences.len() == 1 && patterns.len() > 1 {

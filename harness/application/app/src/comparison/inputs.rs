@@ -13,6 +13,7 @@ use ferret_model::{
 };
 use ferret_outcome::{Inputs, Rules};
 use ferret_wire::Protocol;
+use warren_collections::{CollectTree, set_of};
 
 use crate::run::{BUILTIN_CLIENTS, NotCompared, RunData};
 
@@ -97,12 +98,12 @@ fn is_driver(process: &Process, usual: &Flow) -> bool {
 fn interchangeable_processes(scenario: &Scenario, flow: &Flow) -> BTreeSet<String> {
     let mut groups: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for process in &scenario.application.processes {
-        groups.insert(&process.name, process.instances().into_iter().collect());
+        groups.insert(&process.name, process.instances().into_iter().collect_set());
     }
     for work in &flow.works {
         groups.entry(&work.peer.group).or_default().insert(work.peer.process.clone());
     }
-    groups.into_values().filter(|names| names.len() > 1).flatten().collect()
+    groups.into_values().filter(|names| names.len() > 1).flatten().collect_set()
 }
 
 impl Accepted {
@@ -111,7 +112,7 @@ impl Accepted {
             let own = flow.messages.iter().filter(|message| message.publisher == driver && message.is_enqueued);
             Vec::from_iter(own.map(|message| (message.id, message.id.is_none().then_some(message.body_hash))))
         };
-        let distinct = |flow| BTreeSet::from_iter(keys(flow)).len();
+        let distinct = |flow| set_of(keys(flow)).len();
         // If the driver's messages differ from each other, an equal one is a retry.
         let messages = if distinct(usual) == keys(usual).len() { distinct(flow) } else { keys(flow).len() };
 

@@ -25,6 +25,7 @@ use ferret_record::{
     Source, Verdict,
 };
 use ferret_text::internal::wildcard;
+use warren_collections::{CollectTree, set_of};
 
 pub use self::failed_load::is_failure_of_load;
 use self::{causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, requests::blocked_until};
@@ -332,7 +333,7 @@ impl<'a> Comparison<'a> {
         let is_final =
             result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
         if !is_final {
-            let configured = self.severity().map(|severity| (FindingName::Effects, severity)).into_iter().collect();
+            let configured = self.severity().map(|severity| (FindingName::Effects, severity)).into_iter().collect_map();
             result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
         }
         record.invariants.push(result);
@@ -369,7 +370,7 @@ impl<'a> Comparison<'a> {
     fn unread_servers(&self) -> Vec<&'a str> {
         let Some(Ok(data)) = &self.observations.data else { return Vec::new() };
         let unasked = self.calls().filter(|it| it.may_write() && !data.outcome.servers.contains(&it.server.process));
-        let groups = std::collections::BTreeSet::from_iter(unasked.map(|call| call.server.group.as_str()));
+        let groups = set_of(unasked.map(|call| call.server.group.as_str()));
         let ignored = &self.scenario.application.data.ignored;
         let is_ignored = |group: &str| ignored.iter().any(|pattern| wildcard::matches(pattern, group));
         groups.into_iter().filter(|group| !self.is_read(group) && !is_ignored(group)).collect()

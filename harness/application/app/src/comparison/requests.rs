@@ -3,6 +3,7 @@
 use ferret_findings::{counted, holds};
 use ferret_flow::{Flow, advice::Runs, effects::Difference};
 use ferret_record::{FaultEffect, Finding, FindingName, InvariantResult, RunRecord, WitnessEvent, WitnessKind};
+use warren_collections::SharedSort;
 
 use super::SHOWN;
 
@@ -79,6 +80,6 @@ pub(super) fn witness(difference: &Difference, flow: &Flow) -> Vec<WitnessEvent>
         event(call.sent.at_ns, &call.client.process, what)
     });
     let mut events: Vec<_> = deliveries.take(2 * SHOWN).chain(calls.take(2 * SHOWN)).collect();
-    events.sort_by_key(|event| event.at_ns);
+    events.shared_sort_by_key(|event| event.at_ns);
     events
 }

@@ -1,7 +1,5 @@
 //! Prepares the differing rows for a report: without secrets, and with the requests that wrote them.
 
-use std::collections::BTreeSet;
-
 use ferret_environment::passwords::mask_preview;
 use ferret_flow::{Call, Flow, Outcome};
 use ferret_model::application::MASK;
@@ -9,6 +7,7 @@ use ferret_outcome::{Difference, Gap, Judgement, Row, TableId, TableKind};
 use ferret_record::{Arrow, ArrowKind, DataComparison, DataDifference, DataGuess, DataLine};
 use ferret_text::{internal::secret_names::is_secret_name, visible::escape_line};
 use ferret_wire::{Word, words};
+use warren_collections::set_of;
 
 const DIFFERENCES_MAX: usize = 20;
 const LINES_MAX: usize = 100;
@@ -147,7 +146,7 @@ pub(super) fn writes_of_row<'a>(
 ) -> (Vec<&'a Call>, Vec<&'a Call>) {
     let table = &difference.table;
     let is_candidate = |call: &&Call| call.may_write() && call.server.process == table.store;
-    let identity = BTreeSet::from_iter(words(&identity(difference)).map(Word::of));
+    let identity = set_of(words(&identity(difference)).map(Word::of));
     let score = |call: &Call| {
         let common_words = call.request.values.iter().filter(|word| identity.contains(word)).count();
         (names_table(&call.request.name, table), common_words)

@@ -17,6 +17,7 @@ use ferret_model::{
     Cluster, Scenario,
     application::{Application, Machine, ProcessAction, ProcessFault},
 };
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::Launch;
@@ -98,7 +99,8 @@ impl HostNames {
             table: HostTable { addresses, ..HostTable::default() }.into(),
             faults: RefCell::default(),
         };
-        let names = hosts.machines.iter().map(|(name, machines)| (name.clone(), hosts.addresses(machines))).collect();
+        let names =
+            hosts.machines.iter().map(|(name, machines)| (name.clone(), hosts.addresses(machines))).collect_map();
         hosts.table.borrow_mut().names = names;
         hosts.publish();
         Rc::new(hosts)
@@ -142,7 +144,8 @@ impl HostNames {
             _ => Vec::new(),
         };
         let is_affected = |name: &&String| action.dns.host.as_ref().is_none_or(|host| host == *name);
-        let names = self.machines.keys().filter(is_affected).map(|name| (name.clone(), addresses.clone())).collect();
+        let names =
+            self.machines.keys().filter(is_affected).map(|name| (name.clone(), addresses.clone())).collect_map();
         let fails_one_name = action.fault == ProcessFault::FailDns && action.dns.host.is_some();
         let mut begun = DnsFault { processes, names, fails_one_name, hits_before: 0 };
         begun.hits_before = self.hits(&begun);

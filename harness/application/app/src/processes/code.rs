@@ -35,6 +35,7 @@ use ferret_environment::{
     Environment,
     passwords::{mask_settings, public_settings},
 };
+use warren_collections::{CollectTree, SharedSort, map_of};
 
 use self::{checkout::Checkout, inputs::Inputs};
 
@@ -156,7 +157,7 @@ impl CodeVersion {
         if application.commands().next().is_some() {
             let root = scenario.working_directory();
             let mounted = Vec::from_iter(application.mounted_paths().map(|path| path.display().to_string()));
-            let mut by_folder = BTreeMap::from([(root.clone(), Vec::from_iter(&mounted))]);
+            let mut by_folder = map_of([(root.clone(), Vec::from_iter(&mounted))]);
             for command in application.commands().filter(|command| command.container.is_none()) {
                 let words = by_folder.entry(command.working_directory(&root)).or_default();
                 words.extend(command.words.iter().chain(command.env.values()));
@@ -194,7 +195,7 @@ impl CodeVersion {
             sources.update(definitions.to_string().as_bytes());
         }
 
-        let folders = trees.iter().flat_map(|tree| tree.folders.iter().cloned()).collect();
+        let folders = trees.iter().flat_map(|tree| tree.folders.iter().cloned()).collect_set();
         let checkout = Checkout::new(application, environment, trees[0].root.clone(), folders);
         let inputs = inputs_before_runs(&checkout, &trees, &text_with_references(application, attached));
         Some(Self {
@@ -255,7 +256,7 @@ fn inputs_before_runs(checkout: &Checkout, trees: &[Tree], commands: &str) -> In
 
     let files = trees.iter().flat_map(|tree| &tree.settings).chain(&checkout.env_files);
     let names = files.filter_map(|file| checkout.input_name(file)).filter(|name| checkout.may_record(name));
-    Inputs::new(variables, names.map(|name| (name.clone(), checkout.version_of(&name))).collect())
+    Inputs::new(variables, names.map(|name| (name.clone(), checkout.version_of(&name))).collect_map())
 }
 
 /// Joins the parts of a scenario that can refer to variables. A value follows its name, which may mark it as secret.
@@ -347,7 +348,7 @@ impl Tree {
     fn add_sources_in(&mut self, folder: &Path) -> Vec<PathBuf> {
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| !is_hidden(path)).collect();
-        paths.sort();
+        paths.shared_sort();
         let (mut subfolders, files): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.is_dir());
         self.settings.extend(files.iter().filter(|file| has_settings_name(file, &self.root)).cloned());
         self.settings.extend(Some(folder.join(".env")).filter(|file| file.is_file()));
@@ -361,7 +362,11 @@ impl Tree {
     fn hashes(&self, files: &BTreeSet<PathBuf>) -> BTreeMap<String, String> {
         let name = |file| relative_path(&self.root, file).to_string_lossy().into_owned();
         // Opening a named pipe would block.
-        files.iter().filter(|file| file.is_file()).filter_map(|file| Some((name(file), hash_of(file).ok()?))).collect()
+        files
+            .iter()
+            .filter(|file| file.is_file())
+            .filter_map(|file| Some((name(file), hash_of(file).ok()?)))
+            .collect_map()
     }
 }
 

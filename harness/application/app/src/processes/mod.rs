@@ -28,6 +28,7 @@ use ferret_proxy::{
     },
 };
 use ferret_record::{ProcessLife, ProcessRecord, QuotedOutput};
+use warren_collections::CollectTree;
 
 use self::{
     instance::{Crash, FaultState, Instance, State},
@@ -332,7 +333,8 @@ impl Services {
         let members = &mut self.instances[instances.clone()];
         // A setup command or a probe gets the process's port, but its connections are not the process's.
         let own = members.iter().take(1).flat_map(|it| it.variables.clone());
-        let own: Variables = own.filter(|(it, _)| !it.starts_with("AMQP") && !it.starts_with(PORT_PREFIX)).collect();
+        let own: Variables =
+            own.filter(|(it, _)| !it.starts_with("AMQP") && !it.starts_with(PORT_PREFIX)).collect_map();
         let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
         if let Some(member) = members.iter().find(|member| member.failure.is_some()) {
             let failure = member.failure.clone().unwrap_or_default();

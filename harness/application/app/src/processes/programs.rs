@@ -15,6 +15,7 @@ use ferret_model::{
     Scenario,
     application::{Command, Role},
 };
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Why a command of the scenario at `path` cannot start.
@@ -149,12 +150,12 @@ pub fn programs_hash(scenario: &Scenario) -> String {
         .map(|it| (it, it.working_directory(&folder)))
         .collect();
     let named = commands.iter().flat_map(|(command, folder)| command.words[1..].iter().map(|word| folder.join(word)));
-    let mut files: BTreeSet<PathBuf> = named.filter(|file| file.is_file()).collect();
+    let mut files: BTreeSet<PathBuf> = named.filter(|file| file.is_file()).collect_set();
     let mounted = Vec::from_iter(application.mounted_paths().map(|path| folder.join(path)));
     files.extend(mounted.iter().filter(|path| path.is_file()).cloned());
     let directories =
         commands.iter().map(|(_, folder)| &**folder).chain([&*folder]).chain(mounted.iter().map(PathBuf::as_path));
-    let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).chain(directories).collect();
+    let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).chain(directories).collect_set();
     let beside = folders.into_iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
     let is_source = |file: &PathBuf| file.is_file() && SOURCES.iter().any(|it| file.extension() == Some(it.as_ref()));
     files.extend(beside.filter(is_source).collect::<Vec<_>>());

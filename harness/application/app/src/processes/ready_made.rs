@@ -9,6 +9,7 @@ use ferret_model::{
     application::{Command, Ready},
 };
 use ferret_services::{Installation, NOTE, find_scripts};
+use warren_collections::map_of;
 
 use super::{Services, instance::Instance};
 use crate::host::Host;
@@ -20,7 +21,7 @@ const START_TIME: Time = 10 * SECOND;
 
 /// Returns the values of `${NAME}` that only the words of a command have.
 pub fn placeholders(scenario: &Scenario, host: &impl Host) -> Variables {
-    let mut values = Variables::from([("FERRET_PROGRAM".to_owned(), ferret_services::program().to_owned())]);
+    let mut values = map_of([("FERRET_PROGRAM".to_owned(), ferret_services::program().to_owned())]);
     if scenario.application.commands().any(|command| command.internal_verb().is_some()) {
         let time = if host.has_virtual_time() { "virtual" } else { "real" };
         values.insert("FERRET_TIME".to_owned(), time.to_owned());

@@ -11,6 +11,7 @@ use ferret_ledger::{
 };
 use ferret_model::application::Check;
 use ferret_record::{CheckRecord, FaultRecord, InvariantResult, LinkedMessage, Source, WitnessEvent, WitnessKind};
+use warren_collections::SharedSort;
 
 use super::quiet::Activity;
 use crate::processes::launcher::{SharedOutput, SpawnError, describe_exit};
@@ -149,7 +150,7 @@ pub(super) fn witness(events: &[WitnessEvent], faults: &[FaultRecord]) -> Vec<Wi
         Some(WitnessEvent { at_ns: fault.began_ns?, who, what, kind: WitnessKind::FaultBegan(number) })
     });
     let mut events: Vec<_> = events.iter().cloned().chain(began.take(EVENTS_MAX)).collect();
-    events.sort_by_key(|event| event.at_ns);
+    events.shared_sort_by_key(|event| event.at_ns);
     events
 }
 
@@ -168,7 +169,7 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
     let link = |id: &str, accounts: &[&Account<'_>]| {
         let accounts = accounts.iter().take(EVENTS_MAX);
         let mut events: Vec<_> = accounts.clone().flat_map(|account| life(id, account, recording)).collect();
-        events.sort_by_key(|(position, event)| (event.at_ns, *position));
+        events.shared_sort_by_key(|(position, event)| (event.at_ns, *position));
         let events = events.into_iter().map(|(_, event)| event).take(EVENTS_MAX).collect();
         LinkedMessage {
             id: id.to_owned(),

@@ -10,7 +10,8 @@ use ferret_environment::Variables;
 use ferret_findings::Wait;
 use ferret_ledger::{message::Properties, recording::Recording};
 use ferret_model::application::name_pattern;
-use ferret_outcome::{Gap, Outcome, Part, Period, Row, Table, TableKind, digest};
+use ferret_outcome::{Gap, Outcome, Part, Period, Table, TableKind, digest};
+use warren_collections::{CollectTree, map_of};
 
 use super::{AppRun, parking::Parking};
 use crate::Launch;
@@ -104,7 +105,7 @@ impl AppRun<'_> {
         let unix_time = |at_ns: u64| began + Duration::from_nanos(at_ns).as_secs_f64();
         let period = Period { began, ended: unix_time(self.recorder.now()) };
         let failed_checks =
-            self.checks.iter().filter(|run| run.has_failed()).map(|run| run.check.name.clone()).collect();
+            self.checks.iter().filter(|run| run.has_failed()).map(|run| run.check.name.clone()).collect_set();
 
         let mut outcome = Outcome { servers, period, failed_checks, ..Outcome::default() };
         for part in parts.into_iter().chain(queues.left) {
@@ -116,7 +117,7 @@ impl AppRun<'_> {
         }
 
         let masked = |kind: MessageKind| MessageKind { queue: mask(&kind.queue), ..kind };
-        let messages = queues.seen.into_iter().map(|(kind, seen)| (masked(kind), seen.len())).collect();
+        let messages = queues.seen.into_iter().map(|(kind, seen)| (masked(kind), seen.len())).collect_map();
         RunData { outcome: Arc::new(outcome), failures, messages, parking: Parking::of(&self.recorder.read(), &mask) }
     }
 
@@ -174,7 +175,7 @@ impl Queues {
                 continue;
             }
             is_truncated |= publish.body.head.is_empty() && publish.body.bytes > 0;
-            let mut row = Row::from([("body".to_owned(), String::from_utf8_lossy(&publish.body.head).into_owned())]);
+            let mut row = map_of([("body".to_owned(), String::from_utf8_lossy(&publish.body.head).into_owned())]);
             if publish.body.bytes > publish.body.head.len() as u64 {
                 row.insert("whole_body".to_owned(), digest(publish.body.bytes, publish.body.hash));
             }

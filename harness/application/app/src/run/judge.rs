@@ -19,6 +19,7 @@ use ferret_model::{
     application::{FrameEvent, ProtocolEvent},
 };
 use ferret_record::{ApplicationRecord, FaultRecord, InvariantVerdict, MessageLedger};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     AppRun,
@@ -95,7 +96,7 @@ impl AppRun<'_> {
         let recording = &*self.recorder.read();
         let flow = if interim.is_none() { self.flow(recording) } else { Flow::default() };
         let loads = self.services.instances.iter().filter(|it| it.is_own_load()).map(|it| it.owner.name.as_str());
-        conclusion.of_failed_requests = messages_of_failed_requests(&flow, &loads.collect());
+        conclusion.of_failed_requests = messages_of_failed_requests(&flow, &loads.collect_set());
 
         let exports = self.interceptor.exports.borrow();
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
@@ -147,7 +148,7 @@ impl AppRun<'_> {
 
         let History { clients, queues, mut events, .. } = history(&ledger);
         events.append(&mut raw.history.events);
-        events.sort_by_key(|event| event.at);
+        events.shared_sort_by_key(|event| event.at);
         raw.history = History { clients, queues, events, ..raw.history };
         raw.stopped |= !self.is_complete;
         raw.has_failed_to_start = self.services.start_failure.is_some();
@@ -263,7 +264,7 @@ impl AppRun<'_> {
             conclusion.ended.insert(name.clone(), exit.filter(|_| !is_command).unwrap_or(ExitCause::Retired));
         }
         let replaced = self.services.instances.iter().filter(|instance| instance.is_replaced());
-        conclusion.replaced = replaced.map(|instance| instance.owner.name.clone()).collect();
+        conclusion.replaced = replaced.map(|instance| instance.owner.name.clone()).collect_set();
 
         // A replica or a replacement is not the missing consumer of a queue if another instance has worked.
         let (mut idle, active): (Vec<_>, Vec<_>) =

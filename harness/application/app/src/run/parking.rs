@@ -10,6 +10,7 @@ use ferret_ledger::{
 };
 use ferret_model::application::name_pattern;
 use ferret_outcome::{Parked, Withheld};
+use warren_collections::CollectTree;
 
 #[derive(Clone, Debug, Default)]
 pub struct Parking {
@@ -78,7 +79,7 @@ impl Parking {
 
     /// Returns the messages that only this run has parked, as `usual` numbers them.
     pub fn beyond(&self, usual: &Self, is_of_outage: bool) -> Option<Parked> {
-        let as_usual: BTreeSet<_> = usual.parked.iter().map(|it| (&it.origin, &it.waits_in)).collect();
+        let as_usual = usual.parked.iter().map(|it| (&it.origin, &it.waits_in)).collect_set();
         let usual_counts = usual.counts();
         let counts = self.counts();
 
@@ -98,7 +99,7 @@ impl Parking {
 
     /// Counts the distinct messages in each queue. A queue for results fills without faults too.
     fn counts(&self) -> BTreeMap<&String, usize> {
-        let distinct: BTreeSet<_> = self.parked.iter().map(|it| (&it.waits_in, self.identity_of(&it.origin))).collect();
+        let distinct = self.parked.iter().map(|it| (&it.waits_in, self.identity_of(&it.origin))).collect_set();
         let mut counts = BTreeMap::new();
         for (queue, _) in distinct {
             *counts.entry(queue).or_default() += 1;

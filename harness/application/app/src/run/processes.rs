@@ -5,6 +5,7 @@ use ferret_flow::Flow;
 use ferret_ledger::{Evidence, recording::ExitCause};
 use ferret_model::{application::Role, findings::Severity};
 use ferret_record::{ExcuseKind, FindingName, InvariantResult, InvariantVerdict};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
 use crate::{comparison::failed_load, processes::instance::Instance};
@@ -18,7 +19,7 @@ impl AppRun<'_> {
         let reported = self.failed_instance().map(|instance| &instance.owner.name);
         let others = instances.iter().filter(|instance| Some(&instance.owner.name) != reported);
         let mut crashed: Vec<_> = others.filter_map(|it| Some((it, it.first_crash.as_ref()?))).collect();
-        crashed.sort_by_key(|(_, crash)| crash.at);
+        crashed.shared_sort_by_key(|(_, crash)| crash.at);
         let Some(&(instance, crash)) = crashed.first() else { return result };
 
         let name = &instance.owner.name;
@@ -37,7 +38,7 @@ impl AppRun<'_> {
         let scope_of = |instance: &Instance| Scope::of_process(evidence.recording, &instance.owner.process());
         result.finding.kind = if follows_fault { "after-fault" } else { "without-fault" }.to_owned();
         result.finding.cases = count as u64;
-        result.finding.subjects.clients = crashed.iter().map(|(it, _)| it.owner.name.clone()).collect();
+        result.finding.subjects.clients = crashed.iter().map(|(it, _)| it.owner.name.clone()).collect_set();
         result.finding.output = crash.output.clone();
         Cause::add_all(causes(evidence, &scope_of(instance)), &mut result);
 

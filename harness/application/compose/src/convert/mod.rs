@@ -20,6 +20,7 @@ use container::{Container, Role};
 use ferret_text::problem::suggestion;
 pub(crate) use isolation::isolate_files;
 pub(crate) use notes::{note_outside_servers, note_unset_variables, note_watchers};
+use warren_collections::CollectTree;
 
 use crate::{
     draft::{CLUSTER, COUNT_MAX, Draft, NODES_MAX, Names, is_host_name, is_node},
@@ -101,7 +102,7 @@ pub(crate) fn convert(
 }
 
 fn check_profiles(services: &[Service], profiles: &Profiles, draft: &Draft) -> Result<(), InitError> {
-    let known: BTreeSet<&str> = services.iter().flat_map(|service| &service.profiles).map(String::as_str).collect();
+    let known: BTreeSet<&str> = services.iter().flat_map(|service| &service.profiles).map(String::as_str).collect_set();
     let is_unknown = |name: &&String| profiles.are_of_command_line && *name != "*" && !known.contains(name.as_str());
     let Some(name) = profiles.names.iter().find(is_unknown) else { return Ok(()) };
     let suggestion = suggestion(name, &Vec::from_iter(known.iter().copied()));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ferret_text::internal::{toml_writer, variables::Template};
 use indexmap::{IndexMap, IndexSet};
+use warren_collections::CollectTree;
 
 use super::{
     container::{Container, Lack, Role, describes_image, image_name},
@@ -276,7 +277,7 @@ pub(crate) fn note_unset_variables(draft: &mut Draft) {
     let of_servers = draft.servers.iter().flat_map(|it| it.password.iter().chain(&it.root_password).chain(&it.args));
     let templates: Vec<&Template> =
         of_processes.chain(of_servers).chain(&draft.cluster.user).chain(&draft.cluster.password).collect();
-    let mut unset: BTreeSet<String> = templates.iter().flat_map(|it| draft.variables.unset_in(it)).collect();
+    let mut unset: BTreeSet<String> = templates.iter().flat_map(|it| draft.variables.unset_in(it)).collect_set();
     unset.retain(|name| !name.starts_with("FERRET_"));
     if !unset.is_empty() {
         let names = Vec::from_iter(unset).join(", ");

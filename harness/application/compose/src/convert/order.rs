@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use super::container::{Container, Role};
 use crate::{
     draft::Draft,
@@ -19,7 +21,7 @@ pub(super) fn add_dependencies(
     draft: &mut Draft,
 ) -> Result<(), InitError> {
     let of_processes = Vec::from_iter(containers.iter().filter(|it| matches!(it.role, Role::Process | Role::Image)));
-    let indexes: BTreeMap<&str, usize> = of_processes.iter().map(|it| it.service.name.as_str()).zip(0..).collect();
+    let indexes: BTreeMap<&str, usize> = of_processes.iter().map(|it| it.service.name.as_str()).zip(0..).collect_map();
     let mut waits_for: Vec<BTreeSet<usize>> = Vec::new();
     for (container, process) in of_processes.iter().zip(&mut draft.processes) {
         let mut names = Vec::from_iter(container.service.dependencies.iter().map(|it| it.service.as_str()));

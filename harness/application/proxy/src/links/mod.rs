@@ -15,7 +15,6 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
     rc::{Rc, Weak},
 };
 
@@ -26,6 +25,7 @@ use tokio::sync::Notify;
 pub use self::connection::{Abort, LinkStream};
 pub use self::{faults::Effect, log::CallLog};
 use ferret_ledger::recording::Time;
+use warren_collections::set_of;
 
 use self::{faults::LinkFaults, relay::Relay};
 use crate::{
@@ -129,7 +129,7 @@ impl Links {
         let filter = RequestFilter { name: None, ..trigger.filter.clone() };
         let log = self.log.borrow();
         let calls = log.calls.iter().filter(|call| filter.accepts(call.labels()));
-        let names = BTreeSet::from_iter(calls.map(|call| &*call.request.name));
+        let names = set_of(calls.map(|call| &*call.request.name));
         match names.is_empty() {
             true => String::new(),
             false => format!(". The requests were: {}", Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ")),

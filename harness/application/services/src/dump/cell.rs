@@ -1,13 +1,14 @@
 //! Turns values into the text of a cell.
 
 use ferret_outcome::{Row, digest};
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 const TEXT_BYTES_MAX: usize = 256 << 10;
 const HEX_BYTES_MAX: usize = 64;
 
 pub(super) fn row<const N: usize>(cells: [(&str, &str); N]) -> Row {
-    cells.into_iter().map(|(column, value)| (column.to_owned(), value.to_owned())).collect()
+    cells.into_iter().map(|(column, value)| (column.to_owned(), value.to_owned())).collect_map()
 }
 
 /// Returns the bytes as text if they are UTF-8, and otherwise in hex. A long value becomes its size and hash.

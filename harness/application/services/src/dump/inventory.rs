@@ -14,6 +14,7 @@ use std::{
 
 use ferret_outcome::Gap;
 use ferret_text::internal::wildcard::matches;
+use warren_collections::{SharedSort, set_of};
 
 use super::{ReadError, Server, Stub, files, pattern, server::Engine, sqlite};
 
@@ -44,7 +45,7 @@ pub(super) struct FoundFile {
 
 impl<'a> Inventory<'a> {
     pub fn new(data: &Path, working_folder: &Path, servers: &'a [Server<'a>], stubs: &[Stub]) -> Self {
-        let mut skipped = BTreeSet::from([data.join("sdk.jsonl"), data.join("npm")]);
+        let mut skipped = set_of([data.join("sdk.jsonl"), data.join("npm")]);
         skipped.extend(stubs.iter().map(|stub| stub.path.clone()));
         skipped.extend(servers.iter().flat_map(Server::own_paths));
         Self {
@@ -68,7 +69,7 @@ impl<'a> Inventory<'a> {
             Err(error) => return self.add_error(folder, error),
         };
 
-        entries.sort_by_cached_key(fs::DirEntry::file_name);
+        entries.shared_sort_by_cached_key(fs::DirEntry::file_name);
         for entry in entries {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 self.add_folder(&entry.path());

@@ -13,6 +13,7 @@ use std::{
 };
 
 use ferret_outcome::{Extent, Hashes, Row, Rules, Table, TableId, flattened};
+use warren_collections::SharedSort;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const ROWS_MAX: u64 = 5000;
@@ -99,7 +100,7 @@ impl<'a> Collector<'a> {
 
     pub fn finish(mut self) -> Table {
         self.table.rows.extend(self.last_rows.drain(..));
-        self.table.rows.sort();
+        self.table.rows.shared_sort();
         if let Some(hashes) = self.hashes.take() {
             let of_rows = self.table.rows.iter().map(|row| self.hasher.hash(row)).collect();
             self.table.extent = Extent::Ends(Hashes { of_rows, ..hashes });

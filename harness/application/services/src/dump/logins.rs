@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, env, fs};
 use percent_encoding::percent_decode_str;
 use rustix::process::geteuid;
 use serde::Deserialize;
+use warren_collections::SharedSort;
 
 use super::server::Engine;
 use crate::{Error, options::variable};
@@ -106,7 +107,7 @@ impl Settings {
 
     fn own_first(&self, process: &str) -> Vec<&Command> {
         let mut commands = Vec::from_iter(&self.0);
-        commands.sort_by_key(|command| command.name != process);
+        commands.shared_sort_by_key(|command| command.name != process);
         commands
     }
 }

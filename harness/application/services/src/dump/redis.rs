@@ -8,6 +8,7 @@ use std::{
 
 use chrono::DateTime;
 use ferret_outcome::{EXPIRY, Row, Table, TableKind};
+use warren_collections::CollectTree;
 
 use super::{
     Output, ReadError, Server,
@@ -247,7 +248,7 @@ impl Type {
             Self::Hash => reply.pairs().map(|(field, value)| row([("field", &field), ("value", &value)])).collect(),
             Self::SortedSet => reply.pairs().map(|(name, score)| row([("member", &name), ("score", &score)])).collect(),
             // An entry is its id and its fields.
-            Self::Stream => items.filter_map(|entry| Some(entry.items().get(1)?.pairs().collect())).collect(),
+            Self::Stream => items.filter_map(|entry| Some(entry.items().get(1)?.pairs().collect_map())).collect(),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Divides text into rows.
 
-use std::{collections::BTreeSet, io};
+use std::io;
 
 use ferret_outcome::Row;
 use serde_json::Value;
+use warren_collections::{CollectTree, set_of};
 
 use super::cell::{of_bytes, row};
 
@@ -49,14 +50,14 @@ pub(super) fn rows_of_csv(text: &str) -> Option<Vec<Row>> {
 pub(super) fn for_each_csv_row(input: impl io::Read, mut visit: impl FnMut(Row)) -> io::Result<bool> {
     let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(input);
     let Ok(header) = reader.headers().cloned() else { return Ok(false) };
-    let names = BTreeSet::from_iter(&header);
+    let names = set_of(&header);
     if names.len() < header.len().max(2) || names.iter().any(|name| name.contains(char::is_numeric)) {
         return Ok(false);
     }
 
     let column = |index: usize| format!("line.{}", header.get(index).unwrap_or(&index.to_string()));
     for record in reader.byte_records() {
-        visit(record?.iter().enumerate().map(|(index, cell)| (column(index), of_bytes(cell))).collect());
+        visit(record?.iter().enumerate().map(|(index, cell)| (column(index), of_bytes(cell))).collect_map());
     }
     Ok(true)
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use flate2::read::MultiGzDecoder;
+use warren_collections::SharedSort;
 
 use super::{run_with_input, wait_for_success};
 use crate::{Error, installation::is_executable};
@@ -47,7 +48,7 @@ pub fn find_scripts(path: &Path) -> Result<Vec<PathBuf>, ScriptError> {
     if !is_folder && files.is_empty() {
         return Err(ScriptError::UnknownType(path.to_owned()));
     }
-    files.sort();
+    files.shared_sort();
     Ok(files)
 }
 

@@ -9,6 +9,7 @@ use ferret_engine::event_log;
 use ferret_events::History;
 use ferret_record::{EventLog, InvariantVerdict, Outcome, RunRecord};
 use ferret_text::visible;
+use warren_collections::SharedSort;
 
 /// Upper bounds of the latency buckets: the `le` label in seconds, and the value in nanoseconds.
 const BUCKET_BOUNDS: [(&str, u64); 14] = [
@@ -194,7 +195,7 @@ impl Exposition<'_> {
 
     fn histogram(&mut self, name: &'static str, help: &str, values: impl Iterator<Item = u64>) -> io::Result<()> {
         let mut values: Vec<u64> = values.collect();
-        values.sort_unstable();
+        values.shared_sort();
         self.family(name, "histogram", "seconds", help)?;
         for (edge, nanos) in BUCKET_BOUNDS {
             self.sample("_bucket", &[("le", edge)], values.partition_point(|value| *value <= nanos))?;

@@ -1,6 +1,7 @@
 //! The hash of results. It is defined on the released fields, because stored sweeps contain it.
 
 use ferret_record::{Timeline, compat::RunRecord};
+use warren_collections::SharedSort;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Returns a hash of the results of all runs. It ignores the order of the runs and machine-specific data (wall time,
@@ -12,7 +13,7 @@ pub fn results_hash<'a>(records: impl IntoIterator<Item = &'a RunRecord>) -> Str
 
 pub(crate) fn hash_released(records: impl Iterator<Item = RunRecord>) -> String {
     let mut hashes: Vec<u128> = records.map(record_hash).collect();
-    hashes.sort_unstable();
+    hashes.shared_sort();
     let bytes: Vec<u8> = hashes.into_iter().flat_map(u128::to_be_bytes).collect();
     format!("{:032x}", xxh3_128(&bytes))
 }

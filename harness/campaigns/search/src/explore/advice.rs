@@ -15,6 +15,7 @@ use ferret_record::{
     Advice, FindingName, InvariantResult, ProcessRecord, Remedy, RunRecord, Source,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
+use warren_collections::CollectTree;
 
 use super::{observations::observations, point::Point};
 
@@ -154,7 +155,7 @@ impl<'a> FailedRun<'a> {
     /// Returns the ids of the messages that the last line of a failed check names.
     fn named_messages(&self, check: &InvariantResult) -> Vec<&'a str> {
         let messages = self.traffic.messages.iter().chain(&self.baseline.messages);
-        let ids: BTreeSet<&str> = messages.filter_map(|message| message.id.as_deref()).collect();
+        let ids: BTreeSet<&str> = messages.filter_map(|message| message.id.as_deref()).collect_set();
         let line = check.lost.as_deref().unwrap_or_default();
         let words = line.split(|c: char| c.is_whitespace() || "\"'`,;=()[]{}<>".contains(c));
         let find = |word: &str| ids.get(word).or_else(|| ids.get(word.trim_end_matches(['.', ':', '!']))).copied();
@@ -204,7 +205,7 @@ impl<'a> FailedRun<'a> {
 
         // A message that the fault has held is not a later one, so the order is that of the run without faults.
         let after_missing = self.baseline.messages.iter().skip_while(|message| message.id.as_deref() != Some(id));
-        let later_ids: BTreeSet<&str> = after_missing.filter_map(|message| message.id.as_deref()).collect();
+        let later_ids: BTreeSet<&str> = after_missing.filter_map(|message| message.id.as_deref()).collect_set();
         let is_later = |message: &MessageTraffic| {
             message.published_ns > fault.began_ns && message.id.as_deref().is_some_and(|it| later_ids.contains(it))
         };

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use ferret_model::application::{ProcessFault, Situation};
 use ferret_record::{InvariantResult, PointFault, Reason, RunRecord, Source};
 use ferret_reports::{FailureCause, Verdict};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{advice::Diagnosis, point::Point};
 
@@ -103,7 +104,7 @@ impl<'a> Signature<'a> {
                 fault => fault,
             },
             symptom: Symptom::of(run),
-            findings: findings.map(|result| result.name.as_str()).collect(),
+            findings: findings.map(|result| result.name.as_str()).collect_set(),
             demands: demands(point),
             diagnosis,
         }
@@ -180,7 +181,7 @@ fn demands(point: &Point) -> Vec<Demand> {
 pub fn causes<'a>(runs: impl Iterator<Item = Explored<'a>>) -> Vec<FailureCause> {
     let has_failed = |(_, it): &(usize, Explored<'_>)| !matches!(it.run.verdict(), Verdict::Pass | Verdict::Incomplete);
     let mut failed: Vec<_> = runs.enumerate().filter(has_failed).collect();
-    failed.sort_by_key(|(_, explored)| explored.point.complexity());
+    failed.shared_sort_by_key(|(_, explored)| explored.point.complexity());
 
     let mut groups: Vec<Vec<Member<'_>>> = Vec::new();
     for (index, explored) in failed {
@@ -254,5 +255,5 @@ fn wording(text: &str) -> BTreeSet<String> {
     words
         .filter(|word| word.len() > 3 && !["were", "more"].contains(word))
         .map(|word| word.trim_end_matches('s').to_owned())
-        .collect()
+        .collect_set()
 }

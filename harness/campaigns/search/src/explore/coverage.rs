@@ -11,6 +11,7 @@ use ferret_record::{
     traffic::{ConnectionTraffic, Traffic},
 };
 use ferret_reports::Verdict;
+use warren_collections::CollectTree;
 
 use super::{
     pattern,
@@ -96,9 +97,9 @@ fn untested_connections(group: &Process, connections: &[&ConnectionTraffic], rou
         ));
     }
     let received: BTreeSet<String> =
-        connections.iter().flat_map(|it| &it.received_from).map(|it| pattern(it)).collect();
+        connections.iter().flat_map(|it| &it.received_from).map(|it| pattern(it)).collect_set();
     let subscribed = reached.iter().flat_map(|connection| &connection.subscriptions).map(|it| pattern(&it.queue));
-    let silent: BTreeSet<String> = subscribed.filter(|queue| !received.contains(queue)).collect();
+    let silent: BTreeSet<String> = subscribed.filter(|queue| !received.contains(queue)).collect_set();
     if !silent.is_empty() {
         notes.push(format!("{name} subscribed to {}, but received no message there", list(silent)));
     }
@@ -140,13 +141,14 @@ fn has_concurrent(connections: &[&ConnectionTraffic]) -> bool {
 fn describe(connection: &ConnectionTraffic) -> String {
     let mut parts = Vec::from_iter(connection.name.as_ref().map(|name| format!("named \"{}\"", pattern(name))));
     let subscribed = connection.subscriptions.iter().map(|subscription| &subscription.queue);
-    let queues: BTreeSet<String> = subscribed.chain(&connection.received_from).map(|queue| pattern(queue)).collect();
+    let queues: BTreeSet<String> =
+        subscribed.chain(&connection.received_from).map(|queue| pattern(queue)).collect_set();
     if !queues.is_empty() {
         parts.push(format!("consumes from {}", list(queues)));
     }
     let addresses = connection.published_to.iter();
     let targets: BTreeSet<String> =
-        addresses.map(|(exchange, key)| pattern(if exchange.is_empty() { key } else { exchange })).collect();
+        addresses.map(|(exchange, key)| pattern(if exchange.is_empty() { key } else { exchange })).collect_set();
     if !targets.is_empty() {
         parts.push(format!("publishes to {}", list(targets)));
     }

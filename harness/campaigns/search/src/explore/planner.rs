@@ -14,6 +14,7 @@ use ferret_model::{
     },
 };
 use ferret_record::PointFault;
+use warren_collections::{CollectTree, SharedSort, set_of};
 
 use super::{
     behaviour::{Behaviour, behaviours},
@@ -79,7 +80,7 @@ impl Planner<'_> {
             let is_largest = is_largest(class, &classes, events);
             let last = class.events.len() - 1;
             let steady = class.steady_position();
-            for position in BTreeSet::from([0, steady, last]) {
+            for position in set_of([0, steady, last]) {
                 let round = if position == steady { Round::Typical } else { Round::Edge };
                 for mut point in self.points(events, class, class.events[position], round) {
                     // The client library handles these faults, whatever the message is.
@@ -102,7 +103,7 @@ impl Planner<'_> {
 
         points.extend(self.control_points(events));
         points.extend(self.requests().iter().flat_map(RequestPlanner::points));
-        points.sort_by_key(|point| (point.round, point.rank));
+        points.shared_sort_by_key(|point| (point.round, point.rank));
         points
     }
 
@@ -182,7 +183,7 @@ impl Planner<'_> {
             .filter(|index| !self.sees_writes(&events[*index].group, None))
             .filter(|index| !(1..=FSYNC_DELAYS_MAX).contains(&self.fsync_delays(events, *index).len()))
             .map(|index| &*events[index].group)
-            .collect();
+            .collect_set();
         if !unseen.is_empty() {
             let names = Vec::from_iter(unseen).join(", ");
             notes.push(format!(
@@ -265,7 +266,7 @@ impl Planner<'_> {
         let own = self.fsyncs.iter().filter(|(_, process)| writers.contains(process));
         let starts = own.filter_map(|(at, _)| at.checked_sub(event.at_ns)).map(Duration::from_nanos);
         let starts = starts.filter(|start| *start < work).map(|start| start.as_millis() as u64);
-        starts.flat_map(|start| [start.max(1), start + 1]).collect()
+        starts.flat_map(|start| [start.max(1), start + 1]).collect_set()
     }
 
     pub(super) fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, round: Round) -> Vec<Point> {
@@ -296,7 +297,7 @@ impl Planner<'_> {
             let step = AimedStep::new(ApplicationTrigger::Message(trigger.clone()), action);
 
             let work = working_time(events, index).as_millis() as u64;
-            let mut delays: BTreeSet<_> = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect();
+            let mut delays = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect_set();
             let at_fsyncs = if probe.follows_fsyncs { self.fsync_delays(events, index) } else { BTreeSet::new() };
             delays.extend(at_fsyncs.iter().step_by(at_fsyncs.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
 
@@ -387,7 +388,7 @@ fn classes(events: &[ProtocolEvent], behaviours: &[Behaviour]) -> Vec<Class> {
         class.or_insert_with(new).events.push(index);
     }
     let mut classes: Vec<Class> = classes.into_values().collect();
-    classes.sort_by_key(|class| class.events[0]);
+    classes.shared_sort_by_key(|class| class.events[0]);
     classes
 }
 

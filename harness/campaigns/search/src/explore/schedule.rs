@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ferret_model::application::Situation;
 use ferret_record::PointFault;
+use warren_collections::SharedSort;
 
 use super::{
     point::{Point, Round},
@@ -208,7 +209,7 @@ impl Schedule {
 
 /// Sorts the points so that every handler gets its likeliest faults once, before any gets one of them again.
 fn likeliest_first(mut points: Vec<Point>) -> Vec<Point> {
-    points.sort_by_key(|point| point.rank);
+    points.shared_sort_by_key(|point| point.rank);
 
     let mut counts = BTreeMap::new();
     let mut ranked = Vec::new();
@@ -219,6 +220,6 @@ fn likeliest_first(mut points: Vec<Point>) -> Vec<Point> {
         *earlier += 1;
     }
 
-    ranked.sort_by_key(|(rank, point)| (point.round, *rank));
+    ranked.shared_sort_by_key(|(rank, point)| (point.round, *rank));
     ranked.into_iter().map(|(_, point)| point).collect()
 }

@@ -25,6 +25,7 @@ use ferret_model::{
     faults::format_duration,
 };
 use ferret_record::{PointFault, traffic::Traffic};
+use warren_collections::{CollectTree, set_of};
 
 pub use self::shared::Failover;
 use super::{
@@ -453,7 +454,7 @@ impl Point {
         let own = Vec::from_iter(frames.iter().filter(|frame| frame.group == self.group));
         let before = own.partition_point(|frame| frame.at_ns <= began_ns);
         let mut chosen = BTreeSet::new();
-        for name in BTreeSet::from_iter(own[before..].iter().map(|frame| frame.name)) {
+        for name in set_of(own[before..].iter().map(|frame| frame.name)) {
             let mut positions = (before..own.len()).filter(|position| own[*position].name == name);
             chosen.extend(positions.next().into_iter().chain(positions.next_back()));
         }
@@ -490,7 +491,7 @@ impl Point {
         let deliveries = traffic.messages.iter().flat_map(|message| &message.deliveries);
         let acks = || events.iter().filter(|event| event.group == self.group && event.kind == Acked);
         let suspects = deliveries.filter(|delivery| delivery.earlier_holder.is_some()).filter_map(|it| it.acked_ns);
-        let numbers: BTreeSet<usize> = suspects.map(|at| acks().filter(|ack| ack.at_ns <= at).count()).collect();
+        let numbers: BTreeSet<usize> = suspects.map(|at| acks().filter(|ack| ack.at_ns <= at).count()).collect_set();
         let crash = |nth: usize| {
             let mut trigger = ProtocolTrigger::after(Acked, nth as u64);
             trigger.filter.process = Some(self.group.clone());

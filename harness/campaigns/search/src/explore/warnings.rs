@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_model::application::Application;
 use ferret_record::{FindingName, InvariantResult, RunRecord};
 use ferret_reports::{ExplorationRecord, ExplorationWarning, Verdict};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::point::Point;
 
@@ -25,7 +26,7 @@ pub fn warnings<'a>(
     }
     let mut runs: Vec<_> = runs.enumerate().collect();
     // A run that passes is the better example, because no failure distracts from its warning.
-    runs.sort_by_key(|(_, (point, run))| (run.verdict() != Verdict::Pass, point.complexity()));
+    runs.shared_sort_by_key(|(_, (point, run))| (run.verdict() != Verdict::Pass, point.complexity()));
     let mut positions = BTreeMap::new();
     for (index, (point, run)) in runs {
         // The cause of a failed run already quotes its repeated or missing write.
@@ -44,7 +45,7 @@ pub fn warnings<'a>(
         }
     }
     // A repeated or missing write is the likeliest to be a bug.
-    all.sort_by_key(|warning| (!warning.without_faults, warning.name != FindingName::Effects));
+    all.shared_sort_by_key(|warning| (!warning.without_faults, warning.name != FindingName::Effects));
     all
 }
 
@@ -86,7 +87,7 @@ impl<'a> Signature<'a> {
         Self {
             name: &result.name,
             kind: &result.finding.kind,
-            processes: processes.map(|group| group.name.as_str()).collect(),
+            processes: processes.map(|group| group.name.as_str()).collect_set(),
         }
     }
 

@@ -8,6 +8,7 @@ use ferret_engine::reading;
 use ferret_model::Metric;
 use ferret_record::{FormerFigures, Latency, RunRecord};
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 
 pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
@@ -74,7 +75,7 @@ fn measure(record: &RunRecord, version: u32) -> Metrics {
     let counts = &record.messages;
     let counts = [counts.confirmed, counts.nacked, counts.unknown, counts.redelivered];
     let mut metrics: Metrics =
-        METRICS.iter().filter(|metric| !metric.is_time).map(|metric| metric.name.to_owned()).zip(counts).collect();
+        METRICS.iter().filter(|metric| !metric.is_time).map(|metric| metric.name.to_owned()).zip(counts).collect_map();
 
     // The former version has no times for a run without confirms.
     let has_times = version != FORMER_VERSION || record.latency.confirm.is_some();

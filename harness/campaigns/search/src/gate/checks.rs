@@ -8,6 +8,7 @@ use ferret_record::RunRecord;
 use ferret_reports::{
     GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, Stopped, Verdict, internal::KNOWN_BUG_CHECK,
 };
+use warren_collections::CollectTree;
 use warren_platform::Sabotage;
 use warren_types::text::quoted;
 
@@ -147,7 +148,7 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> O
     finding.extend(bug.link().map(|link| format!(" ({link})")));
     let results = runs.iter().flat_map(|run| &run.invariants);
     let excused = results.filter(|result| result.verdict() == InvariantVerdict::NotRecoverable);
-    let excused: BTreeSet<&str> = excused.map(|result| result.name.as_str()).collect();
+    let excused: BTreeSet<&str> = excused.map(|result| result.name.as_str()).collect_set();
     if !excused.is_empty() {
         finding += &format!("; violated and excused there: {}", Vec::from_iter(excused).join(", "));
     }

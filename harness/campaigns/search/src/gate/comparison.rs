@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_reports::{MetricMove, Verdict};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance, all_metrics, scenario_hash},
@@ -118,7 +119,7 @@ pub struct KnownTexts<'a> {
 
 impl<'a> KnownTexts<'a> {
     pub fn of(baseline: &'a Baseline) -> Self {
-        let texts = baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect();
+        let texts = baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect_set();
         Self { texts, version: baseline.version }
     }
 
@@ -168,13 +169,13 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
         }
     }
 
-    let ran: BTreeSet<&str> = current.keys().map(|(scenario, _)| *scenario).collect();
+    let ran: BTreeSet<&str> = current.keys().map(|(scenario, _)| *scenario).collect_set();
     let absent: BTreeSet<&str> =
-        known.keys().map(|(scenario, _)| *scenario).filter(|name| !ran.contains(name)).collect();
+        known.keys().map(|(scenario, _)| *scenario).filter(|name| !ran.contains(name)).collect_set();
     comparison.absent = absent.into_iter().map(str::to_owned).collect();
 
     let rank = |change: &Change| (change.moved.regression, change.finding != Finding::NotWorse);
-    changes.sort_by(|one, other| rank(other).cmp(&rank(one)).then_with(|| other.size.total_cmp(&one.size)));
+    changes.shared_sort_by(|one, other| rank(other).cmp(&rank(one)).then_with(|| other.size.total_cmp(&one.size)));
     comparison.moves = changes.into_iter().map(|change| change.moved).collect();
     comparison
 }

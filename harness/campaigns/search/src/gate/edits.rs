@@ -1,8 +1,7 @@
 //! Finds the scenarios that were edited after a baseline was saved.
 
-use std::collections::BTreeSet;
-
 use ferret_record::RunRecord;
+use warren_collections::CollectTree;
 
 use super::{
     Baseline,
@@ -26,10 +25,10 @@ impl Edits {
     pub(crate) fn find(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
         let known = KnownTexts::of(baseline);
         let key = |record: &RunRecord| (name_of(record), known.hash(&record.scenario.name, &record.scenario.text));
-        let now: BTreeSet<_> = records.iter().map(key).collect();
-        let was: BTreeSet<_> = baseline.runs.iter().map(|run| (run.scenario.clone(), run.text_hash.clone())).collect();
+        let now = records.iter().map(key).collect_set();
+        let was = baseline.runs.iter().map(|run| (run.scenario.clone(), run.text_hash.clone())).collect_set();
         let mut names = Vec::new();
-        for name in now.difference(&was).map(|(name, _)| name).collect::<BTreeSet<_>>() {
+        for name in now.difference(&was).map(|(name, _)| name).collect_set() {
             let [old, new] = [was.difference(&now), now.difference(&was)]
                 .map(|texts| texts.filter(|(other, _)| other == name).collect::<Vec<_>>());
             let [(_, old)] = &old[..] else { continue };

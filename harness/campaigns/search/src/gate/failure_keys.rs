@@ -1,11 +1,12 @@
 //! Validates the keys of a policy that belong to the table of queues and failures.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
 use ferret_model::{
     At, Field,
     failures::{AcceptedCells, ClusterLayout, FOLDER},
 };
+use warren_collections::CollectTree;
 
 use super::{file::File, policy::Validator};
 
@@ -32,7 +33,7 @@ impl Validator<'_> {
         let count = zones.values().flatten().count() as u64;
         let mistake = if zones.is_empty() || zones.values().any(Vec::is_empty) {
             Some("a zone has no nodes".to_owned())
-        } else if zones.values().flatten().collect::<BTreeSet<_>>().len() as u64 != count {
+        } else if zones.values().flatten().collect_set().len() as u64 != count {
             Some("a node is named twice".to_owned())
         } else {
             let limit = layout.nodes.unwrap_or(ClusterLayout::NODES_MAX);
@@ -42,7 +43,7 @@ impl Validator<'_> {
             let help = "write each node once, as in `zones = { a = [\"n1\", \"n2\"], b = [\"n3\"] }`".to_owned();
             self.problems.add(span, "invalid zones", mistake, Some(help));
         }
-        layout.zones = zones.iter().map(|(name, nodes)| (name.clone(), nodes.len() as u64)).collect();
+        layout.zones = zones.iter().map(|(name, nodes)| (name.clone(), nodes.len() as u64)).collect_map();
         layout
     }
 
@@ -64,7 +65,7 @@ impl Validator<'_> {
             accepted.push(AcceptedCells {
                 queues: cells.queues.clone(),
                 pattern: cells.pattern.0.as_ref().map(|at| at.value.clone()),
-                failures: cells.failures.iter().cloned().collect(),
+                failures: cells.failures.iter().cloned().collect_set(),
             });
         }
         accepted

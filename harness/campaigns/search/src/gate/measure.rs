@@ -2,6 +2,7 @@
 
 use ferret_record::RunRecord;
 use ferret_reports::internal::QueueTable;
+use warren_collections::SharedSort;
 
 use super::{
     baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION},
@@ -24,7 +25,7 @@ impl Results<'_> {
         let has_figures = self.records.iter().all(|record| record.figures.is_some());
         let version = if has_figures { BASELINE_VERSION } else { FORMER_VERSION };
         let mut runs = self.measure(|record| BaselineRun::of(record, version));
-        runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        runs.shared_sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
         Baseline { version, build: build.to_owned(), runs }
     }
 

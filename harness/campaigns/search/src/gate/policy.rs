@@ -9,6 +9,7 @@ use std::{
 use ferret_check::Invariant;
 use ferret_model::{At, Field, KnownBug, Metric, Overrides, Sometimes, Threshold, budget, limit, line_of, shape};
 use ferret_text::problem::{Problem, Problems};
+use warren_collections::CollectTree;
 use warren_platform::Sabotage;
 
 use super::{
@@ -198,7 +199,8 @@ impl Validator<'_> {
 
     fn overrides(&mut self, file: &File) -> Overrides {
         let names = file.expect.accept.0.as_ref().map(|at| &at.value);
-        let accepted = names.map(|names| names.iter().filter_map(|it| KnownBug::from_name(&it.value.text)).collect());
+        let accepted =
+            names.map(|names| names.iter().filter_map(|it| KnownBug::from_name(&it.value.text)).collect_set());
         let accepted_cells = self.accepted_cells(file);
         let layout = self.layout(file);
         let Field(Some(At { value: cluster, span })) = &file.cluster else {

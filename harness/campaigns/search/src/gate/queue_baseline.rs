@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_model::{Metric, failures::TAG};
 use ferret_record::RunRecord;
 use ferret_reports::internal::QueueTable;
+use warren_collections::{CollectTree, map_of};
 
 use super::{
     baseline::{BaselineRun, Metrics},
@@ -36,7 +37,7 @@ pub(super) fn measure(table: &QueueTable, records: &[RunRecord]) -> Vec<Baseline
 
 fn outages(record: &RunRecord, queue: &str) -> Option<Metrics> {
     let figures = record.figures.as_ref()?.queues.iter().find(|figures| figures.queue == queue)?;
-    let mut metrics = Metrics::from([(Metric::PublishOutageMax.name().to_owned(), figures.publish_outage?.length_ns)]);
+    let mut metrics = map_of([(Metric::PublishOutageMax.name().to_owned(), figures.publish_outage?.length_ns)]);
     if let Some(outage) = delivery_outage(record, queue) {
         metrics.insert(Metric::DeliveryOutageMax.name().to_owned(), outage.length_ns);
     }
@@ -52,7 +53,7 @@ pub(super) fn pair(before: &mut Vec<BaselineRun>, now: &mut Vec<BaselineRun>) ->
     let mut comparisons = BTreeSet::new();
     let mut kept = BTreeSet::new();
     let mut unpaired = Vec::new();
-    for name in old.keys().chain(new.keys()).copied().collect::<BTreeSet<_>>() {
+    for name in old.keys().chain(new.keys()).copied().collect_set() {
         match old.get(name).zip(new.get(name)) {
             Some(sides) => {
                 if comparisons.insert(sides) {

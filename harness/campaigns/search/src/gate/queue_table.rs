@@ -16,6 +16,7 @@ use ferret_reports::{
     GateCheck, Verdict,
     internal::{CellRun, Downtime, FailureColumn, QueueCell, QueueRow, QueueTable, UntestedQueues, queue_names},
 };
+use warren_collections::{CollectTree, SharedSort};
 
 use super::comparison::pluralize;
 
@@ -36,7 +37,7 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
     let mut cells = vec![Vec::new(); plan.classes.len()];
     for scenario in &plan.scenarios {
         let runs = by_scenario.remove(scenario.name.as_str()).unwrap_or_default();
-        let tested = scenario.classes.iter().map(|class| plan.classes[*class].queue.as_str()).collect();
+        let tested = scenario.classes.iter().map(|class| plan.classes[*class].queue.as_str()).collect_set();
         let failure = &plan.failures[scenario.failure];
         for &class in &scenario.classes {
             let reader =
@@ -47,7 +48,7 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunRecord], thresholds: &[Thre
 
     let mut rows: Vec<QueueRow> =
         plan.classes.iter().zip(cells).map(|(class, cells)| row(plan, class, cells)).collect();
-    rows.sort_by_cached_key(|row| {
+    rows.shared_sort_by_cached_key(|row| {
         let worst = row.cells.iter().map(|cell| (cell.verdict, cell.lost > 0)).max();
         std::cmp::Reverse((worst, row.cells.iter().filter(|cell| cell.stops()).count()))
     });
@@ -72,9 +73,9 @@ fn column(failure: &Failure) -> FailureColumn {
 
 /// Removes each column of which a filter has `selected` no scenario, and lists it as not tested.
 pub fn remove_unselected_failures(table: &mut QueueTable, plan: &FailurePlan, selected: &[Scenario]) {
-    let names: BTreeSet<&str> = selected.iter().map(|scenario| scenario.name.as_str()).collect();
+    let names: BTreeSet<&str> = selected.iter().map(|scenario| scenario.name.as_str()).collect_set();
     let scenarios = plan.scenarios.iter().filter(|scenario| names.contains(scenario.name.as_str()));
-    let kept: BTreeSet<usize> = scenarios.map(|scenario| scenario.failure).collect();
+    let kept: BTreeSet<usize> = scenarios.map(|scenario| scenario.failure).collect_set();
     // A table without columns would pass, although it has tested no queue.
     if kept.is_empty() {
         return;
@@ -205,7 +206,7 @@ impl CellReader<'_> {
             problems.push((reason.verdict(), Some(run.state(reason))));
         }
 
-        let hit: BTreeSet<&String> = run.faults.iter().flat_map(|fault| &fault.nodes).collect();
+        let hit: BTreeSet<&String> = run.faults.iter().flat_map(|fault| &fault.nodes).collect_set();
         if hit.len() as u64 != self.failure.node_count(self.nodes) {
             let problem = format!("the failure has hit {}, which was not planned", pluralize(hit.len(), "node"));
             problems.push((Verdict::Vacuous, Some(problem)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_reports::MetricMove;
+use warren_collections::CollectTree;
 
 use super::{
     baseline::{BaselineMetric, BaselineRun},
@@ -53,7 +54,7 @@ struct Test {
 impl Samples {
     pub(super) fn new(metric: BaselineMetric, was: &[&BaselineRun], now: &[&BaselineRun]) -> Self {
         let values = |runs: &[&BaselineRun]| {
-            runs.iter().filter_map(|run| Some((run.seed, *run.metrics.get(metric.name)? as f64))).collect()
+            runs.iter().filter_map(|run| Some((run.seed, *run.metrics.get(metric.name)? as f64))).collect_map()
         };
         Self { metric, was: values(was), now: values(now) }
     }

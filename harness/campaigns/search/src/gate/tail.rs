@@ -3,6 +3,8 @@
 //! A seed is *bad* if its value is several times as bad as a reference value of the baseline. Fisher's exact test
 //! compares the shares of bad seeds.
 
+use warren_collections::SharedSort;
+
 use super::baseline::BaselineMetric;
 
 /// A smaller increase never makes a seed bad. Short times and small counts vary by large factors.
@@ -27,7 +29,7 @@ impl Tail {
     /// Returns the tail beyond the baseline's worst value, and the tail beyond its typical value.
     pub(super) fn both(metric: BaselineMetric, was: &[f64], now: &[f64], tolerance: f64) -> [Self; 2] {
         let mut sorted = was.to_vec();
-        sorted.sort_by(|one, other| metric.badness(*one).total_cmp(&metric.badness(*other)));
+        sorted.shared_sort_by(|one, other| metric.badness(*one).total_cmp(&metric.badness(*other)));
 
         // The fewer seeds a baseline has, the less of the true range it has seen.
         let factor = match was.len() {

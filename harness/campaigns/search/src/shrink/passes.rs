@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use ferret_model::{Consumers, Invariant, Publishers, Scenario, Spread};
+use warren_collections::SharedSort;
 
 use super::{
     Goal,
@@ -73,7 +74,7 @@ pub(super) fn minimal_scenarios(goal: Goal, best: &Reproduction) -> Vec<Proposal
     }
     // Try the shortest runs first.
     let short_log = |proposal: &Proposal| proposal.scenario.cluster.compact_after == COMPACT_AFTER_MIN;
-    proposals.sort_by_key(|proposal| (short_log(proposal), proposal.scenario.run.duration));
+    proposals.shared_sort_by_key(|proposal| (short_log(proposal), proposal.scenario.run.duration));
     proposals
 }
 
@@ -135,7 +136,7 @@ pub(super) fn earlier_end(goal: Goal, best: &Reproduction) -> Vec<Proposal> {
     }
     let mut ends: Vec<Duration> = ends.into_iter().map(|end| rounded_up(end).max(DURATION_MIN)).collect();
     ends.retain(|end| *end < duration);
-    ends.sort();
+    ends.shared_sort();
     ends.dedup();
     let shorter = |scenario: &Scenario| with(scenario, |scenario| scenario.run.liveness = LIVENESS_SHORT);
     // Keep the liveness bound if the goal is a liveness violation, because a shorter bound would cause a different
@@ -353,7 +354,7 @@ pub(super) fn shorter_faults(_: Goal, best: &Reproduction) -> Vec<Proposal> {
         }
     }
     let mut begins: Vec<Duration> = scenario.steps.iter().map(|step| step.at.min).collect();
-    begins.sort();
+    begins.shared_sort();
     begins.dedup();
     let mut before = Duration::ZERO;
     for begin in begins {

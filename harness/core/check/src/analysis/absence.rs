@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{MessageId, QueueId, conditions::UnsyncedLoss};
+use warren_collections::SharedSort;
 
 use super::{
     ledger::{Attempt, Ledger, Position},
@@ -139,7 +140,7 @@ fn match_with_logs<'l>(ledger: &Ledger<'_>, mut candidates: Vec<Candidate<'l>>) 
         let is_dated = attempt.delay.is_none() && !ledger.in_pruned_prefix(attempt.published);
         attempt.confirmed().filter(|_| is_dated).unwrap_or(Position::MAX)
     };
-    candidates.sort_by_key(|candidate| enqueued_by(candidate.attempt));
+    candidates.shared_sort_by_key(|candidate| enqueued_by(candidate.attempt));
 
     let mut removed = Unreceived::removed(ledger);
     let mut absences = Vec::new();

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::EventKind;
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -96,7 +97,7 @@ impl<'h> AppliedLog<'h> {
             };
             (group, log)
         });
-        AppliedLog { queues: queues.collect(), deliveries: copy(&self.deliveries) }
+        AppliedLog { queues: queues.collect_map(), deliveries: copy(&self.deliveries) }
     }
 
     /// Returns the reason why some queue's log could not be fully reconstructed, if any.

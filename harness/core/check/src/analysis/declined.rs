@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::conditions::Broker;
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{
@@ -30,7 +31,7 @@ pub(crate) fn declined_receipts(ledger: &Ledger<'_>) -> BTreeMap<usize, Decliner
         // Clients cannot see a decline, so any message of a queue with such a consumer may have had one.
         let evidence = ledger.evidence();
         let receipts = ledger.receipts.iter().enumerate().filter(|(_, it)| evidence.declining.contains(&it.queue));
-        return receipts.map(|(index, _)| (index, Decliner::Another)).collect();
+        return receipts.map(|(index, _)| (index, Decliner::Another)).collect_map();
     }
 
     let mut declined: BTreeMap<(GroupId, u64), Vec<Decline>> = BTreeMap::new();
@@ -54,5 +55,5 @@ pub(crate) fn declined_receipts(ledger: &Ledger<'_>) -> BTreeMap<usize, Decliner
         before.peek()?;
         Some((index, if before.any(others) { Decliner::Another } else { Decliner::Receiver }))
     });
-    matched.collect()
+    matched.collect_map()
 }

@@ -16,6 +16,7 @@ use ferret_events::{
     ChannelId, ClientId, Delivery, Event, EventKind, ExchangeId, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Victim,
 };
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::analysis::{
@@ -570,8 +571,8 @@ impl<'h> Ledger<'h> {
     /// Returns the members of the cluster at the end of the history.
     pub(crate) fn cluster(&self) -> BTreeSet<NodeId> {
         match self.members.get(&GroupId::META) {
-            Some((_, members)) => members.iter().flatten().copied().collect(),
-            None => self.history.members().collect(),
+            Some((_, members)) => members.iter().flatten().copied().collect_set(),
+            None => self.history.members().collect_set(),
         }
     }
 
@@ -584,7 +585,7 @@ impl<'h> Ledger<'h> {
     /// always up.
     pub(crate) fn running(&self) -> BTreeMap<NodeId, Option<Position>> {
         let mut running: BTreeMap<NodeId, Option<Position>> =
-            self.history.nodes.iter().map(|&node| (node, Some(0))).collect();
+            self.history.nodes.iter().map(|&node| (node, Some(0))).collect_map();
         for (at, event) in self.external_events() {
             match event.kind {
                 EventKind::NodeUp { node } => running.insert(node, Some(at)),

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::analysis::ledger::{Ledger, Position};
@@ -108,5 +109,5 @@ fn match_channels(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, BrokerChannel> {
         }
     }
     let mut reported: Vec<Option<BrokerChannel>> = reported.into_iter().map(Some).collect();
-    pairs.into_iter().filter_map(|(channel, index)| Some((channel, reported[index].take()?))).collect()
+    pairs.into_iter().filter_map(|(channel, index)| Some((channel, reported[index].take()?))).collect_map()
 }

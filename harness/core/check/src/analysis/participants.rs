@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ferret_events::{ClientId, Victim};
 use ferret_record::Subjects;
+use warren_collections::CollectTree;
 
 use crate::analysis::ledger::{FaultWindow, Ledger};
 
@@ -21,7 +22,7 @@ impl Ledger<'_> {
         let nodes = self.history.nodes.iter().filter(|node| subjects.nodes.contains(&node.to_string()));
         let clients =
             (0..).map(ClientId).zip(&self.history.clients).filter(|(_, name)| subjects.clients.contains(*name));
-        nodes.copied().map(Victim::Node).chain(clients.map(|(client, _)| Victim::Client(client))).collect()
+        nodes.copied().map(Victim::Node).chain(clients.map(|(client, _)| Victim::Client(client))).collect_set()
     }
 
     /// Returns whether `fault` is an operator action on a queue that is not among `subjects`.

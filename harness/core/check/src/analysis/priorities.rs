@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::analysis::{ledger::Ledger, pairing::broker_channels};
@@ -16,12 +17,12 @@ impl Priorities {
             EventKind::ConsumerPriority { channel, priority } => Some((channel, priority)),
             _ => None,
         });
-        let requested: BTreeMap<ChannelId, i32> = requested.collect();
+        let requested: BTreeMap<ChannelId, i32> = requested.collect_map();
         if requested.is_empty() {
             return Self(None);
         }
         let consuming: BTreeSet<ChannelId> =
-            ledger.subscriptions.iter().map(|subscription| subscription.channel).collect();
+            ledger.subscriptions.iter().map(|subscription| subscription.channel).collect_set();
         let mut known = BTreeMap::new();
         for (&channel, broker_channel) in
             broker_channels(ledger).iter().filter(|(channel, _)| consuming.contains(channel))

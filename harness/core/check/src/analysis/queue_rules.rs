@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{History, MessageId, Nanos, QueueId, QueueRules};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, Reason};
 
 use crate::analysis::{ledger::Ledger, pairing};
@@ -101,6 +102,6 @@ impl Ledger<'_> {
             let assignment = pairs.get(&receipt.channel)?.sent.get(&receipt.delivery.tag)?;
             Some(((assignment.group, assignment.message), receipt.delivery.message?))
         });
-        numbers.collect()
+        numbers.collect_map()
     }
 }

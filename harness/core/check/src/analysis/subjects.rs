@@ -2,6 +2,7 @@
 
 use ferret_events::{Change, ChannelId, ClientId, EventKind, MessageId, QueueId, Stray, temporary::Step};
 use ferret_record::{MessageReference, Release, Released, Subjects};
+use warren_collections::SharedSort;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use self::Subject::{Channel, Client, Entry, Group, Message, Node, Numbered, Queue};
@@ -35,11 +36,11 @@ impl Ledger<'_> {
         }
 
         // A log entry may carry many messages or none, so it is the weakest reference.
-        subjects.references.sort_by_key(|reference| matches!(reference, MessageReference::Entry { .. }));
+        subjects.references.shared_sort_by_key(|reference| matches!(reference, MessageReference::Entry { .. }));
 
         subjects.releases =
             witness.events.iter().filter_map(|at| self.release_at(*at)).take(WITNESS_EVENTS_MAX).collect();
-        subjects.releases.sort_by_key(|release| release.at_ns);
+        subjects.releases.shared_sort_by_key(|release| release.at_ns);
         subjects
     }
 

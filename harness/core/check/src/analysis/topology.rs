@@ -28,6 +28,7 @@ use std::{
 use ferret_events::{
     Change, ChangeOutcome, ClientId, CloseReason, EventKind, ExchangeId, History, Publishing, QueueId,
 };
+use warren_collections::CollectTree;
 use warren_platform::Observation;
 
 use crate::analysis::{
@@ -90,7 +91,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn new(history: &History) -> Self {
-        let publishing = history.publishing.iter().map(|options| (options.client, options.clone())).collect();
+        let publishing = history.publishing.iter().map(|options| (options.client, options.clone())).collect_map();
         let mut topology = Self { publishing, ..Self::default() };
         for (at, event) in history.events.iter().enumerate() {
             match event.kind {
@@ -122,7 +123,7 @@ impl Topology {
         let mut queues: BTreeMap<QueueId, Requests> = BTreeMap::new();
         let mut bindings: BTreeMap<(ExchangeId, QueueId, u16), Requests> = BTreeMap::new();
         let mut exchanges: BTreeMap<ExchangeId, Requests> = BTreeMap::new();
-        self.admins = self.changes.iter().map(|request| request.client).collect();
+        self.admins = self.changes.iter().map(|request| request.client).collect_set();
         let deletes = self.changes.iter();
         let deletes = deletes
             .filter(|request| matches!(request.change, Change::DeleteQueue { .. } | Change::DeleteExchange { .. }));
@@ -167,12 +168,14 @@ impl Topology {
                 .removes
                 .extend(queues.get(queue).into_iter().chain(exchanges.get(exchange)).flat_map(|of| &of.removes));
         }
-        self.queues =
-            queues.iter().map(|(queue, requests)| (*queue, windows(&requests.creates, &requests.removes))).collect();
+        self.queues = queues
+            .iter()
+            .map(|(queue, requests)| (*queue, windows(&requests.creates, &requests.removes)))
+            .collect_map();
         self.bindings =
-            bindings.iter().map(|(of, requests)| (*of, windows(&requests.creates, &requests.removes))).collect();
+            bindings.iter().map(|(of, requests)| (*of, windows(&requests.creates, &requests.removes))).collect_map();
         self.unbound =
-            bindings.iter().map(|(of, requests)| (*of, windows(&requests.removes, &requests.creates))).collect();
+            bindings.iter().map(|(of, requests)| (*of, windows(&requests.removes, &requests.creates))).collect_map();
     }
 
     /// Returns whether any client requested a topology change.
@@ -205,12 +208,12 @@ impl Topology {
             Some(taken_by) => {
                 let ever =
                     taken_by.iter().filter(|(queue, number)| self.bindings.contains_key(&(exchange, *queue, *number)));
-                ever.map(|(queue, _)| *queue).collect()
+                ever.map(|(queue, _)| *queue).collect_set()
             }
             None if !self.fanouts.contains(&exchange) => return vec![queue],
             None => {
                 let bound = self.bindings.range((exchange, QueueId(0), 0)..=(exchange, QueueId(u32::MAX), u16::MAX));
-                bound.map(|((_, queue, _), _)| *queue).collect()
+                bound.map(|((_, queue, _), _)| *queue).collect_set()
             }
         };
         if bound.is_empty() { vec![queue] } else { bound.into_iter().collect() }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{MessageId, QueueId};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, Observation};
 
 use super::ledger::{Ledger, Position};
@@ -42,7 +43,7 @@ impl Unreceived {
         let received = ledger.message_ids_by_number();
         let no_ack_consumers = ledger.subscriptions.iter().filter(|it| it.no_ack).map(|it| it.queue);
         let no_ack_gets = ledger.gets.iter().filter(|it| it.no_ack).map(|it| it.queue);
-        let read_without_acks: BTreeSet<QueueId> = no_ack_consumers.chain(no_ack_gets).collect();
+        let read_without_acks: BTreeSet<QueueId> = no_ack_consumers.chain(no_ack_gets).collect_set();
 
         let mut messages = BTreeSet::new();
         let mut redeclared = BTreeSet::new();

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{PublishOutcome, QueueId};
+use warren_collections::SharedSort;
 
 use super::evidence::{Evidence, LATENCY_MAX_NS, Span, exceeds_limit, ttl_ns};
 use crate::analysis::{
@@ -88,7 +89,7 @@ fn find_excess(
     Limit { capacity, refuses }: Limit,
     mut changes: Vec<(Position, Change)>,
 ) -> Option<Witness> {
-    changes.sort_by_key(|(at, _)| *at);
+    changes.shared_sort_by_key(|(at, _)| *at);
     let may_overshoot = refuses && !ledger.promises(queue).refuses_at_once;
 
     let mut ready = 0;

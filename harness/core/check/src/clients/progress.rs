@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
+use warren_collections::SharedSort;
 
 use super::evidence::{Evidence, Seen, Span};
 use crate::{
@@ -137,7 +138,7 @@ fn unmet_demands(ledger: &Ledger<'_>, evidence: &Evidence, patience: u64) -> BTr
     }
 
     for demands in demands.values_mut() {
-        demands.sort_by_key(|demand| demand.due);
+        demands.shared_sort_by_key(|demand| demand.due);
         demands.dedup_by(|later, earlier| later.until <= earlier.until);
     }
     demands

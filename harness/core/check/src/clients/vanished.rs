@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::QueueId;
+use warren_collections::CollectTree;
 use warren_platform::Reason;
 
 use super::evidence::{Evidence, LATENCY_MAX_NS, Seen, Span, ttl_ns};
@@ -197,7 +198,7 @@ fn has_retried(ledger: &Ledger<'_>, source: QueueId, target: QueueId) -> bool {
 }
 
 fn last_delivery_by_queue(ledger: &Ledger<'_>) -> BTreeMap<QueueId, Position> {
-    ledger.receipts.iter().map(|receipt| (receipt.queue, receipt.received)).collect()
+    ledger.receipts.iter().map(|receipt| (receipt.queue, receipt.received)).collect_map()
 }
 
 /// Returns the last delivery of each message that was not acked in that queue, and not seen later as a dead letter.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use ferret_events::{ChannelId, EventKind, MessageId, Nanos, PrunedEvents, PublishOutcome};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{PruneWindow, entries::RetainedEntries};
@@ -184,15 +185,15 @@ impl AssignmentOutcomes {
             pairs.iter().flat_map(|(id, pair)| pair.sent.iter().map(|(tag, assignment)| (*assignment, (*id, *tag))));
         Self {
             ends: assignment_ends(ledger),
-            sent: sent.collect(),
-            client_settles: taken.chain(explicit).collect(),
-            numbered: pairs.iter().map(|(id, pair)| ((pair.node, pair.number, pair.opened), *id)).collect(),
+            sent: sent.collect_map(),
+            client_settles: taken.chain(explicit).collect_map(),
+            numbered: pairs.iter().map(|(id, pair)| ((pair.node, pair.number, pair.opened), *id)).collect_map(),
             lost: ledger
                 .channels
                 .keys()
                 .copied()
                 .filter(|channel| is_closed_before_horizon(ledger, window, *channel))
-                .collect(),
+                .collect_set(),
         }
     }
 
@@ -243,7 +244,7 @@ fn reference_messages(ledger: &Ledger<'_>, window: &PruneWindow<'_>) -> BTreeSet
             got.entry(get.queue).or_insert(delivery.message);
         }
     }
-    last.into_values().chain(unanswered.into_values()).chain(got.into_values().flatten()).collect()
+    last.into_values().chain(unanswered.into_values()).chain(got.into_values().flatten()).collect_set()
 }
 
 fn mark_message_events(

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::SharedSort;
 use warren_platform::Observation;
 
 use crate::analysis::{
@@ -109,7 +110,7 @@ fn empty_intervals(ledger: &Ledger<'_>) -> Vec<(u64, u64)> {
             changes.push((ledger.time(effect.at).0, change));
         }
     }
-    changes.sort_by_key(|(at, _)| *at);
+    changes.shared_sort_by_key(|(at, _)| *at);
     let mut queued = 0;
     let mut since = Some(0);
     let mut empty = Vec::new();

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind, PublishOutcome, QueueId, Victim};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::analysis::{
@@ -157,7 +158,7 @@ fn answered_by_exchanges(ledger: &Ledger<'_>, bound: u64) -> BTreeSet<Position> 
         .filter(|attempt| attempt.exchange.is_some())
         .filter(in_time)
         .map(|attempt| attempt.published)
-        .collect()
+        .collect_set()
 }
 
 impl Queue {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::CollectTree;
 
 use crate::analysis::{
     ledger::{Attempt, Ledger},
@@ -35,7 +36,7 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
     };
     let late: Vec<&Attempt> = ledger.attempts.iter().filter(is_late).collect();
     let first = late.first()?;
-    let channels: BTreeSet<ChannelId> = late.iter().map(|attempt| attempt.channel).collect();
+    let channels: BTreeSet<ChannelId> = late.iter().map(|attempt| attempt.channel).collect_set();
     let describe = |id: &ChannelId| {
         let count = late.iter().filter(|attempt| attempt.channel == *id).count();
         let node = ledger.channels.get(id).map(|channel| format!(" to {}", channel.node)).unwrap_or_default();

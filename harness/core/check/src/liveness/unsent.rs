@@ -18,6 +18,7 @@ use std::{
 };
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::{CollectTree, SharedSort};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -62,7 +63,7 @@ pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> Tally
             Observation::SnapshotInstalled { group, .. } => Some(((node, group), at)),
             _ => None,
         })
-        .collect();
+        .collect_map();
     let mut received: BTreeMap<ChannelId, BTreeSet<u64>> = BTreeMap::new();
     for receipt in &ledger.receipts {
         received.entry(receipt.channel).or_default().insert(receipt.delivery.tag);
@@ -72,7 +73,7 @@ pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> Tally
             EventKind::SharedPrefetch { channel, .. } => Some(channel),
             _ => None,
         })
-        .collect();
+        .collect_set();
     let mut checked = 0;
     for (&channel, broker_channel) in pairing::broker_channels(ledger).iter() {
         let until = channel_end(ledger, channel, broker_channel);
@@ -127,7 +128,7 @@ fn assignments_by_channel(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<As
             }
         }
     }
-    assignments.values_mut().for_each(|assignments| assignments.sort_by_key(|assignment| assignment.at));
+    assignments.values_mut().for_each(|assignments| assignments.shared_sort_by_key(|assignment| assignment.at));
     assignments
 }
 
@@ -151,7 +152,7 @@ fn find_unsent(
     ordered: impl Fn(&Assignment, &Assignment) -> bool,
 ) -> Option<Witness> {
     let &Excuses { ref ends, ref restarts, timeout } = excuses;
-    let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect();
+    let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect_set();
     // For each consumer, the next later assignment that was sent.
     let mut served: BTreeMap<(GroupId, u64), &Assignment> = BTreeMap::new();
     for assignment in assignments.iter().rev().filter(|assignment| assignment.attached >= broker_channel.opened) {

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
 use crate::{
@@ -42,7 +43,7 @@ pub(crate) fn check_acks_before_close(
             EventKind::ClosedInOrder { channel } => Some((channel, at)),
             _ => None,
         })
-        .collect();
+        .collect_map();
     if closed.is_empty() {
         return Tally::NOTHING_CHECKED;
     }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId, EventKind, QueueId, Settle};
 use ferret_record::ExcuseKind;
+use warren_collections::CollectTree;
 use warren_platform::{NodeId, Observation};
 
 use crate::{
@@ -56,7 +57,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let pending = pending_delayed_count(ledger);
     let pending_count = pending.unwrap_or(0) as usize;
     // A delayed exchange stores a message once, regardless of the number of target queues.
-    let waiting: BTreeSet<_> = delayed.iter().map(|attempt| attempt.id).collect();
+    let waiting = delayed.iter().map(|attempt| attempt.id).collect_set();
     if waiting.len() > pending_count {
         missing.append(&mut delayed);
     }
@@ -116,7 +117,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         let remark = format!("{count} were in `basic.get` replies that never arrived: allowed without acks");
         return Judgement::holds_with(checked, Some(remark));
     }
-    let queues: BTreeSet<String> = open.iter().map(|attempt| ledger.queue(attempt.queue)).collect();
+    let queues: BTreeSet<String> = open.iter().map(|attempt| ledger.queue(attempt.queue)).collect_set();
     let reason = format!(
         "{count} confirmed message{} not seen ({}), but may have been on the way to a consumer that does not \
          acknowledge, or that acked all deliveries with tag 0{}",
@@ -170,7 +171,7 @@ fn find_unexplained_by_gets<'l>(ledger: &'l Ledger<'_>, missing: &[&'l Attempt])
         .iter()
         .filter(|attempt| !attempt.receipts.is_empty())
         .map(|attempt| (attempt.id.publisher, attempt.id.sequence))
-        .collect();
+        .collect_set();
     let never = lost().find(|attempt| !seen.contains(&(attempt.id.publisher, attempt.id.sequence)));
     if let Some(lost) = never.or_else(|| lost().next()) {
         return Some(lost);

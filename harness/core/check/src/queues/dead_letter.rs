@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{EventKind, MessageId, PublishOutcome, QueueId};
+use warren_collections::{CollectTree, SharedSort};
 use warren_platform::{GroupId, Observation, Reason};
 
 use crate::{
@@ -77,8 +78,12 @@ fn check_logs_and_routes(ledger: &Ledger<'_>) -> Judgement {
     }
     let last_round = ledger.drain_round.unwrap_or(0);
     let mut missing: Vec<(&DeadLetter, MessageId, QueueId)> = Vec::new();
-    let cycles: BTreeMap<GroupId, Cycle> =
-        ledger.applied_log().queues.keys().filter_map(|group| Some((*group, find_cycle(ledger, *group)?))).collect();
+    let cycles: BTreeMap<GroupId, Cycle> = ledger
+        .applied_log()
+        .queues
+        .keys()
+        .filter_map(|group| Some((*group, find_cycle(ledger, *group)?)))
+        .collect_map();
     let mut missing_in_cycles: BTreeMap<GroupId, Vec<(&DeadLetter, MessageId, QueueId)>> = BTreeMap::new();
     // For each queue, the queues from which its dead letters may be delivered. The direct target comes first.
     let targets = |group: &GroupId| {
@@ -86,7 +91,7 @@ fn check_logs_and_routes(ledger: &Ledger<'_>) -> Judgement {
         let further = dead_letter_targets(ledger.history, &[to]);
         (!further.contains(&to)).then(|| (*group, [vec![to], further].concat()))
     };
-    let targets: BTreeMap<GroupId, Vec<QueueId>> = ledger.applied_log().queues.keys().filter_map(targets).collect();
+    let targets: BTreeMap<GroupId, Vec<QueueId>> = ledger.applied_log().queues.keys().filter_map(targets).collect_map();
     for letter in letters.iter().filter(|letter| !letter.after_delete) {
         let cycle = cycles.get(&letter.group).filter(|_| letter.reason == Reason::Rejected);
         let Some(targets) = targets.get(&letter.group).or(cycle.map(|cycle| &cycle.queues)) else { continue };
@@ -170,7 +175,7 @@ fn excuse_removed(
 
     let mut unreceived = Unreceived::of(ledger, numbered);
     let before = missing.len();
-    missing.sort_by_key(|(letter, ..)| letter.forwarded);
+    missing.shared_sort_by_key(|(letter, ..)| letter.forwarded);
     missing.retain(|&(letter, message, to)| match (letter.forwarded, &mut unreceived) {
         _ if is_owed(letter, message) => true,
         (Some(forwarded), Some(unreceived)) => {
@@ -178,7 +183,7 @@ fn excuse_removed(
         }
         _ => false,
     });
-    missing.sort_by_key(|(letter, ..)| letter.at);
+    missing.shared_sort_by_key(|(letter, ..)| letter.at);
     (before - missing.len()) as u64
 }
 
@@ -243,7 +248,7 @@ fn check_forwards(
         arrivals.entry(ledger.group(*group)).or_default().extend(enqueued.map(|effect| effect.at));
     }
     let came_dead = ledger.receipts.iter().filter(|receipt| receipt.dead_lettered);
-    let came_dead: BTreeSet<MessageId> = came_dead.filter_map(|receipt| receipt.delivery.message).collect();
+    let came_dead: BTreeSet<MessageId> = came_dead.filter_map(|receipt| receipt.delivery.message).collect_set();
     let mut checked = 0;
     for letter in letters.iter().filter(|letter| !ledger.is_deleted(letter.group)) {
         let rules = ledger.rules_of(letter.group);
@@ -295,7 +300,7 @@ fn collect_dead_letters(ledger: &Ledger<'_>) -> Vec<DeadLetter> {
             }
         }
     }
-    letters.sort_by_key(|letter| letter.at);
+    letters.shared_sort_by_key(|letter| letter.at);
     letters
 }
 
@@ -362,7 +367,7 @@ fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> Tally {
     for letter in letters.iter().rev() {
         first.insert((ledger.group(letter.group), letter.reason), letter.at);
     }
-    let sources: BTreeSet<String> = first.keys().map(|(queue, _)| queue.clone()).collect();
+    let sources: BTreeSet<String> = first.keys().map(|(queue, _)| queue.clone()).collect_set();
     let mut latest: BTreeMap<_, &Receipt> = BTreeMap::new();
     let mut receipts = ledger.receipts.iter().peekable();
     let mut checked = 0;

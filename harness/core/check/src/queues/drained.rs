@@ -10,6 +10,7 @@ use std::{
 };
 
 use ferret_events::QueueId;
+use warren_collections::CollectTree;
 use warren_platform::{NodeId, Observation};
 
 use crate::analysis::{
@@ -48,8 +49,8 @@ pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, Inconclusiv
     if down.is_empty() {
         return Err(InconclusiveDrain::Failed { reason });
     }
-    let up: BTreeSet<NodeId> = up.into_keys().collect();
-    let down: BTreeSet<NodeId> = down.into_keys().collect();
+    let up: BTreeSet<NodeId> = up.into_keys().collect_set();
+    let down: BTreeSet<NodeId> = down.into_keys().collect_set();
     let description = describe_down_nodes(ledger, &down);
     let without_quorum =
         ledger.group_without_quorum(|node, group| down.contains(&node) || ledger.is_missing_data(node, group));

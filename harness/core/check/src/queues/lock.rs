@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind, History, Nanos, QueueId};
+use warren_collections::{CollectTree, map_of};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -231,7 +232,7 @@ pub(crate) struct Overlap {
 /// Measures lock overlap as clients see it. A client believes that it holds the lock from the delivery until it settles
 /// the message or detects the loss of its channel.
 pub(crate) fn overlap(history: &History) -> Overlap {
-    let locks: BTreeSet<QueueId> = history.locks.iter().copied().collect();
+    let locks: BTreeSet<QueueId> = history.locks.iter().copied().collect_set();
     let mut claims: BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)> = BTreeMap::new();
     let mut shared: BTreeMap<QueueId, Nanos> = BTreeMap::new();
     let mut overlap = Overlap::default();
@@ -244,7 +245,7 @@ pub(crate) fn overlap(history: &History) -> Overlap {
             | EventKind::GetReply { channel, queue, delivery: Some(delivery) }
                 if locks.contains(queue) =>
             {
-                claims.insert(*channel, (*queue, BTreeMap::from([(delivery.tag, ())])));
+                claims.insert(*channel, (*queue, map_of([(delivery.tag, ())])));
                 overlap.times += u64::from(count_claimants(&claims, *queue) > 1);
             }
             EventKind::Settle { channel, tag, settle } => {

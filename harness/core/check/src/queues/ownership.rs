@@ -6,12 +6,10 @@
 //! late, even after the message was requeued or settled elsewhere. Such an overlap is counted but allowed. A delivery
 //! without an assignment is a violation, as is a second delivery for one assignment.
 
-use std::{
-    cell::LazyCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use ferret_events::{ChannelId, EventKind};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -298,8 +296,7 @@ fn pruned_message_violation(ledger: &Ledger<'_>, group: GroupId, message: u64, w
 /// Counts how often a client received a message that another client still held unsettled, on a channel that it
 /// considered open.
 pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
-    let without_acks: BTreeSet<_> =
-        ledger.subscriptions.iter().filter(|s| s.no_ack).map(|s| (s.channel, s.queue)).collect();
+    let without_acks = ledger.subscriptions.iter().filter(|s| s.no_ack).map(|s| (s.channel, s.queue)).collect_set();
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, u32>> = BTreeMap::new();
     // How many channels hold each attempt.
     let mut holders: BTreeMap<u32, u64> = BTreeMap::new();

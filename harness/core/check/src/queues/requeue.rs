@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{Change, ChannelId, Delivery, EventKind, QueueId, Settle};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -46,7 +47,7 @@ fn replay(ledger: &Ledger<'_>) -> Tally {
     let groups = ledger.groups.keys().copied();
     let by_priority: BTreeSet<GroupId> = groups
         .filter(|group| ledger.queue_of_group(*group).is_some_and(|queue| ledger.is_ordered_by_priority(queue)))
-        .collect();
+        .collect_set();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
@@ -230,7 +231,7 @@ fn sole_consumer<'t>(
 
 /// Returns the queues that delivered a dead letter or a delayed message. Such a message can be enqueued twice.
 fn queues_with_forwards(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
-    ledger.receipts.iter().filter(|receipt| !receipt.is_direct()).map(|receipt| receipt.queue).collect()
+    ledger.receipts.iter().filter(|receipt| !receipt.is_direct()).map(|receipt| receipt.queue).collect_set()
 }
 
 impl SoleConsumer {

@@ -16,6 +16,7 @@ use std::{
 };
 
 use ferret_events::{ChannelId, EventKind, Settle};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation, Reason};
 
 use crate::{
@@ -195,7 +196,7 @@ pub(crate) fn client_settles(ledger: &Ledger<'_>) -> (Rc<BTreeMap<ChannelId, Vec
     let subscribed = ledger.subscriptions.iter().filter(|subscription| subscription.no_ack);
     let asked = ledger.gets.iter().filter(|get| get.no_ack);
     let without = subscribed.map(|subscription| subscription.channel).chain(asked.map(|get| get.channel));
-    (ledger.memoize(collect_client_settles), without.collect())
+    (ledger.memoize(collect_client_settles), without.collect_set())
 }
 
 fn collect_client_settles(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<ClientSettle>> {
@@ -276,7 +277,7 @@ fn find_unrequested_settle(
     ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
     checked: &mut u64,
 ) -> Option<Witness> {
-    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect();
+    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect_map();
     for (tag, assignment) in &broker_channel.sent {
         let Some(Some(end)) = ends.get(assignment).filter(|end| end.is_some_and(|end| end.settled)) else { continue };
         *checked += 1;

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use ferret_events::{EventKind, History, QueueId, conditions::Priorities};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, Observation};
 
 use super::dispatch_order::ReadyMessages;
@@ -140,7 +141,7 @@ fn two_level_groups(ledger: &Ledger<'_>) -> BTreeSet<GroupId> {
         ledger.queue_of_group(**group).is_some_and(|queue| ledger.rules(queue).priorities == 0)
             && log.effects.iter().any(|effect| matches!(effect.observation, Observation::Ranked { .. }))
     });
-    logs.map(|(group, _)| *group).collect()
+    logs.map(|(group, _)| *group).collect_set()
 }
 
 /// Returns the queues in which a message has overtaken an older one of the other level.
@@ -157,5 +158,5 @@ fn reordered_queues(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
         .iter()
         .filter(is_reordered)
         .filter_map(|group| ledger.queue_of_group(*group))
-        .collect()
+        .collect_set()
 }

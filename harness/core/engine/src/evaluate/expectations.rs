@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::{Expect, Invariant, Sometimes};
 use ferret_record::{ExcuseKind, InvariantResult, SometimesResult};
+use warren_collections::CollectTree;
 
 use crate::measure::RunMetrics;
 
@@ -16,7 +17,7 @@ pub(super) fn tolerate(expect: &Expect, result: &mut InvariantResult) {
 
 /// Returns the invariants that must be violated, each with the kinds of violation that the scenario names.
 pub(super) fn expected_violations(expect: &Expect) -> BTreeMap<String, Vec<String>> {
-    let mut expected: BTreeMap<_, _> = expect.violated.iter().map(|it| (it.name().to_owned(), Vec::new())).collect();
+    let mut expected = expect.violated.iter().map(|it| (it.name().to_owned(), Vec::new())).collect_map();
     if let Some(kinds) = expected.get_mut(Invariant::Liveness.name()) {
         kinds.extend(expect.violated_liveness.iter().map(|check| check.name().to_owned()));
     }

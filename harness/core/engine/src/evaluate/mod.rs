@@ -19,6 +19,7 @@ use ferret_record::{
     Circumstances, FaultKind, InvariantResult, LongestStandstill, REPLICATION_INVARIANTS, Reason, RecordedKind,
     RunRecord, Service, Standstill, violated,
 };
+use warren_collections::CollectTree;
 
 use crate::{ClientRole, Demand, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
 
@@ -80,7 +81,7 @@ fn measure_application(scenario: &Scenario, raw: &mut RawRun, stalls: &[Stall]) 
     // In virtual time, `stalls` has the time in which the connections of the application were refused.
     let is_live = raw.from_outside && !raw.has_supervised_nodes;
     let reconnecting = (0..).zip(&history.clients).filter(|(_, name)| is_live || *name == BUILTIN_CLIENTS);
-    let demand = Demand::of_application(scenario, reconnecting.map(|(client, _)| client).collect());
+    let demand = Demand::of_application(scenario, reconnecting.map(|(client, _)| client).collect_set());
     RunMetrics::of(history, &raw.roles, demand, stalls)
 }
 

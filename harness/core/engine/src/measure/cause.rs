@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use ferret_events::{QueueId, conditions::Impact};
 use ferret_record::Service;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{demand::Demand, faults::Fault, waiters::Gap};
@@ -97,7 +98,7 @@ fn stopped_by(fault: &Fault) -> Option<&BTreeSet<NodeId>> {
 
 fn stopped_nodes(faults: &[&Fault], at: u64) -> BTreeSet<NodeId> {
     let active = faults.iter().filter(|fault| fault.began <= at && at < fault.ended);
-    active.filter_map(|fault| stopped_by(fault)).flatten().copied().collect()
+    active.filter_map(|fault| stopped_by(fault)).flatten().copied().collect_set()
 }
 
 /// Returns the fault whose end releases the first of the nodes that `first` has stopped.

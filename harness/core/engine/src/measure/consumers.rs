@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, CloseReason, EventKind, History, QueueId, nanos};
+use warren_collections::CollectTree;
 
 use super::{
     backlog::Backlog,
@@ -79,7 +80,7 @@ impl Consumers {
                 });
             }
             let consumer = Consumer {
-                interests: queues.iter().map(|queue| (*queue, Interest::None)).collect(),
+                interests: queues.iter().map(|queue| (*queue, Interest::None)).collect_map(),
                 channels: BTreeMap::new(),
                 is_locker: *is_locker,
                 has_started: false,

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use ferret_events::{QueueId, nanos};
 use ferret_model::{AcquireMode, Placement, Publishers, Queue, QueueKind, Scenario, Target};
 use ferret_record::Service;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::{clients::ramped_interval, queue_id};
@@ -140,7 +141,7 @@ impl Demand {
 
     /// Returns the queues that the scenario gives no consumer, getter or locker.
     pub(super) fn unread_queues(&self) -> BTreeSet<QueueId> {
-        let mut unread: BTreeSet<QueueId> = (0..).map(QueueId).take(self.replicas.len()).collect();
+        let mut unread: BTreeSet<QueueId> = (0..).map(QueueId).take(self.replicas.len()).collect_set();
         for client in &self.clients {
             let read = match &client.wants {
                 Wants::Publishes(_) => &[],
@@ -177,7 +178,7 @@ fn publishing(scenario: &Scenario, group: &Publishers) -> Publishing {
     if let Some(exchange) = group.exchange {
         let key = scenario.routing_key(&group.routing, group.queue);
         let bindings = scenario.matching_bindings(exchange, &key, &group.routing.headers);
-        let queues: BTreeSet<QueueId> = bindings.into_iter().map(|(queue, _)| queue).collect();
+        let queues: BTreeSet<QueueId> = bindings.into_iter().map(|(queue, _)| queue).collect_set();
         targets = queues.into_iter().collect();
     }
 

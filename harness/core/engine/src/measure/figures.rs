@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use ferret_events::QueueId;
 use ferret_record::{FaultRecovery, Figures, Latency, LongestOutage, Outage, QueueFigures, Service};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{outages::Recovery, waits::Waits};
 
@@ -17,7 +18,7 @@ pub(super) fn summarize(waits: &Waits, names: &[String], latency: &mut Latency) 
     let mut queues: Vec<QueueFigures> = ids.map(|queue| queue_figures(waits, queue, name(queue))).collect();
     queues.retain(|figures| *figures != QueueFigures { queue: figures.queue.clone(), ..QueueFigures::default() });
     write_worst_outage(&queues, latency);
-    let missing: BTreeMap<_, _> = waits.messages.missing().into_iter().map(|(id, it)| (name(id), it)).collect();
+    let missing = waits.messages.missing().into_iter().map(|(id, it)| (name(id), it)).collect_map();
     for figures in queues.iter_mut().filter(|_| !waits.demand.has_application) {
         let missing = missing.get(&figures.queue).copied().unwrap_or_default();
         figures.undelivered = missing.undelivered;
@@ -31,9 +32,9 @@ pub(super) fn summarize(waits: &Waits, names: &[String], latency: &mut Latency) 
     }
 
     let mut gaps: Vec<_> = waits.log.long_gaps().collect();
-    gaps.sort_by_key(|(queue, service, gap)| (Reverse(gap.length()), gap.from, *queue, *service));
+    gaps.shared_sort_by_key(|(queue, service, gap)| (Reverse(gap.length()), gap.from, *queue, *service));
     gaps.truncate(OUTAGES_MAX);
-    gaps.sort_by_key(|(queue, service, gap)| (gap.from, *queue, *service));
+    gaps.shared_sort_by_key(|(queue, service, gap)| (gap.from, *queue, *service));
     let outages = gaps.into_iter();
     let outages =
         outages.map(|(id, service, gap)| Outage { queue: name(id), service, from_ns: gap.from, to_ns: gap.to });

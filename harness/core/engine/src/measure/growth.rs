@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{History, Nanos};
 use ferret_record::{DiskSample, Growth};
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, Observation};
 
 pub(super) struct Depths {
@@ -83,7 +84,7 @@ impl Depths {
             queue.extend_to(queue.peaks.len());
             (group, queue.peaks)
         };
-        (growth, self.queues.into_iter().map(peaks).collect())
+        (growth, self.queues.into_iter().map(peaks).collect_map())
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{QueueId, conditions::Impact};
 use ferret_record::{LongestOutage, OUTAGE_MIN_NS, Service};
+use warren_collections::SharedSort;
 
 use super::{
     cause::{Dependencies, IN_FLIGHT_NS},
@@ -82,7 +83,7 @@ impl OutageLog {
         for (&(queue, service), gaps) in &self.services {
             let dependencies = Dependencies::of(demand, queue, service);
             let mut gaps = gaps.kept.clone();
-            gaps.sort_by_key(|gap| gap.served_before);
+            gaps.shared_sort_by_key(|gap| gap.served_before);
 
             let faults: Vec<_> = self.faults.all.iter().map(|fault| fault.on(service)).collect();
             let mut later = faults.iter().peekable();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, ClientId, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome};
 use ferret_record::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
+use warren_collections::map_of;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::ClientRole;
@@ -34,7 +35,7 @@ impl TimelineBuilder {
                 clients: roles.iter().map(lane).collect(),
                 ..Timeline::default()
             },
-            groups: BTreeMap::from([(GroupId::META, "meta".to_owned())]),
+            groups: map_of([(GroupId::META, "meta".to_owned())]),
             leading: BTreeMap::new(),
             down: BTreeMap::new(),
             channels: BTreeMap::new(),

@@ -10,6 +10,7 @@ use ferret_events::{
     Victim,
     conditions::{Conditions, Impact},
 };
+use warren_collections::CollectTree;
 
 use super::{
     consumers::Consumers,
@@ -48,7 +49,7 @@ impl Waits {
             log: OutageLog::default(),
             consumers: Consumers::new(&demand, history),
             clients: BTreeMap::new(),
-            deadlines: demand.clients().filter_map(|(id, client)| Some((client.until?, id))).collect(),
+            deadlines: demand.clients().filter_map(|(id, client)| Some((client.until?, id))).collect_set(),
             retired: BTreeSet::new(),
             is_disturbed: false,
             is_draining: false,

@@ -12,6 +12,7 @@ use ferret_events::{
 use ferret_model::{
     Action, AdminAction, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets,
 };
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use crate::targets::target_nodes;
@@ -21,13 +22,13 @@ pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &H
     match action {
         Action::Reset(Reset::Client(group)) | Action::Client { client: group, .. } => clients(group, history),
         Action::Partition(Partition::Ring | Partition::Bridge(_)) => {
-            cluster.iter().copied().map(Victim::Node).collect()
+            cluster.iter().copied().map(Victim::Node).collect_set()
         }
         Action::Operate { admin_action, .. } if *admin_action != AdminAction::RemoveMember => BTreeSet::new(),
         Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: MachineFault::BackUp, .. } => {
             BTreeSet::new()
         }
-        action => target_nodes(action).into_iter().map(Victim::Node).collect(),
+        action => target_nodes(action).into_iter().map(Victim::Node).collect_set(),
     }
 }
 
@@ -61,17 +62,17 @@ pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId], disk_
         return Impact::None;
     }
 
-    let all_except = |part: &[NodeId]| cluster.iter().copied().filter(|node| !part.contains(node)).collect();
+    let all_except = |part: &[NodeId]| cluster.iter().copied().filter(|node| !part.contains(node)).collect_set();
     let is_all = |targets: &ResolvedTargets| cluster.iter().all(|node| targets.nodes.contains(node));
     match action {
         Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: MachineFault::BackUp, .. } => Impact::None,
-        Action::OneWay { from, to } if is_all(to) => Impact::StopsNodes(from.nodes.iter().copied().collect()),
-        Action::OneWay { from, to } if is_all(from) => Impact::StopsNodes(to.nodes.iter().copied().collect()),
+        Action::OneWay { from, to } if is_all(to) => Impact::StopsNodes(from.nodes.iter().copied().collect_set()),
+        Action::OneWay { from, to } if is_all(from) => Impact::StopsNodes(to.nodes.iter().copied().collect_set()),
         // A node raises its disk alarm while less than a quarter of its disk is free.
         Action::Trouble { node, trouble: MachineFault::DiskFill { bytes } }
             if is_all(node) && disk_bytes.saturating_sub(*bytes) < disk_bytes / 4 =>
         {
-            Impact::BlocksPublishers(cluster.iter().copied().collect())
+            Impact::BlocksPublishers(cluster.iter().copied().collect_set())
         }
         Action::Partition(Partition::Isolate(part)) if 2 * part.nodes.len() > cluster.len() => {
             Impact::StopsNodes(all_except(&part.nodes))
@@ -86,7 +87,7 @@ pub(super) fn impact(action: &Action<ResolvedTargets>, cluster: &[NodeId], disk_
         | Action::Wipe { node }
         | Action::Pause { node }
         | Action::DiskStall { node, .. }
-        | Action::BlackHole { node } => Impact::StopsNodes(node.nodes.iter().copied().collect()),
+        | Action::BlackHole { node } => Impact::StopsNodes(node.nodes.iter().copied().collect_set()),
         Action::Partition(Partition::Ring | Partition::Bridge(_))
         | Action::OneWay { .. }
         | Action::Flap { .. }
@@ -148,7 +149,7 @@ pub(super) fn reach(action: &Action<ResolvedTargets>) -> Reach {
 fn clients(group: &str, history: &History) -> BTreeSet<Victim> {
     let of_group = |name: &String| name.rsplit_once('-').is_some_and(|(of, _)| of == group);
     let found = (0..).map(ClientId).zip(&history.clients).filter(|(_, name)| of_group(name));
-    found.map(|(client, _)| Victim::Client(client)).collect()
+    found.map(|(client, _)| Victim::Client(client)).collect_set()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::{
 use ferret_model::application::{Application, Credentials, Volume, is_secret_file};
 use ferret_text::internal::{secret_names::is_masked_variable, variables::Entry};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{MASK, mask_arguments, mask_urls_in, secret_defaults, source_paths::source_path_around, written};
 use crate::{Environment, refers_to_run};
@@ -62,7 +63,7 @@ impl Secrets {
             secrets.add_command(container.entrypoint.as_deref().unwrap_or_default());
             container.volumes.iter().for_each(|volume| secrets.add_mounted_file(volume));
         }
-        secrets.values.sort();
+        secrets.values.shared_sort();
         secrets.values.dedup();
         secrets
     }
@@ -168,7 +169,7 @@ impl Secrets {
             found.extend(places.filter(|place| !self.is_in_source_path(text, place.clone())));
             found.extend(text.match_indices('…').filter_map(|(end, _)| cut_secret(&text[..end], secret)));
         }
-        found.sort_by_key(|range| range.start);
+        found.shared_sort_by_key(|range| range.start);
         let mut masked = String::new();
         let mut copied = 0;
         for range in found {
@@ -200,7 +201,7 @@ pub fn public_settings(application: &Application) -> BTreeMap<&Path, String> {
         (!is_masked_variable(name, &value) && secrets.mask(&line) == line).then_some(line)
     };
     let files = environment.files(application).into_iter();
-    files.map(|(name, file)| (name, file.entries.iter().filter_map(public_line).collect())).collect()
+    files.map(|(name, file)| (name, file.entries.iter().filter_map(public_line).collect())).collect_map()
 }
 
 fn is_word(value: &str) -> bool {

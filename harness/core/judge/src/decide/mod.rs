@@ -12,10 +12,11 @@ mod others;
 mod queues;
 mod transactions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ferret_text::problem::suggestion;
 use serde_json::Value;
+use warren_collections::set_of;
 
 use super::{
     finding::{Explainer, Finding},
@@ -228,7 +229,7 @@ impl Checker<'_> {
                 let stuck = operations[stuck].source as usize;
                 let mut order: Vec<usize> = order.into_iter().map(|index| operations[index].source as usize).collect();
                 // List each multi-step operation once, and omit any steps of the stuck operation that were linearized.
-                let mut listed = BTreeSet::from([stuck]);
+                let mut listed = set_of([stuck]);
                 order.retain(|&source| listed.insert(source));
                 Decision::Violated(self.explainer(name).stuck(stuck, &order, &state))
             }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use super::{
     Step, Transaction,
     graph::{Dependency, Graph},
@@ -44,7 +46,7 @@ pub(super) fn graph(
         }
     }
     let seen: BTreeSet<(u32, u32)> =
-        orders.iter().flat_map(|(&list, values)| values.iter().map(move |&value| (list, value))).collect();
+        orders.iter().flat_map(|(&list, values)| values.iter().map(move |&value| (list, value))).collect_set();
     let mut unseen: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for (transaction, number) in transactions.iter().zip(0..) {
         for step in &transaction.steps {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use super::{Step, Transaction};
 
 /// The transactions that took effect, and the lists that they produced.
@@ -64,7 +66,7 @@ impl Lists {
     pub fn new(mut transactions: Vec<Transaction>) -> Result<Self, Anomaly> {
         let orders = orders(&transactions)?;
         let seen: BTreeSet<(u32, u32)> =
-            orders.iter().flat_map(|(&list, (values, _))| values.iter().map(move |&value| (list, value))).collect();
+            orders.iter().flat_map(|(&list, (values, _))| values.iter().map(move |&value| (list, value))).collect_set();
         transactions.retain(|transaction| {
             let is_seen = |step: &Step| matches!(step, Step::Append { list, value } if seen.contains(&(*list, *value)));
             transaction.end.is_some() || transaction.steps.iter().any(is_seen)
@@ -94,7 +96,7 @@ impl Lists {
         let places: BTreeMap<(u32, u32), usize> = orders
             .iter()
             .flat_map(|(&list, (values, _))| values.iter().zip(0..).map(move |(&value, place)| ((list, value), place)))
-            .collect();
+            .collect_map();
         for transaction in &transactions {
             let mut last: BTreeMap<u32, usize> = BTreeMap::new();
             for step in &transaction.steps {
@@ -120,7 +122,7 @@ impl Lists {
             let reader = transactions[read.transaction as usize].source;
             return Err(Anomaly::InternalInconsistency { reader, list: read.list });
         }
-        let orders = orders.into_iter().map(|(list, (values, _))| (list, values)).collect();
+        let orders = orders.into_iter().map(|(list, (values, _))| (list, values)).collect_map();
         Ok(Self { transactions, orders, appenders, reads })
     }
 }
@@ -149,7 +151,7 @@ fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize
             return Err(Anomaly::IncompatibleOrder { reader, other, list });
         }
     }
-    Ok(longest.into_iter().map(|(list, (values, source))| (list, (values.clone(), source))).collect())
+    Ok(longest.into_iter().map(|(list, (values, source))| (list, (values.clone(), source))).collect_map())
 }
 
 /// Adds the transaction's first read of each list to `reads`, without its own appends. Fails if a read contradicts the

@@ -6,6 +6,7 @@ use ferret_text::internal::toml_writer::inline_table;
 use ferret_text::problem::{Problems, suggestion};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use warren_collections::map_of;
 use warren_platform::NodeId;
 
 use super::{Application, Process, ProcessAction, ProcessFault};
@@ -72,7 +73,7 @@ impl Application {
     pub fn host_names(&self, cluster: Cluster) -> BTreeMap<String, Vec<Machine>> {
         let of_nodes = cluster.node_ids().chain(cluster.spare_ids()).map(|node| node.to_string());
         let own_names = of_nodes.chain(process_names(&self.processes));
-        let mut names = BTreeMap::from([(BROKER_HOST.to_owned(), self.machines(&[CLUSTER.to_owned()], cluster))]);
+        let mut names = map_of([(BROKER_HOST.to_owned(), self.machines(&[CLUSTER.to_owned()], cluster))]);
         names.extend(own_names.map(|name| (name.clone(), self.machines(&[name], cluster))));
         names.extend(self.hosts.iter().map(|(name, targets)| (name.clone(), self.machines(targets, cluster))));
         names

@@ -27,6 +27,8 @@ use std::{
     time::Duration,
 };
 
+use warren_collections::CollectTree;
+
 pub use ferret_record::Situation;
 
 pub use self::{
@@ -336,7 +338,7 @@ impl Scenario {
     /// Returns the name of each image that a run in virtual time needs.
     pub fn images(&self) -> BTreeSet<&str> {
         let of_nodes = self.rabbitmq.image.as_deref().filter(|_| self.uses_rabbitmq());
-        self.application.containers().map(|container| container.image.as_str()).chain(of_nodes).collect()
+        self.application.containers().map(|container| container.image.as_str()).chain(of_nodes).collect_set()
     }
 
     pub fn has_builtin_clients(&self) -> bool {

@@ -18,6 +18,7 @@ use ferret_text::internal::secret_names::is_masked_variable;
 use ferret_text::{internal::variables::Template, problem::suggestion};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use warren_collections::CollectTree;
 
 use self::internal::{InternalCommand, span_of};
 use super::{Application, Check, Command, Container, Process, QUIET, Ready, Restart, Role, Situation};
@@ -251,7 +252,7 @@ impl Checker<'_> {
             links: table.links.value().copied(),
             balancer: None,
             tls: table.tls.value().copied(),
-            unexplored: table.unexplored.iter().filter_map(|name| Situation::from_name(&name.value.text)).collect(),
+            unexplored: table.unexplored.iter().filter_map(|name| Situation::from_name(&name.value.text)).collect_set(),
             first_swarm_seeds: BTreeSet::new(),
             hosts: self.hosts(file, &processes),
             checks: self.checks(file, &processes),
@@ -476,7 +477,7 @@ impl CommandSettings<'_> {
     fn command(&self, words: Vec<String>) -> Command {
         Command {
             words,
-            env: values(&self.application.env).into_iter().chain(values(self.env)).collect(),
+            env: values(&self.application.env).into_iter().chain(values(self.env)).collect_map(),
             env_files: [paths(&self.application.env_file), paths(self.env_files)].concat(),
             folder: self.folder.map(PathBuf::from).unwrap_or_default(),
             container: self.container.clone(),
@@ -493,7 +494,7 @@ fn port_probe(At { value: port, span }: &At<u16>) -> Ready {
 }
 
 fn values(table: &Env) -> BTreeMap<String, String> {
-    table.iter().map(|(name, at)| (name.clone(), at.value.clone())).collect()
+    table.iter().map(|(name, at)| (name.clone(), at.value.clone())).collect_map()
 }
 
 fn paths(names: &[At<String>]) -> Vec<PathBuf> {

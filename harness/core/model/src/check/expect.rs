@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use ferret_check::{Invariant, LivenessCheck};
 use ferret_text::problem::Problems;
+use warren_collections::{CollectTree, set_of};
 
 use super::{Checker, Clients};
 use crate::{
@@ -18,13 +19,13 @@ use crate::{
 
 impl Checker<'_> {
     pub(super) fn expect(&mut self, table: &ExpectTable, scenario: &Scenario) -> Expect {
-        let violated = table.violated.iter().filter_map(|at| invariant_of(&at.value.text)).collect();
+        let violated = table.violated.iter().filter_map(|at| invariant_of(&at.value.text)).collect_set();
         let listed = table.invariants.value();
         let selects_all = listed.is_none_or(|names| names.iter().any(|at| at.value.text == "all"));
         let named: Vec<Invariant> =
             listed.into_iter().flatten().filter_map(|at| invariant_of(&at.value.text)).collect();
         // An invariant listed next to `all` is required even if the scenario does not exercise it.
-        let mut invariants: BTreeSet<Invariant> = named.iter().copied().collect();
+        let mut invariants: BTreeSet<Invariant> = named.iter().copied().collect_set();
         if selects_all {
             invariants.extend(&required::exercised_invariants(scenario) - &violated);
         }
@@ -44,10 +45,10 @@ impl Checker<'_> {
             |(name, at): (&String, &At<String>)| FindingName::from_name(name).zip(Severity::from_name(&at.value));
         let only_tolerates = table.accept.value().is_none() && table.tolerate_known_bugs.or(false);
         let accepted = if only_tolerates {
-            KnownBug::ALL.into()
+            set_of(KnownBug::ALL)
         } else {
             let names = table.accept.value().into_iter().flatten();
-            names.filter_map(|name| KnownBug::from_name(&name.value.text)).collect()
+            names.filter_map(|name| KnownBug::from_name(&name.value.text)).collect_set()
         };
         if let Some(at) = table.tolerate_losses.0.as_ref().filter(|_| !table.tolerate_known_bugs.or(false)) {
             let help = "write `tolerate-known-bugs = true`, or move these names to `accept`".to_owned();
@@ -66,15 +67,15 @@ impl Checker<'_> {
             named,
             violated,
             violated_liveness: violated_liveness(table),
-            tolerated: table.tolerate.iter().filter_map(|at| Invariant::from_name(&at.value.text)).collect(),
+            tolerated: table.tolerate.iter().filter_map(|at| Invariant::from_name(&at.value.text)).collect_set(),
             added_thresholds: Vec::new(),
-            sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect(),
+            sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect_set(),
             thresholds: Vec::new(),
-            severities: table.findings.iter().filter_map(severity).collect(),
+            severities: table.findings.iter().filter_map(severity).collect_map(),
             fates: fates(table),
             accepted,
             only_tolerates,
-            tolerated_losses: losses.filter_map(|name| KnownBug::from_name(&name.value.text)).collect(),
+            tolerated_losses: losses.filter_map(|name| KnownBug::from_name(&name.value.text)).collect_set(),
             effective_faults: table.effective_faults.or(0),
         };
         for (name, limit) in &table.thresholds {
@@ -128,5 +129,5 @@ fn violated_liveness(table: &ExpectTable) -> Vec<LivenessCheck> {
 
 fn fates(table: &ExpectTable) -> ExpectedFates {
     let texts = |names: &[At<String>]| names.iter().map(|at| at.value.clone()).collect();
-    ExpectedFates(table.fates.iter().map(|(fate, names)| (fate.clone(), texts(names))).collect())
+    ExpectedFates(table.fates.iter().map(|(fate, names)| (fate.clone(), texts(names))).collect_map())
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
+use warren_collections::CollectTree;
 
 use super::{
     RunSettings,
@@ -141,7 +142,7 @@ impl VhostDefinitions {
         let in_vhost = |name: &str| list(name).iter().filter(|item| vhost_of(item) == vhost).cloned();
         let by_name = |name: &str| {
             let named = in_vhost(name).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item)));
-            named.collect::<BTreeMap<String, Json>>()
+            named.collect_map()
         };
         let mut bindings: BTreeMap<String, Vec<Json>> = BTreeMap::new();
         for binding in in_vhost("bindings") {

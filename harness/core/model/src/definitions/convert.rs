@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value as Json, json};
+use warren_collections::CollectTree;
 
 use super::{
     RunSettings,
@@ -135,7 +136,7 @@ impl<'a> Converter<'a> {
             table.put("group-size", size.clamp(1, self.setting.nodes));
         }
         let len_before_rules = table.len();
-        let mut unhandled: BTreeSet<&str> = arguments.keys().map(String::as_str).collect();
+        let mut unhandled: BTreeSet<&str> = arguments.keys().map(String::as_str).collect_set();
         unhandled.retain(|key| !UNCHECKED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
         write_limits(&arguments, self.setting, &mut table, &mut unhandled);
         let exchange = text(&arguments, "x-dead-letter-exchange");

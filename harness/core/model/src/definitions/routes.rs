@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
+use warren_collections::CollectTree;
 
 use super::{broker::VhostDefinitions, convert::text};
 use crate::topology::builtin_exchange_kind;
@@ -39,7 +40,7 @@ impl VhostDefinitions {
                 let wanted = wanted.filter(|(name, _)| *name != "x-match");
                 route(
                     None,
-                    wanted.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect(),
+                    wanted.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect_map(),
                 )
             }
             Some("fanout") => route(None, BTreeMap::new()),

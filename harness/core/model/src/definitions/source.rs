@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fs, io, path::Path};
 
 use serde_json::{Value as Json, json};
 use toml::de::DeTable;
+use warren_collections::CollectTree;
 use warren_types::ROOT;
 
 use super::{
@@ -79,7 +80,7 @@ impl Scenario {
             return None;
         }
         let (file, vhost) = self.definitions_file().ok()??;
-        let tested: BTreeSet<&str> = self.queues.iter().map(|queue| queue.name.as_str()).collect();
+        let tested: BTreeSet<&str> = self.queues.iter().map(|queue| queue.name.as_str()).collect_set();
         let queues = file["queues"].as_array()?.iter().filter_map(|it| Some((it["name"].as_str()?, &it["vhost"])));
         let untested = queues.filter(|(name, own)| **own != vhost || !tested.contains(name));
         let names: Vec<String> = untested.map(|(name, _)| format!("`{name}`")).collect();

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, mem, path::Path};
 
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
+use warren_collections::CollectTree;
 
 use super::{BUILTIN, KEY};
 use crate::rabbitmq::{CONF_FILE_KEY, PLUGINS_FILE_KEY};
@@ -80,7 +81,7 @@ fn merge_by_name(base: &mut Item, own: Item) {
     let is_inline = base.is_array();
     let mut merged = into_items(mem::take(base));
     let named = merged.iter().enumerate().filter_map(|(index, table)| Some((name_of(table)?.to_owned(), index)));
-    let mut positions: BTreeMap<String, usize> = named.collect();
+    let mut positions: BTreeMap<String, usize> = named.collect_map();
     for table in into_items(own) {
         // A name that occurs twice must still do so, for the parser to report it.
         match name_of(&table).and_then(|name| positions.remove(name)) {

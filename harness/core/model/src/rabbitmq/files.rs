@@ -7,6 +7,7 @@ use std::{io, ops::Range, path::Path};
 use ferret_text::internal::toml_writer;
 use toml::de::DeTable;
 use toml_edit::{DocumentMut, InlineTable};
+use warren_collections::SharedSort;
 
 use super::conf::{self, InvalidLine};
 use crate::{Problem, Problems, broker::keep_line_numbers, definitions::is_for_application, write::list};
@@ -105,7 +106,7 @@ pub(crate) fn copy_files(
     }
 
     // Apply the edits back to front, so that earlier offsets stay valid.
-    changes.sort_by_key(|(place, _)| place.start);
+    changes.shared_sort_by_key(|(place, _)| place.start);
     let mut edited = text.clone();
     for (place, new) in changes.into_iter().rev() {
         edited.replace_range(place, &new);

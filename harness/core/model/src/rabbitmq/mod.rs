@@ -9,6 +9,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 pub use self::exported::{Arguments, ExportedQueue, MASTER_LOCATOR, removed_argument};
 pub use self::files::parse_plugins;
 pub(crate) use self::files::{CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, copy_files};
@@ -180,7 +182,7 @@ impl Checker<'_> {
 
         let mut setup = RabbitMqSetup {
             image: cluster.image.value().cloned(),
-            plugins: cluster.plugins.iter().map(|plugin| plugin.value.clone()).collect(),
+            plugins: cluster.plugins.iter().map(|plugin| plugin.value.clone()).collect_set(),
             keeps_defaults: cluster.rabbitmq_defaults.or(cluster.rabbitmq_conf_copy.0.is_some()),
             left_out: file.left_out.definitions.iter().map(|entry| entry.value.clone()).collect(),
             measures_coverage: cluster.function_coverage.or(false),

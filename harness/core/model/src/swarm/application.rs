@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
+use warren_collections::CollectTree;
 
 use super::{Swarm, links, sampling::Sampling, text};
 use crate::{
@@ -105,7 +106,7 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, steps: &[Stri
 
 /// Returns the keys of all the faults that this module draws.
 pub(super) fn fault_keys() -> BTreeSet<&'static str> {
-    CLUSTER_FAULTS.map(|fault| fault.key).into_iter().chain(drawn_faults().map(ProcessFault::key)).collect()
+    CLUSTER_FAULTS.map(|fault| fault.key).into_iter().chain(drawn_faults().map(ProcessFault::key)).collect_set()
 }
 
 pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm) -> bool {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike, Value};
+use warren_collections::CollectTree;
 
 use crate::{AckMode, Admins, Consumers, Invariant, OnCancel, Request, Scenario};
 
@@ -459,7 +460,7 @@ impl ClientEdits {
     /// Creates edits that only add `tables`. The added features are checked but need not be exercised.
     pub(super) fn from_tables(scenario: &Scenario, tables: Vec<(&'static str, InlineTable)>) -> Self {
         let required = scenario.expect.invariants.iter().copied().filter(|invariant| !may_be_vacuous(*invariant));
-        Self { tables, required: Some(required.collect()), ..Self::default() }
+        Self { tables, required: Some(required.collect_set()), ..Self::default() }
     }
 
     pub(super) fn write(self, file: &mut DocumentMut) {

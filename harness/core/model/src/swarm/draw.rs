@@ -9,6 +9,7 @@ use std::{ops::Range, time::Duration};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::{InlineTable, Value};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::{
@@ -88,7 +89,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> GeneratedTi
         draw.growth_end = growth.done;
         steps = draw.timeline();
         steps.extend(growth.steps.iter().cloned());
-        steps.sort_by_key(|step| step.at);
+        steps.shared_sort_by_key(|step| step.at);
     } else {
         steps.extend(draw.timeline());
     }
@@ -268,7 +269,7 @@ impl FaultGenerator<'_> {
         if may_all_miss && let Some(kind) = self.rng.one_of(&always_effective) {
             steps.extend(self.fault(kind, load));
         }
-        steps.sort_by_key(|step| step.at);
+        steps.shared_sort_by_key(|step| step.at);
         steps
     }
 

@@ -3,6 +3,7 @@
 //! Node ids are never reused. In step order, the cluster never shrinks below three members. In the actual run a join
 //! may not have completed before a removal, so at least two initial members always remain.
 
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::kind::MEMBERS_MIN;
@@ -37,7 +38,7 @@ impl Members {
     /// Returns whether a removal at `at` leaves enough members, given all earlier and later removals.
     pub(super) fn can_leave(&self, at: u64) -> bool {
         let mut leaves: Vec<u64> = self.leaves.iter().map(|(at, _)| *at).chain([at]).collect();
-        leaves.sort_unstable();
+        leaves.shared_sort();
         let enough = |(removed, at): (u64, &u64)| self.initial_nodes + self.joined(*at) >= MEMBERS_MIN + removed;
         leaves.len() as u64 + INITIAL_NODES_KEPT_MIN <= self.initial_nodes && (1..).zip(&leaves).all(enough)
     }

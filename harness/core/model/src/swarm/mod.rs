@@ -37,6 +37,8 @@ mod text;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use warren_collections::CollectTree;
+
 pub use aimed::{RequestSpan, Survey};
 pub(crate) use combinations::Focus;
 pub use kind::Kind;
@@ -86,7 +88,7 @@ impl Default for Swarm {
     fn default() -> Self {
         let millis = Duration::from_millis;
         Self {
-            faults: Kind::ALL.into_iter().filter(|kind| !kind.is_opt_in()).collect(),
+            faults: Kind::ALL.into_iter().filter(|kind| !kind.is_opt_in()).collect_set(),
             process_faults: application::drawn_faults().collect(),
             intensity: 24.0,
             lasts: Spread { min: millis(100), max: millis(8_000) },
@@ -285,7 +287,7 @@ impl Checker<'_> {
         let defaults = Swarm::default();
         let mut kinds = match faults {
             Field(None) => defaults.faults,
-            Field(Some(names)) => names.value.iter().filter_map(|name| Kind::from_name(&name.value.text)).collect(),
+            Field(Some(names)) => names.value.iter().filter_map(|name| Kind::from_name(&name.value.text)).collect_set(),
         };
         // No seed of this draw was stored before it had drains.
         if faults.0.is_none() && combinations.or(false) && *broker != SimulatedBroker::Warren {

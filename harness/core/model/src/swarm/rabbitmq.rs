@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
+use warren_collections::SharedSort;
 
 use super::{
     Swarm,
@@ -139,7 +140,7 @@ impl<'a> Draw<'a> {
             }
             steps.extend(fault);
         }
-        steps.sort_by_key(|step| (step.when.is_some(), step.at));
+        steps.shared_sort_by_key(|step| (step.when.is_some(), step.at));
         steps
     }
 

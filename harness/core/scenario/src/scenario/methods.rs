@@ -9,6 +9,7 @@ use std::{
 use ferret_history::{History, QueueId};
 use ferret_model::{LivenessCheck, Risk, Scenario as Model};
 use serde_json::Value as Json;
+use warren_collections::CollectTree;
 
 use crate::{
     Comparison, DrawnStep, Exchange, Invariant, Limit, Problem, Routing, Scenario, Step,
@@ -140,7 +141,7 @@ impl Scenario {
     /// Returns the severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
         let severities = self.to_model().expect.severities.into_iter();
-        severities.map(|(name, severity)| (name.to_string(), Severity::from_model(severity))).collect()
+        severities.map(|(name, severity)| (name.to_string(), Severity::from_model(severity))).collect_map()
     }
 
     /// Returns the invariants that `[expect] invariants` lists by name, as opposed to through `all`.

@@ -25,6 +25,7 @@ use ferret_rabbitmq::{
 };
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -99,7 +100,7 @@ pub(super) async fn start(
     let mut free = free_ports(3 * nodes.len()).await?.into_iter();
     let mut port = || free.next().expect("three ports were reserved for each node");
     let ports: BTreeMap<NodeId, Ports> =
-        nodes.iter().map(|node| (*node, Ports { clients: port(), nodes: port(), api: port() })).collect();
+        nodes.iter().map(|node| (*node, Ports { clients: port(), nodes: port(), api: port() })).collect_map();
     let mut cluster = Cluster::new(&folder, wires.clone());
     let secret = random_cookie().map_err(LiveError::io("generate an Erlang cookie"))?;
     // Ferret must still reach the API after the scenario has changed the password of `guest`.

@@ -12,6 +12,7 @@ use ferret_events::{
 };
 use ferret_model::KnownBug;
 use ferret_record::{ExcuseKind, InvariantResult, InvariantVerdict, MessageReference};
+use warren_collections::{CollectTree, SharedSort};
 use warren_platform::Observation;
 
 use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, known_acks::FalseCommit, replica::UNKNOWN_STATE};
@@ -47,7 +48,7 @@ impl Replicas {
 
         let destroyed_by = self.destruction(&results, zero).map(|it| it.bug).filter(|bug| accepted.contains(bug));
         let mut checked = RaftResults { results, destroyed_by };
-        for bug in known.values().copied().collect::<BTreeSet<_>>() {
+        for bug in known.values().copied().collect_set() {
             let is_kept = |position, observation: &Observation| {
                 known.get(&position) == Some(&bug) || !matches!(observation, Observation::AppendAcknowledged { .. })
             };
@@ -103,7 +104,7 @@ impl Replicas {
         quorum: &mut InvariantResult,
     ) {
         let of_accepted = self.known_acks.false_commits.iter().filter(|commit| accepted.contains(&commit.bug));
-        let entries: BTreeSet<_> = of_accepted.map(|commit| (commit.group, commit.index)).collect();
+        let entries = of_accepted.map(|commit| (commit.group, commit.index)).collect_set();
         if entries.is_empty() || quorum.verdict() != InvariantVerdict::Violated {
             return;
         }
@@ -161,7 +162,7 @@ impl Replicas {
                 events.push(event.clone());
             }
         }
-        events.sort_by_key(|event| event.at);
+        events.shared_sort_by_key(|event| event.at);
 
         let mut merged = History { events, ..history.without_events() };
         merged.conditions.broker = Broker::RabbitMq(None);

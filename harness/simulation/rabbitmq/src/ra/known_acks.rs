@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::Nanos;
 use ferret_model::KnownBug;
+use warren_collections::CollectTree;
 use warren_platform::{GroupId, LogIndex, NodeId, Term};
 
 use super::{
@@ -68,7 +69,7 @@ impl KnownAcks {
         }
         let false_acks = followers.values().flat_map(|follower| &follower.by_bug);
         let bugs: BTreeSet<KnownBug> =
-            false_acks.filter(|(_, highest)| index <= **highest).map(|(bug, _)| *bug).collect();
+            false_acks.filter(|(_, highest)| index <= **highest).map(|(bug, _)| *bug).collect_set();
         let commit = |bug| FalseCommit { bug, group: leader.group, term: leader.status.term, index, at };
         self.false_commits.extend(bugs.into_iter().map(commit));
     }

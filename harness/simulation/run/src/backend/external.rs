@@ -6,6 +6,7 @@ use ferret_engine::{Backend, Faults, Halt, PhaseResult};
 use ferret_model::Scenario;
 use ferret_sim::{MachineId, SimError, World};
 use ferret_workload::WorkloadState;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::SimBackend;
@@ -23,7 +24,7 @@ pub(super) fn add_nodes(
         let broker = Rc::clone(broker);
         (node, world.add_machine(&node.to_string(), node, move |platform| Rc::clone(&broker).run_node(platform)))
     };
-    let mut machines: BTreeMap<NodeId, MachineId> = scenario.cluster.node_ids().map(add).collect();
+    let mut machines: BTreeMap<NodeId, MachineId> = scenario.cluster.node_ids().map(add).collect_map();
     for (node, machine) in scenario.cluster.spare_ids().map(add) {
         world.kill(machine);
         world.upgrade(machine);

@@ -12,6 +12,7 @@ use ferret_events::{EventKind, Nanos, NodeDown, recorder::Recorder};
 use ferret_model::{AdminAction, DrawnStep, Scenario};
 use ferret_record::FaultRecord;
 use ferret_sim::{FolderCopy, MachineId, World};
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -96,7 +97,7 @@ impl Nemesis {
         broker: Option<Rc<dyn ExternalBroker>>,
     ) -> Self {
         let Machines { world, nodes, clients, controls, operator } = machines;
-        let impairments = Impairments::new(world.clone(), nodes.values().copied().collect(), controls);
+        let impairments = Impairments::new(world.clone(), nodes.values().copied().collect_set(), controls);
 
         // A node also counts its unwritten messages as used space, so it can react somewhat above its limit.
         let limit = crate::nodes::disk_free_limit(&scenario);
@@ -108,7 +109,7 @@ impl Nemesis {
 
         let leaders = if broker.is_some() { Leaders::Polled } else { Leaders::Observed };
         let scheduler = Scheduler::for_steps(scenario.clone(), recorder.clone(), view.clone(), leaders, drawn);
-        let absent = scenario.cluster.spare_ids().collect();
+        let absent = scenario.cluster.spare_ids().collect_set();
         Self {
             world,
             recorder,
@@ -195,7 +196,7 @@ impl Nemesis {
         let requests = self.active.iter().filter_map(ActiveFault::admin_action);
         let leaving =
             requests.filter(|(_, admin_action)| *admin_action == AdminAction::RemoveMember).map(|(node, _)| node);
-        self.pending_removal = leaving.filter(|node| !self.world.is_running(self.nodes[node])).collect();
+        self.pending_removal = leaving.filter(|node| !self.world.is_running(self.nodes[node])).collect_set();
         for node in self.cluster_nodes() {
             if !self.pending_removal.contains(&node) {
                 self.start(node);

@@ -15,6 +15,7 @@ use std::{
 use ferret_events::{Nanos, NodeDown, nanos};
 use ferret_model::{AdminAction, faults::runbook::RunbookLine};
 use ferret_record::CommandRecord;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -417,7 +418,7 @@ impl Nemesis {
     /// Returns the members that run, and that do not serve or have an alarm. The checkers know those that are down.
     fn nodes_out_of_service(&self) -> BTreeSet<NodeId> {
         let is_healthy = |node| self.external.as_ref().is_none_or(|it| it.broker.status(node) == NodeStatus::HEALTHY);
-        self.cluster_nodes().into_iter().filter(|node| self.is_up(*node) && !is_healthy(*node)).collect()
+        self.cluster_nodes().into_iter().filter(|node| self.is_up(*node) && !is_healthy(*node)).collect_set()
     }
 
     pub(super) fn outside(&mut self) -> &mut ExternalNodes {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_sim::{ClockRate, MachineId};
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{
@@ -19,7 +20,7 @@ impl Nemesis {
     /// Returns the nodes that are paused, have a slow CPU, or have a slow or frozen clock.
     pub fn slowed(&self) -> BTreeSet<NodeId> {
         let slowed = |(node, machine): &(&NodeId, &MachineId)| is_slowed(&self.impairments, **node, **machine);
-        self.nodes.iter().filter(slowed).map(|(node, _)| *node).collect()
+        self.nodes.iter().filter(slowed).map(|(node, _)| *node).collect_set()
     }
 }
 

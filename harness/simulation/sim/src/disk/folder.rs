@@ -3,6 +3,8 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
+use warren_collections::CollectTree;
+
 use super::{Contents, Inode, NameChange, SimDiskControl};
 
 /// The operation number of a removal in the trace.
@@ -42,7 +44,7 @@ impl SimDiskControl {
             contents.lose_power(|| true);
             contents
         };
-        FolderCopy(self.0.names.borrow().iter().map(|(name, inode)| (name.clone(), durable(inode))).collect())
+        FolderCopy(self.0.names.borrow().iter().map(|(name, inode)| (name.clone(), durable(inode))).collect_map())
     }
 
     /// Replaces the folder with `copy`.

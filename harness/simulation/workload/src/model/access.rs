@@ -2,6 +2,7 @@
 
 use fancy_regex::Regex;
 use serde_json::{Value as Json, json};
+use warren_collections::SharedSort;
 
 use super::{
     Context, OK, Result,
@@ -50,7 +51,7 @@ pub(super) async fn run(context: &Context) -> Result {
     for _ in 0..3 {
         // The permitted requests come last, because a refusal discards the channel's cache of permissions.
         let mut requests = Vec::from_iter((0..6).map(|_| Request::draw(context)));
-        requests.sort_by_key(|request| rights.permit(request));
+        requests.shared_sort_by_key(|request| rights.permit(request));
         for request in &requests {
             request.check(&mut connection, &rights).await?;
         }

@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde_json::{Value as Json, json};
+use warren_collections::CollectTree;
 
 use super::{
     Context, OK, Result,
@@ -77,7 +78,7 @@ pub(super) async fn run(context: &Context) -> Result {
             all[node].expect_count(QUEUE, queue.ready.len()).await?;
         }
         let letters = context.any(&mut all).take_all(DEAD, queue.dead.len()).await?;
-        let reasons = letters.iter().map(|it| (it.id, it.headers()["x-death"][0]["reason"].take())).collect();
+        let reasons = letters.iter().map(|it| (it.id, it.headers()["x-death"][0]["reason"].take())).collect_map();
         expect("the list of dead letters", reasons, std::mem::take(&mut queue.dead))?;
     }
     let is_empty = queue.ready.is_empty();

@@ -6,6 +6,7 @@ use ferret_engine::reading;
 use ferret_model::{Metric, Quantile};
 use ferret_record::RunRecord;
 use ferret_reports::Verdict;
+use warren_collections::SharedSort;
 use warren_types::text::quoted;
 
 use crate::cli::terminal::escape::Shown;
@@ -30,7 +31,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
         parts.extend(figures.into_iter().filter_map(|(what, metric)| {
             let mut amounts: Vec<u64> =
                 records.iter().filter_map(|record| Some(reading(metric, record)?.amount)).collect();
-            amounts.sort_unstable();
+            amounts.shared_sort();
             let worst = *amounts.last()?;
             let median = amounts[amounts.len() / 2];
             let [median, worst] = [median, worst].map(Duration::from_nanos);

@@ -18,6 +18,7 @@ use ferret_search::{
     internal::Point,
     parts::{self, Part},
 };
+use warren_collections::SharedSort;
 
 use super::{MergeArgs, MergeFailure, join_code};
 use crate::cli::{
@@ -136,7 +137,7 @@ fn join(folders: &[PathBuf], stored: &[StoredRuns]) -> Result<Joined, MergeFailu
     // A part that stopped in its run without faults has no plan. Its points count as not run.
     let mut parts: Vec<_> = folders.iter().zip(stored).collect();
     parts.retain(|(_, part)| part.records.first().is_some_and(|run| run.verdict() != Verdict::Incomplete));
-    parts.sort_by_key(|(_, part)| part.sweep.slice);
+    parts.shared_sort_by_key(|(_, part)| part.sweep.slice);
     let (first_folder, first_part) = *parts.first().ok_or(PartsError::NoPlan)?;
 
     let mut sources = BTreeMap::new();

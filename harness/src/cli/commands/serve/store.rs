@@ -17,6 +17,7 @@ use ferret_reports::{
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
+use warren_collections::SharedSort;
 
 use super::search::{ENTRIES_MAX, Search, relative};
 use crate::cli::{
@@ -113,7 +114,7 @@ impl Store {
         details.unsearched = search.unsearched;
         let mut calls: Vec<_> = search.sweeps.iter().map(|folder| self.read_sweep(folder, &mut details)).collect();
         calls.extend(search.unfinished.iter().map(|(folder, runs)| self.read_unfinished(folder, runs, &mut details)));
-        calls.sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
+        calls.shared_sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
         (calls, details)
     }
 
@@ -127,7 +128,7 @@ impl Store {
                 Err(error) => call.unreadable.push(error.to_string()),
             }
         }
-        call.runs.sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
+        call.runs.shared_sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
         call.verdict = call.runs.iter().map(|run| run.verdict).fold(Verdict::Incomplete, Verdict::max);
         call
     }

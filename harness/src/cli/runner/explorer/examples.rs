@@ -7,6 +7,7 @@ use std::{
 
 use ferret_record::RunRecord;
 use ferret_reports::FailureCause;
+use warren_collections::CollectTree;
 
 use crate::cli::runner::trials::FinishedRun;
 
@@ -31,7 +32,7 @@ impl Examples {
     pub(super) fn update(&mut self, causes: &[FailureCause], index: usize, run: FinishedRun) {
         self.waiting.insert(index, Some(run));
         let examples = causes.iter().map(|cause| cause.points[0]).filter(|point| !self.taken.contains(point));
-        self.waiting = examples.map(|point| (point, self.waiting.remove(&point).flatten())).collect();
+        self.waiting = examples.map(|point| (point, self.waiting.remove(&point).flatten())).collect_map();
     }
 
     /// Estimates the wall time for one more point, and then for the missing stacks.

@@ -11,6 +11,7 @@ use ferret_search::internal::{
     Coverage, DataCoverage, Diagnosis, Explored, Point, PointResult, causes, row_details, warnings,
 };
 use serde::{Deserialize, Serialize};
+use warren_collections::{CollectTree, SharedSort};
 
 use super::Exploration;
 use crate::cli::{files::layout::seed_folder, terminal::assertions};
@@ -100,7 +101,7 @@ impl Evidence {
         self.add_gaps(&mut record, &scenario.application, scope);
         let shortfall = note_untested_points(&mut record, self.without_faults.as_ref(), scope);
 
-        self.points.sort_by_key(|planned| planned.point.row_order());
+        self.points.shared_sort_by_key(|planned| planned.point.row_order());
         let with_faults = self.points.into_iter().filter_map(|planned| planned.run);
         let runs: Vec<RunRecord> = self.without_faults.into_iter().chain(with_faults).collect();
         record.untested.extend(assertions::untested(&Vec::from_iter(&runs)));
@@ -144,19 +145,19 @@ impl Evidence {
         let points = self.points.iter().enumerate();
         let mut tried: Vec<_> =
             points.filter_map(|(index, planned)| Some(Tried { index, planned, run: planned.run.as_ref()? })).collect();
-        tried.sort_by_key(|it| it.planned.point.row_order());
+        tried.shared_sort_by_key(|it| it.planned.point.row_order());
         tried
     }
 
     fn matrix(&self) -> ExplorationRecord {
         let mut record = ExplorationRecord::default();
-        let rows: BTreeSet<_> = self.points.iter().map(|it| (it.point.row_order(), &it.point.event)).collect();
+        let rows = self.points.iter().map(|it| (it.point.row_order(), &it.point.event)).collect_set();
         record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
         record.row_details = row_details(self.points.iter().map(|it| &it.point));
         record.points = self.tried().iter().map(|it| failure_point(&it.planned.point, it.run)).collect();
 
         let mut skipped: Vec<&Point> = self.points.iter().filter(|it| it.run.is_none()).map(|it| &it.point).collect();
-        skipped.sort_by_key(|point| point.row_order());
+        skipped.shared_sort_by_key(|point| point.row_order());
         record.skipped = (skipped.len() + usize::from(self.without_faults.is_none())) as u64;
         record.skipped_points = skipped.into_iter().map(skipped_point).collect();
         record

@@ -21,6 +21,7 @@ use ferret_model::{
     },
 };
 use ferret_supervisor::internal::{Container, ContainerUser, Mount, MountSource, Program};
+use warren_collections::map_of;
 
 /// Docker's `PATH` for an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -167,10 +168,8 @@ impl Group {
     }
 
     fn variables(&self, own: &Variables) -> Variables {
-        let mut variables = Variables::from([
-            ("PATH".to_owned(), DEFAULT_PATH.to_owned()),
-            ("HOME".to_owned(), self.user.home.clone()),
-        ]);
+        let mut variables =
+            map_of([("PATH".to_owned(), DEFAULT_PATH.to_owned()), ("HOME".to_owned(), self.user.home.clone())]);
         variables.extend(self.image.config.env.clone());
         variables.extend(own.clone());
         variables.retain(|name, _| self.settings.files.values().all(|of_file| of_file != name));

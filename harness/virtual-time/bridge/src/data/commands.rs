@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, ffi::OsString, io, os::unix::ffi::OsStrExt, pat
 use ferret_model::Scenario;
 use ferret_supervisor::internal::{Program, Session};
 use serde_json::json;
+use warren_collections::{CollectTree, SharedSort, map_of};
 
 use crate::programs::{KeptServer, Programs};
 
@@ -22,7 +23,7 @@ impl Stores<'_> {
     /// Returns the servers and the stubs that the command visits.
     pub fn names(&self) -> BTreeSet<String> {
         let servers = self.servers.iter().filter(|server| server.store.is_some()).map(|server| &server.name);
-        servers.chain(self.stubs()).cloned().collect()
+        servers.chain(self.stubs()).cloned().collect_set()
     }
 
     /// `name` must differ for each command of a run.
@@ -54,7 +55,7 @@ impl Stores<'_> {
             ("FERRET_DUMP_SETTINGS".to_owned(), self.settings()),
         ];
         let folder = self.scenario.working_directory();
-        Ok(Program { name: name.to_owned(), words, env: env.into(), folder, container: None })
+        Ok(Program { name: name.to_owned(), words, env: map_of(env), folder, container: None })
     }
 
     fn stubs(&self) -> impl Iterator<Item = &String> {
@@ -67,7 +68,7 @@ impl Stores<'_> {
         let servers = self.names();
         let mut programs = self.programs.started();
         programs.retain(|program| !program.env.contains_key("FERRET_DUMP_SETTINGS"));
-        programs.sort_by_key(|program| !servers.contains(&program.name));
+        programs.shared_sort_by_key(|program| !servers.contains(&program.name));
 
         let mut entries = Vec::new();
         let mut bytes = 0;

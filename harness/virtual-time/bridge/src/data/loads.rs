@@ -4,8 +4,9 @@ use std::{cell::RefCell, collections::BTreeMap, mem, rc::Rc, time::Duration};
 
 use ferret_app::{Launch, OutputSink};
 use ferret_model::{Scenario, application::Process};
-use ferret_outcome::{Part, Row, Table, TableKind, Variant};
+use ferret_outcome::{Part, Table, TableKind, Variant};
 use ferret_services::Receipt;
+use warren_collections::{SharedSort, map_of};
 
 /// More inputs than this are never reordered.
 const INPUTS_MAX: u64 = 200;
@@ -39,7 +40,7 @@ impl<'a> Loads<'a> {
                 inputs.extend((1..=option(load, "--count")).map(|number| Input { load, number }));
             }
         }
-        inputs.sort_by_key(|input| (input.number - 1) * option(input.load, "--every-us"));
+        inputs.shared_sort_by_key(|input| (input.number - 1) * option(input.load, "--every-us"));
 
         Self { scenario, variant, inputs, receipts: BTreeMap::new() }
     }
@@ -96,7 +97,7 @@ impl<'a> Loads<'a> {
         let mut parts = Vec::new();
         for (load, receipts) in &self.receipts {
             let row = |receipt: &Receipt| {
-                let mut row = Row::from([("request".to_owned(), receipt.number.to_string())]);
+                let mut row = map_of([("request".to_owned(), receipt.number.to_string())]);
                 row.insert("body".to_owned(), receipt.answer.clone());
                 // With this column, the answer is never taken for that of another request.
                 row.extend(receipt.is_repeated.then(|| ("repeated".to_owned(), "true".to_owned())));

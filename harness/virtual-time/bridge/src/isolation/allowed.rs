@@ -8,6 +8,7 @@ use std::{
 
 use ferret_model::application::{Application, OutsideServer};
 use ferret_supervisor::internal::Allowed;
+use warren_collections::CollectTree;
 
 use crate::error::Error;
 
@@ -49,5 +50,5 @@ fn resolve(name: &str) -> Result<BTreeSet<IpAddr>, Error> {
     }
 
     let found = (name, 0).to_socket_addrs().map_err(|source| Error::UnknownHost { name: name.to_owned(), source })?;
-    Ok(resolved.entry(name.to_owned()).or_insert(found.map(|address| address.ip()).collect()).clone())
+    Ok(resolved.entry(name.to_owned()).or_insert(found.map(|address| address.ip()).collect_set()).clone())
 }

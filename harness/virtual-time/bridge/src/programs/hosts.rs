@@ -8,6 +8,7 @@ use std::{
 
 use ferret_app::internal::{AMQP_PORTS, HostTable, Resolver, node_address};
 use ferret_supervisor::ConnectionId;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 
 use super::{Ports, Programs, Route};
@@ -20,7 +21,7 @@ struct SupervisedResolver(Rc<Programs>);
 impl Programs {
     pub fn resolver(self: &Rc<Self>, nodes: impl Iterator<Item = NodeId>) -> Rc<dyn Resolver> {
         let local = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()].map(|ip| (ip, NodeId(1)));
-        self.state.borrow_mut().nodes = nodes.map(|node| (node_address(node).into(), node)).chain(local).collect();
+        self.state.borrow_mut().nodes = nodes.map(|node| (node_address(node).into(), node)).chain(local).collect_map();
         Rc::new(SupervisedResolver(Rc::clone(self)))
     }
 
@@ -49,7 +50,7 @@ impl Resolver for SupervisedResolver {
         let HostTable { addresses, names, overrides, forwarded } = table.clone();
         let ports = AMQP_PORTS.iter().chain(&self.0.http_ports);
         let with_ports = |&ip: &IpAddr| ports.clone().map(move |port| SocketAddr::new(ip, *port));
-        let bridged = self.0.state.borrow().nodes.keys().flat_map(with_ports).collect();
+        let bridged = self.0.state.borrow().nodes.keys().flat_map(with_ports).collect_set();
         let table = ferret_supervisor::internal::HostTable { addresses, names, overrides, bridged, forwarded };
         self.0.call(|supervisor| supervisor.set_hosts(table));
     }

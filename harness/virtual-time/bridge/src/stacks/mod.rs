@@ -12,6 +12,7 @@ use ferret_app::internal::{Secrets, StackPoint};
 use ferret_model::Scenario;
 use ferret_record::{FrameOrigin, ProcessStacks, Stack};
 use ferret_supervisor::internal::{Dump, DumpError, Runtime};
+use warren_collections::SharedSort;
 
 use self::sources::Sources;
 
@@ -65,12 +66,12 @@ fn add_dumps(process: &mut ProcessStacks, dumps: &[Result<Dump, DumpError>], sou
             Err(error) => notes.push(format!("no stack, because {error}")),
         }
     }
-    process.stacks.sort_by_key(|stack| Reverse(relevance(stack)));
+    process.stacks.shared_sort_by_key(|stack| Reverse(relevance(stack)));
     if process.stacks.len() > STACKS_MAX {
         notes.push(format!("{} further stacks are left out", process.stacks.len() - STACKS_MAX));
         process.stacks.truncate(STACKS_MAX);
     }
-    notes.sort();
+    notes.shared_sort();
     notes.dedup();
     process.notes = notes;
 }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_record::{FrameOrigin, StackFrame};
+use warren_collections::SharedSort;
 
 const PACKAGE_FOLDERS: [&str; 3] = ["site-packages/", "dist-packages/", "node_modules/"];
 const JVM_PACKAGES: [&str; 5] = ["java.", "javax.", "jdk.", "sun.", "com.sun."];
@@ -101,6 +102,6 @@ fn jvm_files(root: &Path) -> Vec<PathBuf> {
             }
         }
     }
-    files.sort();
+    files.shared_sort();
     files
 }

@@ -13,6 +13,8 @@ use std::{
     sync::Arc,
 };
 
+use warren_collections::CollectTree;
+
 use super::{Inode, Node};
 use crate::clock::{Nanos, SECOND};
 
@@ -142,7 +144,7 @@ impl Journal {
         let is_related = |other: &PathBuf| path.starts_with(other) || other.starts_with(path);
         let of_others = self.changes.iter().filter(|change| Some(change.origin.machine) != user);
         let related = of_others.filter(|change| change.action.entries().any(is_related));
-        let ends: BTreeMap<_, _> = related.map(|change| (change.origin.machine, change.position + 1)).collect();
+        let ends = related.map(|change| (change.origin.machine, change.position + 1)).collect_map();
         ends.into_iter().for_each(|(machine, end)| self.commit_machine(machine, end));
     }
 
@@ -157,7 +159,7 @@ impl Journal {
         self.commit(|change| is_own(change) && change.position < end);
         let (own, others) = mem::take(&mut self.changes).into_iter().partition(is_own);
         self.changes = others;
-        let writes = self.writes.extract_if(.., |file, _| is_private(*file)).collect();
+        let writes = self.writes.extract_if(.., |file, _| is_private(*file)).collect_map();
         Self { end: self.end, changes: own, writes, ..Self::default() }
     }
 

@@ -18,6 +18,7 @@ use std::{
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use warren_collections::CollectTree;
 
 pub(crate) use self::{
     journal::{COMMIT_INTERVAL, Change, Journal, Machine, Origin, Removed, Scope, Write},
@@ -173,7 +174,7 @@ impl Disk {
     }
 
     fn drop_unnamed_nodes(&mut self) {
-        self.nodes = self.entries.values().map(|inode| (*inode, self.nodes[inode].clone())).collect();
+        self.nodes = self.entries.values().map(|inode| (*inode, self.nodes[inode].clone())).collect_map();
     }
 
     fn bytes_mut(&mut self, file: Inode) -> Option<&mut Vec<u8>> {

@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::CollectTree;
+
 use super::{ChangedPaths, Files, LastLink, absolute, read_path, times::Times};
 use crate::{
     guest::{Caller, call::PathAt, file_id, launch::TEMPORARY},
@@ -47,7 +49,7 @@ impl Files {
             let times = self.times.of(file_id(&self.root.reach(folder).metadata().ok()?));
             times.are_before(self.start_up_end?).then(|| (folder.clone(), times))
         };
-        FilesAtStart { settled: changed.folders.iter().filter_map(settled_times).collect(), changed }
+        FilesAtStart { settled: changed.folders.iter().filter_map(settled_times).collect_map(), changed }
     }
 
     /// Makes the settled folders show their times in a supervisor that builds an image.

@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::CollectTree;
+
 use super::{
     Files,
     unsynced::{BegunSync, Unsynced, View, read_range},
@@ -83,7 +85,7 @@ impl Files {
         let Some(unsynced) = &mut self.unsynced else { return Ok(PowerLoss::default()) };
         let loss = unsynced.lose_power(names, &self.volume, &mut self.times, clock.wall())?;
         let outside = self.shared.changed.clone().into_iter().filter(|(command, _)| names.contains(command));
-        Ok(PowerLoss { outside: outside.collect(), ..loss })
+        Ok(PowerLoss { outside: outside.collect_map(), ..loss })
     }
 
     pub fn writers(&self) -> FileWriters {

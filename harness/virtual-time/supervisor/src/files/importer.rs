@@ -13,6 +13,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::CollectTree;
+
 use super::{reach, resolve};
 use crate::guest::{
     Caller, Sysno, Tracee,
@@ -71,7 +73,7 @@ impl Importer {
         let mut roots = vec![PathBuf::from(".")];
         roots.extend(script.map(|script| script.with_file_name(".")));
         roots.extend(python_path.unwrap_or_default().split(':').map(PathBuf::from));
-        let roots = roots.iter().flat_map(|root| resolve(tracee, root)).collect();
+        let roots = roots.iter().flat_map(|root| resolve(tracee, root)).collect_set();
         Self { command_line, is_python: true, skips_caches, roots, ..Self::default() }
     }
 

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use crate::disk::{Inode, Machine};
 
 #[derive(Clone)]
@@ -41,6 +43,6 @@ impl Machines {
     /// Returns the names of the other machines that share one of `files` with `machines`.
     pub fn sharers(&self, files: impl Iterator<Item = Inode>, machines: &BTreeSet<Machine>) -> BTreeSet<String> {
         let shared = files.filter_map(|file| self.users.get(&file)).filter(|users| !users.is_disjoint(machines));
-        shared.flat_map(|users| users.difference(machines)).map(|other| self.names[other.0].clone()).collect()
+        shared.flat_map(|users| users.difference(machines)).map(|other| self.names[other.0].clone()).collect_set()
     }
 }

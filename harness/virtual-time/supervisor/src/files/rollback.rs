@@ -8,6 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use warren_collections::CollectTree;
+
 use super::{times::FileTimes, volume::Volume};
 use crate::{
     clock::Nanos,
@@ -66,7 +68,7 @@ impl Rollback<'_> {
     /// Returns a name of each file that the journal may mention.
     fn entries(&self) -> io::Result<BTreeMap<Inode, PathBuf>> {
         let entries = self.volume.list()?.into_iter().chain(self.volume.list_layer());
-        Ok(entries.filter_map(|(entry, metadata)| Some((*self.inodes.get(&file_id(&metadata))?, entry))).collect())
+        Ok(entries.filter_map(|(entry, metadata)| Some((*self.inodes.get(&file_id(&metadata))?, entry))).collect_map())
     }
 }
 

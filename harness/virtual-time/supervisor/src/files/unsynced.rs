@@ -16,6 +16,7 @@ use std::{
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -148,7 +149,7 @@ impl Unsynced {
         now: Nanos,
     ) -> io::Result<PowerLoss> {
         let Some(machines) = &mut self.machines else { return Ok(PowerLoss::default()) };
-        let victims = names.iter().map(|name| machines.of(name)).collect();
+        let victims = names.iter().map(|name| machines.of(name)).collect_set();
         self.journal.expire(now);
         let mut journal = self.journal.split_off(&victims, |file| machines.is_private(file, &victims));
         let shared_with = machines.sharers(self.journal.written_files(), &victims);

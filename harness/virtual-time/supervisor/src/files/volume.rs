@@ -15,6 +15,7 @@ use std::{
 };
 
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
+use warren_collections::SharedSort;
 
 use super::{absolute, bytecode::is_bytecode, reach, read_path, root::name_of_link, times::FileTimes};
 use crate::{
@@ -96,7 +97,7 @@ impl Volume {
                 entries.push((entry, metadata));
             }
         }
-        entries.sort_by(|(one, _), (other, _)| one.cmp(other));
+        entries.shared_sort_by(|(one, _), (other, _)| one.cmp(other));
         Ok(entries)
     }
 

@@ -16,6 +16,7 @@ use std::{
 };
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use warren_collections::map_of;
 
 use super::{
     Batch, Caller, GuestPtr, PAGE_MIN, Pid, Tracee,
@@ -239,7 +240,7 @@ impl Init {
     /// Starts a command. Its environment is `inherited`, then a private `TMPDIR`, and then its own variables.
     pub fn spawn(&self, program: &Program, inherited: Vec<(OsString, OsString)>) -> io::Result<Launched> {
         let Program { words, env, folder, container, .. } = program;
-        let mut variables = BTreeMap::from_iter(inherited);
+        let mut variables = map_of(inherited);
         if self.has_namespaces && container.is_none() {
             variables.insert("TMPDIR".into(), TEMPORARY.into());
         }

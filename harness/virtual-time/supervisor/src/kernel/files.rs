@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::fs::{MemfdFlags, fstat, memfd_create};
+use warren_collections::set_of;
 
 use super::{
     Obstacle, PageStore, Saver,
@@ -60,7 +61,7 @@ struct Version {
 
 impl PrivateDevices {
     pub fn of(init: &Init) -> io::Result<Self> {
-        let mut devices = BTreeSet::from([
+        let mut devices = set_of([
             fstat(io::pipe()?.0)?.st_dev,
             fstat(UnixStream::pair()?.0)?.st_dev,
             fstat(memfd_create("device", MemfdFlags::CLOEXEC)?)?.st_dev,

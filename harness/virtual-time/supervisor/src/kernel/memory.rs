@@ -9,6 +9,8 @@ use std::{
     sync::Arc,
 };
 
+use warren_collections::SharedSort;
+
 use super::{
     Obstacle, PageStore, Saver,
     files::SharedMapping,
@@ -233,7 +235,7 @@ impl Memory {
         }
         let mut batch = Batch::default();
         let mut kept_areas = [&self.kernel_areas[..], &[SHARED, address_end()..address_end()]].concat();
-        kept_areas.sort_by_key(|area| area.start);
+        kept_areas.shared_sort_by_key(|area| area.start);
         let mut free = ADDRESS_START;
         for kept in kept_areas {
             if free < kept.start {

@@ -57,6 +57,8 @@ use std::{
     path::PathBuf,
 };
 
+use warren_collections::CollectTree;
+
 pub use self::pages::PageStore;
 pub(crate) use self::{
     descriptions::Handle, files::PrivateDevices, obstacle::Obstacle, settings::changes_unsaved_state,
@@ -212,7 +214,7 @@ impl Restored {
 
     /// Returns a map with the keys of `original` replaced, and without the files that had ceased to exist.
     pub fn files<T: Clone>(&self, original: &BTreeMap<FileId, T>) -> BTreeMap<FileId, T> {
-        original.iter().filter_map(|(file, value)| Some((self.file(*file)?, value.clone()))).collect()
+        original.iter().filter_map(|(file, value)| Some((self.file(*file)?, value.clone()))).collect_map()
     }
 
     /// Returns a descriptor that the supervisor has kept.

@@ -14,6 +14,7 @@ use rustix::{
     fs::inotify::{self, CreateFlags, WatchFlags},
     io::{ioctl_fionread, read},
 };
+use warren_collections::CollectTree;
 
 use super::Obstacle;
 use crate::guest::{Tracee, launch::Init, sys};
@@ -118,7 +119,7 @@ fn identify<'a>(paths: &'a BTreeSet<PathBuf>, init: &Init) -> io::Result<BTreeMa
 
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", instance.as_raw_fd()))?;
     let marks = info.lines().filter_map(parse_mark);
-    Ok(marks.filter_map(|mark| Some((mark.file, *by_descriptor.get(&mark.descriptor)?))).collect())
+    Ok(marks.filter_map(|mark| Some((mark.file, *by_descriptor.get(&mark.descriptor)?))).collect_map())
 }
 
 /// The kernel does not show this number. So this takes it with a watch of Ferret's own, and puts it back.

@@ -12,6 +12,8 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use warren_collections::SharedSort;
+
 use super::{Layer, mount::below};
 use crate::{
     container::{
@@ -139,7 +141,7 @@ impl Layer {
 
         // A mount would hide an earlier one below it.
         let mut mounts = Vec::from_iter(&container.mounts);
-        mounts.sort_by_key(|mount| &mount.target);
+        mounts.shared_sort_by_key(|mount| &mount.target);
         for (number, Mount { source, target, is_read_only }) in mounts.into_iter().enumerate() {
             let source = match source {
                 MountSource::Machine(path) => path.clone(),

@@ -26,6 +26,8 @@ use std::{
     rc::Rc,
 };
 
+use warren_collections::SharedSort;
+
 pub(crate) use self::plan::read_mount_table;
 use crate::{
     container::View,
@@ -96,7 +98,7 @@ impl Layer {
                 }
             }
         }
-        entries.sort();
+        entries.shared_sort();
         entries
     }
 

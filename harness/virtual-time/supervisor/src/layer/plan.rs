@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::fs::{Access, access};
+use warren_collections::SharedSort;
 
 /// The kernel's own folders.
 const VIRTUAL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
@@ -103,7 +104,7 @@ fn children(folder: &Path, mounts: &Mounts) -> Vec<PathBuf> {
             known.filter_map(|path| Some(folder.join(path.strip_prefix(folder).ok()?.iter().next()?))).collect()
         }
     };
-    children.sort();
+    children.shared_sort();
     children.dedup();
     children
 }

@@ -15,6 +15,7 @@ use std::{
 };
 
 use rustix::net::{SocketAddrUnix, connect};
+use warren_collections::CollectTree;
 
 use super::{
     Contact, Direction, Sockets, Target,
@@ -174,10 +175,10 @@ impl Outside {
         let datagrams = restored.files(&self.datagrams);
         let port_of = |endpoint: &Endpoint| if let Endpoint::UdpPort(port) = endpoint { Some(*port) } else { None };
         Self {
-            moved_ports: bound.iter().filter_map(port_of).collect(),
+            moved_ports: bound.iter().filter_map(port_of).collect_set(),
             bound,
             bound_paths: self.bound_paths.clone(),
-            copied: datagrams.keys().copied().collect(),
+            copied: datagrams.keys().copied().collect_set(),
             datagrams,
             ..Self::default()
         }

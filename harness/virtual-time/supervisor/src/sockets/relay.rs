@@ -20,6 +20,7 @@ use rustix::{
     io::{Errno, retry_on_intr},
     net::{RecvFlags, SendFlags, recv, send},
 };
+use warren_collections::SharedSort;
 
 use super::{Phase, Sockets};
 use crate::{
@@ -121,7 +122,7 @@ impl Relay {
         retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&Timespec::default())))
             .expect("the epoll descriptor is valid");
         let mut changed: Vec<_> = events.into_iter().map(|event| ConnectionId({ event.data }.u64())).collect();
-        changed.sort();
+        changed.shared_sort();
         changed
     }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, io};
 
+use warren_collections::CollectTree;
+
 use super::{
     Direction, Options, Phase, Sockets, TcpSocket, bridge::Bridge, firewall::Firewall, outside::Outside, ports::Ports,
     relay::End,
@@ -40,7 +42,7 @@ impl Sockets {
 
     pub fn names(&self) -> SocketNames {
         let bound: Vec<_> = self.ports.bound_sockets().collect();
-        let bound = self.files.iter().filter(|(_, id)| bound.contains(id)).map(|(file, _)| *file).collect();
+        let bound = self.files.iter().filter(|(_, id)| bound.contains(id)).map(|(file, _)| *file).collect_set();
         SocketNames { prefix: self.names.prefix.clone(), bound }
     }
 
@@ -79,7 +81,7 @@ impl Sockets {
         let timeouts = saved.timeouts.iter();
         let timeouts =
             timeouts.filter_map(|((file, direction), time)| Some(((restored.file(*file)?, *direction), *time)));
-        self.timeouts = timeouts.collect();
+        self.timeouts = timeouts.collect_map();
         self.outside = saved.outside.restore(init, restored);
         self.firewall = saved.firewall.clone();
         for (id, end) in &saved.ends {

@@ -2,6 +2,8 @@
 
 use std::{fs, net::SocketAddr, path::PathBuf};
 
+use warren_collections::SharedSort;
+
 use super::Supervisor;
 use crate::ProcessId;
 
@@ -32,7 +34,7 @@ impl Supervisor {
                 processes.push(Executable { path, pid: tracee.inner_id() });
             }
         }
-        processes.sort_by_key(|process| process.pid);
+        processes.shared_sort_by_key(|process| process.pid);
 
         Inspection { processes, addresses: self.sockets.listening_addresses(command) }
     }

@@ -40,6 +40,7 @@ use std::{
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::transfer::buffers;
@@ -357,7 +358,7 @@ impl Supervisor {
 
     /// Lists the programs' contacts with servers outside the supervisor. A run with any is not replayable.
     pub fn outside(&self) -> Vec<String> {
-        let sentences: BTreeSet<_> = self.sockets.outside().contacts().iter().map(ToString::to_string).collect();
+        let sentences = self.sockets.outside().contacts().iter().map(ToString::to_string).collect_set();
         sentences.into_iter().collect()
     }
 

@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeSet, io, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use warren_collections::{CollectTree, set_of};
+
 use super::{Supervisor, transfer::buffers};
 use crate::{
     ProcessId,
@@ -75,8 +77,10 @@ impl Supervisor {
         let is_idle = printer.wait().is_some_and(|wait| wait.kind == WaitKind::Epoll) && writer.is_none();
         let printer = writer.unwrap_or(printer.tracee()).clone();
         let printers = match code.runtime {
-            Runtime::Java => threads().map(Thread::tracee).filter(|it| is_jvm_thread(it)).map(|it| it.tid).collect(),
-            Runtime::Python | Runtime::Go | Runtime::Node => BTreeSet::from([printer.tid]),
+            Runtime::Java => {
+                threads().map(Thread::tracee).filter(|it| is_jvm_thread(it)).map(|it| it.tid).collect_set()
+            }
+            Runtime::Python | Runtime::Go | Runtime::Node => set_of([printer.tid]),
         };
         let inner_writer = writer.map(Tracee::inner_id);
         let writer = writer.map(|writer| writer.tid);

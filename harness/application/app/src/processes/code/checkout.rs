@@ -14,6 +14,7 @@ use ferret_environment::{
 };
 use ferret_model::application::{Application, relative_path};
 use ferret_text::internal::secret_names::{is_secret_variable, takes_secret};
+use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -60,12 +61,12 @@ impl Checkout {
     ) -> Self {
         // Loads and ready-made services do not run the application's code.
         let commands: Vec<_> = application.commands().filter(|command| command.internal_verb().is_none()).collect();
-        let mut overridden: BTreeSet<String> = commands.iter().flat_map(|it| it.env.keys().cloned()).collect();
+        let mut overridden: BTreeSet<String> = commands.iter().flat_map(|it| it.env.keys().cloned()).collect_set();
         overridden.retain(|name| commands.iter().all(|command| command.env.contains_key(name)));
 
         Self {
             project: root.ancestors().find(|folder| folder.join(".git").exists()).unwrap_or(&root).to_owned(),
-            env_files: environment.files(application).keys().map(|name| normalize(&root.join(name))).collect(),
+            env_files: environment.files(application).keys().map(|name| normalize(&root.join(name))).collect_set(),
             secrets: Secrets::with_environment(application, &[], &environment).without_words(|_| true),
             written_secrets: Secrets::with_environment(application, &[], &Environment::default())
                 .without_words(|_| true),

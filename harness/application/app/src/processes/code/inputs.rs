@@ -11,6 +11,7 @@ use std::{
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use warren_collections::CollectTree;
 
 use super::{Difference, checkout::Checkout};
 
@@ -58,7 +59,7 @@ impl Inputs {
 
     /// Adds the files of a run that has just ended. A file keeps the version that it had after its first use.
     pub fn add_run(&mut self, checkout: &Checkout, used: &UsedFiles) {
-        let changed: BTreeSet<String> = used.changed.iter().filter_map(|path| checkout.input_name(path)).collect();
+        let changed: BTreeSet<String> = used.changed.iter().filter_map(|path| checkout.input_name(path)).collect_set();
         for name in &changed {
             let Some(before) = self.settings.get_mut(name).or(self.read.get_mut(name)) else { continue };
             // A tool may open a lock file for writing, and leave it as it is.

@@ -13,6 +13,7 @@ use ferret_events::ChannelId;
 use ferret_ledger::passage::Side;
 use ferret_model::application::ProcessFault;
 use warren_codec as codec;
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{Command, Proxy, Relay, command};
 use crate::tracker::{PendingEvent, covered_tags};
@@ -92,7 +93,7 @@ impl Relay {
     /// Starts to translate the tags of a channel, which have been equal so far.
     fn renumber(&mut self, number: u16) {
         let Some((channel, last_tag)) = self.tracker.last_tag(number) else { return };
-        let same = || self.tracker.unconfirmed_tags(number).map(|tag| (tag, tag)).collect();
+        let same = || self.tracker.unconfirmed_tags(number).map(|tag| (tag, tag)).collect_map();
         self.diverted.numberings.entry(channel).or_insert_with(|| Numbering { last_tag, client_tags: same() });
     }
 
@@ -125,7 +126,7 @@ impl Relay {
         };
         let covered = numbering.client_tags.extract_if(covered_tags(broker_tag, multiple), |_, _| true);
         let mut tags: Vec<u64> = covered.map(|(_, tag)| tag).filter(|it| self.tracker.awaits(number, *it)).collect();
-        tags.sort_unstable();
+        tags.shared_sort();
         let answer = |delivery_tag, multiple| {
             let method = match is_ack {
                 true => Basic::Ack(basic::Ack { delivery_tag, multiple }),

@@ -6,6 +6,7 @@ pub(super) mod json;
 use bson::{DateTime, Document, Timestamp, doc};
 use ferret_outcome::{Row, Table};
 use serde_json::Value;
+use warren_collections::CollectTree;
 
 use self::client::Client;
 use super::{Output, ReadError, Server, large::ROWS_MAX, server::Engine, text::plain};
@@ -123,5 +124,5 @@ impl Collection<'_> {
 
 fn row_of(document: &Value) -> Row {
     let fields = document.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-    fields.map(|(name, value)| (name.clone(), plain(value))).collect()
+    fields.map(|(name, value)| (name.clone(), plain(value))).collect_map()
 }

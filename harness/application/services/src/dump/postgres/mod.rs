@@ -6,6 +6,7 @@ mod session;
 use std::{fs, path::Path};
 
 use ferret_outcome::{Row, Table};
+use warren_collections::SharedSort;
 
 use self::{client::Client, session::Sessions};
 use super::{
@@ -183,7 +184,7 @@ impl Catalog {
         let serials = Vec::from_iter(serials.map(|default| text(default, "adnum")));
 
         let mut columns = Vec::from_iter(self.columns.iter().filter(|column| text(column, "attrelid") == oid));
-        columns.sort_by_key(|column| number(column, "attnum"));
+        columns.shared_sort_by_key(|column| number(column, "attnum"));
 
         let mut table = Table::default();
         for column in columns {

@@ -15,6 +15,7 @@ mod tcp;
 use std::{io, io::Write};
 
 use ferret_sim::{MachineId, Packet, PacketOutcome};
+use warren_collections::SharedSort;
 
 use self::{
     blocks::Blocks,
@@ -43,7 +44,7 @@ pub fn write(out: &mut dyn Write, title: &str, packets: &[Packet], machines: &[S
     // Machines run one after another within a tick, so their timestamps overlap. No packet reaches another machine
     // within the same tick, so sorting by send time preserves causal order.
     let mut order: Vec<&Packet> = packets.iter().collect();
-    order.sort_by_key(|packet| packet.sent);
+    order.shared_sort_by_key(|packet| packet.sent);
     let mut conversations = Conversations::default();
     let mut captured = Captured { packets: packets.len() as u64, ..Captured::default() };
     for packet in order {

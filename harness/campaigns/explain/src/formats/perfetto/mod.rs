@@ -17,6 +17,7 @@ use ferret_engine::event_log;
 use ferret_events::{ChannelId, EventKind, History};
 use ferret_record::{Outcome, RunRecord, Settled};
 use serde_json::json;
+use warren_collections::{CollectTree, SharedSort};
 
 use self::trace::{Process, Trace, Track};
 
@@ -56,7 +57,7 @@ fn run(trace: &mut Trace, record: &RunRecord) {
     }
     let mut lanes: Vec<Track> = Vec::new();
     let mut faults: Vec<_> = record.faults.iter().filter_map(|fault| Some((fault.began_ns?, fault))).collect();
-    faults.sort_by_key(|(began, _)| *began);
+    faults.shared_sort_by_key(|(began, _)| *began);
     for (began, fault) in faults {
         let free = lanes.iter().copied().find(|lane| trace.is_free(*lane, began));
         let lane = free.unwrap_or_else(|| {
@@ -120,7 +121,7 @@ fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferre
             EventKind::ChannelLost { channel, .. } => Some((channel, event.at.0)),
             _ => None,
         })
-        .collect();
+        .collect_map();
     for receipt in &log.receipts {
         let (process, _) = tracks[log.channels[receipt.channel as usize].client as usize];
         let message = receipt.publish.map(|row| &log.publishes[row as usize]);

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, io, io::Write, ops::Range};
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use warren_collections::SharedSort;
 
 /// A group of tracks, such as the tracks of one node or client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -158,7 +159,7 @@ impl Trace {
 
     /// Writes all events in time order. Returns their number, not counting metadata events.
     pub(super) fn write(mut self, out: &mut dyn Write, about: &Value) -> io::Result<u64> {
-        self.events.sort_by_key(|event| event.ts);
+        self.events.shared_sort_by_key(|event| event.ts);
         write!(out, "{{\"displayTimeUnit\":\"ms\",\"otherData\":{about},\"traceEvents\":[")?;
         for (number, event) in self.events.iter().enumerate() {
             out.write_all(if number == 0 { b"\n" } else { b",\n" })?;

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_flow::{Call, Flow, Protocol, RequestKind, classes::Statement};
+use warren_collections::CollectTree;
 
 use super::{
     FIRST_ROW, RequestPlanner,
@@ -34,7 +35,7 @@ struct RequestClass {
 
 impl KnownRequests {
     pub fn of(flow: &Flow) -> Self {
-        Self(flow.calls.iter().map(|call| RequestClass::of(flow, call)).collect())
+        Self(flow.calls.iter().map(|call| RequestClass::of(flow, call)).collect_set())
     }
 }
 

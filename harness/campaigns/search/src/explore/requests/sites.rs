@@ -15,6 +15,7 @@ use ferret_flow::{
     classes::{Statement, WorkClass},
 };
 use ferret_reports::RequestRow;
+use warren_collections::{CollectTree, SharedSort, set_of};
 
 use super::probes::Role;
 use crate::explore::planner::steady_position;
@@ -99,7 +100,7 @@ impl<'a> Sites<'a> {
         let mut sites = Self {
             flow,
             transactions: flow.transactions(),
-            busy_ns: busy.map(|instant| instant.at_ns).collect(),
+            busy_ns: busy.map(|instant| instant.at_ns).collect_set(),
             writing_requests,
             all: Vec::new(),
             gaps: BTreeSet::new(),
@@ -148,8 +149,9 @@ impl<'a> Sites<'a> {
         }
 
         let mut in_order = Vec::from_iter(&typical);
-        in_order
-            .sort_by_key(|(_, call)| (flow.calls[**call].work != Some(works[steady_position(works.len())]), **call));
+        in_order.shared_sort_by_key(|(_, call)| {
+            (flow.calls[**call].work != Some(works[steady_position(works.len())]), **call)
+        });
         if in_order.len() > SITES_MAX {
             self.gaps.insert(format!("the requests of {group} in {place} after the first {SITES_MAX}"));
         }
@@ -244,7 +246,7 @@ impl<'a> Sites<'a> {
         let mut statement = self.flow.statement(call);
         if call.request.kind == RequestKind::Commit {
             let writes = self.transaction(call).filter(|other| other.may_write());
-            statement.shape.extend(BTreeSet::from_iter(writes.map(|write| self.flow.statement(write).shape)));
+            statement.shape.extend(set_of(writes.map(|write| self.flow.statement(write).shape)));
         }
         statement
     }
@@ -274,7 +276,7 @@ impl<'a> Sites<'a> {
         let began_ns = first_call_of_work.unwrap_or(u64::MAX).min(flow.load_began_ns + 1);
         let first_site = self.all.len();
         let mut in_order = Vec::from_iter(by_statement);
-        in_order.sort_by_key(|((group, _), calls)| (*group, calls[0]));
+        in_order.shared_sort_by_key(|((group, _), calls)| (*group, calls[0]));
         let mut names: BTreeMap<(&str, String, String), usize> = BTreeMap::new();
         let mut counts: BTreeMap<(&str, String), usize> = BTreeMap::new();
         for ((group, Statement { server, name, .. }), mut calls) in in_order {
@@ -315,7 +317,7 @@ impl<'a> Sites<'a> {
 
         // A scheduler or a relay makes its important writes just before and after it publishes.
         let mut sites = self.all.split_off(first_site);
-        sites.sort_by_key(|site| {
+        sites.shared_sort_by_key(|site| {
             (&flow.calls[site.typical].client.group, site.purpose, self.distance_to_work(site.typical), site.typical)
         });
         self.all.append(&mut sites);

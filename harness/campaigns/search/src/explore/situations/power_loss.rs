@@ -10,6 +10,7 @@ use ferret_model::{
     MessageCounter::{Acked, Delivered},
     application::{Process, ProcessAction, ProcessFault, Restart, Role, Situation},
 };
+use warren_collections::CollectTree;
 
 use super::{Anchor, Class, Fault, Point, Round, SituationPlanner};
 
@@ -60,9 +61,9 @@ impl SituationPlanner<'_> {
         for commands in self.file_writers {
             // Set-up commands, jobs and checks do not run during a fault.
             let runs = |name: &&String| self.group_of(name).is_some_and(|process| process.role != Role::Job);
-            let writers: Machine = commands.iter().filter(runs).cloned().collect();
+            let writers: Machine = commands.iter().filter(runs).cloned().collect_set();
             let joined = machines.extract_if(.., |machine| !machine.is_disjoint(&writers)).flatten();
-            let machine: Machine = joined.chain(writers.iter().cloned()).collect();
+            let machine: Machine = joined.chain(writers.iter().cloned()).collect_set();
             machines.extend((!machine.is_empty()).then_some(machine));
         }
         machines

@@ -14,6 +14,7 @@ use ferret_model::{
     },
     faults::format_duration,
 };
+use warren_collections::{SharedSort, set_of};
 
 use super::{FollowUp, LONG_OUTAGE, OUTAGE, Point, SituationPlanner};
 use crate::explore::planner::steady_position;
@@ -62,9 +63,8 @@ impl SituationPlanner<'_> {
 
         let flow = requests.flow;
         let tried = flow.calls.iter().filter(|call| links.contains(&link(call)));
-        let handlers =
-            BTreeSet::from_iter(tried.filter_map(|call| Some((link(call), flow.name_of(&flow.works[call.work?])))));
-        let handled_links = BTreeSet::from_iter(handlers.iter().map(|(link, _)| link));
+        let handlers = set_of(tried.filter_map(|call| Some((link(call), flow.name_of(&flow.works[call.work?])))));
+        let handled_links = set_of(handlers.iter().map(|(link, _)| link));
         if self.has_virtual_time && handlers.len() > handled_links.len() {
             notes.push("a server's outage of minutes at more than one handler of each client".to_owned());
         }
@@ -137,7 +137,7 @@ impl Point {
     /// A restarted process has forgotten how long it has tried, and each start is expensive.
     fn has_crash_loop(&self, flow: &Flow) -> bool {
         let own = flow.calls.iter().filter(|call| call.client.group == self.group);
-        let clients = BTreeSet::from_iter(own.map(|call| &call.client.process));
+        let clients = set_of(own.map(|call| &call.client.process));
         let exits = flow.changes.iter().filter(|change| change.end.is_some() && clients.contains(&change.process));
         exits.count() > clients.len()
     }
@@ -194,7 +194,7 @@ fn sites(flow: &Flow) -> Vec<Site<'_>> {
         }
     }
 
-    let mut links = BTreeSet::from_iter(sites.iter().map(|site| link(site.call)));
+    let mut links = set_of(sites.iter().map(|site| link(site.call)));
     let of_load = (0..flow.calls.len()).filter(|index| flow.calls[*index].sent.at_ns > flow.load_began_ns);
     for index in candidates(flow, of_load) {
         if links.insert(link(&flow.calls[index])) {
@@ -208,7 +208,7 @@ fn sites(flow: &Flow) -> Vec<Site<'_>> {
 fn candidates(flow: &Flow, calls: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut calls = Vec::from_iter(calls);
     calls.retain(|index| !matches!(flow.calls[*index].request.kind, RequestKind::Session | RequestKind::Health));
-    calls.sort_by_key(|index| !flow.calls[*index].may_write());
+    calls.shared_sort_by_key(|index| !flow.calls[*index].may_write());
     calls
 }
 

@@ -7,6 +7,7 @@ use ferret_model::{
     Spread, Step, Trigger,
     application::{ProtocolEvent, ProtocolTrigger, RequestTrigger},
 };
+use warren_collections::SharedSort;
 
 use super::TimelineRun;
 
@@ -23,7 +24,7 @@ const COUNTS_MAX: u64 = 6;
 pub(super) fn moved(step: &Step, run: &TimelineRun) -> Vec<Step> {
     let mut ranked: Vec<(usize, Step)> = at_pauses(step, run).into_iter().enumerate().collect();
     ranked.extend((1..).step_by(2).zip(at_other_counts(step, run)));
-    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.shared_sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, step)| step).collect()
 }
 

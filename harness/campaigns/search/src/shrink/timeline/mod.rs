@@ -24,6 +24,7 @@ use ferret_model::{
     Action, DrawnStep, DrawnTarget, Scenario, Spread, Step, Target,
     application::{ProcessAction, ProcessFault},
 };
+use warren_collections::SharedSort;
 
 #[cfg(test)]
 pub(super) use self::runs::Fired;
@@ -88,7 +89,7 @@ impl<R: TimelineRunner> Search<'_, R> {
         let Tried { steps, run } = &self.best;
         let faults = self.scenario.draw(seed).into_iter().zip(&run.faults);
         let mut effective: Vec<_> = faults.filter_map(|(drawn, fault)| Some((fault.began_ns?, drawn))).collect();
-        effective.sort_by_key(|(began, _)| *began);
+        effective.shared_sort_by_key(|(began, _)| *began);
         let fixed = effective.iter().map(|(_, drawn)| fixed_step(&steps[drawn.step], drawn)).collect();
         let as_written = (0..steps.len()).filter(|index| run.began(*index).is_some()).map(|index| steps[index].clone());
         self.accept_first(vec![Vec::new(), fixed, as_written.collect()]);
@@ -102,7 +103,7 @@ impl<R: TimelineRunner> Search<'_, R> {
             let steps = &self.best.steps;
             // The search continues where it last succeeded, because the earlier steps are probably still needed.
             let mut starts: Vec<usize> = (0..steps.len()).step_by(size).collect();
-            starts.sort_by_key(|start| *start < from);
+            starts.shared_sort_by_key(|start| *start < from);
             let candidates = starts.iter().map(|start| without(steps, *start, size)).collect();
             match self.accept_first(candidates) {
                 Some(position) => from = starts[position],
@@ -173,7 +174,7 @@ impl<R: TimelineRunner> Search<'_, R> {
         for step in self.distinct_faults(earlier) {
             firsts.extend(anchors::at_pauses(&step, &without_faults.run).into_iter().enumerate());
         }
-        firsts.sort_by_key(|(moment, _)| *moment);
+        firsts.shared_sort_by_key(|(moment, _)| *moment);
         self.append_moved_step(firsts.into_iter().map(|(_, step)| vec![step]).collect())
     }
 
@@ -193,7 +194,7 @@ impl<R: TimelineRunner> Search<'_, R> {
                 }
             }
         }
-        candidates.sort_by_key(|(cost, _)| *cost);
+        candidates.shared_sort_by_key(|(cost, _)| *cost);
         // One step has few moments, and the search for it runs even if a timeline is already a pair.
         let limit = if candidates.iter().all(|(_, steps)| steps.len() == 1) { MOVES_MAX / 3 } else { MOVES_MAX };
         self.accept_first(candidates.into_iter().map(|(_, steps)| steps).take(limit).collect()).is_some()

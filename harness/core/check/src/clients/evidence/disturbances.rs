@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Victim, conditions::Reach};
+use warren_collections::CollectTree;
 use warren_platform::{NodeId, Observation};
 
 use super::{
@@ -51,7 +52,7 @@ impl Disturbances {
     pub(super) fn new(ledger: &Ledger<'_>, consumption: &Consumption) -> Self {
         let mut disturbances = Self::of_faults(ledger);
         let publishing = ledger.attempts.iter().map(|attempt| attempt.channel);
-        disturbances.holding_settles = publishing.chain(ledger.channels_with_held_settles()).collect();
+        disturbances.holding_settles = publishing.chain(ledger.channels_with_held_settles()).collect_set();
         disturbances.add_channel_ends(ledger, consumption);
         disturbances.add_unseen_deliveries(ledger, consumption);
         disturbances
@@ -156,7 +157,7 @@ impl Disturbances {
         let mut outages = blocked_periods(ledger);
         let mut node_faults = Vec::new();
         let mut disconnects: BTreeMap<NodeId, Vec<Span>> =
-            ledger.history.nodes.iter().map(|node| (*node, Vec::new())).collect();
+            ledger.history.nodes.iter().map(|node| (*node, Vec::new())).collect_map();
 
         for fault in &ledger.faults {
             let span = open_ended(ledger, fault.began, fault.ended);
@@ -276,7 +277,7 @@ impl Disturbances {
         }
 
         let subscribed = consumption.consumers.iter().map(|consumer| (consumer.channel, consumer.queue));
-        let readers: BTreeSet<_> = subscribed.chain(ledger.gets.iter().map(|get| (get.channel, get.queue))).collect();
+        let readers = subscribed.chain(ledger.gets.iter().map(|get| (get.channel, get.queue))).collect_set();
         for (channel, queue) in readers {
             let Some(end) = self.ends.get(&channel).filter(|end| end.is_silent) else { continue };
             let Some(lost) = ledger.channels[&channel].lost else { continue };
@@ -285,14 +286,14 @@ impl Disturbances {
         }
 
         let periods = unseen.iter().map(|(queue, chances)| (*queue, chances.iter().map(|(span, _)| *span).collect()));
-        self.unseen = indexed(periods.collect());
+        self.unseen = indexed(periods.collect_map());
         self.unseen_credit = unseen;
         self.ghosts = indexed(ghosts);
     }
 }
 
 fn indexed<K: Ord>(spans: BTreeMap<K, Vec<Span>>) -> BTreeMap<K, Spans> {
-    spans.into_iter().map(|(key, spans)| (key, Spans::new(&spans))).collect()
+    spans.into_iter().map(|(key, spans)| (key, Spans::new(&spans))).collect_map()
 }
 
 fn open_ended(ledger: &Ledger<'_>, from: Position, to: Option<Position>) -> Span {

@@ -14,6 +14,7 @@ use std::{
 };
 
 use ferret_events::{QueueId, Settle};
+use warren_collections::CollectTree;
 
 use self::{consumers::Consumption, disturbances::Disturbances, removals::QueueUsage};
 pub(crate) use self::{
@@ -83,7 +84,7 @@ impl Evidence {
 
         let Consumption { holds, consumers, .. } = consumption;
         let credit = credit::of_consumers(ledger, &consumers, &holds);
-        let declining = consumers.iter().filter(|it| it.shares_prefetch).map(|it| it.queue).collect();
+        let declining = consumers.iter().filter(|it| it.shares_prefetch).map(|it| it.queue).collect_set();
 
         let mut evidence = Self { holds, consumers, credit, disturbances, declining, usage: BTreeMap::new() };
         evidence.usage = removals::usage_by_queue(ledger, &evidence);

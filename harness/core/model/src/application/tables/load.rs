@@ -10,6 +10,7 @@ use std::{
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use warren_collections::{CollectTree, set_of};
 
 use super::{
     Env, HOUR, ProcessTable, ReadyTable,
@@ -80,7 +81,7 @@ type Dependencies = BTreeMap<String, Vec<At<String>>>;
 
 /// Returns `name`, and everything that waits for it.
 fn dependents(dependencies: &Dependencies, name: &str) -> BTreeSet<String> {
-    let mut found = BTreeSet::from([name.to_owned()]);
+    let mut found = set_of([name.to_owned()]);
     let mut pending = vec![name];
     while let Some(awaited) = pending.pop() {
         let waiting = dependencies.iter().filter(|(_, own)| own.iter().any(|at| at.value == awaited));
@@ -105,7 +106,7 @@ impl Checker<'_> {
         let of_load = |(name, at): (&At<String>, &At<LoadTable>)| {
             (name.value.clone(), at.value.depends_on.value().cloned().unwrap_or_default())
         };
-        let mut dependencies: Dependencies = file.processes.iter().filter_map(of_process).collect();
+        let mut dependencies: Dependencies = file.processes.iter().filter_map(of_process).collect_map();
         dependencies.extend(names.iter().zip(&file.load).map(of_load));
 
         let mut processes = Vec::new();

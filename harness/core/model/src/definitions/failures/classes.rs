@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
+use warren_collections::{CollectTree, SharedSort};
 
 use super::{AcceptedCells, PlanError, Request};
 use crate::definitions::broker::{VhostDefinitions, queue_type};
@@ -34,12 +35,12 @@ pub(super) struct Sorted<'a> {
 pub(super) fn sort<'a>(vhosts: &'a [VhostDefinitions], request: Request<'_>) -> Result<Sorted<'a>, PlanError> {
     check_names(vhosts, request)?;
     let patterns: Vec<_> = request.accepted.iter().map(|it| AcceptedCells::compile(it.pattern.as_deref()?)).collect();
-    let mut unmatched: BTreeSet<&String> = request.accepted.iter().filter_map(|it| it.pattern.as_ref()).collect();
-    let selected: Option<BTreeSet<&String>> = request.queues.map(|queues| queues.iter().collect());
+    let mut unmatched: BTreeSet<&String> = request.accepted.iter().filter_map(|it| it.pattern.as_ref()).collect_set();
+    let selected: Option<BTreeSet<&String>> = request.queues.map(|queues| queues.iter().collect_set());
 
     // The largest virtual host comes first, so that few others need runs of their own.
     let mut order: Vec<usize> = (0..vhosts.len()).collect();
-    order.sort_by_key(|index| std::cmp::Reverse(vhosts[*index].queues.len()));
+    order.shared_sort_by_key(|index| std::cmp::Reverse(vhosts[*index].queues.len()));
 
     let mut sorted = Sorted::default();
     let mut classes: BTreeMap<_, (usize, Candidate<'a>)> = BTreeMap::new();
@@ -121,6 +122,6 @@ fn settings(broker: &VhostDefinitions, item: &Json) -> Vec<String> {
             other => format!("{key} {other}"),
         }
     };
-    let sorted: BTreeSet<String> = relevant.map(describe).collect();
+    let sorted: BTreeSet<String> = relevant.map(describe).collect_set();
     sorted.into_iter().collect()
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_collections::CollectTree;
+
 use crate::rabbitmq::conf;
 
 /// The value of `net_ticktime` in RabbitMQ, unless it is set.
@@ -57,8 +59,7 @@ impl ClusterLayout {
     /// Returns the given number of nodes, or that of the zones, or that of the peer discovery in `conf`, or 3.
     pub(super) fn node_count(&self, conf: &str) -> u64 {
         let keys = conf::settings(conf).map(|setting| setting.key);
-        let listed: BTreeSet<_> =
-            keys.filter(|key| key.starts_with("cluster_formation.classic_config.nodes.")).collect();
+        let listed = keys.filter(|key| key.starts_with("cluster_formation.classic_config.nodes.")).collect_set();
         let counts = [self.nodes.unwrap_or(0), self.zones.values().sum(), listed.len() as u64];
         counts.into_iter().find(|count| *count > 0).unwrap_or(3).min(Self::NODES_MAX)
     }

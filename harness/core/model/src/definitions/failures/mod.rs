@@ -13,6 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fancy_regex::Regex;
+use warren_collections::CollectTree;
 
 pub use self::failure::{ClusterLayout, Failure};
 use self::scenario::{Subject, Workload};
@@ -141,7 +142,7 @@ impl FailurePlan {
             failures,
             classes: Vec::new(),
             untested: sorted.untested,
-            left_out: vhosts.iter().flat_map(|vhost| vhost.left_out.iter().cloned()).collect(),
+            left_out: vhosts.iter().flat_map(|vhost| vhost.left_out.iter().cloned()).collect_set(),
             scenarios: Vec::new(),
         };
         let longest_failure_seconds = plan.failures.iter().map(|failure| failure.seconds).max().unwrap_or(0);
@@ -184,7 +185,7 @@ impl FailurePlan {
                         settings,
                         keeps_dead_letters: scenario.dead_end(index, false).is_none(),
                         classic_destination: classic.map(|queue| queue.name.clone()),
-                        accepted: accepted.map(Failure::name).collect(),
+                        accepted: accepted.map(Failure::name).collect_set(),
                     });
                     subjects.push(subject);
                 }

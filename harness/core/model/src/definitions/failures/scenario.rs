@@ -5,6 +5,8 @@
 
 use std::{fmt::Write, path::Path};
 
+use warren_collections::SharedSort;
+
 use super::{Failure, Request, TAG, excerpt::Excerpt};
 use crate::{
     Invariant, Problem, Scenario,
@@ -134,7 +136,7 @@ impl Workload<'_> {
 
         // A retry queue comes last. It takes its routing key from a queue that feeds it.
         let mut in_order = subjects.to_vec();
-        in_order.sort_by_key(|subject| self.broker.is_delay_queue(subject.queue));
+        in_order.shared_sort_by_key(|subject| self.broker.is_delay_queue(subject.queue));
         for subject in &in_order {
             let route = route_of(subject);
             let key = route.as_ref().and_then(|route| route.key.as_deref()).unwrap_or(subject.queue);

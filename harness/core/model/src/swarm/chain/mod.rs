@@ -16,6 +16,7 @@ use std::{collections::BTreeSet, time::Duration};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::DocumentMut;
+use warren_collections::CollectTree;
 use warren_platform::NodeId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -187,7 +188,7 @@ impl FaultChain {
         if is_forced || self.rng.random_range(0..100) < Reaction::to(situation.state).percent {
             self.add_fault(now, situation);
         }
-        Some(situations.iter().map(|situation| situation.state).collect())
+        Some(situations.iter().map(|situation| situation.state).collect_set())
     }
 
     fn add_returning_nodes(&self, now: u64, situations: &mut Vec<Situation>) {
@@ -201,7 +202,8 @@ impl FaultChain {
 
     /// Returns the situation that has begun since the last call, and whose state comes last in a recovery.
     fn most_advanced_new(&mut self, situations: &[Situation]) -> Option<Situation> {
-        let previous = std::mem::replace(&mut self.previous, situations.iter().map(|it| (it.state, it.node)).collect());
+        let previous =
+            std::mem::replace(&mut self.previous, situations.iter().map(|it| (it.state, it.node)).collect_set());
         // The states before the first fault are those of the queue's creation.
         if self.faults.is_empty() {
             return None;

@@ -8,6 +8,7 @@ mod focused;
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::{Array, Value};
+use warren_collections::SharedSort;
 use warren_platform::NodeId;
 
 use super::plan::{Episode, EpisodeKind, Plan};
@@ -48,7 +49,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -
     if !steps.iter().any(is_effective) {
         steps.extend(single.effective_fault(plan.episodes[0].at));
     }
-    steps.sort_by_key(|step| (step.when.is_some(), step.at));
+    steps.shared_sort_by_key(|step| (step.when.is_some(), step.at));
     let joins = steps.iter().any(|step| step.kind == Kind::AddMember.name());
     (steps, joins.into())
 }
