@@ -88,7 +88,7 @@ fn mask_fields<T: Serialize + DeserializeOwned>(secrets: &Secrets, value: &mut T
     mask_json(secrets, &mut json);
     // This fails only if a secret equals a keyword of the format.
     if json != original
-        && let Ok(masked) = serde_json::from_value(json)
+        && let Ok(masked) = serde_json::from_slice(json.to_string().as_bytes())
     {
         *value = masked;
     }

@@ -81,7 +81,7 @@ impl Scenario {
             return Ok(self.clone());
         }
         let mut problems = Problems::new(&self.path, &self.text);
-        let file: File = toml::from_str(&self.text).expect("the text has been parsed before");
+        let file: File = crate::toml_reader::from_text(&self.text).expect("the text has been parsed before");
         match broker {
             SimulatedBroker::Warren => check_for_warren(&file, &mut problems),
             SimulatedBroker::RabbitMq { .. } => check_for_rabbitmq(&file, &mut problems),
@@ -118,7 +118,8 @@ impl Scenario {
     /// Returns the value of `--broker` that selects this scenario's broker whatever its file says, or `None` if the
     /// text names no broker.
     pub fn broker_option(&self) -> Option<&'static str> {
-        let names_broker = || toml::from_str::<File>(&self.text).is_ok_and(|file| file.cluster.broker.0.is_some());
+        let names_broker =
+            || crate::toml_reader::from_text::<File>(&self.text).is_ok_and(|file| file.cluster.broker.0.is_some());
         let is_named = self.uses_rabbitmq() || (self.text.contains(SimulatedBroker::WARREN) && names_broker());
         is_named.then(|| self.broker.name())
     }

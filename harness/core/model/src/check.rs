@@ -96,7 +96,7 @@ impl Scenario {
     /// validated before. Returns `None` if it does not have the structure of a scenario.
     pub fn parse_unchecked(path: &str, text: &str) -> Option<Self> {
         let checker = Checker { problems: &mut Problems::new(path, text), text, needs_clients: false };
-        Some(checker.scenario(path, toml::from_str(text).ok()?))
+        Some(checker.scenario(path, crate::toml_reader::from_text(text).ok()?))
     }
 
     fn read(path: &str, text: &str, clients: Clients) -> Result<Self, Vec<Problem>> {

@@ -106,7 +106,7 @@ fn default_queue_type<'a>(cluster: &'a DeTable<'_>) -> Option<&'a str> {
     })
 }
 
-fn add_tables(path: &str, text: String, read: impl Fn(&Path) -> io::Result<String>) -> Result<String, Vec<Problem>> {
+fn add_tables(path: &str, text: String, read: &dyn Fn(&Path) -> io::Result<String>) -> Result<String, Vec<Problem>> {
     // Errors in the scenario text are reported later, by the parser.
     let Ok(document) = DeTable::parse(&text) else { return Ok(text) };
     let document = document.get_ref();
@@ -199,7 +199,7 @@ fn parse_merged<T>(
     read: impl Fn(&Path) -> io::Result<String>,
     parse: impl Fn(&str, &str) -> Result<T, Vec<Problem>>,
 ) -> Result<T, Vec<Problem>> {
-    let written = add_tables(path, text.clone(), read)?;
+    let written = add_tables(path, text.clone(), &read)?;
     parse(path, &written).map_err(|problems| {
         let Some(named) = DeTable::parse(&text).ok().and_then(|it| Some(definitions_path(it.get_ref())?.span())) else {
             return problems;

@@ -91,7 +91,7 @@ impl ScenarioFiles {
 
     /// Returns the merged text with the `user` and `password` of its `rabbitmq.conf`, if that can be read.
     pub fn text_with_login(&self, read: impl Fn(&Path) -> io::Result<String>) -> String {
-        copy_files(&self.0[0].path, self.merged_text(), read, Login::Copied).unwrap_or_else(|_| self.merged_text())
+        copy_files(&self.0[0].path, self.merged_text(), &read, Login::Copied).unwrap_or_else(|_| self.merged_text())
     }
 
     /// Returns the text of a scenario that needs no base. It is that of the file, if the file has no `extends`.

@@ -47,6 +47,7 @@ mod subscribers;
 mod swarm;
 mod target;
 mod text;
+mod toml_reader;
 mod topology;
 mod trigger;
 mod values;

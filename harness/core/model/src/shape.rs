@@ -13,7 +13,7 @@ use toml::{
     de::{DeArray, DeTable, DeValue},
 };
 
-use crate::application::aliases::step_key;
+use crate::{application::aliases::step_key, toml_reader};
 
 /// Validates `text` against `schema` and deserializes it. `what` names the file type in messages, such as "scenario".
 ///
@@ -26,6 +26,23 @@ pub fn read<T: DeserializeOwned>(
     text: &str,
     problems: &mut Problems,
 ) -> Option<T> {
+    match toml_reader::from_document(validate(what, example, schema, text, problems)?) {
+        Ok(file) => Some(file),
+        Err(error) => {
+            problems.add(&error.span.unwrap_or(0..0), error.message, "here", None);
+            None
+        }
+    }
+}
+
+/// The first step of [`read`]. Returns the document without its invalid values.
+pub fn validate<'t>(
+    what: &str,
+    example: &str,
+    schema: &Value,
+    text: &'t str,
+    problems: &mut Problems,
+) -> Option<Spanned<DeTable<'t>>> {
     let (mut document, syntax) = DeTable::parse_recoverable(text);
     for error in &syntax {
         let span = error.span().unwrap_or(0..0);
@@ -39,14 +56,7 @@ pub fn read<T: DeserializeOwned>(
         return None;
     }
     check(schema, document.get_mut(), problems);
-    match T::deserialize(toml::de::Deserializer::from(document)) {
-        Ok(file) => Some(file),
-        Err(error) => {
-            let error: toml::de::Error = error;
-            problems.add(&error.span().unwrap_or(0..0), error.message(), "here", None);
-            None
-        }
-    }
+    Some(document)
 }
 
 /// Validates `table` against the root `schema` and removes invalid entries.

@@ -71,7 +71,28 @@ pub mod findings {
 
 /// Validates a TOML file against a JSON schema.
 pub mod shape {
-    pub use ferret_model::shape::read;
+    use ferret_text::problem::Problems;
+    use serde::de::DeserializeOwned;
+    use serde_json::Value;
+
+    /// Validates `text` against `schema` and deserializes it. `what` names the file type in messages, such as
+    /// "scenario".
+    ///
+    /// Adds all errors to `problems`, and returns `None` if the text cannot be deserialized. Only TOML syntax errors
+    /// prevent further validation.
+    pub fn read<T: DeserializeOwned>(
+        what: &str,
+        example: &str,
+        schema: &Value,
+        text: &str,
+        problems: &mut Problems,
+    ) -> Option<T> {
+        let document = ferret_model::shape::validate(what, example, schema, text, problems)?;
+
+        // The model's own deserializer reads no dates, which `T` may have.
+        let result = T::deserialize(toml::de::Deserializer::from(document));
+        result.inspect_err(|error| problems.add(&error.span().unwrap_or(0..0), error.message(), "here", None)).ok()
+    }
 }
 
 /// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.

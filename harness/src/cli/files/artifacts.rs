@@ -336,7 +336,8 @@ pub(crate) fn read_observations(folder: &Path) -> Option<Observations> {
         #[serde(default)]
         application: ApplicationRecord,
     }
-    let Stored { ledger, application } = serde_json::from_str(&read_verbatim(&folder.join(RUN_FILE)).ok()?).ok()?;
+    let text = read_verbatim(&folder.join(RUN_FILE)).ok()?;
+    let Stored { ledger, application } = serde_json::from_slice(text.as_bytes()).ok()?;
     Some(Observations { ledger, application, ..Observations::default() })
 }
 

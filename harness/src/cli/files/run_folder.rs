@@ -119,7 +119,7 @@ impl RunFolder {
         let file = reading::open(&path).map_err(unreadable)?;
         let mut lines = BufReader::new(MultiGzDecoder::new(BufReader::new(file))).lines();
         let head = lines.next().transpose().map_err(unreadable)?.unwrap_or_default();
-        let head = serde_json::from_str::<HistoryHeader>(&head).map_err(unknown)?;
+        let head = serde_json::from_slice::<HistoryHeader>(head.as_bytes()).map_err(unknown)?;
         let other = |why| LoadRunError::HistoryMismatch { path: path.clone(), why, replay: self.record.replay.clone() };
         if let Some(why) = head.trace_mismatch(&self.record) {
             return Err(other(why));
@@ -153,7 +153,7 @@ pub(crate) fn check_history(folder: &Path, record: &RunRecord) -> Result<(), Sto
     let head = || -> io::Result<HistoryHeader> {
         let mut line = String::new();
         BufReader::new(MultiGzDecoder::new(BufReader::new(reading::open(&path)?))).read_line(&mut line)?;
-        Ok(serde_json::from_str(&line)?)
+        Ok(serde_json::from_slice(line.as_bytes())?)
     };
     match head().map_or_else(|error| Some(error.to_string()), |head| head.trace_mismatch(record)) {
         Some(why) => Err(StoredRunsError::HistoryMismatch { path, why }),

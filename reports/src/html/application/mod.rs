@@ -34,6 +34,7 @@ impl Application {
 
     /// Reads the data that [`Self::embed`] wrote. Returns `Ok(None)` for the page of a run without an application.
     pub(super) fn embedded_in(page: &str) -> serde_json::Result<Option<Self>> {
-        page.split_once(DATA_TAG).and_then(|(_, rest)| rest.split('<').next()).map(serde_json::from_str).transpose()
+        let json = page.split_once(DATA_TAG).and_then(|(_, rest)| rest.split('<').next());
+        json.map(|json| serde_json::from_slice(json.as_bytes())).transpose()
     }
 }

@@ -52,7 +52,7 @@ impl FileError {
 pub(crate) fn copy_files(
     path: &str,
     text: String,
-    read: impl Fn(&Path) -> io::Result<String>,
+    read: &dyn Fn(&Path) -> io::Result<String>,
     login: Login,
 ) -> Result<String, Vec<Problem>> {
     // Errors in the scenario text are reported later, by the parser.

@@ -63,8 +63,6 @@ enum ReadError {
 }
 
 /// The part of a `run.json` that the pages show.
-#[derive(Deserialize)]
-#[serde(try_from = "serde_json::Value")]
 struct RunSummary {
     run: StoredRun,
     broker: BrokerFields,
@@ -88,15 +86,13 @@ struct ScenarioBroker {
     broker_version: Option<String>,
 }
 
-impl TryFrom<serde_json::Value> for RunSummary {
-    type Error = serde_json::Error;
-
-    fn try_from(record: serde_json::Value) -> Result<Self, Self::Error> {
-        let run = StoredRun::deserialize(&record)?;
+impl RunSummary {
+    fn parse(json: &[u8]) -> serde_json::Result<Self> {
+        let run: StoredRun = serde_json::from_slice(json)?;
 
         // Most runs pass, and the whole record is slow to read.
-        let typed = if run.reasons.is_empty() { None } else { RunRecord::deserialize(&record).ok() };
-        Ok(Self { run, broker: BrokerFields::deserialize(&record)?, failure: typed.as_ref().map(RunFailure::of) })
+        let typed = if run.reasons.is_empty() { None } else { serde_json::from_slice::<RunRecord>(json).ok() };
+        Ok(Self { run, broker: serde_json::from_slice(json)?, failure: typed.as_ref().map(RunFailure::of) })
     }
 }
 
@@ -235,7 +231,7 @@ impl Store {
         {
             return run.clone();
         }
-        let run = self.read_json(&file).map(Rc::new).map_err(Rc::new);
+        let run = self.read_with(&file, RunSummary::parse).map(Rc::new).map_err(Rc::new);
         self.cache.borrow_mut().insert(file, (stamp, run.clone()));
         run
     }
@@ -277,10 +273,14 @@ impl Store {
     }
 
     fn read_json<T: DeserializeOwned>(&self, file: &Path) -> Result<T, ReadError> {
+        self.read_with(file, |json| serde_json::from_slice(json))
+    }
+
+    fn read_with<T>(&self, file: &Path, parse: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, ReadError> {
         let name = file.strip_prefix(&self.root).unwrap_or(file).shown();
         let real = self.resolve_inside(file).ok_or_else(|| ReadError::Outside { name: name.clone() })?;
         let text = reading::read(&real).map_err(|error| ReadError::Unreadable { name: name.clone(), error })?;
-        serde_json::from_slice(&text).map_err(|error| ReadError::Malformed { name, error })
+        parse(&text).map_err(|error| ReadError::Malformed { name, error })
     }
 }
 
