@@ -182,7 +182,6 @@ pub fn encode_value(value: &AMQPValue) -> Vec<u8> {
 }
 
 /// Appends a method frame.
-#[inline]
 pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
     let start = out.len();
     put_head(out, FRAME_METHOD, channel, 0);

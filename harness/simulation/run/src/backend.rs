@@ -32,6 +32,7 @@ use warren_platform::{Chaos, NodeId, Observation};
 use self::recovery::{EVENTS_MAX, Replicas};
 use super::{event_sink::BatchSender, machines, nodes, samples::Sampler};
 use crate::{
+    client_host::SimClientHost,
     faults::{Machines, Nemesis, external::ExternalBroker},
     model::{self, ModelGroups},
     tenants::{self, has_client_for},
@@ -215,7 +216,7 @@ impl<'a> SimBackend<'a> {
         };
         let is_warren = broker.is_none();
         let (mut clients, controls) = if has_clients {
-            machines::add_clients(&world, &scenario, &workload_state, &view)
+            machines::add_clients(&SimClientHost::direct(&world), &scenario, &workload_state, &view)
         } else {
             Default::default()
         };

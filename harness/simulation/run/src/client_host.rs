@@ -34,3 +34,33 @@ impl ClientHost for World {
         client.unplug();
     }
 }
+
+/// Runs clients on simulated machines. All simulated runs use this one type, so that the clients are compiled once.
+pub(crate) struct SimClientHost<'a> {
+    pub world: &'a World,
+    /// Returns the `host:port` at which the clients reach a node.
+    pub address: Rc<dyn Fn(NodeId) -> String>,
+}
+
+impl<'a> SimClientHost<'a> {
+    /// The clients connect to the nodes without a proxy.
+    pub fn direct(world: &'a World) -> Self {
+        Self { world, address: Rc::new(crate::client_address) }
+    }
+}
+
+impl ClientHost for SimClientHost<'_> {
+    type Platform = SimPlatform;
+
+    fn add(&self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
+        self.world.add_client(name, boot)
+    }
+
+    fn client_addresses(&self, _client: u32) -> Rc<dyn Fn(NodeId) -> String> {
+        Rc::clone(&self.address)
+    }
+
+    fn unplug(client: &SimPlatform) {
+        client.unplug();
+    }
+}

@@ -159,7 +159,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         let benchmark =
             Benchmark { subjects: &subjects, load: &load, nodes: args.nodes, rounds: args.rounds, folder: &nodes };
         let measuring = scope.spawn(move || {
-            run_benchmark(benchmark, interrupt.flag(), |subject, round, turn| {
+            run_benchmark(benchmark, interrupt.flag(), &mut |subject, round, turn| {
                 // The receiver normally outlives this thread.
                 let _ = sender.send(format!("{:width$}  turn {round}  {}", subject.name, format_rates(turn)));
             })

@@ -19,7 +19,8 @@ pub fn measure(
     load: &Load,
     (nodes, rounds): (u32, u32),
     (folder, stop): (&Path, &AtomicBool),
-    done: impl FnMut(&Subject, u32, &LoadRound),
+    mut done: impl FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, String> {
-    run_benchmark(Benchmark { subjects, load, nodes, rounds, folder }, stop, done).map_err(|error| error.to_string())
+    run_benchmark(Benchmark { subjects, load, nodes, rounds, folder }, stop, &mut done)
+        .map_err(|error| error.to_string())
 }

@@ -74,7 +74,7 @@ struct RunningBroker {
 pub fn run_benchmark(
     benchmark: Benchmark<'_>,
     stop: &AtomicBool,
-    done: impl FnMut(&Subject, u32, &LoadRound),
+    done: &mut dyn FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, LoadError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Runtime)?;
     let measured = LocalSet::new().block_on(&runtime, async {
@@ -94,7 +94,7 @@ pub fn run_benchmark(
 
 async fn run_rounds(
     benchmark: Benchmark<'_>,
-    mut done: impl FnMut(&Subject, u32, &LoadRound),
+    done: &mut dyn FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, LoadError> {
     let Benchmark { subjects, load, nodes, rounds, folder } = benchmark;
     let platform = RealPlatform::new(NodeId(0), &folder.join("clients"));

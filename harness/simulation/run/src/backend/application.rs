@@ -6,12 +6,12 @@ use ferret_engine::{Scheduler, rebase_fault_times};
 use ferret_events::{History, Nanos};
 use ferret_model::Scenario;
 use ferret_record::FaultRecord;
-use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World, internal::WakeSignal};
+use ferret_sim::{LocalBoxFuture, SimPlatform, internal::WakeSignal};
 use ferret_workload::WorkloadState;
 use warren_platform::NodeId;
 
 use super::SimBackend;
-use crate::{ClientHost, machines};
+use crate::{client_host::SimClientHost, machines};
 
 impl SimBackend<'_> {
     pub fn scheduler(&mut self) -> &mut Scheduler {
@@ -57,7 +57,7 @@ impl SimBackend<'_> {
     #[doc(hidden)]
     pub fn add_redirected_clients(&mut self, state: &Rc<WorkloadState>, address: Rc<dyn Fn(NodeId) -> String>) {
         let (clients, controls) =
-            machines::add_clients(&Redirected(&self.world, address), &self.scenario, state, &self.view);
+            machines::add_clients(&SimClientHost { world: &self.world, address }, &self.scenario, state, &self.view);
         self.nemesis.add_clients(clients, controls);
         self.world.wake_signal().raise();
     }
@@ -94,23 +94,5 @@ impl QueueNames {
         } else if self.shortened.borrow().contains(queue) {
             queue.insert(0, '/');
         }
-    }
-}
-
-struct Redirected<'a>(&'a World, Rc<dyn Fn(NodeId) -> String>);
-
-impl ClientHost for Redirected<'_> {
-    type Platform = SimPlatform;
-
-    fn add(&self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
-        self.0.add_client(name, boot)
-    }
-
-    fn client_addresses(&self, _client: u32) -> Rc<dyn Fn(NodeId) -> String> {
-        Rc::clone(&self.1)
-    }
-
-    fn unplug(client: &SimPlatform) {
-        client.unplug();
     }
 }

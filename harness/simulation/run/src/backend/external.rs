@@ -11,6 +11,7 @@ use warren_platform::NodeId;
 
 use super::SimBackend;
 use crate::{
+    client_host::SimClientHost,
     faults::external::{BOOT_TIMEOUT, ExternalBroker},
     machines,
 };
@@ -94,20 +95,29 @@ impl SimBackend<'_> {
     /// If the simulation fails or is interrupted.
     #[doc(hidden)]
     pub async fn start_clients(&mut self, stop: &AtomicBool) -> Result<Rc<WorkloadState>, Halt<SimError>> {
+        if !self.sees_replicas() {
+            let declarer = self.add_declarer();
+            self.wait(stop, Duration::MAX, Faults::Off, |backend| backend.world.has_exited(declarer)).await?;
+        }
+        Ok(self.add_direct_clients())
+    }
+
+    /// This is not async, because each crate that awaits an async function compiles it, here with all clients.
+    fn add_direct_clients(&mut self) -> Rc<WorkloadState> {
         let state = Rc::clone(&self.workload_state);
         let (clients, controls) = if self.sees_replicas() {
-            machines::add_clients(&self.world, &self.scenario, &state, &self.view)
+            machines::add_clients(&SimClientHost::direct(&self.world), &self.scenario, &state, &self.view)
         } else {
-            self.declare_queues(stop).await?;
-            machines::add_patient_clients(&self.world, &self.scenario, &state, &self.view)
+            machines::add_patient_clients(&SimClientHost::direct(&self.world), &self.scenario, &state, &self.view)
         };
         self.sampler.add_clients(clients.values().flatten().copied());
         self.nemesis.add_clients(clients, controls);
         self.world.wake_signal().raise();
-        Ok(state)
+        state
     }
 
-    async fn declare_queues(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+    /// Adds a client that declares the replicated queues and exits.
+    fn add_declarer(&mut self) -> MachineId {
         let scenario = Rc::clone(&self.scenario);
         let declare = move |platform| {
             let scenario = Rc::clone(&scenario);
@@ -119,7 +129,7 @@ impl SimBackend<'_> {
         // The name is not valid in a scenario, so it cannot collide.
         let declarer = self.world.add_client("the declarer", declare);
         self.world.wake_signal().raise();
-        self.wait(stop, Duration::MAX, Faults::Off, |backend| backend.world.has_exited(declarer)).await
+        declarer
     }
 }
 

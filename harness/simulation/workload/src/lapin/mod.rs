@@ -49,7 +49,7 @@ mod thread;
 mod turn;
 mod watch;
 
-use std::{fmt, ops::Deref, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{fmt, ops::Deref, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use ::lapin::{
     ConnectionProperties, Consumer, Result, message::Delivery, tcp::AsyncTcpStream, types::LongString, uri::AMQPUri,
@@ -119,8 +119,7 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
     let (kit, requests) = SimRuntime::new();
     platform.spawn("lapin-kit", runtime::serve(platform.clone(), link.clone(), requests));
     let entrance = Connector::new(turns, link.clone(), on_thread);
-    let enter = async move |_uri, _runtime| Ok(AsyncTcpStream::Plain(entrance.enter()?));
-    let mut handshake = pin!(::lapin::Connection::connector(uri, Runtime::new(kit), enter, properties));
+    let mut handshake = handshake(uri, kit, entrance, properties);
 
     // The first poll starts lapin's thread, which then waits for its first turn. The pump must not start earlier.
     let first = std::future::poll_fn(|cx| Poll::Ready(handshake.as_mut().poll(cx))).await;
@@ -134,6 +133,17 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
     };
     cancelled.0 = None;
     Ok(Connection { inner: connected?, link })
+}
+
+/// Returns lapin's handshake. It is boxed, so that lapin's I/O loop is compiled here, and not for each platform.
+fn handshake(
+    uri: AMQPUri,
+    runtime: SimRuntime,
+    entrance: Connector,
+    properties: ConnectionProperties,
+) -> Pin<Box<dyn Future<Output = Result<::lapin::Connection>> + Send>> {
+    let enter = async move |_uri, _runtime| Ok(AsyncTcpStream::Plain(entrance.enter()?));
+    Box::pin(::lapin::Connection::connector(uri, Runtime::new(runtime), enter, properties))
 }
 
 /// Aborts the connection on drop, unless the field has been set to `None`.
@@ -185,5 +195,5 @@ impl fmt::Debug for Connection {
 
 /// The next delivery of `consumer`; `None` when the consumer was cancelled.
 pub async fn next(consumer: &mut Consumer) -> Option<Result<Delivery>> {
-    std::future::poll_fn(|cx| std::pin::Pin::new(&mut *consumer).poll_next(cx)).await
+    std::future::poll_fn(|cx| Pin::new(&mut *consumer).poll_next(cx)).await
 }
