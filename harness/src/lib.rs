@@ -48,21 +48,8 @@
 //! The other public items in these modules keep working, but they get no new features. A module named `internal`, an
 //! item that this documentation hides, and a crate that `.ci/public-api.txt` does not list may change in any release.
 
-pub mod cli;
-mod compat;
-
-/// Items for Ferret's own tests. This is not a stable interface.
 #[doc(hidden)]
-pub mod internal {
-    pub use crate::cli::{
-        dispatch::execute,
-        exit_status::Exit,
-        runner::{
-            simulate::{RunRequest, Simulate, Simulated},
-            simulation::Simulator,
-        },
-    };
-}
+pub use ferret_cli::internal;
 
 /// Runs a user's application, and tracks its messages.
 pub mod app {
@@ -85,6 +72,16 @@ pub mod check {
     pub use ferret_check::{
         CheckConfig, IncrementalChecker, Invariant, LivenessCheck, applicable_invariants, check, check_drains,
         check_exercises, check_tenants, evidence, fifo, lock_overlaps, pruned_history, queues, sample,
+    };
+}
+
+/// The command line.
+pub mod cli {
+    #[doc(hidden)]
+    pub use ferret_cli::bring_scenarios;
+    pub use ferret_cli::{
+        Interrupt, Printable, Request, Simulate, Simulated, Simulation, Streams, Style, UntilClosed, exit, help, main,
+        program, register_builtin_scenarios, render_problem, run_program, verbs,
     };
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use crate::style::{files, workspace_root};
 
 /// Each folder of `harness/`, with the other folders that its crates may use.
-const LAYERS: [(&str, &[&str]); 7] = [
+const LAYERS: [(&str, &[&str]); 8] = [
     ("core", &[]),
     ("simulation", &["core"]),
     ("analysis", &["core"]),
@@ -13,6 +13,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
     ("virtual-time", &["core", "simulation", "analysis", "application"]),
     ("real-time", &["core", "simulation", "analysis", "application"]),
     ("campaigns", &["core", "simulation", "analysis"]),
+    ("cli", &["core", "simulation", "analysis", "application", "virtual-time", "real-time", "campaigns"]),
 ];
 
 struct Crate {

@@ -91,7 +91,7 @@ fn simulated_code_does_not_use_tokio_randomness() {
         "broker/src/process.rs",
         "broker/src/process",
         "harness/real-time/live",
-        "harness/src/cli",
+        "harness/cli/src",
         "harness/tests/it/style.rs",
     ];
     for (file, text) in files("rs") {

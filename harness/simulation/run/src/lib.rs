@@ -53,4 +53,7 @@ pub mod internal {
         nodes::{ReleaseError, disk_free_limit, release_of},
         runner::run,
     };
+
+    /// Cargo's `opt-level` for the simulation. An optimized profile can still leave other crates at 0.
+    pub const OPT_LEVEL: &str = env!("FERRET_OPT_LEVEL");
 }

@@ -1,0 +1,554 @@
+//! `ferret gate`: runs the checks in a policy file and combines them into one verdict and exit code.
+
+pub(crate) mod entries;
+pub(crate) mod existing;
+pub(crate) mod inputs;
+mod more_seeds;
+mod output;
+mod planted;
+mod queue_table;
+pub(crate) mod table;
+pub(crate) mod unit_files;
+mod unit_runner;
+
+use std::{
+    borrow::Cow,
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, ValueEnum};
+use ferret_bridge::internal::names_rabbitmq;
+use ferret_engine::RunOptions;
+use ferret_model::Scenario;
+use ferret_record::RunRecord;
+use ferret_reports::{SkippedRuns, Slice, Stopped, SweepRecord, Verdict, internal::GateFile};
+use ferret_search::{
+    gate::{
+        Baseline, Policy,
+        baseline::BaselineRun,
+        comparison::{Comparison, compare_runs},
+        judge::PlantedBugResult,
+    },
+    internal::{
+        Evidence, ParsedPolicy, Results, Unit, check_queue_table, queue_table, remove_unselected_failures, seed_range,
+    },
+    plan::{SeedRange, Seeds},
+};
+use warren::platform::Sabotage;
+
+use crate::{
+    commands::{
+        gate::{
+            existing::{import_runs, import_units, load_existing_runs},
+            inputs::{ErrorOutput, read_baseline, read_policy, select, select_all, validate},
+            more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
+            planted::HuntTarget,
+            unit_runner::UnitRunner,
+        },
+        options::sabotage_parser,
+    },
+    error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
+    files::{
+        artifacts::{Artifacts, Keep, Summary},
+        build_id,
+        cluster_options::ClusterOptions,
+        paths::Selection,
+    },
+    runner::{
+        broker::{self, BrokerOption},
+        cpu_meter::CpuMeter,
+        detection,
+        detection::ExpectedDetection,
+        hold::HoldArg,
+        interrupt::Interrupt,
+        limits::Limits,
+        pool,
+        simulate::Simulate,
+        sweep,
+        sweep::{Sweep, SweepResult},
+    },
+    terminal::streams::{MessageFormat, Streams},
+};
+
+const EXAMPLES: &str = "\
+A policy:
+  version = 1
+  name = \"main\"
+  scenarios = [\"smoke\", \"gate\"]            # relative to the policy's folder
+  filter = \"!tag(soak)\"
+  seeds = \"1..3\"                           # default: each scenario's own seeds
+  budget = \"10m\"
+  max-fail = 5
+  [expect]
+  sometimes = [\"leader-changed\"]           # in at least one run
+  thresholds = { \"confirm.p99\" = \"< 7s\" }  # in every run that measures it
+  [[planted]]
+  bug = \"confirm-before-sync\"              # must be caught; proves that the gate can fail
+  seeds = \"1..5\"
+  caught-by = [\"durability\"]
+  [[live]]                                 # as `ferret live`
+  scenarios = [\"shop.toml\"]
+  broker = \"rabbitmq\"
+  repeat = 3
+  [[explore]]                              # as `ferret explore`
+  scenarios = [\"shop.toml\"]
+  [baseline]
+  file = \"gate.baseline.json\"              # from `ferret baseline save`
+  tolerance = \"10%\"
+
+Examples:
+  ferret gate
+      gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
+  ferret gate builtin:rabbitmq --definitions definitions.json --rabbitmq-conf rabbitmq.conf
+      Shows which of your queues loses messages or stops, in which failure, and for how long.
+  ferret gate builtin:rabbitmq --definitions definitions.json --from /opt/rabbitmq-4.2
+      Also shows what the upgrade from that version to the installed one does to your queues.
+  ferret gate builtin:rabbitmq
+      Tests the installed RabbitMQ.
+  ferret gate release.toml --annotate github
+      Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
+  ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
+  ferret merge part-1 part-2 part-3 part-4 --out whole
+  ferret gate --from whole
+      Splits the runs across machines, then applies the policy to the merged result. Runs made with
+      overriding options are rejected, as are runs from another build if the policy plants bugs.
+      Runs count as missing if their scenario or their application's code has since been edited.
+  ferret gate --seeds 11..12
+      Overrides the policy's seeds. They need not match the baseline's seeds.
+  ferret gate --broker rabbitmq
+      Runs the top-level scenarios and the planted bugs on RabbitMQ in virtual time. A baseline
+      keeps the runs of each broker apart.
+  ferret gate --sabotage forget-vote
+      Can this gate fail? With a bug in every node it must (exit code 100; 104 if no run detects
+      the bug).
+
+A metric has regressed if the seeds as a whole, or the share of much worse seeds, differ
+significantly from the baseline (p <= 0.001). If there are too few runs to decide, the gate runs
+more seeds of that scenario, or exits with 104. Live runs and explorations are not compared.
+
+Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
+checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
+
+Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
+    0  pass                             99  a threshold was crossed
+    1  internal error                  100  an invariant or a check failed
+    2  wrong usage, or results         102  undecided
+       that cannot be written
+    3  invalid policy or scenario      103  not deterministic
+    4  nothing selected                104  vacuous: a planted bug was not caught, a fault had no
+    5  runs are missing                     effect, something never happened, or a run is not in
+   10  worse than the baseline              the baseline, or only there";
+
+/// Run the checks in a policy file and give one verdict
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES, after_help = "See `ferret gate --help` for a policy, examples and exit codes.")]
+pub(crate) struct GateArgs {
+    /// The policy file, or builtin:rabbitmq; the default is gate.toml or scenarios/gate.toml
+    #[arg(value_name = "POLICY")]
+    policy: Option<PathBuf>,
+
+    /// Evaluate the existing runs in this folder instead of running the scenarios; an installation or an image of
+    /// RabbitMQ stands for --upgrade-from
+    #[arg(long, value_name = "RUN")]
+    from: Option<PathBuf>,
+
+    /// With --definitions: also test the upgrade from this installation or image of RabbitMQ
+    #[arg(long, value_name = "OLDER")]
+    upgrade_from: Option<PathBuf>,
+
+    /// Execute only every Nth run, starting at the Kth, for `ferret merge`; skips the policy's other checks
+    #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
+    partition: Option<Slice>,
+
+    /// Use seeds A to B (inclusive) instead of the policy's seeds
+    #[arg(long, value_name = "A..B", value_parser = closed_range)]
+    seeds: Option<SeedRange>,
+
+    /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own
+    /// planted bugs, live runs and explorations
+    #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
+    sabotage: Option<Sabotage>,
+
+    /// Stop starting runs after the first run that fails or crosses a threshold of the policy
+    #[arg(long)]
+    fail_fast: bool,
+    /// Also compare scenarios that were edited after the baseline was saved
+    #[arg(long)]
+    compare_edited: bool,
+
+    /// Also print CI annotations on standard output, mixed with the human-readable text
+    #[arg(long, value_name = "FOR", value_enum)]
+    annotate: Option<Annotate>,
+
+    /// The format of standard output
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
+    message_format: MessageFormat,
+
+    /// The output folder; the default is a new folder in target/ferret
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+
+    /// Which runs keep their event history; run.json is always kept
+    #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::Failed)]
+    keep: Keep,
+
+    /// The number of parallel runs; the default is the number of CPU cores
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+
+    #[command(flatten)]
+    broker: BrokerOption,
+
+    #[command(flatten)]
+    hold: HoldArg,
+
+    #[command(flatten)]
+    cluster: ClusterOptions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Annotate {
+    /// Workflow commands: ::error file=…,line=…
+    Github,
+}
+
+fn closed_range(text: &str) -> Result<SeedRange, ArgumentError> {
+    let range = seed_range(text)?;
+    if range.is_open() { Err(ArgumentError::OpenSeedRange) } else { Ok(range) }
+}
+
+impl GateArgs {
+    pub(crate) fn format(&self) -> MessageFormat {
+        self.message_format
+    }
+
+    /// `--from` also names an older RabbitMQ, as it does in the other commands.
+    fn stored_runs(&self) -> Option<&Path> {
+        self.from.as_deref().filter(|from| !names_rabbitmq(from))
+    }
+
+    fn older_version(&self) -> Option<&Path> {
+        self.upgrade_from.as_deref().or(self.from.as_deref().filter(|from| names_rabbitmq(from)))
+    }
+
+    fn check_options_of_stored_runs(&self) -> Result<(), UsageError> {
+        let options = [
+            ("--sabotage", self.sabotage.is_some()),
+            ("--partition", self.partition.is_some()),
+            ("--jobs", self.jobs.is_some()),
+            ("--seeds", self.seeds.is_some()),
+            ("--fail-fast", self.fail_fast),
+        ];
+        match options.into_iter().find(|(_, is_given)| *is_given && self.stored_runs().is_some()) {
+            Some((option, _)) => Err(UsageError::OptionWithStoredRuns(option)),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(crate) fn gate<S: Simulate>(
+    args: &GateArgs,
+    simulate: &S,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> CommandResult {
+    let result = run_gate(args, simulate, interrupt, streams);
+    let is_refused = matches!(
+        result,
+        Err(CommandError::InvalidInput | CommandError::InvalidBaseline { .. } | CommandError::StoredRuns(_))
+    );
+    if let Some(out) = args.out.as_deref().filter(|out| is_refused && out.is_dir()) {
+        // An earlier pass would look like the result of this gate. The refusal is the error to report in any case.
+        let _ = Artifacts::remove_reports(out, &Vec::from_iter(args.stored_runs()));
+    }
+    result
+}
+
+fn run_gate<S: Simulate>(
+    args: &GateArgs,
+    simulate: &S,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> CommandResult {
+    let meter = CpuMeter::new(simulate);
+    let simulate = &args.hold.apply_to(&meter);
+    let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
+    let format = args.message_format;
+    args.check_options_of_stored_runs()?;
+    let path = args
+        .cluster
+        .policy(args.policy.as_deref(), args.older_version())?
+        .or(args.policy.clone())
+        .or(found)
+        .ok_or(UsageError::NoPolicy)?;
+    if args.annotate.is_some() && format == MessageFormat::Json {
+        return Err(UsageError::AnnotateWithJson.into());
+    }
+    let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
+    let (parsed, failure_plan) = read_policy(&path, error_output, streams)?;
+    let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
+    if failure_plan.is_some() && args.broker.broker == Some(broker::BrokerName::Warren) {
+        return Err(UsageError::TableOnWarren.into());
+    }
+    let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
+    if has_overrides && policy.scenarios.is_empty() {
+        return Err(UsageError::NoScenariosToOverride.into());
+    }
+    if args.sabotage.is_some() && !entries.is_empty() {
+        writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
+        entries.clear();
+    }
+    let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
+    let mut selection = select(&policy, error_output, streams)?;
+    if let Some(accepted) = &overrides.accepted {
+        selection.scenarios.iter_mut().for_each(|scenario| scenario.accept(accepted));
+    }
+    selection = prepare(selection, args, simulate, error_output, streams)?;
+    selection.scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, args.sabotage))?;
+    // Validate all inputs before starting any run.
+    let mut bug_selections = Vec::new();
+    for planted in &policy.planted {
+        let own =
+            planted.what.scenarios.as_deref().map(|paths| select_all(paths, error_output, streams)).transpose()?;
+        let own = own.map(|own| prepare(own, args, simulate, error_output, streams)).transpose()?;
+        let scenarios = &own.as_ref().unwrap_or(&selection).scenarios;
+        scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, Some(planted.what.bug)))?;
+        bug_selections.push(own);
+    }
+    let mut tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
+    // Judging existing runs needs neither the brokers nor the application.
+    let tasks_to_run = if args.stored_runs().is_some() { &mut [] } else { &mut tasks[..] };
+    let brokers = entries::brokers(&policy, tasks_to_run, simulate, error_output, streams)?;
+    let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
+    let mut baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
+    let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
+    let workers = pool::workers(broker::jobs(args.jobs, all.clone()));
+    let earlier = args.stored_runs().map(|from| load_existing_runs(from, &policy)).transpose()?;
+    let seeds: Vec<Seeds> =
+        selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
+    let may_stop_early = policy.budget.is_some() || policy.max_fail.is_some();
+    let plan = sweep::build_plan(&seeds, may_stop_early)
+        .map_err(|error| CommandError::PolicyTooLarge { policy: path, error })?;
+    let all = all.chain(tasks.iter().map(|task| &task.scenario));
+    let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
+    inputs.extend(args.stored_runs());
+    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    // A partition does not check the policy's thresholds, so it would stop without a reason.
+    let stops_at_thresholds = args.fail_fast && args.partition.is_none();
+    let stopping = thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
+    let sweep = Sweep {
+        leaves_results: false,
+        shows_output: false,
+        scenarios: &selection.scenarios,
+        plan,
+        open: false,
+        slice: args.partition,
+        sometimes: true,
+        sabotage: vec![args.sabotage; selection.scenarios.len()],
+        // The gate has a separate check that the planted bug was detected.
+        expected_detection: ExpectedDetection::NotRequired,
+        swarm: false,
+        request: RunOptions::default(),
+        verify_determinism: false,
+        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(stopping),
+        workers,
+        keep: args.keep,
+        verbose: false,
+    };
+    let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
+    let sweep_result = match earlier.zip(args.stored_runs()) {
+        Some((earlier, from)) => {
+            if let Some(note) = existing::unknown_code_note(&earlier, from, &selection.scenarios, &tasks) {
+                writeln!(streams.err, "{note}")?;
+            }
+            for note in import_units(&tasks, &mut units, &earlier, from, &artifacts) {
+                writeln!(streams.err, "{note}")?;
+            }
+            import_runs(&sweep, earlier, from, &artifacts)
+        }
+        None => {
+            broker::announce_boot(&selection.scenarios, streams)?;
+            tasks.iter().for_each(|task| artifacts.code().insert(&task.name, task.code.clone()));
+            let result = sweep.run(simulate, interrupt, &artifacts, format, streams)?;
+            // If Ferret is killed during the units, the folder must show that they are missing.
+            unit_files::write(&result.record, &units, &result.records, &artifacts);
+            let failed = result.records.iter().filter(|record| sweep.limits.is_failure(record)).count().into();
+            let sweep = &sweep;
+            let artifacts = &artifacts;
+            let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
+            tasks.iter().zip(&brokers).try_for_each(|(task, broker)| runner.run(task, broker, &mut units, streams))?;
+            result
+        }
+    };
+    unit_files::judge_sometimes(&mut units, &artifacts);
+    let AllRuns { records, whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
+    if args.partition.is_some() {
+        artifacts.write_summary(&records, &whole, &skipped, Summary::Runs);
+        output::print_partition(args, &policy, &sweep, &sweep_result, &units, meter.total(), streams)?;
+        return artifacts.finish(whole.verdict, format, streams);
+    }
+    let mut planted = Vec::new();
+    let stops_early = args.fail_fast && args.sabotage.is_none();
+    if stops_early && whole.verdict > Verdict::Incomplete {
+        planted = vec![
+            PlantedBugResult { stopped: Some(Stopped::Failures), ..PlantedBugResult::default() };
+            policy.planted.len()
+        ];
+    } else if stops_early && records.iter().any(|record| sweep.limits.is_failure(record)) {
+        // A bug that is listed as not hunted makes the gate incomplete, which would hide this milder verdict.
+        if !policy.planted.is_empty() {
+            writeln!(streams.err, "note: --fail-fast skips the planted bugs after a failure")?;
+        }
+    } else if args.sabotage.is_none() && artifacts.write_error().is_none() {
+        let mut bugs = Vec::new();
+        for (planted, own) in policy.planted.iter().zip(&bug_selections) {
+            let scenarios: &[Scenario] = own.as_ref().map_or(&selection.scenarios, |own| &own.scenarios);
+            bugs.push(HuntTarget { planted: &planted.what, scenarios });
+        }
+        planted = planted::hunt_all(&bugs, simulate, interrupt, &sweep.limits, sweep.workers, streams);
+    }
+    let sabotage = args.sabotage.map(|bug| {
+        let runs = sweep_result.records.iter().filter(|record| detection::detected_bug(record)).count();
+        (bug, runs)
+    });
+    let more = MoreSeeds {
+        scenarios: &selection.scenarios,
+        simulate,
+        interrupt,
+        limits: &sweep.limits,
+        workers: sweep.workers,
+        artifacts: &artifacts,
+        keep: args.keep,
+    };
+    // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
+    // once the verdict is worse than a regression.
+    let is_comparable = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
+    let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
+    let more = (is_comparable && can_change_verdict).then_some(&more);
+    let limits: Vec<_> = thresholds.iter().map(|threshold| threshold.what.clone()).collect();
+    let queues = failure_plan.map(|plan| {
+        let mut table = queue_table(&plan, &sweep_result.records, &limits);
+        remove_unselected_failures(&mut table, &plan, &selection.scenarios);
+        table
+    });
+    let results = Results { records: &sweep_result.records, queues: queues.as_ref() };
+    let (runs, edits) = baseline.as_mut().map(|baseline| results.match_with(baseline, args.compare_edited)).unzip();
+    let extended = baseline.zip(runs).map(|(baseline, runs)| compare(&policy, &baseline, runs, more));
+    let (comparison, more) = extended.map(|extended| (extended.comparison, extended.extra)).unzip();
+    let ExtraRuns { records: more, entries: more_entries } = more.unwrap_or_default();
+    let results_hash = whole.results_hash.clone();
+    let unmatched = &selection.unmatched;
+    let evidence =
+        Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
+    let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
+    if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
+        // If a failure has stopped the runs, it keeps its exit code.
+        if check.verdict != Verdict::Incomplete || record.verdict == Verdict::Pass {
+            record.verdict = record.verdict.max(check.verdict);
+        }
+        record.checks.push(check);
+    }
+    let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
+
+    // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
+    let mut records = records;
+    let mut whole = whole;
+    if !more.is_empty() {
+        whole.verdict = more.iter().map(RunRecord::verdict).fold(whole.verdict, Verdict::max);
+        whole.runs.extend(more_entries);
+        records.to_mut().extend(more);
+    }
+    let file = GateFile { gate: &record, queues: queues.as_ref() };
+    artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&file, &explorations));
+    output::print_verdict(args, &file, &sweep_result, &units, meter.total(), streams)?;
+    artifacts.finish(record.verdict, format, streams)
+}
+
+/// Applies `--broker`, and checks that the scenarios can be simulated here.
+fn prepare(
+    mut selection: Selection,
+    args: &GateArgs,
+    simulate: &impl Simulate,
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> Result<Selection, CommandError> {
+    if selection.is_empty() {
+        return Ok(selection);
+    }
+    args.broker.select(&mut selection);
+    let mut selection = validate(selection, error_output, streams)?;
+    selection.scenarios.iter_mut().try_for_each(|scenario| args.broker.prepare(scenario, simulate))?;
+    Ok(selection)
+}
+
+/// The simulated runs and the units of a gate, together.
+struct AllRuns<'a> {
+    records: Cow<'a, [RunRecord]>,
+    whole: SweepRecord,
+    /// The planned runs that were not made.
+    skipped: SkippedRuns,
+}
+
+/// Adds the units to `sweep.json`.
+fn combine<'a>(
+    sweep: &Sweep<'_>,
+    simulated: &'a SweepResult,
+    units: &[Unit],
+    interrupt: &Interrupt,
+    artifacts: &Artifacts,
+) -> AllRuns<'a> {
+    let mut records = Cow::from(&simulated.records);
+    unit_files::runs(units).for_each(|run| records.to_mut().push(run.clone()));
+    let mut record = simulated.record.clone();
+    let mut skipped = simulated.skipped_runs.clone();
+    let unfinished = unit_files::skipped(&record, units);
+    if skipped.runs.is_empty() && !unfinished.is_empty() {
+        record.stopped = sweep.limits.stop_reason.get().copied().or(interrupt.asked().then_some(Stopped::Interrupt));
+        skipped = sweep.skipped_runs(&[], record.stopped);
+    }
+    skipped.runs.extend(unfinished);
+    let whole = unit_files::write(&record, units, &records, artifacts);
+    AllRuns { records, whole, skipped }
+}
+
+fn compare<S: Simulate>(
+    policy: &Policy,
+    baseline: &Baseline,
+    runs: Vec<BaselineRun>,
+    more: Option<&MoreSeeds<'_, S>>,
+) -> FinalComparison {
+    let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
+    match more {
+        Some(more) => more.compare_until_decided(baseline, runs, &tolerance),
+        None => FinalComparison { comparison: compare_runs(baseline, &runs, &tolerance), extra: ExtraRuns::default() },
+    }
+}
+
+fn evidence<'a>(
+    sweep_result: &'a SweepResult,
+    planted: &'a [PlantedBugResult],
+    comparison: Option<Comparison>,
+) -> Evidence<'a> {
+    Evidence {
+        records: &sweep_result.records,
+        runs: sweep_result.verdict(),
+        planned: sweep_result.planned,
+        edited: sweep_result.edited.clone(),
+        planted,
+        more: &[],
+        unmatched: &[],
+        sabotage: None,
+        comparison,
+        build: sweep_result.record.build.clone(),
+        results_hash: sweep_result.record.results_hash.clone(),
+    }
+}
+
+fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {
+    let ferret_model::Seeds { from, count } = scenario.run.seeds;
+    match policy.seeds {
+        Some(range) => range.seeds(stored),
+        None => Seeds { stored: stored.to_vec(), first: from, count: Some(count) },
+    }
+}

@@ -1,0 +1,105 @@
+//! `ferret man`: generates manual pages for Ferret and each subcommand from the `--help` texts.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Command};
+use clap_mangen::Man;
+
+use crate::{
+    error::CommandResult,
+    exit_status::Exit,
+    files::writing::{make_folder, write_file},
+    terminal::{escape::Shown, streams::Streams},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ferret man ~/.local/share/man/man1 && man ferret-run
+      Writes ferret.1, ferret-run.1 and so on to where `man` looks for them.
+  ferret man pages && man -l pages/ferret.1
+      Writes to another folder, creating it if necessary.";
+
+/// Write manual pages, one for each command
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES, after_help = "See `ferret man --help` for where to put them.")]
+pub(crate) struct ManArgs {
+    /// The folder for the pages
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+}
+
+pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -> CommandResult {
+    let mut command = command.disable_help_subcommand(true);
+    command.build();
+    make_folder(&args.folder)?;
+    let written = write_pages(&command, "ferret", &args.folder)?;
+    writeln!(streams.out, "{written} pages written to {}", args.folder.shown())?;
+    Ok(Exit::Pass)
+}
+
+/// Writes the pages of `command` and its subcommands, and returns the page count. `name` is the command as typed, such
+/// as `ferret run`.
+fn write_pages(command: &Command, name: &str, folder: &Path) -> io::Result<usize> {
+    let file = name.replace(' ', "-");
+    write_file(&folder.join(format!("{file}.1")), render_page(command, name)?)?;
+    let mut written = 1;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        written += write_pages(subcommand, &format!("{name} {}", subcommand.get_name()), folder)?;
+    }
+    Ok(written)
+}
+
+fn render_page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
+    let file = name.replace(' ', "-");
+    // Remove the examples, which roff would reflow as prose. They are appended verbatim below.
+    let mut plain = command.clone().after_help("").after_long_help("").bin_name(name).display_name(file.clone());
+    let usage = plain.render_usage().to_string();
+    let man = Man::new(plain);
+    // Write the title line here, without a date, so that pages are reproducible. clap_mangen's title requires a date.
+    let mut page = format!(
+        ".ie \\n(.g .ds Aq \\(aq\n.el .ds Aq '\n.TH \"{}\" \"1\" \"\" \"Ferret {}\" \"Ferret Manual\"\n",
+        file.to_uppercase(),
+        env!("CARGO_PKG_VERSION")
+    )
+    .into_bytes();
+    man.render_name_section(&mut page)?;
+    page.extend(synopsis(&usage, name).into_bytes());
+    man.render_description_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    if command.get_subcommands().next().is_some() {
+        man.render_subcommands_section(&mut page)?;
+    }
+
+    let around_options = [command.get_before_help(), command.get_after_long_help().or(command.get_after_help())];
+    let examples: Vec<String> = around_options.into_iter().flatten().map(ToString::to_string).collect();
+    if !examples.is_empty() {
+        page.extend(examples_section(&examples.join("\n\n")).into_bytes());
+    }
+    Ok(page)
+}
+
+/// Renders the SYNOPSIS section from the `--help` usage line. clap_mangen's synopsis omits option values and repeatable
+/// arguments.
+fn synopsis(usage: &str, name: &str) -> String {
+    let usage = usage.trim().trim_start_matches("Usage:").trim_start();
+    let rest = usage.strip_prefix(name).unwrap_or(usage).replace('-', "\\-");
+    let rest: Vec<&str> = rest.split_whitespace().collect();
+    format!(".SH SYNOPSIS\n\\fB{}\\fR {}\n", name.replace('-', "\\-"), rest.join(" "))
+}
+
+/// Renders `text` as the EXAMPLES section, preserving its line breaks.
+fn examples_section(text: &str) -> String {
+    let text = text.strip_prefix("Examples:\n").unwrap_or(text);
+    let mut roff = String::from(".SH EXAMPLES\n.nf\n");
+    for line in text.lines() {
+        let line = line.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('`', "\\(ga");
+        // Escape a leading dot, which roff would interpret as a request.
+        roff += if line.starts_with('.') { "\\&" } else { "" };
+        roff += &line;
+        roff.push('\n');
+    }
+    roff + ".fi\n"
+}

@@ -1,0 +1,79 @@
+//! `--hold`: limits how many events of a run stay in memory before the events of settled messages are evicted.
+
+use std::sync::atomic::AtomicBool;
+
+use clap::Args;
+use ferret_bridge::internal::SupportError;
+use ferret_engine::progress::Progress;
+use ferret_model::Scenario;
+use ferret_run::Bare;
+
+use crate::{
+    error::argument::ArgumentError,
+    runner::simulate::{RunRequest, Simulate, Simulated},
+};
+
+/// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
+pub(crate) const EVENTS_MIN: usize = 1_000;
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct HoldArg {
+    /// Evict settled messages from memory when the history exceeds this many events (at least 1000); `all` keeps
+    /// everything, at about 130 bytes per event
+    #[arg(long, value_name = "EVENTS", default_value = "2000000", value_parser = parser)]
+    hold: usize,
+}
+
+fn parser(text: &str) -> Result<usize, ArgumentError> {
+    if text.eq_ignore_ascii_case("all") {
+        return Ok(usize::MAX);
+    }
+    let events = text.parse().ok().filter(|events| *events >= EVENTS_MIN);
+    events.ok_or(ArgumentError::EventLimit)
+}
+
+impl HoldArg {
+    /// Returns the event limit, or `None` for `all`.
+    pub(crate) fn events(self) -> Option<usize> {
+        Some(self.hold).filter(|events| *events < usize::MAX)
+    }
+
+    /// Wraps `simulate` so that every run uses this event limit.
+    pub(crate) fn apply_to<S>(self, simulate: &S) -> WithEventLimit<'_, S> {
+        WithEventLimit { simulate, hold: self.events() }
+    }
+}
+
+pub(crate) struct WithEventLimit<'a, S> {
+    simulate: &'a S,
+    hold: Option<usize>,
+}
+
+impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
+    type Event = S::Event;
+
+    fn simulate(&self, mut request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<S::Event> {
+        request.options.hold = self.hold;
+        self.simulate.simulate(request, stop, progress)
+    }
+
+    fn installed_rabbitmq(&self, scenario: &Scenario) -> Result<String, SupportError> {
+        self.simulate.installed_rabbitmq(scenario)
+    }
+
+    fn check_rabbitmq(&self, scenario: &Scenario) -> Result<(), SupportError> {
+        self.simulate.check_rabbitmq(scenario)
+    }
+
+    fn take_notes(&self) -> Vec<String> {
+        self.simulate.take_notes()
+    }
+
+    fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {
+        self.simulate.bare(scenario, simulated)
+    }
+
+    fn describe(event: &S::Event, machines: &[String]) -> String {
+        S::describe(event, machines)
+    }
+}

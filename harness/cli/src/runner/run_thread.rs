@@ -1,0 +1,98 @@
+//! Runs each simulation on a new thread, because the entropy and time overrides that make it deterministic are
+//! thread-local. A panic in the harness becomes a run record with an internal error.
+
+use std::{any::Any, thread, time::Duration};
+
+use ferret_engine::progress::Progress;
+use ferret_events::History;
+use ferret_model::Scenario;
+use ferret_record::{Reason, RunRecord};
+use ferret_search::thread_cpu;
+
+use crate::runner::{
+    interrupt::Interrupt,
+    simulate::{RunRequest, Simulate, Simulated},
+};
+
+/// The stack size of a simulation thread. Its futures are large, and the checkers recurse deeply.
+const STACK_BYTES: usize = 32 * 1024 * 1024;
+
+/// Runs one simulation on a new thread.
+pub(crate) fn simulate_on_new_thread<S: Simulate>(
+    simulate: &S,
+    request: RunRequest<'_>,
+    interrupt: &Interrupt,
+) -> Simulated<S::Event> {
+    simulate_and_time(simulate, request, interrupt, &Progress::default()).simulated
+}
+
+/// Returns the scenario with the steps that its swarm draws for `seed`, and without the swarm.
+pub(crate) fn with_drawn_steps<S: Simulate>(
+    simulate: &S,
+    scenario: Scenario,
+    seed: u64,
+    interrupt: &Interrupt,
+) -> Scenario {
+    let run = || simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt);
+    // Such a seed is drawn again if its first faults test nothing, so only its run shows the steps.
+    let is_swarm_on_warren = scenario.swarm.is_some() && !scenario.has_processes() && !scenario.uses_rabbitmq();
+    let aimed = if scenario.needs_survey(seed) {
+        run().observations.and_then(|observations| observations.drawn)
+    } else if scenario.chains_faults(seed) || is_swarm_on_warren {
+        Scenario::parse(&scenario.path, &run().record.scenario.text).ok()
+    } else {
+        None
+    };
+    Scenario { swarm: None, ..aimed.unwrap_or_else(|| scenario.drawn_by_swarm(seed)) }
+}
+
+pub(crate) struct Timed<E> {
+    pub(crate) simulated: Simulated<E>,
+    /// The CPU time of all the run's threads, or its wall time if the OS does not report CPU time.
+    pub(crate) cpu: Duration,
+}
+
+/// Like [`simulate_on_new_thread`], but reports its progress and measures its cost.
+pub(crate) fn simulate_and_time<S: Simulate>(
+    simulate: &S,
+    request: RunRequest<'_>,
+    interrupt: &Interrupt,
+    progress: &Progress,
+) -> Timed<S::Event> {
+    let result = thread::scope(|scope| {
+        let run = || {
+            let simulated = simulate.simulate(request, interrupt.flag(), progress);
+            let spent = thread_cpu().map(|judging| judging + simulated.cpu.unwrap_or_default());
+            (simulated, spent)
+        };
+        let name = format!("{} {}", request.scenario.name, request.seed);
+        let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn_scoped(scope, run);
+        thread.map_err(ThreadError::Spawn)?.join().map_err(|panic| ThreadError::Panic(panic_message(&*panic)))
+    });
+    let (simulated, spent) = result
+        .unwrap_or_else(|error| (Simulated::of(internal_error_record(request, &error), History::default()), None));
+    let wall = Duration::try_from_secs_f64(simulated.record.wall_seconds).unwrap_or_default();
+    Timed { simulated, cpu: spent.unwrap_or(wall) }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ThreadError {
+    #[error("cannot start the simulation thread: {0}")]
+    Spawn(std::io::Error),
+    #[error("the simulation panicked: {0}")]
+    Panic(String),
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    message.unwrap_or("(no message)").to_owned()
+}
+
+/// Builds the record of a run that failed because of an error in the harness.
+fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRecord {
+    let RunRequest { scenario, seed, options, .. } = request;
+    let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
+    let mut record = RunRecord { trace_hash: "0".repeat(16), ..ferret_engine::blank_record(&scenario, seed, &options) };
+    record.add_problem(Reason::Internal { error: error.to_string() });
+    record
+}

@@ -1,0 +1,290 @@
+//! Runs scenarios side by side, on real processes or in the simulation, and writes each run's files.
+
+use std::path::PathBuf;
+
+use ferret_app::internal::{Baseline, Observations, compare_runs};
+use ferret_engine::progress::Progress;
+use ferret_events::History;
+use ferret_flow::Flow;
+use ferret_live::{
+    App, Broker, LiveError, Runner,
+    internal::{LiveOutcome, LiveRun, supported_scenario},
+};
+use ferret_model::Scenario;
+use ferret_record::RunRecord;
+use ferret_reports::internal::{NodeLine, summarize_stacks};
+use warren_collections::SharedSort;
+
+use crate::{
+    files::{
+        artifacts,
+        artifacts::{Artifacts, Keep, RunFiles},
+        node_logs,
+    },
+    runner::{
+        cutoff::{Cutoff, mark_interrupted},
+        determinism::{Verify, simulate_and_verify},
+        interrupt::Interrupt,
+        pool,
+        run_thread::simulate_on_new_thread,
+        simulate::{RunRequest, Simulate, Simulated},
+        stacks::add_stacks,
+        workers::{Event, Queue, Workers},
+    },
+};
+
+/// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
+const STACK_BYTES: usize = 32 << 20;
+/// The threads of an exploration start before the number of its points is known.
+const WORKERS_MAX: usize = 512;
+/// A live run of an application mostly waits.
+const LIVE_RUNS_PER_CORE: usize = 3;
+
+/// A live or simulated run.
+pub(crate) struct FinishedRun {
+    pub(crate) record: RunRecord,
+    history: History,
+    pub(crate) observations: Option<Observations>,
+    node_logs: Vec<NodeLine>,
+}
+
+impl<E> From<Simulated<E>> for FinishedRun {
+    fn from(Simulated { record, history, observations, log, machines, .. }: Simulated<E>) -> Self {
+        let node_logs = node_logs::of_run(&record, &log, &machines);
+        Self { record, history, observations, node_logs }
+    }
+}
+
+/// [`Simulate`] without its type of events.
+pub(crate) trait TrialSimulator: Sync {
+    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun;
+
+    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun;
+
+    /// Adds the stacks to `run`, which is the result of `request`.
+    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun;
+
+    /// See [`Simulate::take_notes`].
+    fn notes(&self) -> Vec<String>;
+}
+
+impl<S: Simulate> TrialSimulator for S {
+    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun {
+        simulate_and_verify(self, request, Verify::Failures, stop, progress).into()
+    }
+
+    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun {
+        simulate_on_new_thread(self, request, stop).into()
+    }
+
+    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun {
+        let FinishedRun { record, history, observations, node_logs } = run;
+        let mut simulated = Simulated { observations, ..Simulated::of(record, history) };
+        add_stacks(self, request, &mut simulated, stop);
+        FinishedRun { node_logs, ..simulated.into() }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.take_notes()
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Backend<'a> {
+    Live(&'a Broker),
+    Simulation(&'a dyn TrialSimulator),
+}
+
+impl Backend<'_> {
+    /// Returns how many runs of an application can share the machine. Runs on an existing cluster would share queues.
+    pub(crate) fn workers(self, requested: Option<std::num::NonZeroUsize>) -> usize {
+        match (self, requested) {
+            (Self::Live(Broker::Existing(..)), _) => 1,
+            (Self::Live(Broker::Warren(_)), None) => LIVE_RUNS_PER_CORE * pool::workers(None).min(8),
+            (Self::Live(Broker::RabbitMq(_)), None) => pool::workers(None).min(4),
+            _ => pool::workers(requested),
+        }
+    }
+}
+
+pub(crate) struct Trial<'a, 'broker> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) seed: u64,
+    pub(crate) backend: Backend<'broker>,
+    pub(crate) folder: PathBuf,
+    /// The command that repeats the run.
+    pub(crate) command: String,
+    /// The flow without faults, for a live run. A simulation makes its own.
+    pub(crate) reference: Option<&'a Flow>,
+    /// The name of the exploration to which the run belongs.
+    pub(crate) exploration: Option<&'a str>,
+}
+
+pub(crate) struct Trials<'a> {
+    pub(crate) app: Option<&'a App<'a>>,
+    pub(crate) workers: usize,
+    pub(crate) keep: Keep,
+    pub(crate) artifacts: &'a Artifacts,
+    pub(crate) cutoff: &'a Cutoff,
+    /// No run starts once this returns true.
+    pub(crate) is_spent: &'a (dyn Fn() -> bool + Sync),
+}
+
+pub(crate) struct Outcome {
+    pub(crate) record: RunRecord,
+    /// Present if the run had an application.
+    pub(crate) observations: Option<Observations>,
+}
+
+/// The live runner that a worker reuses for runs on the same broker.
+#[derive(Default)]
+pub(crate) struct KeptRunner<'a>(Option<(&'a Broker, Runner<'a>)>);
+
+impl Drop for KeptRunner<'_> {
+    fn drop(&mut self) {
+        if let Some((_, runner)) = self.0.take() {
+            runner.clean_up();
+        }
+    }
+}
+
+impl Trials<'_> {
+    /// Runs a prefix of `trials`, and calls `finished` with the index and the outcome of each run as it ends. Returns
+    /// the outcomes in order.
+    ///
+    /// # Errors
+    /// The first error of a live run. No run starts after it.
+    pub(crate) fn run(
+        &self,
+        trials: &[Trial<'_, '_>],
+        mut finished: impl FnMut(usize, &mut Outcome),
+    ) -> Result<Vec<Outcome>, LiveError> {
+        let mut results = Vec::new();
+        let mut has_failed = false;
+        self.with_workers(
+            trials.len(),
+            |kept, trial| {
+                let FinishedRun { record, observations, .. } = self.run_one(trial, kept, &Progress::default())?;
+                Ok(Outcome { record, observations })
+            },
+            |queue| {
+                while let Some(event) = queue.next(|index| (!has_failed && !self.must_stop()).then(|| &trials[index])) {
+                    let Event::Finished { index, mut result } = event else { continue };
+                    match &mut result {
+                        Ok(outcome) => finished(index, outcome),
+                        Err(_) => has_failed = true,
+                    }
+                    results.push((index, result));
+                }
+            },
+        )?;
+
+        results.shared_sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    /// Like [`Workers::run`], for at most `jobs` jobs.
+    pub(crate) fn with_workers<'broker, J: Send, R: Send>(
+        &self,
+        jobs: usize,
+        work: impl Fn(&mut KeptRunner<'broker>, J) -> R + Sync,
+        control: impl FnOnce(&mut Queue<J, R>),
+    ) -> Result<(), LiveError> {
+        let workers = Workers::new(self.workers.min(WORKERS_MAX), jobs).with_stack(STACK_BYTES);
+        workers.run_with_state(work, control).map_err(|source| LiveError::Io { what: "start a thread".into(), source })
+    }
+
+    pub(crate) fn must_stop(&self) -> bool {
+        (self.is_spent)() || self.cutoff.stop.asked() || self.artifacts.write_error().is_some()
+    }
+
+    /// Adds stacks to the files of a failed run, which is repeated unless it was `kept`. Returns their summary, or
+    /// `None` if there was no time for them.
+    pub(crate) fn add_stacks(
+        &self,
+        trial: &Trial<'_, '_>,
+        record: &RunRecord,
+        kept: Option<FinishedRun>,
+    ) -> Option<Vec<String>> {
+        let Backend::Simulation(simulator) = trial.backend else { return None };
+        let Some(mut stored) = artifacts::read_observations(&trial.folder) else { return Some(Vec::new()) };
+        if stored.application.replayable == Some(false) {
+            return Some(vec!["no stack, because this run is not replayable".to_owned()]);
+        }
+
+        let stop = &self.cutoff.stop;
+        let request = RunRequest::new(trial.scenario, trial.seed);
+        let run = kept.unwrap_or_else(|| simulator.repeat(request, stop));
+        if run.record.trace_hash != record.trace_hash {
+            return (!stop.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
+        }
+
+        let FinishedRun { history, observations, node_logs, .. } = simulator.with_stacks(request, run, stop);
+        stored.application.stacks = observations.unwrap_or_default().application.stacks;
+        if stop.asked() && stored.application.stacks.is_empty() {
+            return None;
+        }
+
+        let files =
+            RunFiles { record, observations: Some(&stored), history: &history, spool: None, node_logs: &node_logs };
+        self.artifacts.record_write(artifacts::write_run(&trial.folder, files, self.keep));
+        Some(summarize_stacks(record, &stored.application.stacks))
+    }
+
+    /// Makes a run, and writes its files.
+    pub(crate) fn run_one<'broker>(
+        &self,
+        trial: &Trial<'_, 'broker>,
+        KeptRunner(kept): &mut KeptRunner<'broker>,
+        progress: &Progress,
+    ) -> Result<FinishedRun, LiveError> {
+        let stop = &self.cutoff.stop;
+        let FinishedRun { mut record, history, observations, node_logs } = match trial.backend {
+            Backend::Simulation(simulator) => {
+                simulator.run_and_verify(RunRequest::new(trial.scenario, trial.seed), stop, progress)
+            }
+            Backend::Live(broker) => {
+                kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
+                let (_, runner) = match kept {
+                    Some(kept) => kept,
+                    None => kept.insert((broker, Runner::new(broker)?)),
+                };
+                let scenario = supported_scenario(trial.scenario, broker, self.app.is_some());
+                let nodes = trial.folder.join("nodes");
+                let run = LiveRun {
+                    scenario: &scenario,
+                    seed: trial.seed,
+                    folder: &nodes,
+                    app: self.app,
+                    stop: stop.flag(),
+                    progress,
+                };
+                let LiveOutcome { mut record, history, mut observations, .. } = runner.execute_and_clean_up(run)?;
+                if let Some(observations) = &mut observations {
+                    let baseline = trial.reference.map(|flow| Baseline { flow, data: None });
+                    compare_runs(&mut record, observations, &scenario, baseline);
+                }
+                FinishedRun { record, history, observations, node_logs: Vec::new() }
+            }
+        };
+
+        // Ctrl-C is a normal end of `ferret live`, which then reports what it has seen.
+        if stop.asked() && (trial.exploration.is_some() || self.cutoff.time_left().is_some_and(|it| it.is_zero())) {
+            mark_interrupted(&mut record);
+        }
+        if let Some(name) = trial.exploration {
+            self.artifacts.code().add_run(name, observations.as_ref());
+        }
+
+        record.replay.clone_from(&trial.command);
+        let run = RunFiles {
+            record: &record,
+            observations: observations.as_ref(),
+            history: &history,
+            spool: None,
+            node_logs: &node_logs,
+        };
+        self.artifacts.record_write(artifacts::write_run(&trial.folder, run, self.keep));
+        Ok(FinishedRun { record, history, observations, node_logs })
+    }
+}
