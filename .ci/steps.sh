@@ -1,34 +1,27 @@
 # shellcheck shell=bash
-# Shared by .ci/run and .ci/release: build settings, timed steps and installers. Source it in the repository's root.
+# Shared by .ci/run and .ci/release: settings, timed steps and installers. Source it in the repository's root.
 #
 # A failed step does not stop the others. At exit, a table shows the result and the time of each step, and the exit code
 # is 1 if any step failed.
 
-export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc-wrapper
 export FERRET_IMAGE_ENGINE=none FERRET_IMAGE_PULL=never FERRET_IMAGES=$PWD/target/images # Only the tests' own images.
+RUST_TEST_THREADS=$(($(nproc) + 1)) # One more than there are cores, because some tests wait for real processes.
+export RUST_TEST_THREADS
+
+# A version manager's `python3` is a script. In virtual time, it costs more than most of the programs that it starts.
+if interpreter=$(python3 -c 'import sys; print(sys.executable)' 2>/dev/null); then
+  [ "$interpreter" -ef "$(command -v python3)" ] || PATH=${interpreter%/*}:$PATH
+fi
 
 records=$(mktemp -d)
 touch "$records/table"
 failures=0
-selected_steps=
 declare -A background_jobs=()
 trap 'summarize $?' EXIT
 trap 'exit 1' HUP INT TERM # Otherwise `$?` could be 0 after a signal.
 
-# select_steps FUNCTION...: skips all other steps, except the required ones. Without arguments, every step runs.
-select_steps() {
-  local name
-  for name; do
-    grep -qE "(^| )(step|start) $name\$" ".ci/${0##*/}" || { echo "$0 has no step $name" >&2 && exit 2; }
-  done
-  selected_steps=$*
-}
-
-is_selected() { [[ -z $selected_steps || " $selected_steps " == *" $1 "* ]]; }
-
 # step FUNCTION: runs a function in a subshell, where its first failed command ends it.
 step() {
-  is_selected "$1" || return 0
   printf '\n== %s (after %s)\n' "$1" "$(clock $SECONDS)"
   # Not `timed || …`: in a condition, bash ignores `set -e` even inside the function.
   set +e
@@ -40,13 +33,12 @@ step() {
 # required_step FUNCTION: like `step`, but ends the script if the function fails.
 required_step() {
   local failures_before=$failures
-  selected_steps=$1 step "$1"
+  step "$1"
   ((failures == failures_before)) || exit 1
 }
 
 # start FUNCTION [NICENESS]: runs a step in the background, on the CPU time that the other steps leave unused.
 start() {
-  is_selected "$1" || return 0
   set -m # The job gets its own process group, so that `summarize` can stop all of it.
   (
     set +em
@@ -59,7 +51,6 @@ start() {
 
 # finish FUNCTION: waits for a background step, and prints its output.
 finish() {
-  is_selected "$1" || return 0
   wait "${background_jobs[$1]}" || count_failure $?
   unset "background_jobs[$1]"
   printf '\n== %s, from the background (after %s)\n' "$1" "$(clock $SECONDS)"

@@ -1,18 +1,41 @@
-# Runs .ci/release. Builds and tests the packages and the image for x86-64 and arm64, and keeps them as artifacts.
-# Publishes nothing.
+# Runs each part of .ci/release, every night and for a release. For a release, it also builds and tests the packages and
+# the image for x86-64 and arm64, and keeps them as artifacts. Publishes nothing.
 name: release
 on:
   push:
     tags: ["v*"]
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
-  checks:
+  parts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash
+        run: |
+          names=$(.ci/release --list | jq --raw-input --null-input --compact-output '[inputs | split(":")[0]]')
+          echo "names=$names" >>"$GITHUB_OUTPUT"
+
+  checks:
+    name: ${{ matrix.part }}
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
     # The script installs Debian packages as root. The client suites create network namespaces.
     container:
       image: rust:1.95.0-bookworm
@@ -27,9 +50,10 @@ jobs:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/release
+      - run: .ci/release ${{ matrix.part }}
 
   packages:
+    if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
