@@ -6,8 +6,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use warren_collections::CollectTree;
-
 use super::{
     ChannelKey, Delivery, Message, MessageAttributes, MessageNumber, Reason,
     hash::{self, Kind, StateHash},
@@ -170,7 +168,7 @@ impl Messages {
         if self.by_time != by_time {
             self.by_time = by_time;
             let ready = std::mem::take(&mut self.ready).into_iter();
-            self.ready = ready.map(|(key, item)| (item.sort_key(key.2, by_time), item)).collect_map();
+            self.ready = ready.map(|(key, item)| (item.sort_key(key.2, by_time), item)).collect();
         }
     }
 

@@ -215,10 +215,10 @@ impl Exchange {
         match &self.index {
             Index::Direct(keys) => {
                 let places = routing_keys.iter().filter_map(|key| keys.node(ROOT).next.get(*key));
-                places.flat_map(|place| keys.node(*place).destinations.keys()).collect_set()
+                places.flat_map(|place| keys.node(*place).destinations.keys()).collect()
             }
-            Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect_set(),
-            Index::Fanout(all) => all.node(ROOT).destinations.keys().collect_set(),
+            Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect(),
+            Index::Fanout(all) => all.node(ROOT).destinations.keys().collect(),
             Index::Headers(conditions) => conditions.matching(headers),
         }
     }

@@ -4,8 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use warren_collections::CollectTree;
-
 use super::{
     Arguments, Destination, Refusal, Value,
     trie::{ROOT, Trie},
@@ -49,7 +47,7 @@ impl Headers {
     pub(super) fn matching(&self, headers: &Arguments) -> BTreeSet<&Destination> {
         let satisfied =
             |(name, value): (&String, &Value)| [(name.clone(), Value::Void), (name.clone(), value.canonical())];
-        let satisfied: BTreeSet<Condition> = headers.iter().flat_map(satisfied).collect_set();
+        let satisfied: BTreeSet<Condition> = headers.iter().flat_map(satisfied).collect();
         let mut found = BTreeSet::new();
         let mut left = vec![ROOT];
         while let Some(place) = left.pop() {

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use warren_collections::CollectTree;
-
 use super::{
     Destination,
     trie::{ROOT, Trie},
@@ -51,7 +49,7 @@ impl Topics {
                 break;
             }
         }
-        states.into_iter().flat_map(|(state, _)| self.0.node(state).destinations.keys()).collect_set()
+        states.into_iter().flat_map(|(state, _)| self.0.node(state).destinations.keys()).collect()
     }
 
     /// Adds `state` to `states`, with all states reachable from it by matching `#` against zero words.

@@ -271,7 +271,7 @@ fn number_messages(builder: &mut EventLogBuilder) {
             .min();
         let Some((_, key)) = best else { continue };
         taken.insert(key);
-        let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect_map();
+        let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect();
         for row in received {
             let receipt = &builder.log.receipts[row];
             if let Some(publish) = receipt.publish
@@ -290,7 +290,7 @@ fn number_messages(builder: &mut EventLogBuilder) {
 /// Returns the total time between sending and receiving these deliveries, or `None` if the two lists cannot be of the
 /// same channel.
 fn total_delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64> {
-    let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect_map();
+    let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect();
     let compared = received.iter().take(COMPARED_MAX).map(|row| &log.receipts[*row]);
     compared.map(|receipt| receipt.at_ns.checked_sub(times.get(&receipt.tag)?.0)).sum()
 }
@@ -300,7 +300,7 @@ fn total_delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64>
 /// A gap is filled only if its count of unused numbers equals its count of unnumbered messages, or of the confirmed
 /// ones among them.
 fn fill_gaps(log: &mut EventLog) {
-    let used: BTreeSet<(u32, u64)> = log.publishes.iter().map(|publish| (publish.queue, publish.number)).collect_set();
+    let used: BTreeSet<(u32, u64)> = log.publishes.iter().map(|publish| (publish.queue, publish.number)).collect();
     let mut streams: BTreeMap<(u32, u32), Vec<usize>> = BTreeMap::new();
     for (row, publish) in log.publishes.iter().enumerate() {
         streams.entry((publish.queue, publish.channel)).or_default().push(row);

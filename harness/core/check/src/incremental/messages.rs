@@ -185,8 +185,8 @@ impl AssignmentOutcomes {
             pairs.iter().flat_map(|(id, pair)| pair.sent.iter().map(|(tag, assignment)| (*assignment, (*id, *tag))));
         Self {
             ends: assignment_ends(ledger),
-            sent: sent.collect_map(),
-            client_settles: taken.chain(explicit).collect_map(),
+            sent: sent.collect(),
+            client_settles: taken.chain(explicit).collect(),
             numbered: pairs.iter().map(|(id, pair)| ((pair.node, pair.number, pair.opened), *id)).collect_map(),
             lost: ledger
                 .channels

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, CloseReason, EventKind, conditions::Broker, nanos};
-use warren_collections::CollectTree;
 use warren_platform::{defaults::CONSUMER_TIMEOUT, reply::ReplyCause};
 
 use crate::{
@@ -131,7 +130,7 @@ fn revocation_times(ledger: &Ledger<'_>) -> BTreeMap<Position, u64> {
         let end = ends.get(assignment)?.filter(|end| end.revoked)?;
         Some((receipt.received, ledger.time(end.at).0))
     });
-    taken.collect_map()
+    taken.collect()
 }
 
 /// Returns the intervals, in nanoseconds, in which each channel waited for a consume or cancel during a fault. A

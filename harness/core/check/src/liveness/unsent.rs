@@ -152,7 +152,7 @@ fn find_unsent(
     ordered: impl Fn(&Assignment, &Assignment) -> bool,
 ) -> Option<Witness> {
     let &Excuses { ref ends, ref restarts, timeout } = excuses;
-    let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect_set();
+    let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect();
     // For each consumer, the next later assignment that was sent.
     let mut served: BTreeMap<(GroupId, u64), &Assignment> = BTreeMap::new();
     for assignment in assignments.iter().rev().filter(|assignment| assignment.attached >= broker_channel.opened) {

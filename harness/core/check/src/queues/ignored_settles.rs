@@ -13,7 +13,6 @@ use std::{
 };
 
 use ferret_events::{ChannelId, ClientId, CloseReason, EventKind};
-use warren_collections::CollectTree;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -35,7 +34,7 @@ pub(crate) fn find_unrequested_requeue(
     settles: &[ClientSettle],
     ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
 ) -> Option<Witness> {
-    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect_map();
+    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect();
     // The channel's last applied settle in each queue. The queue considered the channel open at least until then.
     let mut last_settles: BTreeMap<GroupId, AssignmentEnd> = BTreeMap::new();
     for (assignment, end) in

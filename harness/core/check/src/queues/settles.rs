@@ -277,7 +277,7 @@ fn find_unrequested_settle(
     ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
     checked: &mut u64,
 ) -> Option<Witness> {
-    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect_map();
+    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect();
     for (tag, assignment) in &broker_channel.sent {
         let Some(Some(end)) = ends.get(assignment).filter(|end| end.is_some_and(|end| end.settled)) else { continue };
         *checked += 1;
