@@ -57,7 +57,7 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
         let excused = match name.descriptor().data_loss {
             DataLoss::Excuses => true,
             DataLoss::ExcusesAfterAmnesiacElection => amnesiac_election,
-            DataLoss::NeverExcuses => false,
+            DataLoss::ExcusesOwnMessages | DataLoss::NeverExcuses => false,
         };
         let prefix = before.as_ref().filter(|_| excused);
         let mut was_undecided = false;

@@ -169,6 +169,8 @@ pub struct Crash {
 pub(crate) struct UnrecoverableLoss {
     /// The position of the loss. Violations before this position still count against the broker.
     pub(crate) at: Position,
+    /// The group whose data is gone. A loss of [`GroupId::META`] affects the whole cluster.
+    pub(crate) group: GroupId,
     pub(crate) reason: String,
 }
 
@@ -209,8 +211,8 @@ pub struct Ledger<'h> {
     open: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// Replicas that lost fsynced data, whose process then exited, and that have not yet reported being restored.
     missing_data: BTreeSet<(NodeId, GroupId)>,
-    /// The first time at which data loss left the cluster or a group without an intact majority.
-    majority_lost: Option<UnrecoverableLoss>,
+    /// The first time at which data loss left each group without an intact majority, in the order of those times.
+    majority_losses: Vec<UnrecoverableLoss>,
     /// The initial voters of the metadata group.
     initial_voters: Vec<NodeId>,
     /// The positions at which an initial voter lost its disk while no other initial voter had its data. The nodes may
@@ -250,7 +252,7 @@ impl<'h> Ledger<'h> {
             deleted: BTreeSet::new(),
             open: BTreeMap::new(),
             missing_data: BTreeSet::new(),
-            majority_lost: None,
+            majority_losses: Vec::new(),
             initial_voters: history.nodes.clone(),
             initial_voters_lost: Vec::new(),
             external: Vec::new(),

@@ -123,6 +123,10 @@ fn the_page_is_current() {
         "- Only a loss that a voter could not detect excuses {}.\n",
         names_where(|it| matches!(it, DataLoss::ExcusesAfterAmnesiacElection))
     );
+    page += &format!(
+        "- For {}, it excuses only the messages of a queue that lost its data.\n",
+        names_where(|it| matches!(it, DataLoss::ExcusesOwnMessages))
+    );
     page += LIVENESS;
     page.extend(CHECKS.iter().map(check_item));
     if std::env::var("UPDATE_DOCS").as_deref() == Ok("1") {

@@ -49,6 +49,8 @@ pub(crate) enum DataLoss {
     Excuses,
     /// Only if a voter had undetected data loss. A node with an empty disk can detect the loss and must not vote.
     ExcusesAfterAmnesiacElection,
+    /// The checker excuses only the missing messages of the queues that lost their data.
+    ExcusesOwnMessages,
     /// The invariant is local to one node.
     NeverExcuses,
 }

@@ -66,6 +66,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
             its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange. Each message needs \
             [its own evidence](#missing-messages).",
+        data_loss: DataLoss::ExcusesOwnMessages,
         from_outside: FromOutside::Yes,
         ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },

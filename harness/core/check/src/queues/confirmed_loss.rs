@@ -6,7 +6,8 @@
 //! - messages that may have been sent to a no-ack consumer, because the broker removes them on sending;
 //! - one message for each no-ack `basic.get` that got no reply;
 //! - messages that were unroutable, purged, deleted with their queue, or dropped by a TTL or limit (see `absence`);
-//! - messages that are still in a delayed exchange (see [`super::delayed`]).
+//! - messages that are still in a delayed exchange (see [`super::delayed`]);
+//! - messages of a queue whose data the faults have destroyed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use warren_platform::{NodeId, Observation};
 use crate::{
     analysis::{
         absence::Absence,
-        ledger::{Attempt, Get, Ledger, Position},
+        ledger::{Attempt, Get, Ledger, Position, UnrecoverableLoss},
         queue_rules::dead_letter_targets,
         subjects::Subject,
         verdict::{Judgement, Witness, describe_exit, seconds},
@@ -26,7 +27,7 @@ use crate::{
     clients::vanished::find_unsynced_losses,
     queues::{
         delayed::pending_delayed_count,
-        drained::{DrainProof, InconclusiveDrain, drain_proof},
+        drained::{DrainProof, InconclusiveDrain, drain_proof, drain_proof_of_intact_queues},
     },
 };
 
@@ -88,23 +89,74 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         return Judgement::holds_with(checked, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }
 
-    let count = missing.len() + uncertain.len();
-    if let Some(loss) = ledger.unrecoverable_loss() {
-        let reason = format!("{count} confirmed messages were not seen; {}", loss.reason);
-        return Judgement::not_recoverable(checked, ExcuseKind::Unrecoverable.because(reason));
+    match ledger.unrecoverable_loss() {
+        Some(first_loss) => judge_after_data_loss(ledger, checked, missing, uncertain, &first_loss),
+        None => match conclusive_drain(ledger) {
+            Ok(drained) => judge_missing(ledger, checked, missing, &uncertain, &drained),
+            Err(reason) => {
+                let count = missing.len() + uncertain.len();
+                Judgement::undecided(checked, format!("{count} confirmed messages were not seen, but {reason}"))
+            }
+        },
     }
-    let drained = match conclusive_drain(ledger) {
-        Ok(drained) => drained,
-        Err(reason) => {
-            return Judgement::undecided(checked, format!("{count} confirmed messages were not seen, but {reason}"));
-        }
+}
+
+/// Excuses the messages of the queues that have lost their data, and judges the others as in any run.
+fn judge_after_data_loss<'l>(
+    ledger: &'l Ledger<'_>,
+    checked: u64,
+    mut missing: Vec<&'l Attempt>,
+    mut uncertain: Vec<&'l Attempt>,
+    first_loss: &UnrecoverableLoss,
+) -> Judgement {
+    let excused = |count: usize, loss: &UnrecoverableLoss| {
+        let reason = format!("{count} confirmed messages were not seen; {}", loss.reason);
+        Judgement::not_recoverable(checked, ExcuseKind::Unrecoverable.because(reason))
     };
+
+    // The loss can also keep nodes from starting. The drain then shows nothing about any queue.
+    let count = missing.len() + uncertain.len();
+    let Some(drained) = conclusive_drain(ledger).ok().or_else(|| drain_proof_of_intact_queues(ledger)) else {
+        return excused(count, first_loss);
+    };
+
+    let own_loss = missing.iter().chain(&uncertain).find_map(|attempt| destroying_loss(ledger, attempt));
+    missing.retain(|attempt| destroying_loss(ledger, attempt).is_none());
+    uncertain.retain(|attempt| destroying_loss(ledger, attempt).is_none());
+    let destroyed = count - missing.len() - uncertain.len();
+
+    let of_intact_queues = judge_missing(ledger, checked, missing, &uncertain, &drained);
+    match own_loss {
+        Some(loss) if !of_intact_queues.is_violated() && !of_intact_queues.is_undecided() => excused(destroyed, &loss),
+        _ => of_intact_queues,
+    }
+}
+
+/// Returns an unrecoverable loss of a place in which the message may have been.
+fn destroying_loss(ledger: &Ledger<'_>, attempt: &Attempt) -> Option<UnrecoverableLoss> {
+    let of_queue = possible_queues(ledger, attempt).into_iter().find_map(|queue| ledger.unrecoverable_loss_of(queue));
+    if of_queue.is_none() && attempt.delay.is_some() {
+        return ledger.unrecoverable_loss_outside_queues();
+    }
+    of_queue
+}
+
+/// Judges the messages that the drain did not find. Nothing explains those in `missing`.
+fn judge_missing<'l>(
+    ledger: &'l Ledger<'_>,
+    checked: u64,
+    missing: Vec<&'l Attempt>,
+    uncertain: &[&Attempt],
+    drained: &DrainProof,
+) -> Judgement {
+    let count = missing.len() + uncertain.len();
+    let pending = pending_delayed_count(ledger);
     let may_wait = |attempt: &Attempt| attempt.delay.is_some() && pending.is_none();
     let is_undecided = |attempt: &&Attempt| may_be_acked_unseen(ledger, attempt) || may_wait(attempt);
     let unexplained = missing.len();
     let (open, rest): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_undecided);
     if let Some(lost) = find_unexplained_by_gets(ledger, &rest) {
-        let mut witness = build_witness(ledger, lost, &drained);
+        let mut witness = build_witness(ledger, lost, drained);
         for attempt in rest.iter().chain(&open) {
             *witness.cases_by_queue.entry(ledger.queue(attempt.queue)).or_default() += 1;
         }
@@ -310,9 +362,9 @@ fn build_witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &DrainProof) -> W
     }
     events.push(drained.at);
     let there = if lost.single_target { String::new() } else { format!(" in {queue}") };
-    explanation += &format!(
-        "; it was never seen again{there}, although the final drain found every queue empty through every node"
-    );
+    let queues = if drained.is_of_intact_queues { "every intact queue" } else { "every queue" };
+    explanation +=
+        &format!("; it was never seen again{there}, although the final drain found {queues} empty through every node");
     if let Some(without) = &drained.skipped_nodes {
         explanation += &format!(" except those that are down ({without})");
     }

@@ -9,13 +9,16 @@ use std::{
     fmt::Write as _,
 };
 
-use ferret_events::QueueId;
+use ferret_events::{EventKind, QueueId};
 use warren_collections::CollectTree;
 use warren_platform::{NodeId, Observation};
 
-use crate::analysis::{
-    ledger::{Drain, Ledger, Position},
-    verdict::describe_exit,
+use crate::{
+    analysis::{
+        ledger::{Drain, Ledger, Position},
+        verdict::describe_exit,
+    },
+    clients::evidence::AFTERMATH_NS,
 };
 
 /// Evidence that the final drain found every queue empty.
@@ -23,6 +26,8 @@ pub(crate) struct DrainProof {
     pub(crate) at: Position,
     /// Describes the nodes that the drain could not use, and why they are down.
     pub(crate) skipped_nodes: Option<String>,
+    /// Whether it leaves out the queues that have lost their data.
+    pub(crate) is_of_intact_queues: bool,
 }
 
 /// The reason why the final drain does not prove that every queue is empty.
@@ -41,7 +46,7 @@ pub(crate) enum InconclusiveDrain {
 /// it did not.
 pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, InconclusiveDrain> {
     let reason = match &ledger.drain {
-        Drain::Complete(at) => return Ok(DrainProof { at: *at, skipped_nodes: None }),
+        Drain::Complete(at) => return Ok(DrainProof { at: *at, skipped_nodes: None, is_of_intact_queues: false }),
         Drain::Failed(reason) => reason.to_string(),
     };
     let running = ledger.running();
@@ -55,22 +60,49 @@ pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, Inconclusiv
     let without_quorum =
         ledger.group_without_quorum(|node, group| down.contains(&node) || ledger.is_missing_data(node, group));
     let majority = up.len() > down.len() && without_quorum.is_none();
-    match found_empty(ledger, &up).filter(|_| majority) {
-        Some(at) => Ok(DrainProof { at, skipped_nodes: Some(description) }),
+    let emptied = ledger.drain_round.and_then(|last_pass| found_empty(ledger, last_pass, &up, all_queues(ledger)));
+    match emptied.filter(|_| majority) {
+        Some(at) => Ok(DrainProof { at, skipped_nodes: Some(description), is_of_intact_queues: false }),
         None => Err(InconclusiveDrain::FailedWithNodesDown { reason, nodes: description }),
     }
 }
 
-/// Returns the position of the last `get-empty`, if the drain's last pass found every queue empty through each of
-/// `nodes`. Replies from earlier passes do not count.
-fn found_empty(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> Option<Position> {
-    let round = ledger.drain_round?;
+/// Returns the point at which the drain had found those queues empty that have kept their data. A queue that has lost
+/// its data may never answer again, which fails the drain as a whole.
+pub(crate) fn drain_proof_of_intact_queues(ledger: &Ledger<'_>) -> Option<DrainProof> {
+    let members = ledger.running();
+    if members.values().any(Option::is_none) {
+        return None;
+    }
+
+    // The time limit can end the last pass before it reaches an intact queue. An earlier pass is as good, once the
+    // broker has taken back the messages of dead connections.
+    let (_, first_pass) = ledger.external_events().find(|(_, event)| event.kind == EventKind::DrainBegan)?;
+    let requeued = ledger.history.events.partition_point(|event| event.at.0 < first_pass.at.0 + AFTERMATH_NS);
+    let since = ledger.drain_round?.min(requeued.saturating_sub(1));
+
+    let intact = all_queues(ledger).filter(|queue| ledger.unrecoverable_loss_of(*queue).is_none());
+    let at = found_empty(ledger, since, &members.into_keys().collect_set(), intact)?;
+    Some(DrainProof { at, skipped_nodes: None, is_of_intact_queues: true })
+}
+
+fn all_queues(ledger: &Ledger<'_>) -> impl Iterator<Item = QueueId> + use<> {
+    (0..).map(QueueId).take(ledger.history.queues.len())
+}
+
+/// Returns the position of the last `get-empty`, if the latest get after `since` found each of `queues` empty through
+/// each of `nodes`.
+fn found_empty(
+    ledger: &Ledger<'_>,
+    since: Position,
+    nodes: &BTreeSet<NodeId>,
+    queues: impl Iterator<Item = QueueId>,
+) -> Option<Position> {
     let mut last: BTreeMap<(QueueId, NodeId), Option<Position>> = BTreeMap::new();
-    for get in ledger.gets.iter().filter(|get| get.sent > round) {
+    for get in ledger.gets.iter().filter(|get| get.sent > since) {
         let node = ledger.channels.get(&get.channel)?.node;
         last.insert((get.queue, node), get.reply.filter(|(_, empty)| *empty).map(|(at, _)| at));
     }
-    let queues = (0..).map(QueueId).take(ledger.history.queues.len());
     let answers = queues.flat_map(|queue| nodes.iter().map(move |node| (queue, *node)));
     let empty: Option<Vec<Position>> = answers.map(|key| last.get(&key).copied().flatten()).collect();
     empty?.into_iter().max()

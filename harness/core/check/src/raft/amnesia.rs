@@ -23,7 +23,9 @@ pub(crate) struct AmnesiacElection {
     pub(crate) at: Position,
 }
 
-pub(crate) fn find_amnesiac_election(ledger: &Ledger<'_>) -> Option<AmnesiacElection> {
+/// Returns the first such election of each group.
+pub(crate) fn find_amnesiac_elections(ledger: &Ledger<'_>) -> Vec<AmnesiacElection> {
+    let mut elections = BTreeMap::new();
     // For each replica, the highest log index that it acknowledged and the latest term in which it voted.
     let mut acknowledged: BTreeMap<(NodeId, GroupId), (u64, Term)> = BTreeMap::new();
     let mut damaged: BTreeSet<NodeId> = BTreeSet::new();
@@ -78,11 +80,11 @@ pub(crate) fn find_amnesiac_election(ledger: &Ledger<'_>) -> Option<AmnesiacElec
                 let voter = votes.get(&(group, term, node)).copied();
                 let itself = amnesiac.contains(&(node, group)).then_some(node);
                 if let Some(amnesiac) = itself.or(voter) {
-                    return Some(AmnesiacElection { group, term, leader: node, amnesiac, at });
+                    elections.entry(group).or_insert(AmnesiacElection { group, term, leader: node, amnesiac, at });
                 }
             }
             _ => {}
         }
     }
-    None
+    elections.into_values().collect()
 }

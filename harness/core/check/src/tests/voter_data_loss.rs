@@ -130,3 +130,63 @@ fn majority_loss_does_not_excuse_a_second_bootstrap_while_a_node_has_the_log() {
     // Excused: n1 received log entries before it became leader.
     excused(back(old()).observe(N1, appended(1, 1, 1)));
 }
+
+/// Returns a history in which n2 is wiped. It was the only replica of `other`, and one of three of `orders`.
+fn other_queue_destroyed(confirmed_in: &[QueueId]) -> Story {
+    const OTHER_GROUP: GroupId = GroupId(3);
+    let members = |group, voters: &[NodeId]| Observation::Members {
+        group,
+        index: LogIndex(1),
+        voters: voters.into(),
+        learners: [].into(),
+    };
+
+    let mut story = story()
+        .observe(N1, opened())
+        .observe(N1, members(GROUP, &[N1, N2, N3]))
+        .observe(N2, Observation::GroupOpened { group: OTHER_GROUP, queue: "other".to_owned() })
+        .observe(N2, members(OTHER_GROUP, &[N2]));
+    for (sequence, queue) in (1..).zip(confirmed_in) {
+        story = story.publish_to(*queue, m(sequence)).confirm(m(sequence));
+    }
+    story.wiped(N2).healed().wait(20)
+}
+
+#[test]
+fn a_destroyed_queue_excuses_its_own_messages() {
+    other_queue_destroyed(&[OTHER]).drained().has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+}
+
+#[test]
+fn a_destroyed_queue_excuses_no_message_of_another_queue() {
+    let result = other_queue_destroyed(&[OTHER, ORDERS]).drained().rejected(NoConfirmedLoss, "pub-1/2 was confirmed");
+    assert_eq!(result.finding.cases, 1);
+}
+
+#[test]
+fn an_intact_queue_is_judged_if_the_drain_found_it_empty_through_every_node() {
+    let emptied_through = |nodes: &[NodeId]| {
+        let mut story = other_queue_destroyed(&[ORDERS]).event(EventKind::DrainBegan);
+        for (channel, node) in (10..).map(ChannelId).zip(nodes) {
+            story = story.opened(3, channel, *node).get(channel).get_empty(channel);
+        }
+        story.drain_failed()
+    };
+
+    emptied_through(&[N1, N2, N3]).rejected(NoConfirmedLoss, "pub-1/1 was confirmed");
+    emptied_through(&[N1, N2]).has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+}
+
+#[test]
+fn an_earlier_pass_of_the_drain_counts_once_dead_connections_have_timed_out() {
+    let last_pass_is_cut_short = |emptied_after: u64| {
+        let mut story = other_queue_destroyed(&[ORDERS]).event(EventKind::DrainBegan).wait(emptied_after);
+        for (channel, node) in (10..).map(ChannelId).zip([N1, N2, N3]) {
+            story = story.opened(3, channel, node).get(channel).get_empty(channel);
+        }
+        story.event(EventKind::DrainBegan).wait(20).event(EventKind::Ended)
+    };
+
+    last_pass_is_cut_short(30).rejected(NoConfirmedLoss, "every intact queue");
+    last_pass_is_cut_short(1).has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+}

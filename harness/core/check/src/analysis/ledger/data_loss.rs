@@ -4,6 +4,8 @@
 //! only if all founding members lose their disks. After `lose-file`, a node may refuse to start, but must not start
 //! with fsynced data missing.
 
+use ferret_events::QueueId;
+use warren_collections::SharedSort;
 use warren_platform::{GroupId, NodeId};
 
 use super::{Ledger, Position, UnrecoverableLoss};
@@ -13,32 +15,35 @@ impl Ledger<'_> {
     /// Returns the first point at which data loss left no intact majority. No progress is required of the cluster after
     /// that point.
     pub(crate) fn majority_lost(&self) -> Option<&UnrecoverableLoss> {
-        self.majority_lost.as_ref()
+        self.majority_losses.first()
     }
 
     /// Returns the first loss that no broker could recover from: either no majority kept its fsynced data, or a node
     /// that had lost such data decided an election.
     pub(crate) fn unrecoverable_loss(&self) -> Option<UnrecoverableLoss> {
-        if self.wiped.is_empty() {
-            return None;
-        }
-        let election = amnesia::find_amnesiac_election(self).map(|election| {
-            let AmnesiacElection { group, term, leader, amnesiac: forgetful, at } = election;
-            let reason = format!(
-                "{leader} was elected in term {} of {} at {} with the vote of {forgetful}, which had lost fsynced \
-                 data: no broker can recover from that",
-                term.0,
-                self.group(group),
-                self.clock(at),
-            );
-            UnrecoverableLoss { at, reason }
-        });
-        election.into_iter().chain(self.majority_lost.clone()).min_by_key(|loss| loss.at)
+        self.memoize(all_unrecoverable_losses).first().cloned()
+    }
+
+    /// Returns the first such loss that can have destroyed messages of `queue`.
+    pub(crate) fn unrecoverable_loss_of(&self, queue: QueueId) -> Option<UnrecoverableLoss> {
+        let losses = self.memoize(all_unrecoverable_losses);
+        let affects_queue = |loss: &&UnrecoverableLoss| match self.groups.get(&loss.group) {
+            Some(name) if loss.group != GroupId::META => self.history.queues.get(queue.0 as usize) == Some(name),
+            // Every queue depends on the metadata, and a group without a name can be that of any queue.
+            _ => true,
+        };
+        losses.iter().find(affects_queue).cloned()
+    }
+
+    /// Returns the first such loss in a group that is none of the scenario's queues, such as a delayed exchange.
+    pub(crate) fn unrecoverable_loss_outside_queues(&self) -> Option<UnrecoverableLoss> {
+        let losses = self.memoize(all_unrecoverable_losses);
+        losses.iter().find(|loss| self.queue_of_group(loss.group).is_none()).cloned()
     }
 
     /// Returns whether an election was decided by a voter that had lost fsynced data and could not detect the loss.
     pub(crate) fn has_amnesiac_election(&self) -> bool {
-        amnesia::find_amnesiac_election(self).is_some()
+        !amnesia::find_amnesiac_elections(self).is_empty()
     }
 
     /// Records that `node` has lost its fsynced data for all groups at `at`.
@@ -50,8 +55,11 @@ impl Ledger<'_> {
         {
             self.initial_voters_lost.push(at);
         }
-        if self.majority_lost.is_none() {
-            self.majority_lost = self.describe_majority_loss().map(|reason| UnrecoverableLoss { at, reason });
+
+        for loss in self.find_majority_losses(at) {
+            if self.majority_losses.iter().all(|known| known.group != loss.group) {
+                self.majority_losses.push(loss);
+            }
         }
     }
 
@@ -59,7 +67,11 @@ impl Ledger<'_> {
     ///
     /// During indexing this uses the current membership, and afterwards the final membership.
     pub(crate) fn group_without_quorum(&self, unavailable: impl Fn(NodeId, GroupId) -> bool) -> Option<GroupId> {
-        let without_quorum = self.members.iter().find(|(group, (_, [voters, _]))| {
+        self.groups_without_quorum(unavailable).next()
+    }
+
+    fn groups_without_quorum(&self, unavailable: impl Fn(NodeId, GroupId) -> bool) -> impl Iterator<Item = GroupId> {
+        let without_quorum = self.members.iter().filter(move |(group, (_, [voters, _]))| {
             voters.iter().filter(|node| unavailable(**node, **group)).count() * 2 >= voters.len()
         });
         without_quorum.map(|(group, _)| *group)
@@ -70,16 +82,46 @@ impl Ledger<'_> {
         self.missing_data.contains(&(node, group))
     }
 
-    /// Returns a description if, at this point of the indexing, at least half of the nodes or of a group's voters are
-    /// missing fsynced data. Nodes that have since been restored do not count.
-    pub(super) fn describe_majority_loss(&self) -> Option<String> {
+    /// Returns a loss if, at this point of the indexing, at least half of the nodes are missing fsynced data, and one
+    /// for each group with at least half of its voters among them. Nodes that have since been restored do not count.
+    fn find_majority_losses(&self, at: Position) -> Vec<UnrecoverableLoss> {
+        let mut losses = Vec::new();
+
         let nodes = self.cluster();
         let lacking = nodes.iter().filter(|node| self.is_missing_data(**node, GroupId::META)).count();
         if lacking > 0 && lacking * 2 >= nodes.len() {
             let all = nodes.len();
-            return Some(format!("{lacking} of {all} nodes lost fsynced data: no broker can recover from that"));
+            let reason = format!("{lacking} of {all} nodes lost fsynced data: no broker can recover from that");
+            losses.push(UnrecoverableLoss { at, group: GroupId::META, reason });
         }
-        let group = self.group(self.group_without_quorum(|node, group| self.is_missing_data(node, group))?);
-        Some(format!("at least half of the voters of {group} lost fsynced data: no broker can recover from that"))
+
+        for group in self.groups_without_quorum(|node, group| self.is_missing_data(node, group)) {
+            let name = self.group(group);
+            let reason =
+                format!("at least half of the voters of {name} lost fsynced data: no broker can recover from that");
+            losses.push(UnrecoverableLoss { at, group, reason });
+        }
+        losses
     }
+}
+
+/// Returns the losses in the order of their positions.
+fn all_unrecoverable_losses(ledger: &Ledger<'_>) -> Vec<UnrecoverableLoss> {
+    if ledger.wiped.is_empty() {
+        return Vec::new();
+    }
+
+    let mut losses = ledger.majority_losses.clone();
+    for AmnesiacElection { group, term, leader, amnesiac, at } in amnesia::find_amnesiac_elections(ledger) {
+        let reason = format!(
+            "{leader} was elected in term {} of {} at {} with the vote of {amnesiac}, which had lost fsynced data: no \
+             broker can recover from that",
+            term.0,
+            ledger.group(group),
+            ledger.clock(at),
+        );
+        losses.push(UnrecoverableLoss { at, group, reason });
+    }
+    losses.shared_sort_by_key(|loss| loss.at);
+    losses
 }
