@@ -31,6 +31,25 @@ fn a_planted_loss_is_found_beside_a_limit_that_the_run_cannot_reach() {
 }
 
 #[test]
+fn a_planted_loss_is_found_behind_a_dead_letter_exchange_with_two_queues() {
+    // Each publisher's key selects another queue.
+    let keys = "
+        queues = [{ name = 'q', ttl = '100ms', dead-letter-exchange = 'dead' }, { name = 'eu' }, { name = 'us' }]
+        exchanges = [
+            { name = 'in', type = 'fanout', queues = ['q'] },
+            { name = 'dead', type = 'direct', bindings = [{ queue = 'eu', key = 'eu' }, { queue = 'us', key = 'us' }] },
+        ]
+        publishers = [
+            { name = 'one', queue = 'q', exchange = 'in', key = 'eu', count = 2, rate = 10 },
+            { name = 'other', queue = 'q', exchange = 'in', key = 'us', rate = 10 },
+        ]";
+    assert_passed(&run_with(keys));
+
+    let planted = run_with(&format!("sabotage = 'buries-all'\n{keys}"));
+    assert!(planted.record.violated().any(|result| result.name == "no-confirmed-loss"));
+}
+
+#[test]
 fn a_clock_jump_and_a_getter_without_acks_do_not_excuse_a_planted_loss() {
     let output = run_with(&format!(
         "sabotage = 'redeclare-purges'\nqueues = [{{ name = 'q', ttl = '1min' }}]\n{CLIENTS}

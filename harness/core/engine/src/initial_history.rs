@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ferret_events::{
     ClientId, History, Publishing, QueueId, QueueRules,
-    conditions::{Broker, Conditions, Priorities, QueueTraits},
+    conditions::{Broker, Conditions, LetterRoutes, Priorities, QueueTraits},
 };
 use ferret_model::{CONSUMER_TIMEOUT, DeadLetterStrategy, Publishers, QueueKind, Scenario, skews_clocks};
 
@@ -93,8 +93,32 @@ fn conditions(scenario: &Scenario) -> Conditions {
         priorities,
         is_always_disturbed: is_always_disturbed(scenario),
         clock_faults: Some(BTreeMap::new()),
+        letter_routes: letter_routes(scenario),
         ..Conditions::default()
     }
+}
+
+/// Omits the clients whose messages meet no dead-letter exchange with several destinations.
+fn letter_routes(scenario: &Scenario) -> BTreeMap<ClientId, LetterRoutes> {
+    // The order is that of `client_roles`.
+    let mut groups = Vec::new();
+    for group in &scenario.publishers {
+        groups.push((group.count, scenario.letter_routes_of_publishers(group)));
+    }
+    for group in &scenario.consumers {
+        let routes = group.habits.forward.map(|queue| scenario.letter_routes_of_forwards(queue));
+        groups.push((group.count, routes.unwrap_or_default()));
+    }
+
+    let mut by_client = BTreeMap::new();
+    let mut first = 0;
+    for (count, routes) in groups {
+        if !routes.is_empty() {
+            by_client.extend((first..first + count).map(|client| (ClientId(client), routes.clone())));
+        }
+        first += count;
+    }
+    by_client
 }
 
 fn is_always_disturbed(scenario: &Scenario) -> bool {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_platform::NodeId;
 
-use crate::{EventKind, MessageId, Nanos, QueueId, QueueRules};
+use crate::{ClientId, EventKind, MessageId, Nanos, QueueId, QueueRules};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -46,7 +46,13 @@ pub struct Conditions {
     /// The power losses that the scenario allows to destroy confirmed messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsynced_losses: Vec<UnsyncedLoss>,
+    /// The routes of each client's messages through the dead-letter exchanges that lead to more than one queue.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub letter_routes: BTreeMap<ClientId, LetterRoutes>,
 }
+
+/// For a queue, the queues that certainly get a copy of a message when it dead-letters that message.
+pub type LetterRoutes = BTreeMap<QueueId, Vec<QueueId>>;
 
 /// A node has lost power while it stored a queue that confirms messages without an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

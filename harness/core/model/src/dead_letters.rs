@@ -1,15 +1,16 @@
 //! Determines the destinations of each queue's dead letters: another queue, or the queues bound to an exchange.
 //!
 //! Routing through an exchange depends on the keys and headers of the dead-lettered messages. If all of them route to
-//! one queue, the checkers can track each message there. Otherwise the checkers know only the possible destinations.
+//! one queue, the queue's rules name it. Otherwise the rules list the possible destinations, and each client that
+//! publishes has its own [`LetterRoutes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_events::{QueueId, QueueRules};
+use ferret_events::{QueueId, QueueRules, conditions::LetterRoutes};
 use warren_collections::{CollectTree, set_of};
 
 use super::{
-    Scenario,
+    Publishers, Scenario,
     check::Checker,
     file::QueueTable,
     values::{At, Field},
@@ -117,6 +118,55 @@ impl Scenario {
         })
     }
 
+    /// Returns the routes of the dead letters of a group of publishers.
+    pub fn letter_routes_of_publishers(&self, group: &Publishers) -> LetterRoutes {
+        let mut arriving = vec![BTreeSet::new(); self.queues.len()];
+        self.add_keys_of(group, &mut arriving);
+
+        // A dead letter loses its `BCC` header, so it may have no key at all.
+        if group.bcc {
+            for keys in arriving.iter_mut().filter(|keys| !keys.is_empty()) {
+                keys.insert((String::new(), group.routing.headers.clone()));
+            }
+        }
+        self.letter_routes(arriving)
+    }
+
+    /// Returns the routes of the dead letters of a consumer that forwards messages to `queue`.
+    pub fn letter_routes_of_forwards(&self, queue: usize) -> LetterRoutes {
+        let mut arriving = vec![BTreeSet::new(); self.queues.len()];
+        arriving[queue].insert(self.key_via_default_exchange(queue));
+        self.letter_routes(arriving)
+    }
+
+    /// Follows one message that a client has `published` to some queues.
+    fn letter_routes(&self, published: Vec<BTreeSet<KeyAndHeaders>>) -> LetterRoutes {
+        let mut routes = LetterRoutes::new();
+        if self.queues.iter().all(|queue| queue.rules.letters_also.is_empty()) {
+            return routes;
+        }
+
+        let exchanges = self.dead_letter_exchanges();
+        let arriving = self.with_dead_letters(published, &exchanges);
+        for (queue, exchange) in exchanges.into_iter().enumerate() {
+            let Some(exchange) = exchange else { continue };
+            if arriving[queue].is_empty() {
+                continue;
+            }
+
+            // The message can reach this queue on several paths, with another key on each.
+            let mut certain = self.queues[queue].rules.letters_also.clone();
+            for keys in &arriving[queue] {
+                let (targets, _) = self.route_dead_letters(queue, exchange, &set_of([keys.clone()]));
+                certain.retain(|target| targets.contains(target));
+            }
+            if !certain.is_empty() {
+                routes.insert(QueueId(queue as u32), certain);
+            }
+        }
+        routes
+    }
+
     /// The dead-letter exchange of each queue.
     fn dead_letter_exchanges(&self) -> Vec<Option<usize>> {
         let named = |name: &String| self.exchanges.iter().position(|exchange| exchange.name == *name);
@@ -152,29 +202,45 @@ impl Scenario {
     /// Returns, for each queue, the routing keys and headers of the messages that clients publish to it.
     fn keys_from_clients(&self) -> Vec<BTreeSet<KeyAndHeaders>> {
         let mut arriving = vec![BTreeSet::new(); self.queues.len()];
-        let via_default_exchange = |queue: usize| (self.queues[queue].name.clone(), BTreeMap::new());
         for group in &self.publishers {
-            let sent = (self.routing_key(&group.routing, group.queue), group.routing.headers.clone());
-            match group.exchange {
-                None => drop(arriving[group.queue].insert(sent)),
-                Some(exchange) => {
-                    for (queue, _) in self.matching_bindings(exchange, &sent.0, &sent.1) {
-                        arriving[queue.0 as usize].insert(sent.clone());
-                    }
-                }
-            }
+            self.add_keys_of(group, &mut arriving);
         }
         let forwarded = self.consumers.iter().filter_map(|group| group.habits.forward);
         for to in forwarded.chain(self.lockers.iter().map(|group| group.queue)) {
-            arriving[to].insert(via_default_exchange(to));
+            arriving[to].insert(self.key_via_default_exchange(to));
         }
         arriving
+    }
+
+    /// Adds the routing key and headers of a group of publishers to each queue that its messages reach.
+    fn add_keys_of(&self, group: &Publishers, arriving: &mut [BTreeSet<KeyAndHeaders>]) {
+        let sent = (self.routing_key(&group.routing, group.queue), group.routing.headers.clone());
+        match group.exchange {
+            None => drop(arriving[group.queue].insert(sent)),
+            Some(exchange) => {
+                for (queue, _) in self.matching_bindings(exchange, &sent.0, &sent.1) {
+                    arriving[queue.0 as usize].insert(sent.clone());
+                }
+            }
+        }
+    }
+
+    fn key_via_default_exchange(&self, queue: usize) -> KeyAndHeaders {
+        (self.queues[queue].name.clone(), BTreeMap::new())
     }
 
     /// Returns, for each queue, the routing keys and headers of all incoming messages, including dead letters.
     /// `exchanges` holds each queue's dead-letter exchange.
     fn incoming_keys(&self, exchanges: &[Option<usize>]) -> Vec<BTreeSet<KeyAndHeaders>> {
-        let mut arriving = self.keys_from_clients();
+        self.with_dead_letters(self.keys_from_clients(), exchanges)
+    }
+
+    /// Adds the routing keys and headers with which the `arriving` messages reach further queues as dead letters.
+    fn with_dead_letters(
+        &self,
+        mut arriving: Vec<BTreeSet<KeyAndHeaders>>,
+        exchanges: &[Option<usize>],
+    ) -> Vec<BTreeSet<KeyAndHeaders>> {
         let mut pending: Vec<usize> = (0..self.queues.len()).collect();
         while let Some(from) = pending.pop() {
             let QueueRules { dead_letters, letter_key, .. } = &self.queues[from].rules;

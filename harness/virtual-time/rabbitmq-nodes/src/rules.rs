@@ -144,6 +144,9 @@ fn allow_any_route(history: &mut History, queue: &str) {
         rules.dead_letters = None;
         rules.letters_also.clone_from(&all);
     }
+
+    // Dead letters can now reach any queue with any key, so no route through an exchange is certain.
+    history.conditions.letter_routes.clear();
 }
 
 #[cfg(test)]

@@ -83,6 +83,15 @@ impl Ledger<'_> {
         std::iter::once(self.rules(queue)).chain(begun.map(|change| &change.rules)).skip(replaced)
     }
 
+    /// Returns the queues that certainly get a copy of the message if `from` dead-letters it.
+    pub(crate) fn certain_letter_targets(&self, message: MessageId, from: QueueId) -> &[QueueId] {
+        let routes = self.history.conditions.letter_routes.get(&message.publisher);
+        match routes.and_then(|routes| routes.get(&from)) {
+            Some(targets) => targets,
+            None => self.rules(from).dead_letters.as_slice(),
+        }
+    }
+
     pub(crate) fn rules_of(&self, group: GroupId) -> &QueueRules {
         if self.history.rules.is_empty() {
             return &DEFAULT_RULES;

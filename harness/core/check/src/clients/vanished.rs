@@ -3,9 +3,9 @@
 //! A message that was requeued or left unacked must be delivered again (`settle-applied`). One that was rejected must
 //! reach the dead-letter queue (`dead-letter`). `no-confirmed-loss` covers the messages that were never delivered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ferret_events::QueueId;
+use ferret_events::{MessageId, QueueId};
 use warren_collections::CollectTree;
 use warren_platform::Reason;
 
@@ -99,7 +99,7 @@ pub(crate) fn check_dead_letters_arrive(ledger: &Ledger<'_>, evidence: &Evidence
          ({count} missing in total)",
         first.describe(ledger),
         first.describe_release(ledger),
-        target_name(ledger, first.receipt.queue)
+        target_names(ledger, first.attempt.id, first.receipt.queue)
     );
     Tally::violated(count, drain.witness(ledger, first, explanation))
 }
@@ -126,7 +126,7 @@ pub(crate) fn find_permitted_losses(ledger: &Ledger<'_>, evidence: &Evidence) ->
          \"at-least-once\"`. In RabbitMQ's definitions, it also needs the overflow `reject-publish`.",
         ledger.message(first.id),
         ledger.queue(queue),
-        target_name(ledger, queue)
+        target_names(ledger, first.id, queue)
     );
     let released = evidence.deliveries_of(ledger, first).next_back().and_then(|last| last.released(ledger));
     let events = vec![released.unwrap_or(first.published), drain.ended];
@@ -140,7 +140,20 @@ pub(crate) fn may_expire_or_overflow(ledger: &Ledger<'_>, evidence: &Evidence, a
     [Reason::Expired, Reason::Length].into_iter().any(|it| evidence.may_remove(ledger, attempt, it, ledger.end().0))
 }
 
-/// Follows the dead-letter route of a message that has left the queue of `source`.
+/// A dead letter that leaves a queue.
+#[derive(Clone, Copy)]
+struct Departure {
+    from: QueueId,
+    /// The period in which a fault can have hit it.
+    under_way: Span,
+    /// The sum of the TTLs that it has waited for in earlier queues.
+    wait_ns: u64,
+    /// The first queue on its path that may have lost it in a fault.
+    at_most_once: Option<QueueId>,
+}
+
+/// Follows all dead-letter routes of a message that has left the queue of `source`. The message is owed if it had to
+/// reach a client on any of them.
 pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt) -> Onward {
     let mut under_way = Span { from: ledger.time(source.published).0, to: u64::MAX };
     if let Some(last) = evidence.deliveries_of(ledger, source).next_back() {
@@ -150,36 +163,49 @@ pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt)
         }
     }
 
-    let mut at_most_once = None;
-    let mut wait_ns: u64 = 0;
-    let mut from = source.queue;
-    for _ in 0..ledger.history.queues.len() {
-        let Some(copy) = ledger.rules(from).dead_letters.and_then(|to| ledger.copy_in(source.id, to)) else { break };
-        let may_refuse = ledger.rules_between(copy.queue, 0, u64::MAX).any(|rules| rules.refuses)
-            && evidence.may_be_full(ledger, copy.queue);
-        if may_refuse && !has_retried(ledger, from, copy.queue) {
-            return Onward::MayBeRefused;
-        }
-        if evidence.may_be_emptied(copy) {
-            break;
+    let mut owed = None;
+    let mut may_be_lost = None;
+    let mut passed = BTreeSet::new();
+    let mut departures = VecDeque::from([Departure { from: source.queue, under_way, wait_ns: 0, at_most_once: None }]);
+    while let Some(departure) = departures.pop_front() {
+        let from = departure.from;
+        if !passed.insert(from) {
+            continue;
         }
 
-        // A classic queue may lose a message that it has not synced, and nothing waits for that sync.
-        if !ledger.promises(copy.queue).is_replicated {
-            under_way.to = u64::MAX;
-        }
-        if !ledger.promises(from).dead_letters_at_least_once && evidence.disturbances.has_node_fault(under_way) {
-            at_most_once.get_or_insert(from);
-        }
-        if !evidence.may_drop(ledger, copy) {
-            return at_most_once.map_or(Onward::Owed { wait_ns }, Onward::AtMostOnce);
-        }
+        let targets = ledger.certain_letter_targets(source.id, from).iter();
+        for copy in targets.filter_map(|target| ledger.copy_in(source.id, *target)) {
+            // RabbitMQ forwards only a few dead letters at a time, so a full target delays the other ones too.
+            let may_refuse = ledger.rules_between(copy.queue, 0, u64::MAX).any(|rules| rules.refuses)
+                && evidence.may_be_full(ledger, copy.queue);
+            if may_refuse && !has_retried(ledger, from, copy.queue) {
+                return Onward::MayBeRefused;
+            }
+            if evidence.may_be_emptied(copy) {
+                continue;
+            }
 
-        wait_ns = wait_ns.saturating_add(ttl_ns(ledger, copy, u64::MAX).unwrap_or(0));
-        under_way.to = u64::MAX;
-        from = copy.queue;
+            // A classic queue may lose a message that it has not synced, and nothing waits for that sync.
+            let Departure { mut under_way, wait_ns, mut at_most_once, .. } = departure;
+            if !ledger.promises(copy.queue).is_replicated {
+                under_way.to = u64::MAX;
+            }
+            if !ledger.promises(from).dead_letters_at_least_once && evidence.disturbances.has_node_fault(under_way) {
+                at_most_once.get_or_insert(from);
+            }
+
+            if evidence.may_drop(ledger, copy) {
+                let wait_ns = wait_ns.saturating_add(ttl_ns(ledger, copy, u64::MAX).unwrap_or(0));
+                let under_way = Span { to: u64::MAX, ..under_way };
+                departures.push_back(Departure { from: copy.queue, under_way, wait_ns, at_most_once });
+            } else if let Some(queue) = at_most_once {
+                may_be_lost.get_or_insert(Onward::AtMostOnce(queue));
+            } else {
+                owed.get_or_insert(Onward::Owed { wait_ns });
+            }
+        }
     }
-    Onward::MayEnd
+    owed.or(may_be_lost).unwrap_or(Onward::MayEnd)
 }
 
 /// Returns whether `source` must have sent its refused dead letters again, at a time when `target` had room.
@@ -225,8 +251,9 @@ fn given_up<'a>(ledger: &'a Ledger<'_>, evidence: &'a Evidence) -> impl Iterator
     })
 }
 
-fn target_name(ledger: &Ledger<'_>, queue: QueueId) -> String {
-    ledger.rules(queue).dead_letters.map(|to| ledger.queue(to)).unwrap_or_default()
+fn target_names(ledger: &Ledger<'_>, message: MessageId, queue: QueueId) -> String {
+    let targets = ledger.certain_letter_targets(message, queue).iter();
+    targets.map(|target| ledger.queue(*target)).collect::<Vec<_>>().join(" or ")
 }
 
 /// A final drain that found every queue empty.
@@ -253,7 +280,8 @@ impl FinalDrain {
     fn witness(&self, ledger: &Ledger<'_>, last: Seen<'_>, explanation: String) -> Witness {
         let events = [last.receipt.received, self.ended].into_iter().chain(last.released(ledger)).collect();
         let mut witness = Witness::new(explanation, events);
-        witness.subjects.extend(ledger.rules(last.receipt.queue).dead_letters.map(Subject::Queue));
+        let targets = ledger.certain_letter_targets(last.attempt.id, last.receipt.queue);
+        witness.subjects.extend(targets.iter().copied().map(Subject::Queue));
         witness
     }
 }

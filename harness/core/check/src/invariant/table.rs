@@ -277,6 +277,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a dead letter did not arrive where it should",
         applies: Some(("a queue has a dead-letter queue", |history| {
             history.rules.iter().any(|rules| rules.dead_letters.is_some())
+                || !history.conditions.letter_routes.is_empty()
         })),
         excuses: "Duplicates. A message that the target enqueued and then dropped, or lost to a purge or a no-ack \
             consumer. If a queue of RabbitMQ dead-letters at most once, a loss during a fault is a warning.",

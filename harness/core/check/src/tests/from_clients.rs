@@ -206,6 +206,54 @@ fn the_limit_of_a_dead_letter_queue_excuses_a_loss_only_if_the_run_can_reach_it(
     missing(1).accepted(NoConfirmedLoss);
 }
 
+/// Starts a history in which `orders` has a TTL, and its dead-letter exchange leads to `other` and `audit`. pub-1's
+/// dead letters go to both. Nothing is known about those of pub-2.
+fn with_two_dead_letter_queues() -> Story {
+    const AUDIT: QueueId = QueueId(2);
+    let letters_also = vec![OTHER, AUDIT];
+    let mut story = rabbitmq_with(QueueRules { ttl_ms: Some(1_000), letters_also, ..QueueRules::default() });
+
+    let history = &mut story.history;
+    history.queues.push("audit".to_owned());
+    history.rules.push(QueueRules::default());
+    history.conditions.queues.push(QueueTraits { is_quorum: true, dead_letters_at_least_once: false });
+    history.conditions.letter_routes.insert(ClientId(0), [(ORDERS, vec![OTHER, AUDIT])].into());
+    story
+}
+
+#[test]
+fn an_expired_message_must_reach_one_of_several_dead_letter_queues() {
+    let published = || with_two_dead_letter_queues().put(m(1)).wait(2);
+    published().parked(m(1), Reason::Expired).finished().accepted(NoConfirmedLoss);
+    published().finished().rejected(NoConfirmedLoss, "pub-1/1");
+}
+
+#[test]
+fn a_rejected_message_must_reach_one_of_several_dead_letter_queues() {
+    let rejected = || with_two_dead_letter_queues().holding_one().reject_tag(1, false);
+    rejected().parked(m(1), Reason::Rejected).finished().accepted(DeadLetter);
+    rejected().finished().rejected(DeadLetter, "never reached the dead-letter queue other or audit");
+}
+
+#[test]
+fn several_dead_letter_queues_excuse_a_loss_only_if_each_can_drop_the_message() {
+    let missing_with_limits_on = |limited: &[usize]| {
+        let mut story = with_two_dead_letter_queues();
+        for queue in limited {
+            story.history.rules[*queue].length_max = Some(1);
+        }
+        story.put(m(1)).put(m(2)).wait(2).parked(m(2), Reason::Expired).finished()
+    };
+
+    missing_with_limits_on(&[1]).rejected(NoConfirmedLoss, "pub-1/1");
+    missing_with_limits_on(&[1, 2]).accepted(NoConfirmedLoss);
+}
+
+#[test]
+fn a_dead_letter_without_a_certain_route_is_not_owed() {
+    with_two_dead_letter_queues().put(m2(1)).finished().accepted(NoConfirmedLoss);
+}
+
 #[test]
 fn a_ttl_excuses_no_message_that_a_later_one_passed_in_time() {
     let passed_after = |seconds| {
