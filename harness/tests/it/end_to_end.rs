@@ -109,6 +109,39 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     assert!(liveness.explanation.as_deref().is_some_and(|reason| reason.contains("drain")), "{liveness:?}");
 }
 
+/// Runs a scenario in which 60 messages leave `q` for a dead-letter queue that takes one at a time.
+fn run_with_full_dead_letter_queue(keys: &str) -> RunOutput {
+    let text = format!(
+        "version = 1\nname = 'full'\ncluster.nodes = 1\nrun.duration = '2s'\n{keys}
+         publishers = [{{ name = 'pub', queue = 'q', rate = 50, messages = 60 }}]
+         queues = [
+             {{ name = 'q', ttl = '300ms', dead-letters = 'dead' }},
+             {{ name = 'dead', max-length = 1, overflow = 'reject-publish' }},
+         ]"
+    );
+    fixture::run(&fixture::parse(&text), 1)
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_drain_waits_for_the_dead_letters_that_a_full_queue_has_refused() {
+    let expired = run_with_full_dead_letter_queue("");
+    fixture::assert_passed(&expired);
+    assert_eq!(expired.record.messages.drained, 60);
+
+    let rejected = run_with_full_dead_letter_queue("consumers = [{ name = 'con', queue = 'q', reject = 1.0 }]");
+    fixture::assert_passed(&rejected);
+    assert_eq!(rejected.record.messages.drained, 60);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_limit_that_ends_the_drain_while_dead_letters_arrive_leaves_the_run_undecided() {
+    let output = run_with_full_dead_letter_queue("run.drain = '2s'");
+    assert_eq!(output.record.verdict(), Verdict::Undecided, "{:?}", output.record.reason_texts());
+    assert_eq!(invariant(&output, "no-confirmed-loss").verdict(), InvariantVerdict::Undecided);
+}
+
 /// Delayed messages published while the clock was ahead are late by the size of the jump.
 #[test]
 #[ignore = "second tier: slow"]

@@ -7,7 +7,7 @@ use ferret_model::{DisconnectMode, Scenario};
 
 use crate::{
     Backend, Faults, PhaseResult, Workload,
-    clients::{Phase, WorkloadState, drain_duration_max},
+    clients::{Phase, WorkloadState, drain_duration_max, drain_follows_arrivals},
 };
 
 /// The clients count as idle after this time without a confirm or a delivery.
@@ -90,8 +90,18 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
         backend.wait_for_dead_letters(self.stop).await?;
 
         self.state.phase.set(Phase::Drain);
-        let is_drained = |_: &B| self.state.recorder.milestones().drained;
-        backend.wait(self.stop, drain_duration_max(self.scenario), Faults::Off, is_drained).await?;
+        let recorder = &self.state.recorder;
+        let is_drained = |_: &B| recorder.milestones().drained;
+        loop {
+            let drained_before = recorder.drained_messages();
+            backend.wait(self.stop, drain_duration_max(self.scenario), Faults::Off, is_drained).await?;
+
+            let has_advanced = recorder.drained_messages() > drained_before;
+            if is_drained(backend) || !has_advanced || !drain_follows_arrivals(self.scenario.run.drain) {
+                break;
+            }
+        }
+
         backend.wait_for_replicas(self.stop).await?;
         self.state.phase.set(Phase::Done);
         Ok(())

@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use ferret_events::{Nanos, recorder::Recorder};
-use ferret_model::Scenario;
+use ferret_model::{DEFAULT_DRAIN, Scenario};
 
 /// The factor by which the drain may extend its time limit. It does so while messages still arrive (late, because a
 /// clock was ahead) or nodes are unreachable.
@@ -66,7 +66,13 @@ impl WorkloadState {
     }
 }
 
-/// Returns an upper bound on the duration of the scenario's drain.
+/// Returns whether a drain with this limit continues as long as new messages arrive. A user's own limit is binding.
+pub fn drain_follows_arrivals(limit: Duration) -> bool {
+    limit == DEFAULT_DRAIN
+}
+
+/// Returns an upper bound on the duration of the scenario's drain. If it [follows arrivals](drain_follows_arrivals),
+/// the bound counts from the last new message.
 pub fn drain_duration_max(scenario: &Scenario) -> Duration {
     let visits = scenario.queues.len() as u64 * (scenario.cluster.nodes + scenario.cluster.spares);
     let round = TIME_PER_QUEUE_AND_NODE * u32::try_from(visits).unwrap_or(u32::MAX);

@@ -9,6 +9,7 @@ use warren_platform::NodeId;
 
 use super::{
     Change, ChangeId, ChannelId, ClientId, Connection, Event, EventKind, History, MessageId, Nanos, PublishOutcome,
+    QueueId,
 };
 
 /// The only writer of a run's history. Shared by every client, fault and node of the simulation.
@@ -30,6 +31,8 @@ pub struct Recorder {
     confirmed_unseen: RefCell<BTreeSet<MessageId>>,
     /// Publishes without an outcome that no client has received yet.
     open_unseen: RefCell<BTreeSet<MessageId>>,
+    /// The messages that each queue has delivered since the final drain began. `None` before the drain.
+    drained: RefCell<Option<BTreeSet<(QueueId, MessageId)>>>,
 }
 
 type Watcher = Box<dyn Fn(&Event)>;
@@ -64,6 +67,7 @@ impl Recorder {
             milestones: Cell::default(),
             confirmed_unseen: RefCell::default(),
             open_unseen: RefCell::default(),
+            drained: RefCell::default(),
         }
     }
 
@@ -96,12 +100,17 @@ impl Recorder {
                     self.confirmed_unseen.borrow_mut().insert(*message);
                 }
             }
-            EventKind::Deliver { delivery, .. } | EventKind::GetReply { delivery: Some(delivery), .. } => {
+            EventKind::Deliver { queue, delivery, .. }
+            | EventKind::GetReply { queue, delivery: Some(delivery), .. } => {
                 if let Some(message) = delivery.message {
                     self.open_unseen.borrow_mut().remove(&message);
                     self.confirmed_unseen.borrow_mut().remove(&message);
+                    if let Some(drained) = self.drained.borrow_mut().as_mut() {
+                        drained.insert((*queue, message));
+                    }
                 }
             }
+            EventKind::DrainBegan => _ = self.drained.borrow_mut().get_or_insert_default(),
             _ => {}
         }
         self.update_progress(&kind);
@@ -190,6 +199,13 @@ impl Recorder {
     /// Stops counting those messages, because no queue holds them any more. The checkers decide whether they were lost.
     pub fn give_up_unseen(&self) {
         self.confirmed_unseen.take();
+    }
+
+    /// Returns how many messages the queues have delivered since the final drain began. Repeats do not count, so the
+    /// number stops growing even if a broker ignores acks.
+    #[doc(hidden)]
+    pub fn drained_messages(&self) -> usize {
+        self.drained.borrow().as_ref().map_or(0, BTreeSet::len)
     }
 
     fn update_progress(&self, kind: &EventKind) {

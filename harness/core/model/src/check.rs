@@ -264,7 +264,7 @@ impl Checker<'_> {
         };
         Run {
             duration,
-            drain: self.duration(&table.drain, seconds(20), LONG),
+            drain: self.duration(&table.drain, Spread::exactly(crate::DEFAULT_DRAIN), LONG),
             seeds,
             tick,
             client: named(&table.client, ClientKind::from_name).unwrap_or(ClientKind::Native),

@@ -113,7 +113,7 @@ pub(super) struct ReproTable {
 pub(super) struct RunTable {
     /// How long clients publish, in virtual time. Ferret then heals all faults, drains the queues and checks the run.
     pub(super) duration: Field<DurationText>,
-    /// The timeout for the final drain. Default 20s.
+    /// The timeout for the final drain. Default 20s, which is extended as long as new messages arrive.
     pub(super) drain: Field<DurationText>,
     /// The seeds to run with, unless the command line names others. Default: seed 1 only.
     pub(super) seeds: Field<SeedsTable>,

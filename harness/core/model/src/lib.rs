@@ -89,6 +89,9 @@ pub use text::{ValueError, budget, duration, limit, parse_size};
 pub use trigger::{MessageCounter, Repeat, STEP_TRIGGER, TRIGGER_EVENTS, Trigger, TriggerEvent};
 pub use values::{At, Field, Name, names};
 
+/// The default of `[run] drain`.
+pub const DEFAULT_DRAIN: std::time::Duration = std::time::Duration::from_secs(20);
+
 /// The JSON schema of scenario files.
 pub fn schema() -> schemars::Schema {
     let mut schema = schemars::schema_for!(file::File);

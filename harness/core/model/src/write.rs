@@ -110,7 +110,7 @@ impl Scenario {
         line(out, "duration", time(run.duration));
         let seconds = Duration::from_secs;
         for (key, value, default) in [
-            ("drain", run.drain, seconds(20)),
+            ("drain", run.drain, crate::DEFAULT_DRAIN),
             ("liveness", run.liveness, seconds(15)),
             ("publish-timeout", run.publish_timeout, seconds(10)),
             ("tick", run.tick, crate::check::default_tick(self.has_processes())),

@@ -3,14 +3,14 @@
 //! One client connects to each node in turn. It consumes until the queue is idle and `basic.get` reports it empty. It
 //! repeats this until every confirmed message has been received by some client, or until its time limit. The repetition
 //! avoids false reports of loss: a message may still be held by a dead connection that the broker has not timed out
-//! yet.
+//! yet. A full dead-letter queue gets its messages a few at a time, so the drain also waits for the broker's next try.
 //!
 //! A stream keeps its messages. The drain reads it once, and continues through each node where the last one ended.
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_engine::clients::DRAIN_LIMIT_FACTOR_MAX;
-use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Settle};
+use ferret_engine::clients::{DRAIN_LIMIT_FACTOR_MAX, drain_follows_arrivals};
+use ferret_events::{ChannelId, CloseReason, EventKind, History, QueueId, QueueRules, Settle, conditions::Broker};
 use ferret_model::QueueKind;
 use warren_platform::{NodeId, Platform};
 
@@ -25,6 +25,8 @@ pub use crate::compat::drain::*;
 /// If a queue delivers nothing for this long, the drain stops consuming and checks it with `basic.get`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Warren sends a refused dead letter again after 1 s. The checkers allow 2 s for a message to arrive.
+const DEAD_LETTER_RETRY_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct DrainPlan {
@@ -49,17 +51,21 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
         wait_for_returns(&platform, &workload).await;
     }
 
+    let retries_dead_letters = workload.recorder.read(may_retry_dead_letters);
+    let mut last_arrival = began;
     let mut errors = Vec::new();
     let mut rounds = 0;
     let cursors: Vec<_> =
         plan.roles.iter().map(|role| role.setup.is_of_stream().then(StreamCursor::of_drain)).collect();
     let complete = loop {
-        let elapsed = platform.now() - began;
+        let round_began = platform.now();
+        let elapsed = round_began - began;
         let last_round = elapsed >= plan.limit;
         errors.clear();
         rounds += 1;
         workload.recorder.record(EventKind::DrainBegan);
         let unseen = workload.recorder.confirmed_unseen();
+        let drained_before = workload.recorder.drained_messages();
         for (role, cursor) in plan.roles.iter().zip(&cursors) {
             for index in 0..(plan.nodes)() {
                 let (node, address) = (role.choose)(index);
@@ -68,6 +74,11 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
                 }
             }
         }
+        if workload.recorder.drained_messages() > drained_before {
+            last_arrival = platform.now();
+        }
+        let quiet = round_began.saturating_sub(last_arrival);
+
         let all_seen = workload.recorder.confirmed_unseen() == 0 && (rounds > 1 || !plan.twice);
         // A length-limited queue accepts dead letters and delayed messages a few at a time, and appears empty in
         // between.
@@ -75,17 +86,29 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
         if last_round && is_still_receiving {
             errors.push("messages still came in the last round".to_owned());
         }
-        let needs_no_more_rounds = all_seen || last_round;
-        if errors.is_empty() && needs_no_more_rounds {
-            break true;
-        }
-        if elapsed >= plan.limit * DRAIN_LIMIT_FACTOR_MAX {
-            break false;
+
+        if errors.is_empty() {
+            let awaits_retry = retries_dead_letters && quiet < DEAD_LETTER_RETRY_MAX;
+            if (all_seen || last_round) && !awaits_retry {
+                break true;
+            }
+        } else {
+            let is_extended = drain_follows_arrivals(plan.limit) && quiet < plan.limit;
+            if elapsed >= plan.limit * DRAIN_LIMIT_FACTOR_MAX && !is_extended {
+                break false;
+            }
         }
         platform.sleep(RECONNECT_DELAY).await;
     };
     workload.recorder.record(EventKind::DrainEnded { complete, reason: errors.join("; ") });
     workload.busy.set(workload.busy.get() - 1);
+}
+
+/// Returns whether a queue can hold back a dead letter that its full target has refused, and send it again soon.
+/// RabbitMQ takes minutes for that, so the checkers do not expect those messages in the drain.
+fn may_retry_dead_letters(history: &History) -> bool {
+    let refuses = |target: QueueId| history.rules.get(target.0 as usize).is_some_and(|rules| rules.refuses);
+    history.conditions.broker == Broker::Warren && history.rules.iter().flat_map(QueueRules::letter_queues).any(refuses)
 }
 
 /// Waits until the other clients have closed their channels, and the queues have taken back their messages. Without the

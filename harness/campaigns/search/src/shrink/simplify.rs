@@ -15,7 +15,7 @@ pub(super) fn restore_defaults(_: Goal, best: &Reproduction) -> Vec<Proposal> {
     type Change = fn(&mut Scenario);
     let changes: [Change; 34] = [
         |scenario| scenario.run.publish_timeout = millis(10_000),
-        |scenario| scenario.run.drain = millis(20_000),
+        |scenario| scenario.run.drain = ferret_model::DEFAULT_DRAIN,
         |scenario| scenario.run.net = Net { latency: spread_of(1, 5), loss: 0.0, duplicate: 0.0 },
         |scenario| scenario.run.net.loss = 0.0,
         |scenario| scenario.run.net.duplicate = 0.0,
