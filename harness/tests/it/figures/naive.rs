@@ -423,7 +423,7 @@ fn release(event: &EventKind, channel: ChannelId, tag: u64) -> Option<bool> {
 }
 
 /// Returns when the first fault began that is not mild.
-fn first_disturbance(run: &Run) -> u64 {
+pub(super) fn first_disturbance(run: &Run) -> u64 {
     let is_mild = |step: u32| {
         let text = &run.case.text[run.scenario.steps[step as usize - 1].span.clone()];
         text.contains("add = '1ms'") || text.contains("sync = '4ms'")

@@ -9,7 +9,7 @@ use warren_platform::Observation;
 use super::{
     Run,
     draw::{Effect, Platform},
-    naive::{MS, Naive, Outage, Samples, Span, publishers},
+    naive::{MS, Naive, Outage, Samples, Span, first_disturbance, publishers},
 };
 
 const SECOND: u64 = 1000 * MS;
@@ -103,7 +103,9 @@ pub(super) fn row(metric: Metric, run: &Run, naive: &Naive) -> Row {
                 recovery_of_first_confirm(run, naive)
             },
         },
-        Metric::ThroughputMin => Row { naive: Expected::exactly(throughput(naive)), truth: idle_second(run, naive) },
+        Metric::ThroughputMin => {
+            Row { naive: Expected::exactly(throughput(run, naive)), truth: idle_second(run, naive) }
+        }
         // A live run has the sampled sizes of whole processes, and refuses a threshold on them.
         Metric::DiskMax | Metric::MemoryMax if run.case.platform == Platform::Live => Row { naive: ANY, truth: ANY },
         Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax if !is_warren && !is_application => not_measured,
@@ -278,8 +280,18 @@ fn recovery_of_first_confirm(run: &Run, naive: &Naive) -> Expected {
     Expected::at_least(first.map_or(0, |at| (at - span.to).saturating_sub(clock_slack(run))))
 }
 
-fn throughput(naive: &Naive) -> Option<u64> {
-    let first = naive.publishes.first()?.sent;
+/// The seconds count from the first publish, or from its due time if a fault can have delayed it.
+fn start_of_throughput(run: &Run, naive: &Naive) -> u64 {
+    let sent = naive.publishes.first().map_or(naive.load_end, |publish| publish.sent);
+    if sent < first_disturbance(run).min(naive.load_end) {
+        return sent;
+    }
+    let confirming = publishers(run).into_iter().filter(|group| group.confirms || group.transactions);
+    confirming.map(|group| group.start.map_or(0, nanos)).fold(sent, u64::min)
+}
+
+fn throughput(run: &Run, naive: &Naive) -> Option<u64> {
+    let first = start_of_throughput(run, naive);
     let confirms = naive.publishes.iter().filter(|it| it.outcome == PublishOutcome::Confirmed);
     let in_second = |second: u64| confirms.clone().filter(|it| (it.answered - first) / SECOND == second).count() as u64;
     (0..naive.load_end.saturating_sub(first) / SECOND).map(in_second).min()
@@ -287,8 +299,10 @@ fn throughput(naive: &Naive) -> Option<u64> {
 
 /// A blackout that covers a whole second leaves it without a confirm.
 fn idle_second(run: &Run, naive: &Naive) -> Expected {
-    let first = naive.publishes.first().map_or(0, |publish| publish.sent);
-    let covers_second = |span: Span| (span.from + IN_FLIGHT - first).div_ceil(SECOND) < (span.to - first) / SECOND;
+    let first = start_of_throughput(run, naive);
+    let covers_second = |span: Span| {
+        (span.from + IN_FLIGHT).saturating_sub(first).div_ceil(SECOND) < span.to.saturating_sub(first) / SECOND
+    };
     if blackout(run).is_some_and(covers_second) { Expected::Between(0, 0) } else { ANY }
 }
 

@@ -16,6 +16,8 @@ pub struct Demand {
     clients: Vec<Client>,
     /// The number of replicas that each queue is known to have, by id.
     replicas: Vec<u64>,
+    /// When the first publish of a client that waits for confirms is due.
+    pub(super) first_due: Option<u64>,
     pub(super) nodes: u64,
     pub(super) has_application: bool,
     /// Whether clients purge, delete or unbind queues, so that a message may not be where the scenario routes it.
@@ -109,9 +111,11 @@ impl Demand {
 
         let is_replicated = |queue: &Queue| queue.kind == QueueKind::Quorum || scenario.is_stream(queue);
         let replicas = scenario.queues.iter().map(|it| if is_replicated(it) { it.group_size } else { 1 });
+        let confirming = scenario.publishers.iter().filter(|group| group.confirms || group.transactions);
         Self {
             clients,
             replicas: replicas.collect(),
+            first_due: confirming.map(|group| group.start.map_or(0, nanos)).min(),
             nodes: scenario.cluster.nodes,
             has_application: false,
             has_admins: !scenario.admins.is_empty(),
@@ -124,6 +128,7 @@ impl Demand {
         Self {
             clients: Vec::new(),
             replicas: Vec::new(),
+            first_due: None,
             nodes: scenario.cluster.nodes,
             has_application: true,
             has_admins: false,

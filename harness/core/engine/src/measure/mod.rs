@@ -138,7 +138,7 @@ impl Meter {
             EventKind::Publish { .. } => {
                 self.counts.published += 1;
                 self.buckets.published(at);
-                self.throughput.published(at.0);
+                self.throughput.begin(self.waits.wanted_confirms_since(at.0));
             }
             EventKind::PublishOutcome { message, outcome } => self.outcome(at, message, outcome),
             EventKind::Deliver { channel, queue, delivery }
@@ -192,7 +192,11 @@ impl Meter {
         former.unavailable_max_ns = former.unavailable_max_ns.max(self.longest_stall);
 
         self.waits.finish(self.now.0);
-        let throughput_min = self.waits.log.load_stopped.and_then(|stopped| self.throughput.min(stopped));
+        let throughput_min = self.waits.log.load_stopped.and_then(|stopped| {
+            // If no publisher could ever connect, each second counts as idle.
+            self.throughput.begin(self.waits.wanted_confirms_since(stopped));
+            self.throughput.min(stopped)
+        });
         let figures =
             Figures { throughput_min, former, ..figures::summarize(&self.waits, &history.queues, &mut latency) };
         RunMetrics {

@@ -130,6 +130,27 @@ fn an_outage_counts_from_the_publish_that_was_due() {
     assert_eq!(figures.confirm.unwrap().max_ns, 10 * MS);
 }
 
+/// The publisher starts at 1 s, and publishes twice a second from `first_publish_ms` until the load ends at 8 s.
+fn throughput_after_a_fault(first_publish_ms: u64) -> Option<u32> {
+    let mut script = Script::plain("rate = 2, start = '1s'");
+    script.fault(500, first_publish_ms, stops(&[1, 2, 3]));
+    for ms in (first_publish_ms..8000).step_by(500) {
+        script.confirmed(ms, 0);
+    }
+    script.measure(8000).figures.throughput_min
+}
+
+#[test]
+fn throughput_counts_the_seconds_in_which_a_late_publisher_could_not_connect() {
+    assert_eq!(throughput_after_a_fault(4000), Some(0));
+    assert_eq!(throughput_after_a_fault(8000), Some(0), "it never connects");
+}
+
+#[test]
+fn throughput_does_not_count_the_seconds_before_a_publisher_starts() {
+    assert_eq!(throughput_after_a_fault(1000), Some(2));
+}
+
 #[test]
 fn a_crashed_publisher_wants_nothing() {
     let mut script = interrupted();

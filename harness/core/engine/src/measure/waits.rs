@@ -176,6 +176,15 @@ impl Waits {
         delivered
     }
 
+    /// Returns since when publishers have wanted confirms, if the first publish is sent at `first_publish`. A fault can
+    /// delay that publish far beyond its due time.
+    pub(super) fn wanted_confirms_since(&self, first_publish: u64) -> u64 {
+        match self.demand.first_due {
+            Some(due) if self.is_disturbed => due.min(first_publish),
+            _ => first_publish,
+        }
+    }
+
     /// Ends all waits at the end of the history.
     pub(super) fn finish(&mut self, end: u64) {
         self.publishes.finish(end, &mut self.log);
