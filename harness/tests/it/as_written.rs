@@ -163,6 +163,35 @@ fn a_habit_that_never_occurs_is_named() {
     assert_eq!(warning(&cancelling("1s"), "habit-unused"), None);
 }
 
+/// Returns the warning `habit-unused` of a run whose publisher has these keys.
+fn warning_about_publisher(keys: &str) -> Option<String> {
+    let output = run_with(&format!(
+        "queues = [{{ name = 'q' }}]\nrun.disk.sync = '50ms'\npublishers = [{{ name = 'pub', queue = 'q', {keys} }}]"
+    ));
+    warning(&output, "habit-unused").map(str::to_owned)
+}
+
+#[test]
+fn a_publisher_that_stays_far_below_its_rate_is_named() {
+    let text = warning_about_publisher("rate = 60, transactions = true").expect("each commit takes an fsync");
+    assert!(text.contains("`pub` published at most") && text.contains("its `rate` is 60"), "{text}");
+}
+
+#[test]
+fn a_publisher_that_reaches_its_rate_or_sends_all_its_messages_is_not_named() {
+    assert_eq!(warning_about_publisher("rate = 10, transactions = true"), None);
+    assert_eq!(warning_about_publisher("rate = 60, messages = 5"), None);
+}
+
+#[test]
+fn a_publisher_is_not_named_if_a_fault_held_it_back() {
+    let output = run_with(&format!(
+        "queues = [{{ name = 'q' }}]\n{CLIENTS}
+         timeline.steps = [{{ at = '200ms', kill = {{ node = 'all' }}, for = '3700ms' }}]"
+    ));
+    assert_eq!(warning(&output, "habit-unused"), None);
+}
+
 #[test]
 fn a_lowered_priority_is_named_and_checked_as_it_was_sent() {
     let output = run_with(

@@ -251,7 +251,7 @@ impl Evaluator<'_> {
         warnings.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
         if !self.has_application {
             warnings.extend(settings::changed(scenario, if is_live { Setting::Live } else { Setting::Simulation }));
-            warnings.extend(settings::unused_habits(scenario, &metrics.habits).filter(|_| is_complete));
+            warnings.extend(settings::unused_habits(scenario, &metrics.habits, &record.faults).filter(|_| is_complete));
         }
         warnings
     }

@@ -1,10 +1,22 @@
 //! Warns of the keys that a run has changed or ignored, of habits that never occurred, and of reversed limits.
 
+use std::time::Duration;
+
 use ferret_events::ClientId;
-use ferret_model::{Consumers, DisconnectMode, OnCancel, Scenario, Setting};
-use ferret_record::{FindingName, InvariantResult};
+use ferret_model::{Consumers, DisconnectMode, OnCancel, Publishers, Scenario, Setting};
+use ferret_record::{FaultRecord, FindingName, InvariantResult};
 
 use crate::measure::{Habit, Habits};
+
+/// A publisher is far below its `rate` if it reaches less than this share in its best second. The rounding of a low
+/// rate cannot cost half of it.
+const RATE_SHARE_MIN: f64 = 0.5;
+
+/// A period of this length contains a whole second of the run.
+const FULL_RATE_PERIOD_MIN: Duration = Duration::from_secs(2);
+
+/// How long after its end a fault can still delay a publisher, which may have to detect a dead connection.
+const FAULT_AFTERMATH: Duration = Duration::from_secs(15);
 
 pub(super) fn changed(scenario: &Scenario, setting: Setting) -> Option<InvariantResult> {
     // A live run has already replaced the client library in its copy of the scenario.
@@ -42,7 +54,7 @@ pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
     Some(result)
 }
 
-pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits) -> Option<InvariantResult> {
+pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits, faults: &[FaultRecord]) -> Option<InvariantResult> {
     // The user cannot change the habits that a swarm draws.
     if scenario.swarm.as_ref().is_some_and(|swarm| swarm.clients || swarm.combinations) {
         return None;
@@ -57,7 +69,12 @@ pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits) -> Option<Inva
 
     let mut missing = Vec::new();
     for group in &scenario.publishers {
-        if !members(group.count).any(|client| habits.has_shown(client, Habit::Publish)) {
+        let clients = Vec::from_iter(members(group.count));
+        if clients.iter().any(|client| habits.has_shown(*client, Habit::Publish)) {
+            if has_time_for_full_rate(scenario, group, faults) {
+                missing.extend(unreached_rate(group, &clients, habits));
+            }
+        } else {
             missing.push(format!("`{}` never published", group.name));
         }
     }
@@ -72,6 +89,48 @@ pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits) -> Option<Inva
 
     let lost = "the clients did not do all that the scenario asks for";
     warning("habit-unused", "each habit of the clients occurs", lost, &missing)
+}
+
+/// Returns whether the publishers had a whole second at their full `rate` in which no fault can have delayed them.
+fn has_time_for_full_rate(scenario: &Scenario, group: &Publishers, faults: &[FaultRecord]) -> bool {
+    let end = group.until.map_or(scenario.run.duration, |until| until.min(scenario.run.duration));
+
+    let mut disturbances = Vec::new();
+    for fault in faults {
+        let Some(began) = fault.began_ns.map(Duration::from_nanos) else { continue };
+        let ended = fault.ended_ns.map_or(end, Duration::from_nanos);
+        disturbances.push((began, ended + FAULT_AFTERMATH));
+    }
+    disturbances.sort_unstable();
+
+    let mut calm_since = group.start.unwrap_or_default() + group.ramp.unwrap_or_default();
+    for (from, to) in disturbances {
+        if from.min(end) >= calm_since + FULL_RATE_PERIOD_MIN {
+            return true;
+        }
+        calm_since = calm_since.max(to);
+    }
+    end >= calm_since + FULL_RATE_PERIOD_MIN
+}
+
+/// Describes a group of publishers whose `clients` all stayed far below their `rate`.
+fn unreached_rate(group: &Publishers, clients: &[ClientId], habits: &Habits) -> Option<String> {
+    // A client that has sent all of its `messages` may have needed less than a second for them.
+    let has_sent_all = |client: &ClientId| group.messages.is_some_and(|limit| habits.published(*client) >= limit);
+    if clients.iter().any(has_sent_all) {
+        return None;
+    }
+
+    let peak = clients.iter().map(|client| habits.peak_rate(*client)).max()?;
+    if peak as f64 >= group.rate * RATE_SHARE_MIN {
+        return None;
+    }
+    let limit = if group.transactions { "each commit" } else { "confirms at its `in-flight` limit" };
+    Some(format!(
+        "`{}` published at most {peak} messages a second, although its `rate` is {}. A client waits for {limit}, so \
+         lower the rate or raise `count`",
+        group.name, group.rate
+    ))
 }
 
 fn asked_habits(group: &Consumers) -> impl Iterator<Item = (&'static str, Habit)> {

@@ -1,8 +1,10 @@
-//! Records which of their habits the built-in clients have shown.
+//! Records which of their habits the built-in clients have shown, and how fast they have published.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_events::{ChannelId, ClientId, CloseReason, EventKind, Settle};
+use ferret_events::{ChannelId, ClientId, CloseReason, Event, EventKind, Nanos, Settle};
+
+const SECOND_NS: u64 = 1_000_000_000;
 
 /// Something that a client does because a key of the scenario asks for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +24,30 @@ pub(crate) enum Habit {
 pub(crate) struct Habits {
     clients: BTreeMap<ChannelId, ClientId>,
     shown: BTreeSet<(ClientId, Habit)>,
+    paces: BTreeMap<ClientId, Pace>,
+}
+
+/// Counts the publishes of one client in each second of the run.
+#[derive(Default)]
+struct Pace {
+    second: u64,
+    in_second: u64,
+    /// The most publishes in any second so far.
+    peak: u64,
+    total: u64,
+}
+
+impl Pace {
+    fn count(&mut self, at: Nanos) {
+        let second = at.0 / SECOND_NS;
+        if second != self.second {
+            self.second = second;
+            self.in_second = 0;
+        }
+        self.in_second += 1;
+        self.peak = self.peak.max(self.in_second);
+        self.total += 1;
+    }
 }
 
 impl Habits {
@@ -29,10 +55,22 @@ impl Habits {
         self.shown.contains(&(client, habit))
     }
 
-    pub(super) fn observe(&mut self, event: &EventKind) {
-        match *event {
+    /// Returns the most messages that the client has published in one second.
+    pub(crate) fn peak_rate(&self, client: ClientId) -> u64 {
+        self.paces.get(&client).map_or(0, |pace| pace.peak)
+    }
+
+    pub(crate) fn published(&self, client: ClientId) -> u64 {
+        self.paces.get(&client).map_or(0, |pace| pace.total)
+    }
+
+    pub(super) fn observe(&mut self, event: &Event) {
+        match event.kind {
             EventKind::ChannelOpened { client, channel, .. } => _ = self.clients.insert(channel, client),
-            EventKind::Publish { channel, .. } => self.show(channel, Habit::Publish),
+            EventKind::Publish { message, channel, .. } => {
+                self.show(channel, Habit::Publish);
+                self.paces.entry(message.publisher).or_default().count(event.at);
+            }
             EventKind::Cancel { channel, .. } => self.show(channel, Habit::Cancel),
             EventKind::Settle { channel, settle, .. } => match settle {
                 Settle::Ack { multiple: false } => {}

@@ -127,7 +127,7 @@ impl Meter {
             self.former.observe(event);
             self.sometimes.observe(&event.kind, self.draining);
             self.lanes.observe(event);
-            self.habits.observe(&event.kind);
+            self.habits.observe(event);
             self.discards.observe(&event.kind, self.draining);
         }
     }
