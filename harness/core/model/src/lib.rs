@@ -83,7 +83,7 @@ pub use required::skews_clocks;
 pub use risks::Risk;
 pub use routes::{Binding, BindingPath, Exchange, ExchangeKind, Routing, binding_matches};
 pub use subscribers::Subscribers;
-pub use swarm::{Kind as SwarmKind, RequestSpan, Survey, Swarm, chain};
+pub use swarm::{Kind as SwarmKind, RequestSpan, Survey, Swarm, chain, without_swarm_heading};
 pub use target::Target;
 pub use text::{ValueError, budget, duration, limit, parse_size};
 pub use trigger::{MessageCounter, Repeat, STEP_TRIGGER, TRIGGER_EVENTS, Trigger, TriggerEvent};

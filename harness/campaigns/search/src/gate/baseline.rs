@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ferret_engine::reading;
-use ferret_model::Metric;
+use ferret_model::{Metric, without_swarm_heading};
 use ferret_record::{FormerFigures, Latency, RunRecord};
 use serde::{Deserialize, Serialize};
 use warren_collections::CollectTree;
@@ -130,12 +130,17 @@ pub(super) fn name_of(record: &RunRecord) -> String {
 /// Returns the hash by which a baseline of this `version` knows a scenario.
 ///
 /// It leaves out what comes from the user's definitions, settings and plugins. A baseline exists to compare the runs
-/// before and after a change of those.
+/// before and after a change of those. It also leaves out the path that a swarm has written into the text.
 pub(super) fn scenario_hash(text: &str, version: u32) -> String {
+    if version == FORMER_VERSION {
+        return text_hash(text);
+    }
+
+    let text = without_swarm_heading(text);
     let mut file: toml::Table = text.parse().unwrap_or_default();
     let Some(cluster) = file.get_mut("cluster").and_then(toml::Value::as_table_mut) else { return text_hash(text) };
     let has_definitions = cluster.contains_key("defined-by");
-    if version == FORMER_VERSION || !has_definitions && !cluster.contains_key("rabbitmq-conf-copy") {
+    if !has_definitions && !cluster.contains_key("rabbitmq-conf-copy") {
         return text_hash(text);
     }
 

@@ -123,7 +123,8 @@ impl<'a> KnownTexts<'a> {
         Self { texts, version: baseline.version }
     }
 
-    /// Returns the hash of a scenario's text, in the form that the baseline uses for it.
+    /// Returns the hash of a scenario's text, in the form that the baseline uses for it. `scenario` is its name in the
+    /// baseline.
     pub fn hash(&self, scenario: &str, text: &str) -> String {
         let hash = text_hash(text);
         if self.texts.contains(&(scenario, hash.as_str())) {
@@ -316,6 +317,28 @@ mod tests {
         assert_eq!(result("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
         assert_eq!(result("s", "edited"), (vec!["s".to_owned()], vec![]), "reported once, not from both sides");
         assert_eq!(Comparison::default().verdict(), Verdict::Vacuous);
+    }
+
+    fn drawn_from(path: &str) -> String {
+        let text = "version = 1\nname = 's'\nrun.duration = '9s'\ncluster.nodes = 3\nqueues = [{ name = 'q' }]\n\
+                    publishers = [{ name = 'p', queue = 'q', rate = 1 }]\n[swarm]";
+        let scenario = ferret_model::Scenario::parse(path, text).expect("the scenario is valid");
+        scenario.drawn_by_swarm(1).text
+    }
+
+    #[test]
+    fn a_drawn_scenario_has_the_same_hash_in_every_working_folder() {
+        let texts = [drawn_from("tests/s.toml"), drawn_from("s.toml")];
+        assert_ne!(texts[0], texts[1]);
+        assert_eq!(scenario_hash(&texts[0], BASELINE_VERSION), scenario_hash(&texts[1], BASELINE_VERSION));
+    }
+
+    #[test]
+    fn a_released_baseline_still_matches_by_the_whole_drawn_text() {
+        let text = drawn_from("tests/s.toml");
+        let run = BaselineRun { text_hash: text_hash(&text), ..runs("confirm.p99", [(1, 5)]).remove(0) };
+        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: vec![run] };
+        assert_eq!(KnownTexts::of(&baseline).hash("s", &text), text_hash(&text));
     }
 
     #[test]

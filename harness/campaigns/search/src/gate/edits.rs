@@ -24,7 +24,7 @@ impl Edits {
     /// with several unmatched texts is left alone, because it is not known which of them belong together.
     pub(crate) fn find(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
         let known = KnownTexts::of(baseline);
-        let key = |record: &RunRecord| (name_of(record), known.hash(&record.scenario.name, &record.scenario.text));
+        let key = |record: &RunRecord| (name_of(record), known.hash(&name_of(record), &record.scenario.text));
         let now = records.iter().map(key).collect_set();
         let was = baseline.runs.iter().map(|run| (run.scenario.clone(), run.text_hash.clone())).collect_set();
         let mut names = Vec::new();

@@ -5,7 +5,7 @@ use ferret_reports::internal::QueueTable;
 use warren_collections::SharedSort;
 
 use super::{
-    baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION},
+    baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION, name_of},
     comparison::KnownTexts,
     edits::Edits,
     queue_baseline,
@@ -49,6 +49,6 @@ impl Results<'_> {
 
 /// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
 pub fn measure_run(known: &KnownTexts<'_>, record: &RunRecord) -> BaselineRun {
-    let text_hash = known.hash(&record.scenario.name, &record.scenario.text);
+    let text_hash = known.hash(&name_of(record), &record.scenario.text);
     BaselineRun { text_hash, ..BaselineRun::of(record, known.version) }
 }

@@ -85,7 +85,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                 let mut scenarios = self.scenarios.iter();
                 let scenario = scenarios.position(|one| {
                     let name = name_in_baseline(&one.name, one.uses_rabbitmq());
-                    is_same_scenario(&name, &known.hash(&one.name, &one.text))
+                    is_same_scenario(&name, &known.hash(&name, &one.text))
                 });
                 let Some(scenario) = scenario else { continue };
                 let Some(enough) = open.seeds else { continue };

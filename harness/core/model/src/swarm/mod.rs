@@ -44,6 +44,7 @@ pub(crate) use combinations::Focus;
 pub use kind::Kind;
 pub(crate) use rabbitmq::check_swarm_for_rabbitmq;
 pub(crate) use text::put_steps;
+pub use text::without_swarm_heading;
 
 use super::{
     Scenario, SimulatedBroker, Spread,

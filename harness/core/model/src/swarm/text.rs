@@ -8,6 +8,18 @@ use super::{
 };
 use crate::Scenario;
 
+/// The beginning of the comment above a drawn scenario. An empty line ends that comment.
+const HEADING: &str = "# Drawn by the swarm";
+
+/// Returns the text of a drawn scenario without its first comment. That has the path of the original, which depends on
+/// the working folder. Returns any other text unchanged.
+pub fn without_swarm_heading(text: &str) -> &str {
+    match text.split_once("\n\n") {
+        Some((heading, rest)) if heading.starts_with(HEADING) => rest,
+        _ => text,
+    }
+}
+
 /// Returns the scenario text with the generated values and without `[swarm]`. Comments and all other settings are
 /// preserved.
 pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &GeneratedTimeline) -> String {
@@ -72,7 +84,7 @@ fn write_with(
     let least = i64::try_from(scenario.expect.effective_faults.max(1)).unwrap_or(i64::MAX);
     expect["effective-faults"] = least.into();
     format!(
-        "# Drawn by the swarm with seed {seed}: {} of {}.\n# The same run again, without the swarm: give this file to \
+        "{HEADING} with seed {seed}: {} of {}.\n# The same run again, without the swarm: give this file to \
          `ferret run`.\n\n{}",
         match count {
             1 => "1 step".to_owned(),
