@@ -168,6 +168,15 @@ fn an_invalid_baseline_can_be_overwritten() {
 }
 
 #[test]
+fn a_metric_that_only_the_baseline_has_is_named_as_not_compared() {
+    // Only seed 3 has a recovery, and the gate runs seeds 1 and 2.
+    let workspace = ten_seeds();
+    assert_eq!(gate(&workspace, &[], &good()).code, exit::PASS);
+    let finding = baseline_check(&workspace).1;
+    assert!(finding.contains("recovery.max of first was not compared"), "{finding}");
+}
+
+#[test]
 fn an_edited_scenario_is_named_and_compared_only_on_request() {
     let workspace = ten_seeds();
     workspace.write("s/a.toml", &(named("first") + "\n# edited\n"));
@@ -178,7 +187,7 @@ fn an_edited_scenario_is_named_and_compared_only_on_request() {
     assert_eq!([4, 5].map(|words| workspace.ferret(&compare[..words], &good()).code), [104, exit::PASS]);
 
     assert_eq!(gate(&workspace, &["--compare-edited"], &good()).code, exit::PASS);
-    assert!(baseline_check(&workspace).1.ends_with("was compared anyway"));
+    assert!(baseline_check(&workspace).1.contains("was compared anyway"));
     gate(&workspace, &["--compare-edited"], &FakeSimulator { slower: 1, ..good() });
     assert_eq!(baseline_check(&workspace).0, Verdict::Regression);
     workspace.write("s/b.toml", &named("first"));

@@ -138,14 +138,8 @@ impl<'a> KnownTexts<'a> {
 
 /// Compares runs with the baseline.
 pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Tolerance) -> Comparison {
-    let mut known: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
-    for run in &baseline.runs {
-        known.entry((&run.scenario, &run.text_hash)).or_default().push(run);
-    }
-    let mut current: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
-    for run in runs {
-        current.entry((&run.scenario, &run.text_hash)).or_default().push(run);
-    }
+    let known = by_scenario(&baseline.runs);
+    let current = by_scenario(runs);
     let mut comparison = Comparison::default();
     let mut changes = Vec::new();
     for ((scenario, hash), now) in &current {
@@ -179,6 +173,32 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
     changes.shared_sort_by(|one, other| rank(other).cmp(&rank(one)).then_with(|| other.size.total_cmp(&one.size)));
     comparison.moves = changes.into_iter().map(|change| change.moved).collect();
     comparison
+}
+
+/// Groups runs by the name and the hash of their scenario.
+fn by_scenario(runs: &[BaselineRun]) -> BTreeMap<(&str, &str), Vec<&BaselineRun>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for run in runs {
+        groups.entry((run.scenario.as_str(), run.text_hash.as_str())).or_default().push(run);
+    }
+    groups
+}
+
+/// Names each metric that some runs of a scenario have on one side, and no run has on the other.
+pub(super) fn uncompared_metrics(baseline: &Baseline, runs: &[BaselineRun]) -> Vec<String> {
+    let has_metric = |runs: &[&BaselineRun], name| runs.iter().any(|run| run.metrics.contains_key(name));
+
+    let known = by_scenario(&baseline.runs);
+    let mut names = Vec::new();
+    for (key @ (scenario, _), now) in by_scenario(runs) {
+        let Some(was) = known.get(&key) else { continue };
+        for BaselineMetric { name, .. } in all_metrics() {
+            if has_metric(was, name) != has_metric(&now, name) {
+                names.push(format!("{name} of {scenario}"));
+            }
+        }
+    }
+    names
 }
 
 /// Describes the first metric that every run has on one side and no run has on the other. This happens if the metric
@@ -317,6 +337,20 @@ mod tests {
         assert_eq!(result("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
         assert_eq!(result("s", "edited"), (vec!["s".to_owned()], vec![]), "reported once, not from both sides");
         assert_eq!(Comparison::default().verdict(), Verdict::Vacuous);
+    }
+
+    #[test]
+    fn a_metric_is_named_as_not_compared_if_no_run_of_one_side_has_it() {
+        let without = runs("confirm.p99", [(1, 7), (2, 7)]);
+        let mut some = without.clone();
+        some[0].metrics.insert("delivery-outage.max".to_owned(), 9);
+        let uncompared = |was: &[BaselineRun], now: &[BaselineRun]| {
+            uncompared_metrics(&Baseline { version: BASELINE_VERSION, build: String::new(), runs: was.to_vec() }, now)
+        };
+
+        assert_eq!(uncompared(&without, &some), ["delivery-outage.max of s"]);
+        assert_eq!(uncompared(&some, &without), ["delivery-outage.max of s"]);
+        assert!(uncompared(&some, &some).is_empty());
     }
 
     fn drawn_from(path: &str) -> String {

@@ -17,6 +17,8 @@ pub struct Edits {
     is_baseline_outdated: bool,
     /// The entries of the queues that were added or removed.
     pub(super) unpaired_queues: Vec<String>,
+    /// The metrics that only the baseline or only the runs have, each with its scenario.
+    pub(super) uncompared_metrics: Vec<String>,
 }
 
 impl Edits {
@@ -40,7 +42,13 @@ impl Edits {
             }
         }
         let is_baseline_outdated = baseline.version == FORMER_VERSION && records.iter().any(|it| it.figures.is_some());
-        Self { names, are_compared: compare, is_baseline_outdated, unpaired_queues: Vec::new() }
+        Self {
+            names,
+            are_compared: compare,
+            is_baseline_outdated,
+            unpaired_queues: Vec::new(),
+            uncompared_metrics: Vec::new(),
+        }
     }
 
     /// Describes a comparison like [`Comparison::finding`], and distinguishes edited scenarios from new ones.
@@ -48,6 +56,9 @@ impl Edits {
         let mut finding = self.finding_of_edits(comparison);
         if let Some(names) = summarize_names(&self.unpaired_queues) {
             finding += &format!("; {names} was added or removed, and has nothing to compare with");
+        }
+        if let Some(names) = summarize_names(&self.uncompared_metrics) {
+            finding += &format!("; {names} was not compared, because only one side has that metric");
         }
         if self.is_baseline_outdated {
             finding += "; the baseline is from an earlier Ferret, so the times were compared by its definitions, which \

@@ -6,7 +6,7 @@ use warren_collections::SharedSort;
 
 use super::{
     baseline::{BASELINE_VERSION, Baseline, BaselineRun, FORMER_VERSION, name_of},
-    comparison::KnownTexts,
+    comparison::{KnownTexts, uncompared_metrics},
     edits::Edits,
     queue_baseline,
     queue_table::is_planned,
@@ -36,6 +36,7 @@ impl Results<'_> {
         let known = KnownTexts::of(baseline);
         let mut runs = self.measure(|record| measure_run(&known, record));
         edits.unpaired_queues = queue_baseline::pair(&mut baseline.runs, &mut runs);
+        edits.uncompared_metrics = uncompared_metrics(baseline, &runs);
         (runs, edits)
     }
 
