@@ -61,6 +61,18 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
 }
 
 #[test]
+fn a_queue_with_one_replica_is_a_risk_if_the_cluster_has_more_nodes() {
+    let risks = |nodes: u64, replicas: u64| {
+        let text = scenario(&format!("group-size = {replicas}"), "", None);
+        let text = text.replace("cluster.nodes = 1", &format!("cluster.nodes = {nodes}"));
+        Vec::from_iter(Scenario::parse("s.toml", &text).unwrap().risks().iter().map(|risk| risk.finding))
+    };
+    assert_eq!(risks(3, 1), ["app-durability"]);
+    assert!(risks(3, 3).is_empty());
+    assert!(risks(1, 1).is_empty());
+}
+
+#[test]
 #[ignore = "second tier: slow"]
 fn messages_that_are_processed_or_kept_are_no_finding() {
     let strict = "findings = { app-durability = 'fail', app-acks = 'fail', app-poison = 'fail', app-drops = 'fail' }";

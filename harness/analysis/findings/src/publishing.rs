@@ -65,10 +65,22 @@ pub(super) fn durability_risk(ledger: &Ledger<'_>, account: &Account<'_>, entry:
     of_queue.into_iter().chain(of_message).reduce(|first, second| format!("{first}, and {second}"))
 }
 
+/// Unlike a [`durability_risk`], this explains no loss: the replica syncs each message before its confirm.
+fn single_replica_risk(ledger: &Ledger<'_>, entry: &Entry) -> Option<String> {
+    let queue = entry.queue?;
+    if !ledger.evidence.topology.rules(queue, entry.entered.latest).has_one_replica {
+        return None;
+    }
+    Some(format!("{} has only one replica (`x-quorum-initial-group-size`)", ledger.evidence.recording.queue(queue)))
+}
+
 fn durability(ledger: &Ledger<'_>) -> InvariantResult {
     let recording = ledger.evidence.recording;
     let confirmed = || ledger.accounts.iter().filter(|account| account.publish.confirmed().is_some());
-    let why = |account: &Account<'_>| account.entries.iter().find_map(|entry| durability_risk(ledger, account, entry));
+    let why = |account: &Account<'_>| {
+        let mut entries = account.entries.iter();
+        entries.find_map(|entry| durability_risk(ledger, account, entry).or_else(|| single_replica_risk(ledger, entry)))
+    };
     let fragile: Vec<_> = confirmed().filter(|account| why(account).is_some()).collect();
     let case = |account: &Account<'_>| {
         let text = format!(

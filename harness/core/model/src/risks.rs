@@ -17,7 +17,7 @@ pub struct Risk {
 
 impl Scenario {
     pub fn risks(&self) -> Vec<Risk> {
-        self.classic_queues().into_iter().chain(self.automatic_acks()).chain(self.discarding_queues()).collect()
+        self.fragile_queues().into_iter().chain(self.automatic_acks()).chain(self.discarding_queues()).collect()
     }
 
     /// Why a message that `queue` dead-letters may be discarded, with the remedy. `None` if another queue keeps it.
@@ -55,7 +55,7 @@ impl Scenario {
         }
     }
 
-    fn classic_queues(&self) -> Vec<Risk> {
+    fn fragile_queues(&self) -> Vec<Risk> {
         // Whether an application uses confirms is only known once it runs.
         let is_certain = !self.needs_application();
         let mut confirming = self.clone();
@@ -68,6 +68,15 @@ impl Scenario {
         };
         let risk = |queue: usize| {
             let queue = &self.queues[queue];
+            // In a cluster of one node, no setting of the queue would help.
+            if queue.kind == QueueKind::Quorum && queue.group_size == 1 && self.cluster.nodes > 1 {
+                let explanation = format!(
+                    "`{}` has one replica: it loses its confirmed messages if that node loses its disk, and stops while \
+                     that node is down. Raise its `group-size`, which is `x-quorum-initial-group-size` in RabbitMQ.",
+                    queue.name
+                );
+                return Some(Risk { finding: FindingName::Durability.name(), explanation, is_certain });
+            }
             if self.may_lose_unsynced(queue) && self.uses_rabbitmq() {
                 return None;
             }

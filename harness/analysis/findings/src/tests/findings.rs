@@ -68,6 +68,16 @@ fn confirms_of_a_classic_queue_are_fragile() {
 }
 
 #[test]
+fn confirms_of_a_quorum_queue_with_one_replica_are_fragile() {
+    let findings_with = |replicas: u64| {
+        let arguments = json!({"x-queue-type": "quorum", "x-quorum-initial-group-size": replicas});
+        Script::with_queue(arguments).publish(1).drain([0]).found()
+    };
+    assert_eq!(findings_with(1), "app-durability");
+    assert_eq!(findings_with(3), "");
+}
+
+#[test]
 fn a_rejection_without_a_dead_letter_exchange_is_reported() {
     assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(false).found(), "app-drops~");
     assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(true).drain([0]).found(), "app-unconsumed~");

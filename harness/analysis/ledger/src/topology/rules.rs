@@ -27,6 +27,8 @@ pub struct QueueRules {
     pub exclusive: bool,
     pub auto_delete: bool,
     pub single_active: bool,
+    /// A quorum queue was declared with one replica, and no policy adds more.
+    pub has_one_replica: bool,
     pub ttl: Option<Time>,
     pub expires: Option<Time>,
     /// Whether a stream removes its old messages (`max-age`).
@@ -63,6 +65,12 @@ impl QueueRules {
             exclusive,
             auto_delete,
             single_active: argument("single-active-consumer") == true,
+            has_one_replica: kind == Some("quorum")
+                && argument("quorum-initial-group-size") == 1
+                && values("target-group-size")
+                    .iter()
+                    .chain([&argument("quorum-target-group-size")])
+                    .all(|size| size.is_null()),
             ttl: lowest("message-ttl").map(milliseconds),
             expires: lowest("expires").map(milliseconds),
             has_age_limit: text("max-age").is_some(),
