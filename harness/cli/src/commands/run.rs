@@ -392,7 +392,7 @@ pub(crate) fn run<S: Simulate>(
             ),
             meter.summary_suffix()
         )?;
-        for line in sweep.notes(&sweep_result) {
+        for line in sweep.notes(&sweep_result, "`ferret merge` applies the checks that need all runs") {
             writeln!(streams.out, "{line}")?;
         }
         if sweep_result.records.len() > 1 {

@@ -285,7 +285,8 @@ impl Sweep<'_> {
     }
 
     /// Returns the notes printed after the summary: why the sweep stopped early, and which partition it ran.
-    pub(crate) fn notes(&self, result: &SweepResult) -> Vec<String> {
+    /// `after_partition` says how the user completes a partition.
+    pub(crate) fn notes(&self, result: &SweepResult, after_partition: &str) -> Vec<String> {
         let mut notes = Vec::new();
         let missing = result.planned - result.records.len();
         let runs_were = if missing == 1 { "run was" } else { "runs were" };
@@ -304,7 +305,7 @@ impl Sweep<'_> {
         }
         if let Some(slice) = self.slice {
             let whole = self.plan.len();
-            notes.push(format!("{slice} of {whole} runs: `ferret merge` applies the checks that need all runs"));
+            notes.push(format!("{slice} of {whole} runs: {after_partition}"));
         }
         notes
     }

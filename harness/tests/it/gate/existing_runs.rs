@@ -10,6 +10,7 @@ fn a_gate_judges_runs_that_were_made_elsewhere() {
         let slice = format!("slice:{part}/2");
         let output = workspace.ferret(&["gate", "@gate.toml", "--partition", &slice, "--out", &out], &good());
         assert_eq!(output.code, exit::PASS, "{}", output.err);
+        assert!(output.out.contains("then run `ferret gate --from`"), "{}", output.out);
     }
     let merged = workspace.ferret(&["merge", "@part-1", "@part-2", "--out", "@whole"], &good());
     assert_eq!(merged.code, exit::PASS, "{}", merged.err);

@@ -67,6 +67,9 @@ pub(super) fn print_verdict(
     }
 }
 
+const AFTER_PARTITION: &str = "the policy's thresholds and baseline are not applied yet. Join the parts with `ferret \
+    merge`, then run `ferret gate --from` on the result";
+
 pub(super) fn print_partition(
     args: &GateArgs,
     policy: &Policy,
@@ -94,7 +97,7 @@ pub(super) fn print_partition(
     if !sweep.plan.is_empty() {
         let SweepResult { records, planned, verified_runs, .. } = simulated;
         writeln!(streams.out, "\n{}", outcome::summary(records, *planned, *verified_runs, streams.out_style))?;
-        sweep.notes(simulated).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
+        sweep.notes(simulated, AFTER_PARTITION).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
     }
     if !units.is_empty() {
         writeln!(streams.out, "\nthis part has {} of {} live runs and explorations", own.len(), units.len())?;
