@@ -9,7 +9,10 @@ use ferret_record::RunRecord;
 use ferret_reports::Verdict;
 use ferret_run::internal::run;
 
-use crate::cli::{FakeSimulator, run_verb};
+use crate::{
+    cli::{FakeSimulator, run_verb},
+    workspace::Workspace,
+};
 
 const HEAD: &str = "version = 1\nname = 's'\nrun = { duration = '2s', liveness = '2s' }\ncluster.nodes = 1\n";
 
@@ -58,6 +61,21 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
         let checked = run_verb("check", &[("s.toml", &text)], &[], &FakeSimulator::default());
         assert!(checked.code == exit::PASS && checked.out.contains(&format!("warning: {name}")), "{}", checked.out);
     }
+}
+
+#[test]
+fn checking_exported_definitions_names_the_option_that_takes_them() {
+    let check = |text: &str| {
+        let workspace = Workspace::new(&[("export.json", text)]);
+        workspace.ferret(&["check", "@export.json"], &FakeSimulator::default())
+    };
+
+    let definitions = check(r#"{"queues": [{"name": "orders", "vhost": "/"}]}"#);
+    assert_eq!(definitions.code, exit::INVALID_SCENARIO);
+    assert!(definitions.err.contains("ferret gate builtin:rabbitmq --definitions"), "{}", definitions.err);
+
+    let other_json = check(r#"{"name": "orders"}"#);
+    assert!(!other_json.err.contains("--definitions"), "{}", other_json.err);
 }
 
 #[test]

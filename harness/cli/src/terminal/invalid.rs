@@ -1,14 +1,18 @@
 //! Reports invalid and unreadable scenario files, as text and as JSON.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use ferret_model::{Problem, is_unrelated_file};
 use ferret_search::{gate, regressions};
 use serde_json::{Value, json};
+use warren_types::text::quoted;
 
 use crate::{
     error::CommandError,
-    files::paths::Selection,
+    files::{paths::Selection, reading::read_text},
     terminal::{
         escape::Shown,
         problem::render_problem,
@@ -41,6 +45,15 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
             writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("invalid"), path.shown())?;
             continue;
         }
+        if is_definitions_file(path) {
+            let what = format!(
+                "these are RabbitMQ's definitions, not a scenario. To test their queues, run: ferret gate \
+                 builtin:rabbitmq --definitions {}",
+                quoted(&path.shown())
+            );
+            writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("invalid"), path.shown())?;
+            continue;
+        }
         let not_a_scenario = is_unrelated_file(problems);
         let shown = if not_a_scenario { SHOWN_NON_SCENARIO_MAX } else { SHOWN_MAX };
         for problem in problems.iter().take(shown) {
@@ -57,6 +70,12 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
         writeln!(streams.err, "{}  {}: {mistakes}", streams.err_style.bad("invalid"), path.shown())?;
     }
     Ok(())
+}
+
+fn is_definitions_file(path: &Path) -> bool {
+    let Ok(text) = read_text(path) else { return false };
+    let Ok(file) = serde_json::from_str::<Value>(&text) else { return false };
+    ["queues", "exchanges", "vhosts"].iter().any(|key| file[key].is_array())
 }
 
 /// Prints the errors like [`report_invalid`]. In JSON mode, also prints one object per file to standard output.
