@@ -293,7 +293,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
             history.all_rules().any(|rules| rules.ttl_ms.is_some())
                 || history.publishing.iter().any(|options| options.ttl_ms.is_some())
         })),
-        excuses: "Delivery up to 1 s late, expiry up to 5 s late, periods with faults, and the error of clock faults.",
+        excuses: "Dispatch up to 1 s late, expiry up to 5 s late, periods with faults, and the error of clock faults. \
+            A message that was dispatched in time may arrive later.",
         from_outside: FromOutside::Partly("except for a late expiry without a delivery"),
         client_checks: &[limits::check_expiry],
         ..Descriptor::new(Invariant::Ttl, |ledger, _| queues::expiry::ttl(ledger))

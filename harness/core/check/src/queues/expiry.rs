@@ -13,6 +13,7 @@ use warren_platform::{GroupId, LogIndex, Observation, Reason, Term};
 use crate::analysis::{
     applied_log::{LogEffect, QueueLog},
     ledger::{Ledger, Position, Receipt},
+    pairing::{self, AssignmentId},
     subjects::Subject,
     verdict::{Judgement, Witness, seconds},
 };
@@ -59,19 +60,24 @@ struct TtlRange {
     max: Option<u64>,
 }
 
-/// Returns a witness if a message was first delivered after its per-message TTL had expired.
+/// Returns a witness if a message was first dispatched after its per-message TTL had expired.
 fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u64) -> Option<Witness> {
     let attempt = &ledger.attempts[receipt.attempt? as usize];
     let ttl = attempt.ttl.filter(|_| receipt.is_direct() && receipt.is_fresh())?;
     let confirmed = attempt.confirmed()?;
-    let now = ledger.time(receipt.received).0;
     let ends = ledger.time(confirmed).0.saturating_add(ttl.saturating_mul(MS));
+    let deadline = ends.saturating_add(TOLERANCE_NS).saturating_add(ledger.clock_error_ns());
     *checked += 1;
-    if now <= ends.saturating_add(TOLERANCE_NS).saturating_add(ledger.clock_error_ns())
-        || ledger.fault_intervals().any_fault(ends.saturating_sub(TOLERANCE_NS), now)
-    {
+    if ledger.time(receipt.received).0 <= deadline {
         return None;
     }
+
+    let dispatched = dispatch_of(ledger, receipt)?;
+    let now = ledger.time(dispatched).0;
+    if now <= deadline || ledger.fault_intervals().any_fault(ends.saturating_sub(TOLERANCE_NS), now) {
+        return None;
+    }
+
     let explanation = format!(
         "{} was confirmed at {} with a TTL of {}, and {} received it at {}",
         ledger.message(attempt.id),
@@ -80,7 +86,42 @@ fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u
         ledger.client(receipt.channel),
         ledger.clock(receipt.received)
     );
-    Some(Witness::new(explanation, vec![attempt.published, confirmed, receipt.received]))
+    Some(Witness::new(explanation, vec![attempt.published, confirmed, dispatched, receipt.received]))
+}
+
+/// Returns when the queue dispatched a delivery, within the tolerance. An election can delay the delivery itself by
+/// seconds.
+///
+/// Without a log, the receipt stands for the dispatch. That does not hold if chaos points or a bad network or disk can
+/// delay it at any time. The result is then `None`, and the bounds of `clients::limits` decide.
+fn dispatch_of(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Position> {
+    let channels = pairing::broker_channels(ledger);
+    let assignment = channels.get(&receipt.channel).and_then(|channel| channel.sent.get(&receipt.delivery.tag));
+    if let Some(assignment) = assignment
+        && let Some(appended) = ledger.memoize(assignment_appends).get(assignment)
+    {
+        return Some(*appended);
+    }
+
+    if ledger.history.conditions.is_always_disturbed {
+        return None;
+    }
+    Some(receipt.received)
+}
+
+/// Returns when the leader appended each assignment. If a channel declined a message, the later assignment counts.
+fn assignment_appends(ledger: &Ledger<'_>) -> BTreeMap<AssignmentId, Position> {
+    let mut appends = BTreeMap::new();
+    for (&group, log) in &ledger.applied_log().queues {
+        for (appended, effects) in entries(ledger, group, log) {
+            for effect in effects {
+                if let Observation::Assigned { message, count, .. } = *effect.observation {
+                    appends.insert(AssignmentId { group, message, count }, appended);
+                }
+            }
+        }
+    }
+    appends
 }
 
 pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
@@ -113,7 +154,6 @@ fn replay(
     ttls: TtlRange,
     checked: &mut u64,
 ) -> Option<Witness> {
-    let written = first_appends(ledger, group);
     let mut enqueued_at: BTreeMap<u64, Position> = BTreeMap::new();
     let mut requeued_at: BTreeMap<u64, u64> = BTreeMap::new();
     let mut last = 0;
@@ -121,14 +161,7 @@ fn replay(
     let tolerance = TOLERANCE_NS.saturating_add(clock_error);
     // In a priority queue, a message may expire late because it waits behind a newer message of higher priority.
     let in_order = !ledger.has_priorities(group);
-    // The effects of each log entry end with `Applied`.
-    let is_end = |effect: &LogEffect<'_>| matches!(effect.observation, Observation::Applied { .. });
-    for effects in log.effects.split_inclusive(is_end) {
-        let Some(LogEffect { at, observation: Observation::Applied { index, term, hash, .. }, .. }) = effects.last()
-        else {
-            continue;
-        };
-        let at = written.get(&(*index, *term, *hash)).copied().unwrap_or(*at);
+    for (at, effects) in entries(ledger, group, log) {
         let now = ledger.time(at).0;
         for effect in effects {
             let (message, expired) = match *effect.observation {
@@ -181,6 +214,24 @@ fn replay(
         }
     }
     None
+}
+
+/// Returns the effects of each applied entry of a log, with the position at which the entry was first appended.
+fn entries<'l, 'h>(
+    ledger: &Ledger<'_>,
+    group: GroupId,
+    log: &'l QueueLog<'h>,
+) -> impl Iterator<Item = (Position, &'l [LogEffect<'h>])> + use<'l, 'h> {
+    let written = first_appends(ledger, group);
+
+    // The effects of each log entry end with `Applied`.
+    let is_end = |effect: &LogEffect<'_>| matches!(effect.observation, Observation::Applied { .. });
+    log.effects.split_inclusive(is_end).filter_map(move |effects| {
+        let LogEffect { at, observation: Observation::Applied { index, term, hash, .. }, .. } = effects.last()? else {
+            return None;
+        };
+        Some((written.get(&(*index, *term, *hash)).copied().unwrap_or(*at), effects))
+    })
 }
 
 /// Returns the position at which each entry of the group's log was first appended, keyed by index, term and content

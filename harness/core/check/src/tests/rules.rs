@@ -426,6 +426,28 @@ fn a_message_is_not_delivered_after_its_ttl() {
     story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
 }
 
+/// Returns a history in which a message with a TTL of 2 s reaches con-1 after 5 s. The leader has appended its
+/// assignment after `appended_after` seconds.
+fn delivered_late(appended_after: u64) -> Story {
+    const CHANNEL: ChannelId = ChannelId(4);
+    let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: Some(2_000), delay_ms: None };
+    let enqueued = with_publishing(how, story())
+        .observe(N1, Observation::ChannelOpened { channel: 7, client: "con-1:1".to_owned() })
+        .opened(2, CHANNEL, N1)
+        .put_with_log()
+        .observe(N1, applied(1, 1, 1, 1));
+
+    let appended = enqueued.wait(appended_after).observe(N1, appended(2, 1, 2)).wait(5 - appended_after);
+    let applied = appended.observe(N1, assigned(1, 7, None, 0)).observe(N1, applied(2, 1, 2, 2));
+    applied.observe(N1, delivered(1, 7, 0, 1)).deliver(CHANNEL, m(1))
+}
+
+#[test]
+fn a_message_may_arrive_after_its_ttl_if_it_was_dispatched_in_time() {
+    delivered_late(1).accepted(Ttl);
+    delivered_late(4).rejected(Ttl, "with a TTL of");
+}
+
 #[test]
 fn a_queue_is_as_long_as_its_limit_allows_and_no_longer() {
     let history = |refuses, entries: &[&[Observation]]| {
