@@ -152,8 +152,8 @@ struct Departure {
     at_most_once: Option<QueueId>,
 }
 
-/// Follows all dead-letter routes of a message that has left the queue of `source`. The message is owed if it had to
-/// reach a client on any of them.
+/// Follows all dead-letter routes of a message that has left the queue of `source`. Returns [`Onward::Owed`] if
+/// at least one route must deliver it to a client.
 pub(crate) fn onward(ledger: &Ledger<'_>, evidence: &Evidence, source: &Attempt) -> Onward {
     let mut under_way = Span { from: ledger.time(source.published).0, to: u64::MAX };
     if let Some(last) = evidence.deliveries_of(ledger, source).next_back() {
