@@ -1,6 +1,6 @@
 //! The typed facts of a result. Grouping, advice and layout use these, and never the result's sentences.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,9 @@ pub struct Finding {
     /// The lost messages of each queue. Only `no-confirmed-loss` counts them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cases_by_queue: BTreeMap<String, u64>,
+    /// The first violation in each other queue. Only checks of the clients' events on RabbitMQ look for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub further: Vec<FurtherViolation>,
     /// Whether each event of the witness is a separate occurrence. The explanation then describes the first.
     pub lists_cases: bool,
     pub subjects: Subjects,
@@ -30,6 +33,16 @@ pub struct Finding {
     /// The entries of `ignore-data` that would accept this result. Only `app-effects` has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub data_lines: Vec<DataLine>,
+}
+
+/// A violation of the same invariant in other queues than those of its finding.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FurtherViolation {
+    /// As [`Finding::kind`].
+    pub kind: String,
+    pub queues: BTreeSet<String>,
+    pub explanation: String,
 }
 
 /// The origin of the rule that a result checks.

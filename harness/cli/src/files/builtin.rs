@@ -24,11 +24,12 @@ static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 static POLICIES: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
 /// Released commands and stored seeds name these scenarios, which are no longer in their folder.
-const FORMER: [(&str, &str); 8] = [
+const FORMER: [(&str, &str); 9] = [
     ("rabbitmq/gate/acks-restart.toml", include_str!("former_gate/acks-restart.toml")),
     ("rabbitmq/gate/backlog-restart.toml", include_str!("former_gate/backlog-restart.toml")),
     ("rabbitmq/gate/dead-letters-restart.toml", include_str!("former_gate/dead-letters-restart.toml")),
     ("rabbitmq/gate/single-active-restart.toml", include_str!("former_gate/single-active-restart.toml")),
+    ("rabbitmq/gate/swarm.toml", include_str!("former_gate/swarm.toml")),
     ("rabbitmq/gate/swarm-acks.toml", include_str!("former_gate/swarm-acks.toml")),
     ("rabbitmq/gate/swarm-backlog.toml", include_str!("former_gate/swarm-backlog.toml")),
     ("rabbitmq/gate/swarm-dead-letters.toml", include_str!("former_gate/swarm-dead-letters.toml")),

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ferret_events::History;
-use ferret_record::{ExcuseKind, InvariantResult};
+use ferret_events::{History, QueueId};
+use ferret_record::{ExcuseKind, FurtherViolation, InvariantResult};
+use warren_collections::CollectTree;
 
 use crate::{
     account::AccountTotals,
     analysis::{
-        intact::history_of_intact_queues,
+        intact::{history_of_intact_queues, history_without},
         ledger::{Ledger, Position},
         verdict::{Judgement, seconds},
     },
@@ -110,7 +111,11 @@ fn check_ledger(ledger: &Ledger<'_>, config: &CheckConfig, names: &[Invariant]) 
             judgement = judgement.downgrade_to_undecided(reason);
         }
         let stays_undecided = was_undecided && judgement.is_undecided();
+        let is_violated = judgement.is_violated();
         let mut result = judgement.into_result(name, ledger);
+        if is_violated && data_loss.is_none() && !ledger.has_logs() {
+            result.finding.further = violations_in_other_queues(ledger, config, name, &result.finding.subjects.queues);
+        }
         if let Some(data_loss) = data_loss.as_ref().filter(|_| excused && !stays_undecided) {
             result.excuse(ExcuseKind::Unrecoverable.because(&data_loss.reason));
         }
@@ -138,16 +143,52 @@ fn violation_in_intact_queues(
         return Some(losses.into_result(name, ledger));
     }
 
-    let intact = intact?;
+    violation_in_part(ledger, intact?, config, name)
+}
+
+/// Checks `part`, which is the history of `ledger` without some queues, if the invariant allows that.
+fn violation_in_part(
+    ledger: &Ledger<'_>,
+    part: &Ledger<'_>,
+    config: &CheckConfig,
+    name: Invariant,
+) -> Option<InvariantResult> {
     let judgement = match name.descriptor().data_loss {
-        DataLoss::ExcusesOwnQueues => run_checker(intact, config, name),
+        DataLoss::ExcusesOwnQueues => run_checker(part, config, name),
         // The drain shows that the other queues have a majority.
-        _ if name == Invariant::Liveness && ledger.drain_evidence().is_ok() => {
-            liveness::check_consumers(intact, config)
-        }
+        _ if name == Invariant::Liveness && ledger.drain_evidence().is_ok() => liveness::check_consumers(part, config),
         _ => return None,
     };
-    judgement.is_violated().then(|| judgement.into_result(name, intact))
+    judgement.is_violated().then(|| judgement.into_result(name, part))
+}
+
+/// A checker stops at its first violation. This repeats it without the queues in `reported`, until it finds no more.
+fn violations_in_other_queues(
+    ledger: &Ledger<'_>,
+    config: &CheckConfig,
+    name: Invariant,
+    reported: &BTreeSet<String>,
+) -> Vec<FurtherViolation> {
+    /// Each round reads the whole history again. A run of the swarm has about seven queues.
+    const ROUNDS_MAX: usize = 12;
+
+    let mut reported = reported.clone();
+    let mut further = Vec::new();
+    while !reported.is_empty() && further.len() < ROUNDS_MAX {
+        let numbered = (0..).map(QueueId).zip(&ledger.history.queues);
+        let queues = numbered.filter(|(_, name)| reported.contains(*name)).map(|(queue, _)| queue).collect_set();
+        let Some(history) = history_without(ledger, queues) else { break };
+        let Some(result) = violation_in_part(ledger, &Ledger::new(&history), config, name) else { break };
+
+        let queues = &result.finding.subjects.queues - &reported;
+        if queues.is_empty() {
+            break;
+        }
+        reported.extend(queues.iter().cloned());
+        let explanation = result.explanation.unwrap_or_default();
+        further.push(FurtherViolation { kind: result.finding.kind, queues, explanation });
+    }
+    further
 }
 
 /// Returns how often a client acquired a lock while another client still believed that it held the lock.

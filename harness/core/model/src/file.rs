@@ -608,9 +608,12 @@ pub(super) struct SwarmTable {
     /// Default: none.
     pub(super) focus: Field<Vec<At<Name<names::FocusName>>>>,
     /// How the steps for `[[processes]]` or for RabbitMQ are drawn. With 2, they are aimed at the events of the run
-    /// without faults, or at the states of RabbitMQ's replicas. With 1, they come at random times. Default 2.
-    #[schemars(range(min = 1, max = 2))]
+    /// without faults, or at the states of RabbitMQ's replicas. With 1, they come at random times. With 3, built-in
+    /// clients on RabbitMQ also work for 20 s without faults after `duration`. Default 2.
+    #[schemars(range(min = 1, max = 3))]
     pub(super) version: Field<u8>,
+    /// With `combinations` on RabbitMQ: whether to leave out the combinations that fail on every release. Default true.
+    pub(super) avoid_known_failures: Field<bool>,
 }
 
 /// The pass criteria of a run.

@@ -2,7 +2,7 @@
 
 use warren_collections::CollectTree;
 
-use crate::{Finding, InvariantResult, MessageReference, Reason, Results, RunRecord, Subjects};
+use crate::{Finding, FurtherViolation, InvariantResult, MessageReference, Reason, Results, RunRecord, Subjects};
 
 impl RunRecord {
     /// Passes the texts of the reasons, the results and the faults through `mask`.
@@ -56,6 +56,7 @@ impl InvariantResult {
             source: _,
             cases: _,
             cases_by_queue,
+            further,
             lists_cases: _,
         } = finding;
         let Subjects { clients, messages, nodes, queues, references, releases: _, are_in_sentences: _ } = subjects;
@@ -81,6 +82,10 @@ impl InvariantResult {
             *text = mask(text);
         }
         *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect_map();
+        for FurtherViolation { kind: _, queues, explanation } in further {
+            *queues = queues.iter().map(|name| mask(name)).collect_set();
+            *explanation = mask(explanation);
+        }
         for names in [clients, nodes, queues] {
             *names = names.iter().map(|name| mask(name)).collect_set();
         }

@@ -1,4 +1,4 @@
-//! Removes the queues that have lost their data from a history, so that the other queues can be checked in full.
+//! Removes queues from a history, so that their lost data or their violations do not hide those of other queues.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,13 @@ use super::{applied_log::group_of_effect, ledger::Ledger};
 
 /// Returns the history of the queues that no unrecoverable loss can have affected, or `None` if there are none.
 pub(crate) fn history_of_intact_queues(ledger: &Ledger<'_>) -> Option<History> {
-    let queues = affected_queues(ledger);
+    let all = (0..).map(QueueId).take(ledger.history.queues.len());
+    history_without(ledger, all.filter(|queue| ledger.unrecoverable_loss_of(*queue).is_some()).collect_set())
+}
+
+/// Returns the history without `queues` and their dead-letter routes, or `None` if no queue remains.
+pub(crate) fn history_without(ledger: &Ledger<'_>, queues: BTreeSet<QueueId>) -> Option<History> {
+    let queues = with_connected_queues(ledger, queues);
     if queues.len() == ledger.history.queues.len() {
         return None;
     }
@@ -27,15 +33,13 @@ pub(crate) fn history_of_intact_queues(ledger: &Ledger<'_>) -> Option<History> {
     Some(history)
 }
 
-/// Returns the queues that have lost their data, and those that dead-letter routes connect with them.
-fn affected_queues(ledger: &Ledger<'_>) -> BTreeSet<QueueId> {
+/// Adds the queues that dead-letter routes connect with `affected`.
+fn with_connected_queues(ledger: &Ledger<'_>, mut affected: BTreeSet<QueueId>) -> BTreeSet<QueueId> {
     let mut links = BTreeSet::new();
-    let all = (0..).map(QueueId).take(ledger.history.queues.len());
-    for source in all.clone() {
+    for source in (0..).map(QueueId).take(ledger.history.queues.len()) {
         links.extend(ledger.rules(source).letter_queues().map(|target| (source, target)));
     }
 
-    let mut affected = all.filter(|queue| ledger.unrecoverable_loss_of(*queue).is_some()).collect_set();
     while let Some((one, other)) = links.iter().find(|(one, other)| affected.contains(one) != affected.contains(other))
     {
         affected.extend([*one, *other]);

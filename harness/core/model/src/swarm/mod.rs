@@ -70,6 +70,10 @@ pub struct Swarm {
     pub aimed_lasts_max: Duration,
     /// Whether steps are aimed at the events of processes, or at the states of RabbitMQ's replicas (version 2).
     pub is_aimed: bool,
+    /// Whether a period without faults is added to each load of built-in clients on RabbitMQ (version 3).
+    pub ends_calm: bool,
+    /// Whether `combinations` leaves out those that fail on every release of RabbitMQ.
+    pub avoids_known_failures: bool,
     /// Whether to randomize the baseline network and disk behavior.
     pub weather: bool,
     /// Whether to randomize the client options that the file leaves unset.
@@ -95,6 +99,8 @@ impl Default for Swarm {
             lasts: Spread { min: millis(100), max: millis(8_000) },
             aimed_lasts_max: Duration::from_secs(300),
             is_aimed: true,
+            ends_calm: false,
+            avoids_known_failures: true,
             weather: true,
             clients: true,
             growth: true,
@@ -218,6 +224,12 @@ impl Checker<'_> {
             let help = Some("leave it out".to_owned());
             self.problems.add(span, "`version` has no effect", "it is only for `[[processes]]` and RabbitMQ", help);
         }
+        let has_exclusions = swarm.combinations && scenario.broker_option().is_some();
+        if !has_exclusions && let Some(span) = span(&at.value.avoid_known_failures) {
+            let help = Some("leave it out".to_owned());
+            let label = "it is only for `combinations` on RabbitMQ";
+            self.problems.add(span, "`avoid-known-failures` has no effect", label, help);
+        }
         if scenario.has_processes() {
             let keys = Vec::from_iter(application::fault_keys());
             for name in at.value.faults.value().into_iter().flatten().filter(|name| !keys.contains(&&*name.value.text))
@@ -315,7 +327,9 @@ impl Checker<'_> {
             intensity: intensity.or(defaults.intensity),
             lasts,
             aimed_lasts_max: if has_lasts { lasts.max } else { defaults.aimed_lasts_max },
-            is_aimed: version.or(2) == 2,
+            is_aimed: version.or(2) >= 2,
+            ends_calm: version.or(2) >= 3,
+            avoids_known_failures: at.value.avoid_known_failures.or(true),
             weather: weather.or(defaults.weather),
             clients: clients.or(false),
             growth: growth.or(false),

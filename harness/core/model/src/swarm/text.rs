@@ -4,12 +4,16 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
 use super::{
     Swarm, clients,
-    draw::{Baseline, DrawnStep, GeneratedTimeline},
+    draw::{Baseline, DrawnStep, GeneratedTimeline, millis, time},
 };
 use crate::Scenario;
 
 /// The beginning of the comment above a drawn scenario. An empty line ends that comment.
 const HEADING: &str = "# Drawn by the swarm";
+
+/// The milliseconds that version 3 adds to a load. Many checks excuse a wait for 15 s after a fault or a command, and
+/// then need 5 s to see one.
+const CALM_END: u64 = 20_000;
 
 /// Returns the text of a drawn scenario without its first comment. That has the path of the original, which depends on
 /// the working folder. Returns any other text unchanged.
@@ -47,6 +51,9 @@ fn write_with(
     if swarm.clients && !scenario.has_streams() {
         let draw = if scenario.uses_rabbitmq() { clients::draw_for_rabbitmq } else { clients::draw };
         draw(scenario, seed).write(&mut file);
+    }
+    if swarm.ends_calm && scenario.uses_rabbitmq() && !scenario.has_processes() {
+        file["run"]["duration"] = time(millis(scenario.run.duration) + CALM_END).into();
     }
     // Write command-line overrides into the file, so that it reproduces the run.
     file["run"]["client"] = scenario.run.client.name().into();

@@ -5,7 +5,6 @@ use toml_edit::{InlineTable, Value};
 
 use super::{
     ROUTED_RATE,
-    themes::Theme,
     workloads::{Queue, QueueType, Workloads},
 };
 use crate::swarm::{
@@ -55,8 +54,8 @@ impl Workloads<'_> {
     pub(super) fn publishers(&mut self, queue: &Queue, route: &InlineTable) {
         let mut steady = self.publisher(queue, route, 3);
         self.message_options(&mut steady, queue);
-        // RabbitMQ commits a transaction even if a quorum queue has refused its message.
-        if queue.kind == QueueType::Classic && !queue.is_limited {
+        let never_refuses = queue.kind == QueueType::Classic && !queue.is_limited;
+        if never_refuses || (self.plan.allows_transactions_on_any_queue() && queue.kind != QueueType::Stream) {
             self.maybe_set(4, &mut steady, "transactions", true);
         }
         self.add("publishers", steady);
@@ -154,7 +153,7 @@ impl Workloads<'_> {
     }
 
     pub(super) fn may_consume(&self, queue: &Queue) -> bool {
-        queue.kind != QueueType::Classic || self.plan.theme.allows_classic_consumers()
+        queue.kind != QueueType::Classic || self.plan.allows_classic_consumers()
     }
 
     fn consumers(&mut self, queue: &Queue, habit: Habit) {
@@ -238,9 +237,8 @@ impl Workloads<'_> {
         self.add("admins", keys);
     }
 
-    /// The first fault of a chain leaves no time for a delete.
     fn may_delete(&self, queue: &Queue) -> bool {
-        queue.kind != QueueType::Stream && self.plan.theme != Theme::Chain
+        queue.kind != QueueType::Stream && self.plan.allows_deletes()
     }
 
     fn admin(&mut self, queue: &Queue, requests: &[&str]) -> InlineTable {
@@ -250,7 +248,7 @@ impl Workloads<'_> {
 
         // A loss is certain only after the last removal, so the requests stop before the end of the load.
         let deletes_replicas = queue.kind == QueueType::Quorum && requests.contains(&"delete");
-        let (rate, until) = if deletes_replicas && !self.plan.theme.allows_late_deletes() {
+        let (rate, until) = if deletes_replicas && !self.plan.allows_late_deletes() {
             (2.0, self.plan.starts[0] / 2)
         } else {
             (self.rng.pick([0.3, 0.6]), self.rng.pick(self.plan.starts) + self.rng.log_uniform(500, 3_000))

@@ -251,8 +251,9 @@ impl Episodes<'_> {
         let pattern = queues.join("|");
         let overflow = self.rng.pick(["reject-publish", "reject-publish", "drop-head"]);
 
-        // A classic queue that already exceeds the new limit drops messages even with `reject-publish`.
-        let limit = ROUTED_RATE * (at / 1_000 + 5);
+        let backlog = ROUTED_RATE * (at / 1_000);
+        let is_below = self.plan.allows_limits_below_the_backlog() && self.rng.coin();
+        let limit = if is_below { backlog / 2 + 1 } else { backlog + 5 * ROUTED_RATE };
         let keys = format!(r#"{{"max-length": {limit}, "overflow": "{overflow}"}}"#);
         let set = format!("rabbitmqctl set_policy short '^({pattern})$' '{keys}' --apply-to queues");
         self.steps.push(runbook(at, "n1", &set));

@@ -9,6 +9,7 @@
 
 mod clients;
 mod episodes;
+mod exclusions;
 #[cfg(test)]
 mod tests;
 mod themes;
@@ -38,6 +39,7 @@ const ROUTED_RATE: u64 = 2;
 /// The choices that the workloads and the steps share. Times are in milliseconds.
 struct Plan {
     theme: Theme,
+    avoids_known_failures: bool,
     nodes: u64,
     load: u64,
     /// When the two episodes begin. The checkers are strictest before the first.
@@ -62,6 +64,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, 
     let load = millis(scenario.run.duration);
     let plan = Plan {
         theme: Theme::of_seed(scenario, swarm, seed),
+        avoids_known_failures: swarm.avoids_known_failures,
         nodes: scenario.cluster.nodes,
         load,
         starts: [rng.random_range(load / 6..load / 4), rng.random_range(load * 3 / 5..load * 7 / 10)],
@@ -74,7 +77,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, 
 
     // A scenario with definitions tests the user's queues as they are.
     if scenario.definitions.file.is_none() {
-        if !rng.one_in(6) && plan.theme.allows_low_thresholds() && scenario.changed_compact_after().is_none() {
+        if !rng.one_in(6) && plan.allows_low_thresholds() && scenario.changed_compact_after().is_none() {
             file["cluster"]["compact-after"] = toml_edit::value(COMPACT_AFTER);
         }
         // A step that crashes a client or closes its channel needs the native one.

@@ -68,3 +68,26 @@ fn a_chain_has_the_workloads_of_its_seed() {
     let chain = FaultChain::new(&scenario, 16, &[]).expect("the seed's theme is a chain");
     assert_eq!(chain.scenario().queues, scenario.drawn_by_swarm(16).queues);
 }
+
+#[test]
+fn version_3_keeps_the_steps_and_ends_with_a_calm_period() {
+    let released = drawn(&scenario(3, 28, ""), 1..8);
+    for (calm, released) in drawn(&scenario(3, 28, "version = 3"), 1..8).iter().zip(&released) {
+        assert_eq!(calm.run.duration.as_secs(), 48);
+        assert_eq!(kinds(std::slice::from_ref(calm)), kinds(std::slice::from_ref(released)));
+        assert_eq!(calm.queues, released.queues);
+    }
+
+    let chain = FaultChain::new(&scenario(3, 28, "version = 3"), 16, &[]).expect("the seed's theme is a chain");
+    assert_eq!(chain.scenario().run.duration.as_secs(), 48);
+}
+
+#[test]
+fn streams_meet_power_losses_only_if_known_failures_are_not_avoided() {
+    let meets = |more: &str| {
+        let has_power_loss = |it: &Scenario| it.steps.iter().any(|step| step.action.kind() == "power-loss");
+        drawn(&scenario(3, 28, more), 0..96).iter().any(|it| it.has_streams() && has_power_loss(it))
+    };
+    assert!(!meets(""));
+    assert!(meets("avoid-known-failures = false"));
+}

@@ -85,59 +85,12 @@ impl Theme {
     }
 }
 
-/// Some combinations fail on every release of RabbitMQ, so a gate could not pass with them. These methods keep them out
-/// of the draw. `docs/evidence/rabbitmq.md` describes each bug.
 impl Theme {
-    pub fn allows_classic_queues(self) -> bool {
-        // A classic queue is lost with its node. A chain interrupts boots, after which it may never start.
-        !matches!(self, Self::Members | Self::Chain)
-    }
-
-    pub fn allows_streams(self) -> bool {
-        // A replica may never start again if a power loss has torn its files, or never serve again after a reset.
-        self.allows_classic_queues() && !matches!(self, Self::PowerLoss | Self::Links)
-    }
-
-    /// A classic queue with `reject-publish` drops its oldest messages if it starts with more than its limit.
-    pub fn allows_refusing_classic_queues(self) -> bool {
-        !self.restarts_nodes()
-    }
-
-    /// From 4.3 on, a classic queue that stops gracefully redelivers its unacked messages without the flag.
-    pub fn allows_classic_consumers(self) -> bool {
-        self != Self::Restart
-    }
-
-    /// A consumer without a replica on its node never gets the deliveries that a disconnect has lost.
-    pub fn allows_single_replicas(self) -> bool {
-        !self.disconnects_nodes() && self != Self::Members
-    }
-
-    /// A deposed leader can hang, or deliver another message, if its overwritten entries had reached a segment file.
-    pub fn allows_low_thresholds(self) -> bool {
-        !self.disconnects_nodes()
-    }
-
-    /// On 4.2.5, each leader can crash after a power loss, because its log does not return a pending dead letter.
-    pub fn allows_at_least_once(self) -> bool {
-        self != Self::PowerLoss
-    }
-
-    /// After a disconnect, an exclusive queue can stop receiving messages, and its consumer is not cancelled.
-    pub fn allows_subscribers(self) -> bool {
-        !self.disconnects_nodes()
-    }
-
-    /// The clients of a quorum queue that is deleted while a node is away may never learn of the delete.
-    pub fn allows_late_deletes(self) -> bool {
-        matches!(self, Self::Clients | Self::Policy | Self::Alarm)
-    }
-
-    fn restarts_nodes(self) -> bool {
+    pub fn restarts_nodes(self) -> bool {
         matches!(self, Self::Crash | Self::PowerLoss | Self::Restart | Self::Drain | Self::Replicas | Self::Chain)
     }
 
-    fn disconnects_nodes(self) -> bool {
+    pub fn disconnects_nodes(self) -> bool {
         matches!(self, Self::Partition | Self::Links | Self::Chain)
     }
 }

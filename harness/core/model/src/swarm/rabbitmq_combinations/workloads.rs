@@ -93,7 +93,7 @@ impl Workloads<'_> {
             self.policed();
         } else if self.rng.coin() {
             self.redeclared();
-        } else if self.rng.coin() && self.plan.theme.allows_subscribers() {
+        } else if self.rng.coin() && self.plan.allows_subscribers() {
             self.subscribers();
         }
     }
@@ -102,8 +102,8 @@ impl Workloads<'_> {
     fn allowed(&self, kind: QueueType) -> QueueType {
         let is_allowed = match kind {
             QueueType::Quorum => true,
-            QueueType::Classic => self.plan.theme.allows_classic_queues(),
-            QueueType::Stream => self.plan.theme.allows_streams(),
+            QueueType::Classic => self.plan.allows_classic_queues(),
+            QueueType::Stream => self.plan.allows_streams(),
         };
         if is_allowed { kind } else { QueueType::Quorum }
     }
@@ -111,7 +111,7 @@ impl Workloads<'_> {
     fn may_refuse(&self, kind: QueueType) -> bool {
         match kind {
             QueueType::Quorum => true,
-            QueueType::Classic => self.plan.theme.allows_refusing_classic_queues(),
+            QueueType::Classic => self.plan.allows_refusing_classic_queues(),
             QueueType::Stream => false,
         }
     }
@@ -132,7 +132,7 @@ impl Workloads<'_> {
         if kind != QueueType::Quorum {
             keys.insert("type", type_name.into());
             keys.insert("may-lose-unsynced", true.into());
-        } else if self.plan.theme.allows_single_replicas() && self.rng.one_in(8) {
+        } else if self.plan.allows_single_replicas() && self.rng.one_in(8) {
             keys.insert("group-size", 1.into());
         }
 
@@ -200,7 +200,7 @@ impl Workloads<'_> {
             self.steady_consumer(&target);
             keys.insert("dead-letters", target.name.into());
             let is_at_least_once = is_quorum && overflow != Some("drop-head") && !self.rng.one_in(5);
-            if is_at_least_once && self.plan.theme.allows_at_least_once() {
+            if is_at_least_once && self.plan.allows_at_least_once() {
                 keys.insert("dead-letter-strategy", "at-least-once".into());
             }
         }
