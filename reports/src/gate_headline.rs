@@ -2,7 +2,10 @@
 
 use ferret_record::{RunRecord, WitnessKind};
 
-use crate::{GateCheck, GateRecord, MetricMove, Verdict, escape::clip, quantity::list, queue_table::QueueTable};
+use crate::{
+    GateCheck, GateRecord, MetricMove, Verdict, against::EXISTING_CHECK, escape::clip, quantity::list,
+    queue_table::QueueTable,
+};
 
 /// Begins the name of the check that reports a known bug of RabbitMQ.
 pub const KNOWN_BUG_CHECK: &str = "known bug ";
@@ -72,7 +75,8 @@ fn of_run(run: &RunRecord) -> Option<String> {
     }
 }
 
-/// Returns whether the check passes only because a known bug is accepted.
+/// Returns whether the check passes only because a known bug is accepted, or because the older release fails too.
 pub fn is_accepted_bug(check: &GateCheck) -> bool {
-    check.verdict == Verdict::Pass && check.name.starts_with(KNOWN_BUG_CHECK)
+    check.verdict == Verdict::Pass
+        && [KNOWN_BUG_CHECK, EXISTING_CHECK].iter().any(|start| check.name.starts_with(start))
 }

@@ -24,6 +24,9 @@ pub struct GateFile<'a> {
     /// Present if the policy runs `builtin:rabbitmq/failures`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<&'a QueueTable>,
+    /// Present if the gate compares two releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub against: Option<&'a crate::against::ReleaseComparison>,
 }
 
 /// What each failure does to each queue.

@@ -1,5 +1,6 @@
 //! Tests for `ferret gate` with a fake simulator: policies, verdicts, baselines and every exit code.
 
+mod against;
 mod baselines;
 mod configuration;
 mod entries;

@@ -82,7 +82,14 @@ pub fn render_gate_html(
     gate: &GateRecord,
     explorations: &[&ExplorationRecord],
 ) -> String {
-    with_models(runs, |runs| internal::render_gate_html(runs, unmade, gate, explorations, None))
+    with_models(runs, |runs| {
+        internal::render_gate_html(
+            runs,
+            unmade,
+            &internal::GateFile { gate, queues: None, against: None },
+            explorations,
+        )
+    })
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.

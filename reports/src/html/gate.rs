@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use warren_collections::{CollectTree, SharedSort};
 
 use super::{
-    LinkedRun, badge, column, coverage, exploration, icon, layout, number_column,
+    LinkedRun, against, badge, column, coverage, exploration, icon, layout, number_column,
     overview::{self, fold_after},
     paragraph,
     prose::prose,
@@ -16,7 +16,7 @@ use super::{
 use crate::{
     ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict,
     gate_headline::{headline_sentences, is_accepted_bug, listed_moves},
-    queue_table::QueueTable,
+    queue_table::GateFile,
     scope::scope,
 };
 
@@ -29,10 +29,10 @@ const EXPLORATIONS_SHOWN: usize = 5;
 pub fn render_gate_html(
     runs: &[LinkedRun<'_>],
     unmade: &SkippedRuns,
-    gate: &GateRecord,
+    file: &GateFile<'_>,
     explorations: &[&ExplorationRecord],
-    queues: Option<&QueueTable>,
 ) -> String {
+    let GateFile { gate, queues, against } = *file;
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let listed = without_points(runs, explorations);
     let worst_run = records.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Pass);
@@ -60,11 +60,13 @@ pub fn render_gate_html(
                     @if worst_run != Verdict::Pass || !unmade.runs.is_empty() {
                         (overview::heading(&records, unmade, worst_run)) ". "
                     }
-                    (overview::totals(&records, &listed)) (overview::skipped(unmade))
+                    @if !records.is_empty() || against.is_none() { (overview::totals(&records, &listed)) }
+                    (overview::skipped(unmade))
                 }
                 @if let Some(scope) = scope(&records) { p.why { (scope) } }
             }
             @if let Some(table) = queues { (queue_table::section(table, runs)) }
+            @if let Some(comparison) = against { (against::section(comparison)) }
             section #policy {
                 h2 { "Checks" }
                 (fold_after(CHECKS_SHOWN, "failed check", failed_cards))

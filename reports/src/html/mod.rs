@@ -4,6 +4,7 @@
 //! templates here render everything that is readable without JavaScript. The script (`page/*.js`) draws the lanes and
 //! charts from the packed events and implements the message search.
 
+mod against;
 mod application;
 mod cluster_state;
 mod coverage;

@@ -10,13 +10,14 @@ use super::{
     render, symbol, text,
 };
 use crate::{
-    ExplorationRecord, ExplorationWarning, FailureCause, GateRecord, SkippedRuns, Verdict,
+    ExplorationRecord, ExplorationWarning, FailureCause, SkippedRuns, Verdict,
     escape::{clip, markdown_code_block},
     matrix::{
         CELL_NOTE, PointOutcome,
         layout::{Matrix, Row, Table},
     },
     quantity::plural,
+    queue_table::GateFile,
     title::Titles,
 };
 
@@ -53,11 +54,11 @@ pub fn render_gate_summary(
     runs: &[RunRecord],
     unmade: &SkippedRuns,
     verdict: Verdict,
-    gate: &GateRecord,
+    file: &GateFile<'_>,
     explorations: &[&ExplorationRecord],
-    queues: Option<&crate::queue_table::QueueTable>,
 ) -> String {
-    let mut prefix = gate_summary(gate, runs, queues);
+    let mut prefix = gate_summary(file.gate, runs, file.queues);
+    prefix.extend(file.against.map(super::against::render));
     let limit = prefix.len() + GATE_BYTES_MAX;
     let sections = explorations.iter().map(|record| render_exploration_markdown(record) + "\n");
     let omitted = push_while(&mut prefix, sections, limit);

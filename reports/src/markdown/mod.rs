@@ -1,5 +1,6 @@
 //! Markdown for the summary page of a CI step.
 
+mod against;
 mod exploration;
 mod queue_table;
 

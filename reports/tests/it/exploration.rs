@@ -3,7 +3,7 @@
 use ferret_reports::{
     ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RowDetails, RunRecord, SkippedRuns,
     Verdict::{self, Incomplete, Pass, Undecided, Vacuous, Violated},
-    internal::render_gate_summary,
+    internal::{GateFile, render_gate_summary},
     render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
 };
 
@@ -127,9 +127,8 @@ fn the_summary_of_a_gate_has_the_matrix_and_states_a_warning_of_every_run_once()
         &[baseline.into(), point.into()],
         &SkippedRuns::default(),
         Pass,
-        &gate("main"),
+        &GateFile { gate: &gate("main"), queues: None, against: None },
         &[&record],
-        None,
     );
     assert_once_in_order(&summary, &["| billing acks | ok |", "nodes were not killed", "queue q is classic"]);
 }

@@ -4,11 +4,13 @@
 //! - [`shrink`] minimizes a failing scenario.
 //! - [`plan`] lists the runs of a sweep and divides them among machines.
 //! - [`parts`] checks that the partial sweeps add up to the whole plan.
+//! - `against` compares two releases.
 //! - [`filter`] selects scenarios.
 //! - [`regressions`] stores seeds that have failed.
 //!
 //! This module does no terminal I/O and starts no threads.
 
+mod against;
 mod compat;
 mod detection;
 pub mod explore;
@@ -35,6 +37,13 @@ pub mod internal {
     }
 
     pub use crate::{
+        against::{
+            checks::{check_failures, check_other_runs, check_programs},
+            failures::{FailureComparison, Repeat, is_comparable},
+            features::accepts,
+            investigation::{Finding as ProgramFinding, Investigation, Suspect, compare_once, investigate, replay},
+            releases::{Releases, Side},
+        },
         detection::{Run, catch, control, hunt},
         explore::{
             advice::{Diagnosis, FailedRun},
@@ -51,7 +60,7 @@ pub mod internal {
         },
         gate::{
             baseline_syntax::{BaselineError, NotPercent, parse_baseline, parse_percent},
-            checks::{Evidence, crosses_threshold, judge},
+            checks::{Evidence, RUNS_CHECK, crosses_threshold, judge},
             measure::{Results, measure_run},
             policy::{ParsedPolicy, parse_policy},
             queue_baseline::{measure_cells, scenario_of_entry},

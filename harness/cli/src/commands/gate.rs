@@ -1,6 +1,7 @@
 //! `ferret gate`: runs the checks in a policy file and combines them into one verdict and exit code.
 
 mod advice;
+pub(crate) mod against;
 pub(crate) mod entries;
 pub(crate) mod existing;
 pub(crate) mod inputs;
@@ -36,7 +37,8 @@ use ferret_search::{
         judge::PlantedBugResult,
     },
     internal::{
-        Evidence, ParsedPolicy, Results, Unit, check_queue_table, queue_table, remove_unselected_failures, seed_range,
+        Evidence, FailureComparison, ParsedPolicy, Results, Unit, check_queue_table, is_comparable, queue_table,
+        remove_unselected_failures, seed_range,
     },
     plan::{SeedRange, Seeds},
 };
@@ -46,6 +48,7 @@ use crate::{
     commands::{
         gate::{
             advice::Adviser,
+            against::{Against, Programs, Resources, verdict_without},
             existing::{import_runs, import_units, load_existing_runs},
             inputs::{ErrorOutput, apply_overrides, read_baseline, read_policy, select, select_all, validate},
             more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
@@ -113,6 +116,9 @@ Examples:
       Also shows what the upgrade from that version to the installed one does to your queues.
   ferret gate builtin:rabbitmq
       Tests the installed RabbitMQ.
+  ferret gate builtin:rabbitmq --against /opt/rabbitmq-4.2
+      Also lists what behaves differently from that version, each as a short program. A failure
+      under faults passes if that version has it too.
   ferret gate release.toml --annotate github
       Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
   ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
@@ -163,6 +169,11 @@ pub(crate) struct GateArgs {
     /// With --definitions: also test the upgrade from this installation or image of RabbitMQ
     #[arg(long, value_name = "OLDER")]
     upgrade_from: Option<PathBuf>,
+
+    /// Compare the installed RabbitMQ with this older installation or image, or with `warren`; each difference in
+    /// behaviour fails the gate, and under faults only a new failure does
+    #[arg(long, value_name = "OLDER")]
+    against: Option<String>,
 
     /// Execute only every Nth run, starting at the Kth, for `ferret merge`; skips the policy's other checks
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
@@ -301,6 +312,7 @@ fn run_gate<S: Simulate>(
     if overridden::has_table(&parsed.policy.scenarios) && args.broker.broker == Some(broker::BrokerName::Warren) {
         return Err(UsageError::TableOnWarren.into());
     }
+    let mut against = Against::of(args, &mut parsed, simulate)?;
     let failure_plan = apply_overrides(&mut parsed, simulate, interrupt.flag(), error_output, streams)?;
     let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
     let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
@@ -311,8 +323,11 @@ fn run_gate<S: Simulate>(
         writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
         entries.clear();
     }
-    let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
-    let mut selection = select(&policy, error_output, streams)?;
+    let mut policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
+    let mut selection = match &mut against {
+        Some(against) => against.select(&mut policy, error_output, streams)?,
+        None => select(&policy, error_output, streams)?,
+    };
     if let Some(accepted) = &overrides.accepted {
         selection.scenarios.iter_mut().for_each(|scenario| scenario.accept(accepted));
     }
@@ -352,6 +367,9 @@ fn run_gate<S: Simulate>(
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
     let stopping = thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
+    let failures_max = args.fail_fast.then_some(1).or(policy.max_fail);
+    // A failing run may turn out to be an existing failure, so it stops nothing.
+    let failing_runs_max = failures_max.filter(|_| against.is_none());
     let sweep = Sweep {
         leaves_results: false,
         shows_output: false,
@@ -366,13 +384,25 @@ fn run_gate<S: Simulate>(
         swarm: false,
         request: RunOptions::default(),
         verify_determinism: false,
-        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(stopping),
+        limits: Limits::new(policy.budget, failing_runs_max).with_thresholds(stopping),
         workers,
         keep: args.keep,
         verbose: false,
     };
+    let resources = Resources { interrupt, limits: &sweep.limits, workers };
+    let mut programs = against.as_ref().map(|against| Programs::new(against, resources));
+    if let Some(programs) = &mut programs {
+        match (args.partition, args.stored_runs()) {
+            (Some(slice), _) => programs.run_part(slice, streams)?,
+            (None, Some(folder)) => programs.decide_stored(folder, streams)?,
+            (None, None) => programs.run(args.fail_fast, streams)?,
+        }
+        if args.fail_fast && programs.has_new_difference() {
+            sweep.limits.stop_reason.get_or_init(|| Stopped::Failures);
+        }
+    }
     let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
-    let sweep_result = match earlier.zip(args.stored_runs()) {
+    let mut sweep_result = match earlier.zip(args.stored_runs()) {
         Some((earlier, from)) => {
             if let Some(note) = existing::unknown_code_note(&earlier, from, &selection.scenarios, &tasks) {
                 writeln!(streams.err, "{note}")?;
@@ -404,12 +434,27 @@ fn run_gate<S: Simulate>(
         }
     };
     unit_files::judge_sometimes(&mut units, &artifacts);
-    let AllRuns { records, whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
-    if args.partition.is_some() {
+    let AllRuns { records, mut whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
+    let mut releases = programs.as_mut().map(|programs| programs.finish(&artifacts));
+    against.iter().for_each(|against| meter.add(against.releases.cpu()));
+    if let Some(slice) = args.partition {
         artifacts.write_summary(&records, &whole, &skipped, Summary::Runs);
         output::print_partition(args, &policy, &sweep, &sweep_result, &units, meter.total(), streams)?;
-        return artifacts.finish(whole.verdict, format, streams);
+        let mut verdict = whole.verdict;
+        if let Some(programs) = &programs {
+            let unfinished = if programs.has_all_of(slice) { Verdict::Pass } else { Verdict::Incomplete };
+            verdict = verdict_without(is_comparable, &records, &whole, &skipped).max(unfinished);
+        }
+        return artifacts.finish(verdict, format, streams);
     }
+
+    let mut failures = FailureComparison::default();
+    if let Some((against, releases)) = against.as_ref().zip(releases.as_mut()) {
+        failures = against.compare_failures(&sweep_result.records, failures_max, simulate, resources, streams)?;
+        releases.failures = failures.results();
+        whole.verdict = verdict_without(|run| failures.is_existing(run), &records, &whole, &skipped);
+    }
+
     let mut planted = Vec::new();
     let stops_early = args.fail_fast && args.sabotage.is_none();
     if stops_early && whole.verdict > Verdict::Incomplete {
@@ -417,7 +462,7 @@ fn run_gate<S: Simulate>(
             PlantedBugResult { stopped: Some(Stopped::Failures), ..PlantedBugResult::default() };
             policy.planted.len()
         ];
-    } else if stops_early && records.iter().any(|record| sweep.limits.is_failure(record)) {
+    } else if stops_early && records.iter().any(|run| sweep.limits.is_failure(run) && !failures.is_existing(run)) {
         // A bug that is listed as not hunted makes the gate incomplete, which would hide this milder verdict.
         if !policy.planted.is_empty() {
             writeln!(streams.err, "note: --fail-fast skips the planted bugs after a failure")?;
@@ -445,9 +490,9 @@ fn run_gate<S: Simulate>(
     };
     // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
     // once the verdict is worse than a regression.
-    let is_comparable = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
+    let is_same_build = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
-    let more = (is_comparable && can_change_verdict).then_some(&runner);
+    let more = (is_same_build && can_change_verdict).then_some(&runner);
     let limits: Vec<_> = thresholds.iter().map(|threshold| threshold.what.clone()).collect();
     let table_of = |records: &[RunRecord]| {
         let plan = failure_plan.as_deref()?;
@@ -475,6 +520,9 @@ fn run_gate<S: Simulate>(
     let evidence =
         Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
     let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
+    if let Some(((against, programs), releases)) = against.as_ref().zip(programs.as_ref()).zip(releases.as_ref()) {
+        against.amend(&mut record, releases, programs, &sweep_result);
+    }
     if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
         // If a failure has stopped the runs, it keeps its exit code.
         if check.verdict != Verdict::Incomplete || record.verdict == Verdict::Pass {
@@ -486,14 +534,21 @@ fn run_gate<S: Simulate>(
 
     // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
     let mut records = records;
-    let mut whole = whole;
     if !more.is_empty() {
         whole.verdict = more.iter().map(RunRecord::verdict).fold(whole.verdict, Verdict::max);
         whole.runs.extend(more_entries);
         records.to_mut().extend(more);
     }
-    let file = GateFile { gate: &record, queues: queues.as_ref() };
+    if against.is_some() {
+        // A CI system would show a run with an existing failure as a failure of the gate. A check reports it instead.
+        let mut is_listed = records.iter().map(|run| !failures.is_existing(run));
+        whole.runs.retain(|_| is_listed.next().unwrap_or(true));
+        records.to_mut().retain(|run| !failures.is_existing(run));
+    }
+    let file = GateFile { gate: &record, queues: queues.as_ref(), against: releases.as_ref() };
     artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&file, &explorations));
+    drop(records);
+    sweep_result.records.retain(|run| !failures.is_existing(run));
     output::print_verdict(args, &file, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
 }

@@ -7,18 +7,19 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
 use ferret_search::{
-    internal::{Unit, check_units, join_units, results_hash},
+    internal::{Unit, check_units, is_comparable, join_units, results_hash},
     parts,
     parts::Part,
 };
 
 use crate::{
-    commands::gate::{table::format_checks, unit_files},
+    commands::gate::{against::verdict_without, table::format_checks, unit_files},
     error::{CommandError, CommandResult},
     files::{
         artifacts::{Artifacts, Summary},
         code_versions::{CodeDiffers, CodeVersions},
         layout::folder_names,
+        programs::FirstPass,
         stored_runs,
         stored_runs::{StoredRuns, StoredRunsError, copy_run},
     },
@@ -124,6 +125,7 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
     let joined = parts::join(&parts).map_err(MergeFailure::Join)?;
     let joined_units = join_units(&parts, &all_units).map_err(MergeFailure::Join)?;
     let code = join_code(&args.runs, stored)?;
+    let programs = FirstPass::join(&args.runs).map_err(MergeFailure::Read)?;
 
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
     let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
@@ -163,6 +165,15 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
     let record = unit_files::write(&record, &units, &records, &artifacts);
     let skipped = SkippedRuns { why: "a part stopped early".to_owned(), runs: unit_files::skipped(&record, &units) };
     artifacts.write_summary(&records, &record, &skipped, Summary::Runs);
+    let mut verdict = record.verdict;
+    if let Some(programs) = &programs {
+        artifacts.record_write(programs.write(artifacts.folder()));
+        verdict = verdict_without(is_comparable, &records, &record, &skipped);
+        writeln!(
+            streams.err,
+            "note: `ferret gate --from` with `--against` decides the differences and the failing runs"
+        )?;
+    }
     records.truncate(joined.len());
     let style = streams.out_style;
     for record in records.iter().filter(|record| record.verdict() != Verdict::Pass) {
@@ -180,5 +191,5 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
     }
     write!(streams.out, "{}", format_checks(&check_units(&units), style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
-    artifacts.finish(record.verdict, MessageFormat::Human, streams)
+    artifacts.finish(verdict, MessageFormat::Human, streams)
 }

@@ -1,5 +1,7 @@
 //! `ferret replay`: reruns a reproducer deterministically, and optionally prints node events and logs.
 
+mod program;
+
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
@@ -16,7 +18,7 @@ use warren_collections::SharedSort;
 use crate::{
     error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
     exit_status::Exit,
-    files::{build_id::build_id, paths::Selection},
+    files::{build_id::build_id, paths::Selection, programs::ProgramFile, reading::read_text},
     runner::{
         broker::{self, BrokerOption, FromOption},
         interrupt::Interrupt,
@@ -47,6 +49,8 @@ Examples:
       Prints the events and the log of one node.
   ferret replay orders-17.repro.toml --broker rabbitmq
       Uses the installed RabbitMQ, even if the file is for another version or for Warren.
+  ferret replay out/differences/1-ack-becomes-nack-quorum.toml
+      Runs a program from `ferret gate --against` on both releases, and prints what still differs.
 
 Exit codes: 100 violated again · 0 fixed: the run passes on another build or broker ·
 104 the run passes, but the file was edited or names no build, or only the same version of RabbitMQ
@@ -54,7 +58,7 @@ was under test · 103 the same build produced a different run ·
 the run's own code if the build or the file changed and the run fails for another reason ·
 5 interrupted · 2, 3, 4 as in `ferret run`";
 
-/// Replay a reproducer that `ferret shrink` wrote
+/// Replay a reproducer from `ferret shrink`, or a difference from `ferret gate --against`
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret replay --help` for examples and exit codes.")]
 pub(crate) struct ReplayArgs {
@@ -94,6 +98,19 @@ pub(crate) fn replay<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
+    if let Some(parsed) = read_text(&args.path).ok().and_then(|text| ProgramFile::parse(&text)) {
+        if args.until.is_some()
+            || args.node.is_some()
+            || args.log
+            || args.broker.broker.is_some()
+            || args.from.is_given()
+        {
+            return Err(UsageError::OptionWithProgram.into());
+        }
+        let (file, steps) = parsed.map_err(|error| CommandError::InvalidProgram { path: args.path.clone(), error })?;
+        return program::replay_program(&args.path, &file.against, &steps, simulate, interrupt, streams);
+    }
+
     let mut selection = Selection::read(std::slice::from_ref(&args.path));
     require_valid(&selection, MessageFormat::Human, streams)?;
     let [written] = &selection.scenarios.clone()[..] else {

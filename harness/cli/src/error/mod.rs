@@ -17,7 +17,9 @@ use self::usage::UsageError;
 use crate::{
     commands::{demo::StageError, gate::inputs::ReadBaselineError, live::brokers::BrokerError, merge::MergeFailure},
     exit_status::Exit,
-    files::{paths::NoMatch, run_folder::LoadRunError, stored_runs::StoredRunsError, writing},
+    files::{
+        paths::NoMatch, programs::ProgramFileError, run_folder::LoadRunError, stored_runs::StoredRunsError, writing,
+    },
     runner::{broker::Refusal, loader::RepeatError, simulation::CannotSimulate, sweep::TooManyRuns},
     terminal::{
         escape::Shown,
@@ -46,6 +48,8 @@ pub(crate) enum CommandError {
     InvalidInput,
     #[error("{} is not a valid baseline: {error}", path.shown())]
     InvalidBaseline { path: PathBuf, error: ReadBaselineError },
+    #[error("{} is not a valid program: {error}", path.shown())]
+    InvalidProgram { path: PathBuf, error: ProgramFileError },
     #[error("{}: {error}", policy.shown())]
     PolicyTooLarge { policy: PathBuf, error: TooManyRuns },
     #[error(transparent)]
@@ -89,7 +93,7 @@ impl CommandError {
         match self {
             Self::Usage(_) | Self::LoadRun(_) | Self::ResultsNotWritten { .. } | Self::Load(_) => Exit::Usage,
             Self::InvalidInput | Self::InvalidBaseline { .. } | Self::PolicyTooLarge { .. } => Exit::InvalidInput,
-            Self::InvalidProject(_) | Self::NotConvertible { .. } => Exit::InvalidInput,
+            Self::InvalidProject(_) | Self::NotConvertible { .. } | Self::InvalidProgram { .. } => Exit::InvalidInput,
             Self::NothingFound | Self::NoMatch(_) | Self::NotOneScenario(_) => Exit::NothingSelected,
             Self::StoredRuns(_) | Self::NotMerged(_) | Self::Interrupted | Self::LoadInterrupted(_) => Exit::Incomplete,
             Self::Image(error) if matches!(error.problem(), ferret_images::Problem::Interrupted) => Exit::Incomplete,

@@ -33,6 +33,12 @@ pub(crate) enum UsageError {
     NoMatchingSabotage(Vec<String>),
     #[error("{place}: only the native client can do `{kind}`: leave out --client, or the step")]
     NativeOnlyStep { place: String, kind: &'static str },
+    #[error("--against cannot be used with {0}")]
+    AgainstWith(&'static str),
+    #[error("a program takes no options. Its file names the older release, and the log beside it has the nodes' lines")]
+    OptionWithProgram,
+    #[error("cannot compare the releases: {0}")]
+    Against(String),
     #[error("no policy: name one, or write gate.toml (see `ferret gate --help`)")]
     NoPolicy,
     #[error("--definitions goes with builtin:rabbitmq; a policy names the file under `[cluster]`")]

@@ -4,6 +4,8 @@
 //! DIR/sweep.json                              the plan, the finished runs and the build
 //! DIR/gate.json                               the results of the policy's checks
 //! DIR/advice/                                 the user's files with the changes that a gate has tested
+//! DIR/programs.json                           the programs that have differed between two releases in one run
+//! DIR/differences/                            each difference as a short program, with the nodes' logs
 //! DIR/exploration.json                        the failure points and the causes of an exploration
 //! DIR/report.html                             an index of all runs, an exploration, or the report of the only run
 //! DIR/junit.xml, summary.md                   summaries of all runs
@@ -259,7 +261,7 @@ impl Artifacts {
                 write_file(&self.folder.join("gate.json"), json)?;
                 (
                     render_gate_junit(records, skipped, gate.gate),
-                    render_gate_summary(records, skipped, *verdict, gate.gate, explorations, gate.queues),
+                    render_gate_summary(records, skipped, *verdict, gate, explorations),
                 )
             }
         };
@@ -274,7 +276,7 @@ impl Artifacts {
             return self.add_remedies(exploration, records);
         }
         if let Summary::Gate(gate, explorations) = summary {
-            let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate.gate, explorations, gate.queues);
+            let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate, explorations);
             return write_file(&self.report(), page);
         }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.

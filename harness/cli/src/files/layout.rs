@@ -7,6 +7,9 @@ pub(crate) const SWEEP_FILE: &str = "sweep.json";
 pub(crate) const EXPLORATION_FILE: &str = "exploration.json";
 /// What `ferret merge` needs from one part of an exploration. Its format is internal.
 pub(crate) const PART_FILE: &str = "exploration-part.json";
+/// What `ferret gate --from` needs from the programs of `--against`. Its format is internal.
+pub(crate) const PROGRAMS_FILE: &str = "programs.json";
+pub(crate) const DIFFERENCES_FOLDER: &str = "differences";
 pub(crate) const RUN_FILE: &str = "run.json";
 
 pub(crate) const HISTORY_FILE: &str = "history.jsonl.gz";
@@ -18,7 +21,7 @@ pub(crate) const PER_RUN_FILES: &[&str] = &[RUN_FILE, HISTORY_FILE, REPORT_FILE,
 
 /// The summary files in the top-level folder of a sweep.
 pub(crate) const SUMMARY_FILES: &[&str] =
-    &[SWEEP_FILE, "gate.json", EXPLORATION_FILE, PART_FILE, REPORT_FILE, "junit.xml", "summary.md"];
+    &[SWEEP_FILE, "gate.json", EXPLORATION_FILE, PART_FILE, PROGRAMS_FILE, REPORT_FILE, "junit.xml", "summary.md"];
 
 /// The user's files with the changes that a gate has tested, and their folder.
 pub(crate) const ADVICE_FOLDER: &str = "advice";

@@ -13,6 +13,7 @@ pub(crate) mod out_lock;
 pub(crate) mod overridden;
 pub(crate) mod paths;
 pub(crate) mod previous_output;
+pub(crate) mod programs;
 pub(crate) mod reading;
 pub(crate) mod run_folder;
 pub(crate) mod run_id;

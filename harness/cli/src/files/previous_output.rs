@@ -14,12 +14,12 @@ use warren_collections::SharedSort;
 
 use crate::files::{
     layout::{
-        ADVICE_CONF, ADVICE_DEFINITIONS, ADVICE_FOLDER, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE,
-        SUMMARY_FILES, SWEEP_FILE,
+        ADVICE_CONF, ADVICE_DEFINITIONS, ADVICE_FOLDER, DIFFERENCES_FOLDER, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE,
+        RUN_FILE, SUMMARY_FILES, SWEEP_FILE,
     },
     node_logs,
     reading::read,
-    stored_runs::read_queue_table,
+    stored_runs::{read_comparison, read_queue_table},
 };
 
 /// The result files of a previous invocation, and their folders (innermost first).
@@ -38,6 +38,7 @@ impl PreviousOutput {
         if is_ferret_file(&folder.join(SWEEP_FILE), "results_hash") {
             previous.add(folder, SUMMARY_FILES);
             previous.add_advice(folder);
+            previous.add_differences(folder);
         }
         previous.record_conflict(folder, SUMMARY_FILES);
         for scenario in folders(folder)? {
@@ -109,6 +110,19 @@ impl PreviousOutput {
         let names = [ADVICE_DEFINITIONS, ADVICE_CONF].into_iter().filter(|name| listed.iter().any(|it| it == name));
         self.add(folder, &Vec::from_iter(names));
         self.folders.push(folder.join(ADVICE_FOLDER));
+    }
+
+    /// Adds the programs and logs that the previous gate lists as its own.
+    fn add_differences(&mut self, folder: &Path) {
+        let inner = folder.join(DIFFERENCES_FOLDER);
+        if !fs::symlink_metadata(&inner).is_ok_and(|metadata| metadata.is_dir()) {
+            return;
+        }
+        for difference in read_comparison(folder).map(|comparison| comparison.differences).unwrap_or_default() {
+            let Some(stem) = Path::new(&difference.file).file_stem().and_then(|stem| stem.to_str()) else { continue };
+            self.add(&inner, &[&format!("{stem}.toml"), &format!("{stem}.log")]);
+        }
+        self.folders.push(inner);
     }
 
     fn add(&mut self, folder: &Path, names: &[&str]) {

@@ -6,7 +6,10 @@ use std::{
 };
 
 use ferret_record::RunRecord;
-use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict, internal::QueueTable};
+use ferret_reports::{
+    SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict,
+    internal::{QueueTable, ReleaseComparison},
+};
 use ferret_search::internal::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
@@ -68,6 +71,10 @@ pub(crate) enum StoredRunsError {
     Unmerged { folder: PathBuf, slice: Slice },
     #[error("{} has no simulated sweep, and {BASELINE_SCOPE}", .0.shown())]
     NotSimulated(PathBuf),
+    #[error("the programs in {} compare {made}, not {wanted}: run them again", folder.shown())]
+    OtherReleases { folder: PathBuf, made: String, wanted: String },
+    #[error("{} was made with `--against`, and {} was not", with.shown(), without.shown())]
+    MixedParts { with: PathBuf, without: PathBuf },
     #[error("{} stopped early: save a sweep that has all its runs", .0.shown())]
     StoppedEarly(PathBuf),
 }
@@ -98,6 +105,16 @@ pub(crate) fn read_queue_table(folder: &Path) -> Result<Option<QueueTable>, Stor
         return Ok(None);
     }
     Ok(read_json::<GateFile>(&file)?.queues)
+}
+
+/// Returns the comparison of two releases, if a gate has written one into `folder`.
+pub(crate) fn read_comparison(folder: &Path) -> Option<ReleaseComparison> {
+    #[derive(serde::Deserialize)]
+    struct GateFile {
+        against: Option<ReleaseComparison>,
+    }
+
+    read_json::<GateFile>(&folder.join("gate.json")).ok()?.against
 }
 
 /// Fails if the runs in `folder` used options that override their scenarios.

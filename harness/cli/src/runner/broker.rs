@@ -41,6 +41,10 @@ pub(crate) struct FromOption {
 }
 
 impl FromOption {
+    pub(crate) fn is_given(&self) -> bool {
+        self.from.is_some()
+    }
+
     /// Gives each scenario this older version, and so the broker RabbitMQ. Call it before [`BrokerOption::select`].
     pub(crate) fn select(&self, selection: &mut Selection) {
         let Some(older) = &self.from else { return };
@@ -51,7 +55,7 @@ impl FromOption {
 }
 
 /// A reproducer or a stored run is read from another folder, so it needs the whole path.
-fn absolute_if_present(folder: &Path, name: &str) -> String {
+pub(crate) fn absolute_if_present(folder: &Path, name: &str) -> String {
     let path = folder.join(name).canonicalize().ok().filter(|_| Path::new(name).is_relative());
     path.map_or_else(|| name.to_owned(), |path| path.to_string_lossy().into_owned())
 }

@@ -41,6 +41,13 @@ impl<'a, S> CpuMeter<'a, S> {
         total.includes_processes.then_some(CpuTime(total.cpu))
     }
 
+    /// Adds the time of processes that no run has counted.
+    pub(crate) fn add(&self, cpu: Duration) {
+        let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        total.cpu += cpu;
+        total.includes_processes = true;
+    }
+
     /// Returns the text to append to a summary line. It is empty without a [`Self::total`].
     pub(crate) fn summary_suffix(&self) -> String {
         self.total().map(|total| format!("; {total}")).unwrap_or_default()

@@ -11,6 +11,7 @@ pub(crate) mod interrupt;
 pub(crate) mod limits;
 pub(crate) mod loader;
 pub(crate) mod pool;
+pub(crate) mod releases;
 pub(crate) mod reporter;
 pub(crate) mod run_thread;
 pub(crate) mod simulate;

@@ -4,6 +4,7 @@ pub(crate) mod application;
 pub(crate) mod assertions;
 pub(crate) mod closed_pipe;
 pub(crate) mod data_lines;
+pub(crate) mod differences;
 pub(crate) mod escape;
 pub(crate) mod exploration;
 pub(crate) mod failure;

@@ -50,7 +50,12 @@ pub mod internal {
     pub use crate::{
         declaration::declared_arguments,
         link_error::LinkError,
-        model::client::{ModelClient, run_client as run_model_client},
+        model::{
+            client::{ModelClient, run_client as run_model_client},
+            connection::table as field_table,
+            draws::Draws,
+        },
+        native::frames::{FRAME_BYTES_MAX, FrameReader, encode as encode_frame, encode_content},
         policy::{definitions, policies, policy_definitions},
         tenant_client::run_client as run_tenant_client,
     };

@@ -47,6 +47,8 @@ pub(crate) enum Error {
     NodeNotReady { node: NodeId, timeout: Duration },
     #[error("{helper} has sent or taken messages, so the built-in clients cannot be judged. Remove `connect-through`")]
     HelperWithMessages { helper: String },
+    #[error("the cluster cannot create a virtual host: {reason}")]
+    NoVirtualHost { reason: String },
     #[error(transparent)]
     RabbitMq(NodeError),
 }

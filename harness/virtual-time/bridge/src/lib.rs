@@ -19,6 +19,7 @@ mod helper_processes;
 mod host;
 mod isolation;
 mod probe;
+mod program_cluster;
 mod programs;
 mod reference;
 mod run;
@@ -44,6 +45,7 @@ pub mod internal {
         confirmation::Confirmations,
         isolation::{ALLOW_OVERLAYS, Announcer, OUTSIDE},
         probe::{ProbeError, probe, probe_image, probe_isolation, probe_snapshots},
+        program_cluster::{ClusterError, ProgramCluster, Release},
         reference::References,
         run::{REPLAYABLE, Sharing, mark_unreplayable, run, run_for_stacks},
         stacks::no_stacks_at,

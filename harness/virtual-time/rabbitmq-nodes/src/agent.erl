@@ -108,7 +108,7 @@ spawn(fun() ->
             try rabbit:boot() catch _:_ -> erlang:halt(1) end,
             %% The monitor would start a shell every few seconds, to read a figure that never changes.
             rabbit_disk_monitor:set_enabled(false),
-            Watch(queues, 250, Queues, fun(All) -> lists:map(Row, All) end),
+            register(ferret_queues, Watch(queues, 250, Queues, fun(All) -> lists:map(Row, All) end)),
             <<>>;
         ($S, _) ->
             rabbit_disk_monitor:set_enabled(true),
@@ -147,6 +147,13 @@ spawn(fun() ->
             <<>>;
         ($E, _) ->
             rabbit_json:encode(rabbit_definitions:all_definitions());
+        ($O, <<>>) ->
+            ferret_programs:load_tools(),
+            %% No program needs to know where the queues are.
+            exit(whereis(ferret_queues), kill),
+            <<>>;
+        ($O, Order) ->
+            ferret_programs:perform(Order);
         ($Q, Questions) ->
             ferret_survey:answer(Questions)
     end,

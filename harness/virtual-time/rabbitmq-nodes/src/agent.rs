@@ -58,6 +58,10 @@ pub(super) enum Request<'a> {
     ExportDefinitions,
     /// Passes this JSON text to `survey.erl`, which must have been compiled.
     Survey(&'a str),
+    /// Loads RabbitMQ's tools for `programs.erl`, which must have been compiled.
+    PrepareForPrograms,
+    /// Passes this JSON text to `programs.erl`.
+    Order(&'a str),
 }
 
 /// Why a request to a node failed.
@@ -96,6 +100,8 @@ impl Request<'_> {
             Self::ImportDefinitions(json) => (b'I', json),
             Self::ExportDefinitions => (b'E', ""),
             Self::Survey(json) => (b'Q', json),
+            Self::PrepareForPrograms => (b'O', ""),
+            Self::Order(json) => (b'O', json),
         };
         let body = [&[letter][..], &number.to_be_bytes(), payload.as_bytes()].concat();
         [&(body.len() as u32).to_be_bytes()[..], &body].concat()

@@ -38,7 +38,7 @@ pub const BOOT_SEED: u64 = u64::MAX;
 const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time in which the nodes finish their work after the last boot, and after an import.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The boot acts only at multiples of this, so it is the same with every tick that divides it.
 const BOOT_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -5,6 +5,7 @@ mod updates;
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    mem,
     path::PathBuf,
     process::ExitStatus,
     rc::Rc,
@@ -236,6 +237,15 @@ impl Cluster {
             not_upgraded,
             summaries: self.summaries.take(),
         }
+    }
+
+    /// Returns each node's lines and exits since the last call.
+    pub(super) fn take_logs(&self) -> Vec<(NodeId, NodeLog)> {
+        let take = |(id, state): (&NodeId, &mut NodeState)| {
+            let last_start = mem::take(&mut state.first_line);
+            (*id, NodeLog { lines: mem::take(&mut state.log), exits: mem::take(&mut state.exits), last_start })
+        };
+        self.nodes.borrow_mut().iter_mut().map(take).collect()
     }
 
     /// Returns the lines of a node's log that best explain why its last start has failed: those from its first error

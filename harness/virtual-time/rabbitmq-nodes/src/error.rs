@@ -29,6 +29,8 @@ pub enum Error {
     NeededFeatureFlag { flag: String, dependents: Vec<String> },
     #[error("the node failed at the questions: {reason}")]
     Survey { reason: String },
+    #[error("a node cannot run the commands of its `escript/rabbitmqctl`: {reason}")]
+    Tools { reason: String },
 }
 
 fn configuration_hint(log: &[String]) -> &'static str {

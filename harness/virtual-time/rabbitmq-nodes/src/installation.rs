@@ -73,7 +73,9 @@ pub enum InstallationError {
 impl Installation {
     /// Finds the RabbitMQ in the scenario's image, or else in that of the environment, or else on this machine.
     pub fn find(scenario: Option<&Scenario>) -> Result<Self, InstallationError> {
-        let found = if let Some(scenario) = scenario
+        let found = if let Some(name) = scenario.and_then(|scenario| scenario.rabbitmq.other_release.as_ref()) {
+            Self::named(name, Path::new("."))?
+        } else if let Some(scenario) = scenario
             && let Some(image) = &scenario.rabbitmq.image
         {
             Self::in_image(image, &scenario.working_directory())?

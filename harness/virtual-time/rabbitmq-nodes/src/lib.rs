@@ -6,6 +6,7 @@
 //! - `command` runs the `lines` of an operator. `reports`, `rules` and `effects` follow what they do.
 //! - `state` reads the cluster before and after the timeline, and `leftovers` judges the result.
 //! - `findings` reads the nodes' logs, and `survey` asks a node about the user's definitions.
+//! - `programs` performs the commands of the programs on which two releases are compared.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
 
 mod agent;
@@ -24,6 +25,7 @@ mod node;
 mod paths;
 mod plant;
 mod ports;
+mod programs;
 mod reports;
 mod rules;
 pub mod search;

@@ -21,6 +21,9 @@ use super::{
 };
 use crate::hunt::Detection;
 
+/// The name of the check that every planned run passes.
+pub const RUNS_CHECK: &str = "runs";
+
 /// The results that a policy is evaluated against.
 pub struct Evidence<'a> {
     pub records: &'a [RunRecord],
@@ -129,7 +132,7 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
         finding += &format!("; warning: `{condition}` in the filter matches no scenario");
     }
     GateCheck {
-        name: "runs".to_owned(),
+        name: RUNS_CHECK.to_owned(),
         verdict: evidence.runs,
         finding,
         line: policy.scenarios_line,
@@ -164,7 +167,7 @@ fn report_known_bug(policy: &Policy, bug: KnownBug, records: &[&RunRecord]) -> O
 }
 
 /// Names a failed run and its first reason, as a suffix for a finding.
-pub(super) fn describe_failure(run: &RunRecord) -> String {
+pub(crate) fn describe_failure(run: &RunRecord) -> String {
     let reason = run.first_reason().unwrap_or_default();
     let reason = reason.lines().next().unwrap_or("no reason was given");
     format!("; {} seed {}: {reason}", run.scenario.name, run.seed)

@@ -100,7 +100,7 @@ impl Comparison {
 }
 
 /// Formats a count with its noun: `1 run`, `3 runs`.
-pub(super) fn pluralize(count: usize, what: &str) -> String {
+pub(crate) fn pluralize(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 

@@ -34,6 +34,9 @@ pub(super) struct File {
     /// The number of failed runs after which no more runs start.
     #[schemars(range(min = 1))]
     pub(super) max_fail: Field<u64>,
+    /// The older release to compare the installed RabbitMQ with: its folder, relative to the policy's folder, or an
+    /// image, or `warren`. Each difference in behaviour then fails the gate. Under faults, only a new failure does.
+    pub(super) against: Field<String>,
     pub(super) cluster: Field<ClusterTable>,
     pub(super) expect: ExpectTable,
     /// Planted bugs that must be caught, to prove that the gate can fail.
@@ -129,6 +132,8 @@ pub(super) struct ExpectTable {
     /// For `builtin:rabbitmq/failures`: the cells of the table that pass despite lost, repeated or reordered messages,
     /// and despite the thresholds.
     pub(super) accept_cells: Vec<At<CellsTable>>,
+    /// With `against`: the names of the intended differences, as the gate prints them.
+    pub(super) accept_differences: Vec<String>,
 }
 
 /// Cells of the table of queues and failures.

@@ -1,6 +1,7 @@
 //! Parses and validates gate policies: resolves all names and checks that all referenced files exist.
 
 use std::{
+    collections::BTreeSet,
     ops::Range,
     path::{Path, PathBuf},
     time::Duration,
@@ -94,14 +95,18 @@ impl Policy {
     /// # Errors
     /// Returns all errors, in file order.
     pub fn parse_with_entries(path: &str, text: &str) -> Result<(Self, Vec<Entry>), Vec<Problem>> {
-        let ParsedPolicy { policy, entries, overrides, thresholds } = parse_policy(path, text)?;
+        let ParsedPolicy { policy, entries, overrides, thresholds, against, .. } = parse_policy(path, text)?;
         let has_all_thresholds = thresholds.len() == policy.thresholds.len();
-        if overrides == Overrides::default() && has_all_thresholds {
+        if overrides == Overrides::default() && has_all_thresholds && against.is_none() {
             return Ok((policy, entries));
         }
         let mut problems = Problems::new(path, text);
         let help = Some("use `ferret gate`".to_owned());
-        let what = if has_all_thresholds { "`[cluster]` or `accept`" } else { "a limit on one of these metrics" };
+        let what = match against {
+            Some(_) => "`against`",
+            None if has_all_thresholds => "`[cluster]` or `accept`",
+            None => "a limit on one of these metrics",
+        };
         problems.add(&(0..0), format!("this program cannot apply {what}"), "in this policy", help);
         Err(problems.into_sorted())
     }
@@ -115,6 +120,8 @@ pub struct ParsedPolicy {
     pub entries: Vec<Entry>,
     pub overrides: Overrides,
     pub thresholds: Vec<WithLine<Threshold>>,
+    pub against: Option<WithLine<String>>,
+    pub accepted_differences: BTreeSet<String>,
 }
 
 #[doc(hidden)]
@@ -135,11 +142,13 @@ pub fn parse_policy(path: &str, text: &str) -> Result<ParsedPolicy, Vec<Problem>
     let overrides = validator.overrides(&file);
     let thresholds: Vec<_> =
         file.expect.thresholds.iter().filter_map(|(name, at)| validator.threshold(name, at)).collect();
+    let against = file.against.0.as_ref().map(|at| WithLine { line: validator.line(&at.span), what: at.value.clone() });
+    let accepted_differences = file.expect.accept_differences.iter().cloned().collect_set();
     let policy = validator.policy(path, file, &thresholds);
     if !problems.is_empty() {
         return Err(problems.into_sorted());
     }
-    Ok(ParsedPolicy { policy, entries, overrides, thresholds })
+    Ok(ParsedPolicy { policy, entries, overrides, thresholds, against, accepted_differences })
 }
 
 /// Returns a top-level key of `text` that only scenarios have, if any. Detects a scenario passed as a policy.

@@ -21,6 +21,7 @@ use crate::{
         sweep::{Sweep, SweepResult},
     },
     terminal::{
+        differences::differences,
         exploration::exploration,
         outcome,
         outcome::Listing,
@@ -58,6 +59,9 @@ pub(super) fn print_verdict(
                     writeln!(streams.out, "\nexploration of {}", escape_line(&record.scenario))?;
                     write!(streams.out, "{}", exploration(record, false, streams.out_style))?;
                 }
+            }
+            if let Some(comparison) = file.against.filter(|comparison| !comparison.differences.is_empty()) {
+                write!(streams.out, "\n{}", differences(comparison, streams.out_style))?;
             }
             let runs: Vec<&RunRecord> = simulated.records.iter().chain(unit_files::runs(units)).collect();
             write!(streams.out, "\n{}", table::table(file, &runs, streams.out_style))?;

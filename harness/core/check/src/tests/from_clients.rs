@@ -549,3 +549,22 @@ fn a_publish_returns_after_a_confirm_only_if_an_operator_has_deleted_its_queue()
     returned(&[OTHER]).rejected(ConfirmProtocol, "unroutable");
     returned(&[ORDERS]).accepted(ConfirmProtocol);
 }
+
+#[test]
+fn a_violation_in_one_queue_does_not_hide_that_of_another() {
+    let further = |queues: &[QueueId]| {
+        let mut story = rabbitmq();
+        for (sequence, &queue) in (1..).zip(queues) {
+            story = story.publish_to(queue, m(sequence)).confirm(m(sequence));
+            for tag in [2 * sequence, 2 * sequence + 1] {
+                let delivery = Delivery { message: Some(m(sequence)), redelivered: false, delivery_count: None, tag };
+                story = story.event(EventKind::Deliver { channel: CON, queue, delivery });
+            }
+        }
+        story.rejected(NoFreshDuplicate, "pub-1/1 was delivered").finding.further
+    };
+
+    assert_eq!(further(&[ORDERS, ORDERS]), []);
+    let [other] = &further(&[ORDERS, OTHER])[..] else { panic!("one further queue has a duplicate") };
+    assert!(other.explanation.contains("pub-1/2 was delivered"), "{other:?}");
+}

@@ -46,6 +46,8 @@ pub struct RabbitMqSetup {
     pub measures_coverage: bool,
     /// Whether power losses keep all writes. No key sets this. It is for the control run of `may-lose-unsynced`.
     pub keeps_unsynced_writes: bool,
+    /// An installation or an image to run in place of the usual one. No key sets this. It is for `gate --against`.
+    pub other_release: Option<String>,
     at_least_once: BTreeSet<String>,
     /// The released [`QueueKind`] has no variant for a stream, so the kind of these queues is `Classic`.
     streams: BTreeSet<String>,

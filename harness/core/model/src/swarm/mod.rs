@@ -148,7 +148,8 @@ impl Scenario {
                 application::draw(&self, swarm, seed)
             } else if self.uses_rabbitmq() && swarm.combinations {
                 let (extended, drawn) = rabbitmq_combinations::draw(&self, swarm, seed);
-                text::write(&extended, swarm, seed, &drawn)
+                let ends_calm = rabbitmq_combinations::ends_calm(&self, swarm, seed);
+                text::write(&extended, &Swarm { ends_calm, ..swarm.clone() }, seed, &drawn)
             } else if self.uses_rabbitmq() {
                 text::write(&self, swarm, seed, &rabbitmq::draw(&self, swarm, seed))
             } else if swarm.combinations {

@@ -205,7 +205,8 @@ pub(super) fn encode(channel: u16, method: AMQPClass) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn table(object: &Json) -> FieldTable {
+/// Converts a JSON object. Its integers get different widths, as client libraries give them.
+pub fn table(object: &Json) -> FieldTable {
     let mut table = FieldTable::default();
     object.as_object().into_iter().flatten().for_each(|(key, it)| _ = table.insert(key.as_str().into(), from_json(it)));
     table

@@ -2,14 +2,13 @@
 
 use std::{
     cell::{Cell, RefCell},
+    ops::Deref,
     rc::Rc,
     time::Duration,
 };
 
 use ferret_events::{Nanos, nanos};
 use ferret_sim::SimPlatform;
-use rand::{RngExt, SeedableRng};
-use rand_pcg::Pcg64;
 use serde_json::{Value as Json, json};
 use warren::operator::{Reply, Request, send_request};
 use warren_platform::Platform;
@@ -17,6 +16,7 @@ use warren_platform::Platform;
 use super::{
     Error, ModelClient, Result, VHOST_PREFIX,
     connection::{Connection, Login},
+    draws::Draws,
     requests::Kind,
 };
 use crate::{PHASE_POLL, Phase};
@@ -36,17 +36,25 @@ pub(super) struct Context {
     pub(super) number: usize,
     pub(super) requests: RefCell<Vec<(Nanos, String)>>,
     is_long: bool,
-    rng: RefCell<Pcg64>,
+    draws: Draws,
     /// The node for management requests. Another node might not know the previous change yet.
     api_node: usize,
     /// Disturbances from this time on excuse a failure.
     since: Cell<Nanos>,
 }
 
+impl Deref for Context {
+    type Target = Draws;
+
+    fn deref(&self) -> &Draws {
+        &self.draws
+    }
+}
+
 impl Context {
     pub(super) fn new(platform: &SimPlatform, model: &Rc<ModelClient>, seed: u64, is_long: bool) -> Self {
         model.started.update(|started| started + 1);
-        let mut rng = Pcg64::seed_from_u64(seed);
+        let draws = Draws::new(seed);
         Self {
             platform: platform.clone(),
             model: Rc::clone(model),
@@ -55,32 +63,10 @@ impl Context {
             number: model.started.get() as usize,
             requests: RefCell::default(),
             is_long,
-            api_node: rng.random_range(0..model.nodes.len()),
-            rng: rng.into(),
+            api_node: draws.below(model.nodes.len()),
+            draws,
             since: platform.nanos().into(),
         }
-    }
-
-    pub(super) fn below(&self, bound: usize) -> usize {
-        self.rng.borrow_mut().random_range(0..bound)
-    }
-
-    pub(super) fn one_in(&self, parts: usize) -> bool {
-        self.below(parts) == 0
-    }
-
-    pub(super) fn pick<T: Clone>(&self, items: &[T]) -> T {
-        items[self.below(items.len())].clone()
-    }
-
-    pub(super) fn any<'a, T>(&self, items: &'a mut [T]) -> &'a mut T {
-        &mut items[self.below(items.len())]
-    }
-
-    /// Returns a JSON object that has each key with probability 1/`parts`, with one of its values.
-    pub(super) fn some_of(&self, parts: usize, choices: &Json) -> Json {
-        let keys = choices.as_object().into_iter().flatten().filter(|_| self.one_in(parts));
-        keys.filter_map(|(key, values)| Some((key.clone(), self.pick(values.as_array()?)))).collect()
     }
 
     /// A long exercise gets no transient queue, because faults delete those.

@@ -86,13 +86,7 @@ pub(super) async fn run(context: &Context) -> Result {
 }
 
 fn draw_limits(context: &Context) -> Json {
-    let choices = json!({
-        "max-length": [0, 2, 3, 5, 8],
-        "max-length-bytes": [30, 60, 100],
-        "delivery-limit": [0, 1, 2],
-        "overflow": ["drop-head", "reject-publish", "reject-publish-dlx"],
-    });
-    let mut limits = context.some_of(3, &choices);
+    let mut limits = context.limits();
     // A policy must not be empty. No message reaches this age.
     limits["message-ttl"] = super::expiry::LONG_MS.into();
     limits

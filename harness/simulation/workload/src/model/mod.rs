@@ -12,10 +12,11 @@
 
 mod access;
 pub(crate) mod client;
-mod connection;
+pub(crate) mod connection;
 mod consumers;
 mod context;
 mod disturbances;
+pub(crate) mod draws;
 mod expiry;
 mod limits;
 mod refusals;

@@ -75,10 +75,6 @@ pub(super) async fn run(context: &Context) -> Result {
     expect("the number of exported bindings", exported["bindings"].as_array().map(Vec::len), Some(graph.bindings.len()))
 }
 
-fn words(context: &Context, choices: &[Name]) -> String {
-    (0..=context.below(3)).map(|_| context.pick(choices)).collect::<Vec<_>>().join(".")
-}
-
 impl Graph {
     async fn change(&mut self, connection: &mut Connection<'_>) -> Result {
         let context = connection.context;
@@ -135,12 +131,11 @@ impl Graph {
 
     async fn bind(&mut self, connection: &mut Connection<'_>) -> Result {
         let context = connection.context;
-        let conditions = json!({ "a": [1, "one"], "b": [2.5], "x-c": [true], "x-match": ["any", "any", "all", "any-with-x", "all-with-x"] });
         let mut binding = Binding {
             from: context.pick(&EXCHANGES),
             to: if context.one_in(4) { context.pick(&EXCHANGES) } else { context.pick(&QUEUES) },
-            key: words(context, &["a", "b", "*", "#"]),
-            arguments: context.some_of(2, &conditions),
+            key: context.binding_key(),
+            arguments: context.binding_arguments(),
         };
         // A neighbour differs from an earlier binding in at most one part.
         if !self.drawn.is_empty() && !context.one_in(3) {
@@ -186,9 +181,9 @@ impl Graph {
             _ => Some(word),
         });
         let mut keys = vec![instance.collect::<Vec<_>>().join(".")];
-        let mut headers = context.some_of(2, &json!({ "a": [1, "one"], "b": [2.5], "x-c": [true] }));
+        let mut headers = context.routed_headers();
         if context.one_in(4) {
-            keys.push(words(context, &["a", "b"]));
+            keys.push(context.routing_key());
             headers[context.pick(&["CC", "BCC"])] = json!([keys[1]]);
         }
         let mut reached = BTreeSet::new();

@@ -45,6 +45,7 @@ pub fn encode_content(channel: u16, method: AMQPClass, properties: BasicProperti
 }
 
 /// Splits a byte stream into frames.
+#[derive(Default)]
 pub struct FrameReader {
     bytes: Vec<u8>,
     /// The number of leading bytes that have already been parsed.
@@ -53,7 +54,7 @@ pub struct FrameReader {
 
 impl FrameReader {
     pub fn new() -> Self {
-        Self { bytes: Vec::new(), consumed: 0 }
+        Self::default()
     }
 
     /// Returns the buffer to read socket data into.

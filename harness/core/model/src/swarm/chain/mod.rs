@@ -125,6 +125,7 @@ impl FaultChain {
         let mut swarm = scenario.swarm.clone()?;
         let mut rng = Pcg64::new(xxh3_64_with_seed(scenario.name.as_bytes(), seed).into(), STREAM);
         let base = if swarm.combinations {
+            swarm.ends_calm = rabbitmq_combinations::ends_calm(scenario, &swarm, seed);
             let (extended, _) = rabbitmq_combinations::draw(scenario, &swarm, seed);
             with_drawn_load(&extended, &swarm, &mut rng)
         } else {

@@ -5,6 +5,14 @@
 //! left out in which RabbitMQ promises nothing.
 
 use super::{Plan, themes::Theme};
+use crate::{Scenario, swarm::Swarm};
+
+/// Returns whether the load of a seed ends with a calm period.
+///
+/// After a disconnect, a channel can hold back its requeues or its publishes until it closes. A calm period shows that.
+pub(in crate::swarm) fn ends_calm(scenario: &Scenario, swarm: &Swarm, seed: u64) -> bool {
+    swarm.ends_calm && !(swarm.avoids_known_failures && Theme::of_seed(scenario, swarm, seed).disconnects_nodes())
+}
 
 impl Plan {
     /// Returns whether to leave out a combination, given whether it is known to fail.

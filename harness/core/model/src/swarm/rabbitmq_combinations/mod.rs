@@ -19,6 +19,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::DocumentMut;
 
+pub(super) use self::exclusions::ends_calm;
 use self::themes::Theme;
 use super::{
     Swarm,

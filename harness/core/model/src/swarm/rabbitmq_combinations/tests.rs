@@ -71,15 +71,22 @@ fn a_chain_has_the_workloads_of_its_seed() {
 
 #[test]
 fn version_3_keeps_the_steps_and_ends_with_a_calm_period() {
-    let released = drawn(&scenario(3, 28, ""), 1..8);
-    for (calm, released) in drawn(&scenario(3, 28, "version = 3"), 1..8).iter().zip(&released) {
+    let released = drawn(&scenario(3, 28, ""), 1..4);
+    for (calm, released) in drawn(&scenario(3, 28, "version = 3"), 1..4).iter().zip(&released) {
         assert_eq!(calm.run.duration.as_secs(), 48);
         assert_eq!(kinds(std::slice::from_ref(calm)), kinds(std::slice::from_ref(released)));
         assert_eq!(calm.queues, released.queues);
     }
+}
 
-    let chain = FaultChain::new(&scenario(3, 28, "version = 3"), 16, &[]).expect("the seed's theme is a chain");
-    assert_eq!(chain.scenario().run.duration.as_secs(), 48);
+#[test]
+fn a_disconnect_gets_a_calm_period_only_if_known_failures_are_not_avoided() {
+    for (more, seconds) in [("version = 3", 28), ("version = 3\navoid-known-failures = false", 48)] {
+        let scenario = scenario(3, 28, more);
+        let chain = FaultChain::new(&scenario, 16, &[]).expect("the seed's theme is a chain");
+        assert_eq!(chain.scenario().run.duration.as_secs(), seconds);
+        assert_eq!(scenario.drawn_by_swarm(4).run.duration.as_secs(), seconds);
+    }
 }
 
 #[test]

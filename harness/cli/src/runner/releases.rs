@@ -1,0 +1,140 @@
+//! The two releases that `--against` compares, and their clusters for programs.
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    thread::{self, Scope},
+    time::Duration,
+};
+
+use ferret_bridge::internal::{ClusterError, ProgramCluster, Release, Reuse, Sharing};
+use ferret_programs::{Features, Program, Setup, Store, Transcript};
+use ferret_reports::internal::ReleaseComparison;
+use ferret_search::internal::{Releases, Side};
+
+use crate::{
+    error::{CommandError, usage::UsageError},
+    runner::{
+        broker::{Refusal, absolute_if_present},
+        simulate::Simulate,
+    },
+};
+
+const WARREN: &str = "warren";
+/// From this series on, a new node uses Khepri. The next one has no other store.
+const KHEPRI_SERIES: (u32, u32) = (4, 2);
+
+pub(crate) struct ComparedReleases {
+    pub(crate) older: Release,
+    /// The versions of RabbitMQ. Warren has none.
+    older_version: Option<String>,
+    newer_version: String,
+    /// The boots of the programs' clusters. They are kept apart from those of the runs, so that both fit.
+    sharing: Sharing,
+    cpu: Arc<Mutex<Duration>>,
+}
+
+/// The clusters of one job. Each boots when a program needs it.
+pub(crate) struct Clusters<'scope, 'env> {
+    releases: &'env ComparedReleases,
+    scope: &'scope Scope<'scope, 'env>,
+    seed: u64,
+    stop: &'env AtomicBool,
+    started: BTreeMap<(Side, Setup), ProgramCluster<'scope, 'env>>,
+}
+
+impl ComparedReleases {
+    /// Finds both releases. A relative path in `older` refers to `folder`.
+    pub(crate) fn find(older: &str, folder: &Path, simulate: &impl Simulate) -> Result<Self, Refusal> {
+        let version = |release: &Release| {
+            let scenario = release.scenario(Setup::OneNode, Store::Default);
+            let version = simulate.installed_rabbitmq(&scenario)?;
+            simulate.check_rabbitmq(&scenario).map(|()| version)
+        };
+
+        let newer_version = version(&Release::Installed)?;
+        let (older, older_version) = if older == WARREN {
+            (Release::Warren, None)
+        } else {
+            let named = Release::Named(absolute_if_present(folder, older));
+            let older_version = version(&named)?;
+            (named, Some(older_version))
+        };
+        let sharing = Sharing { reuse: Reuse::Everything, ..Sharing::default() };
+        Ok(Self { older, older_version, newer_version, sharing, cpu: Arc::default() })
+    }
+
+    /// Returns the value of `against` that finds the older release from any folder.
+    pub(crate) fn older_name(&self) -> &str {
+        if let Release::Named(name) = &self.older { name } else { WARREN }
+    }
+
+    pub(crate) fn features(&self) -> Features {
+        if self.older == Release::Warren { Features::OfWarren } else { Features::OfRabbitMq }
+    }
+
+    /// Returns a comparison that has only the names of the releases.
+    pub(crate) fn blank_comparison(&self) -> ReleaseComparison {
+        let newer = &self.newer_version;
+        let (older, newer) = match &self.older_version {
+            None => ("Warren".to_owned(), format!("RabbitMQ {newer}")),
+            Some(older) if older == newer => (format!("the older {older}"), format!("the installed {newer}")),
+            Some(older) => (format!("RabbitMQ {older}"), format!("RabbitMQ {newer}")),
+        };
+        ReleaseComparison { older, newer, ..ReleaseComparison::default() }
+    }
+
+    /// Returns the CPU time of the clusters that have ended.
+    pub(crate) fn cpu(&self) -> Duration {
+        *self.cpu.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls `work` with clusters whose timing `seed` decides, and ends them.
+    pub(crate) fn with_clusters<T>(
+        &self,
+        seed: u64,
+        stop: &AtomicBool,
+        work: impl FnOnce(&mut Clusters<'_, '_>) -> Result<T, ClusterError>,
+    ) -> Result<T, ClusterError> {
+        thread::scope(|scope| work(&mut Clusters { releases: self, scope, seed, stop, started: BTreeMap::new() }))
+    }
+
+    /// Both releases get the same store where they would not both use it by default.
+    fn store(&self, setup: Setup) -> Store {
+        let Some(older) = self.older_version.as_deref().filter(|_| setup == Setup::OtherStore) else {
+            return Store::Default;
+        };
+        let newest = series(older).max(series(&self.newer_version));
+        if newest == KHEPRI_SERIES { Store::Mnesia } else { Store::Khepri }
+    }
+}
+
+fn series(version: &str) -> (u32, u32) {
+    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
+impl Releases for Clusters<'_, '_> {
+    type Error = ClusterError;
+
+    fn run(&mut self, side: Side, program: &Program) -> Result<Transcript, ClusterError> {
+        let Self { releases, scope, seed, stop, started } = self;
+        let cluster = started.entry((side, program.setup)).or_insert_with(|| {
+            let release = if side == Side::Older { &releases.older } else { &Release::Installed };
+            let store = releases.store(program.setup);
+            let scenario = release.scenario(program.setup, store);
+            ProgramCluster::new(scope, (scenario, store), *seed, &releases.sharing, &releases.cpu, stop)
+        });
+        cluster.run(program)
+    }
+}
+
+impl From<ClusterError> for CommandError {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::Interrupted => Self::Interrupted,
+            ClusterError::Failed(reason) => UsageError::Against(reason).into(),
+        }
+    }
+}
