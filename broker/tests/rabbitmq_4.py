@@ -1,7 +1,6 @@
 """Behaviour that is new in RabbitMQ 4, for same_as_rabbitmq.py. Each function returns what a client observes."""
 
 import contextlib
-import random
 import time
 
 import pika
@@ -16,20 +15,6 @@ def get(channel, queue, auto_ack=True):
         assert time.monotonic() < deadline, f"no message in {queue}"
         time.sleep(0.02)
     return message
-
-
-def priorities_with_get(channel):
-    """Mixes publishes, gets and requeues."""
-    channel.queue_declare("mixed", durable=True, arguments=QUORUM)
-    chance, order = random.Random(1), []
-    for number in range(90):
-        properties = pika.BasicProperties(priority=chance.choice([None, 0, 4, 5, 9, 255]))
-        channel.basic_publish("", "mixed", b"%d" % number, properties)
-        if chance.random() < 0.2:
-            channel.basic_reject(get(channel, "mixed", auto_ack=False)[0].delivery_tag)
-        elif chance.random() < 0.6:
-            order.append(get(channel, "mixed")[2])
-    return order + [get(channel, "mixed")[2] for _ in range(90 - len(order))]
 
 
 def priorities_of_a_backlog(channel):
@@ -58,28 +43,6 @@ def deliveries_of_a_poison_message(channel):
     return count
 
 
-def dead_letter_headers(channel):
-    """A message is rejected back and forth between two queues, and published again in between."""
-    for name, other in (("ping", "pong"), ("pong", "ping")):
-        arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": other}
-        channel.queue_declare(name, durable=True, arguments=arguments)
-    channel.basic_publish("", "ping", b"", pika.BasicProperties(headers={"own": 1}))
-    seen = []
-    for step, queue in enumerate(["ping", "pong"] * 5):
-        method, properties, body = get(channel, queue, auto_ack=False)
-        if step == 4:
-            channel.basic_publish("", "pong", body, properties)
-            channel.basic_ack(method.delivery_tag)
-        else:
-            channel.basic_reject(method.delivery_tag, requeue=False)
-        for death in properties.headers.get("x-death", []):
-            del death["time"]
-        # RabbitMQ also sends this header with a first delivery by basic.get.
-        properties.headers.pop("x-delivery-count", None)
-        seen.append(properties.headers)
-    return seen
-
-
 def counted_traffic(channel):
     """Raises each counter of MESSAGE_STATS. Every routed publish reaches three queues."""
     for queue in "abc":
@@ -104,7 +67,7 @@ MESSAGE_STATS = (
     "redeliver ack"
 )
 
-BEHAVIOURS = [priorities_with_get, priorities_of_a_backlog, deliveries_of_a_poison_message, dead_letter_headers]
+BEHAVIOURS = [priorities_of_a_backlog, deliveries_of_a_poison_message]
 
 # The behaviours run in this virtual host.
 VHOST = "modern"

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""One node of Warren and one of RabbitMQ, asked the same: by rabbitmqadmin, by a client with few rights, and as people's
-tools ask.
+"""One node of Warren and one of RabbitMQ, asked the same: by rabbitmqadmin, and as people's tools ask.
 
 Every answer must be the same to the letter. Needs RabbitMQ 4.2.5 in RABBITMQ_HOME, and its Erlang in PATH. Uses
 free loopback ports and a temporary folder; stops only what it started.
@@ -29,8 +28,6 @@ PATIENCE = 120
 COUNTED = 30
 
 GUEST = ("guest", "guest")
-APP = ("app", "secret")
-STRANGER = ("stranger", "secret")
 
 CHANGES = [
     "declare vhost name=shop",
@@ -174,51 +171,6 @@ def rabbitmq(folder):
     return Broker(command, amqp, http, env=environment, **quiet), names
 
 
-def refusal(action):
-    """What the broker says to it."""
-    try:
-        action()
-    except pika.exceptions.ConnectionClosedByBroker as error:
-        return f"connection: {error.reply_code} {error.reply_text}"
-    except pika.exceptions.ChannelClosedByBroker as error:
-        return f"channel: {error.reply_code} {error.reply_text}"
-    except pika.exceptions.AMQPConnectionError as error:
-        return f"{type(error).__name__}: {error}"
-    return "done"
-
-
-# What a client may do that may configure `^app`, write to `^(app|amq\.default|events)` and read from everything.
-ACTIONS = {
-    "declare its own": lambda it: it.queue_declare("app.mine", durable=True),
-    "declare another's": lambda it: it.queue_declare("other", durable=True),
-    "look whether another's is there": lambda it: it.queue_declare("orders", passive=True),
-    "declare an exchange": lambda it: it.exchange_declare("other", "fanout"),
-    "bind its own": lambda it: it.queue_bind("app.mine", "events", "mine"),
-    "bind another's": lambda it: it.queue_bind("orders", "events", "mine"),
-    "publish where it may": lambda it: it.basic_publish("events", "mine", b"m"),
-    "publish elsewhere": lambda it: (it.basic_publish("amq.fanout", "", b"m"), it.queue_declare("app.mine", passive=True)),
-    "get from any": lambda it: it.basic_get("orders", auto_ack=False),
-    "purge any": lambda it: it.queue_purge("app.brief"),
-    "delete another's": lambda it: it.queue_delete("orders"),
-    "delete another's exchange": lambda it: it.exchange_delete("events"),
-    "delete what is not there": lambda it: it.queue_delete("missing"),
-    "publish by the default exchange": lambda it: it.basic_publish("", "orders", b"m"),
-}  # fmt: skip
-
-
-def of_client(broker):
-    """What became of each action, on a channel of its own."""
-    connection = broker.connect(APP)
-    said = {name: refusal(lambda: action(connection.channel())) for name, action in ACTIONS.items()}
-    connection.close()
-    send(broker.http, "PUT", "topic-permissions/%2F/app", {"exchange": "events", "write": "^mine", "read": "^mine"})
-    with broker.connect(APP) as connection:
-        said["bind a forbidden topic"] = refusal(lambda: connection.channel().queue_bind("app.mine", "events", "other"))
-    said["enter without a permission"] = refusal(lambda: broker.connect(STRANGER))
-    said["a wrong password"] = refusal(lambda: broker.connect((APP[0], "wrong")))
-    return said
-
-
 def compare_rabbitmq_4(brokers, compare):
     def observe(broker, behaviour):
         with broker.connect(GUEST, rabbitmq_4.VHOST) as connection:
@@ -284,9 +236,6 @@ def main():
                 compare(words, lambda broker: broker.admin(words).splitlines()[0])
             for words in LISTS:
                 compare(words, lambda broker: broker.admin(words), COUNTED)
-            said = [of_client(broker) for broker in brokers]
-            for name in said[0]:
-                compare(f"a client: {name}", lambda broker: said[brokers.index(broker)][name])
             for call in KEDA + TERRAFORM:
                 compare(f"{call[0]} {call[1]}", lambda broker: answer(broker.http, *call), COUNTED if call in KEDA else 0)
             exported = [broker.definitions(folder) for broker in brokers]

@@ -17,6 +17,8 @@ pub struct ReleaseComparison {
     pub newer: String,
     /// The number of programs that have run on both.
     pub programs: u64,
+    /// The messages that the older release has delivered in them.
+    pub deliveries: u64,
     /// The observations that differed in one run, and are not compared, because they vary on the older release too.
     pub varying: u64,
     /// The observations that differed in one run, and not in the next ones.

@@ -41,7 +41,9 @@ pub mod internal {
             checks::{check_failures, check_other_runs, check_programs},
             failures::{FailureComparison, Repeat, is_comparable},
             features::accepts,
-            investigation::{Finding as ProgramFinding, Investigation, Suspect, compare_once, investigate, replay},
+            investigation::{
+                Finding as ProgramFinding, FirstRuns, Investigation, Suspect, compare_once, investigate, replay,
+            },
             releases::{Releases, Side},
         },
         detection::{Run, catch, control, hunt},

@@ -16,6 +16,7 @@ use warren_types::text::quoted;
 
 use crate::{
     commands::gate::{
+        against::Against,
         entries,
         inputs::{ErrorOutput, apply_overrides, read_policy, select},
     },
@@ -173,8 +174,9 @@ fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>
 
 fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
     let mut parsed = read_policy(path, ErrorOutput::PLAIN, streams)?;
+    let against = Against::of(None, &mut parsed, simulate)?;
     let plan = apply_overrides(&mut parsed, simulate, &AtomicBool::new(false), ErrorOutput::PLAIN, streams)?;
-    let ParsedPolicy { policy, entries, .. } = parsed;
+    let ParsedPolicy { mut policy, entries, .. } = parsed;
 
     let table = plan.map(|plan| ferret_search::internal::queue_table(&plan, &[], &[]));
     for line in table.iter().flat_map(|table| &table.rows).flat_map(|row| row.note_lines()) {
@@ -182,9 +184,13 @@ fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<
     }
 
     // The parser has looked for the files, but it does not know the built-in scenarios.
-    if policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
+    if against.is_some() || policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
+        let selection = match against {
+            Some(mut against) => against.select(&mut policy, ErrorOutput::PLAIN, streams)?,
+            None => select(&policy, ErrorOutput::PLAIN, streams)?,
+        };
         let mut notes = set_of(table.iter().flat_map(|table| table.omissions()));
-        for mut scenario in select(&policy, ErrorOutput::PLAIN, streams)?.scenarios {
+        for mut scenario in selection.scenarios {
             BrokerOption::default().prepare(&mut scenario, simulate)?;
             notes.extend(left_out(&scenario));
         }

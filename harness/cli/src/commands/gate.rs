@@ -2,6 +2,7 @@
 
 mod advice;
 pub(crate) mod against;
+mod arguments;
 pub(crate) mod entries;
 pub(crate) mod existing;
 pub(crate) mod inputs;
@@ -16,17 +17,14 @@ mod unit_runner;
 use std::{
     borrow::Cow,
     io,
-    num::NonZeroUsize,
     path::{Path, PathBuf},
 };
 
-use clap::{Args, ValueEnum};
-use ferret_bridge::internal::names_rabbitmq;
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
 use ferret_reports::{
-    SkippedRuns, Slice, Stopped, SweepRecord, Verdict,
+    SkippedRuns, Stopped, SweepRecord, Verdict,
     internal::{GateFile, QueueTable},
 };
 use ferret_search::{
@@ -38,39 +36,34 @@ use ferret_search::{
     },
     internal::{
         Evidence, FailureComparison, ParsedPolicy, Results, Unit, check_queue_table, is_comparable, queue_table,
-        remove_unselected_failures, seed_range,
+        remove_unselected_failures,
     },
-    plan::{SeedRange, Seeds},
+    plan::Seeds,
 };
-use warren::platform::Sabotage;
 
+use self::arguments::Annotate;
+pub(crate) use self::arguments::GateArgs;
 use crate::{
-    commands::{
-        gate::{
-            advice::Adviser,
-            against::{Against, Programs, Resources, verdict_without},
-            existing::{import_runs, import_units, load_existing_runs},
-            inputs::{ErrorOutput, apply_overrides, read_baseline, read_policy, select, select_all, validate},
-            more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
-            planted::HuntTarget,
-            unit_runner::UnitRunner,
-        },
-        options::sabotage_parser,
+    commands::gate::{
+        advice::Adviser,
+        against::{Against, Programs, Resources, verdict_without},
+        existing::{import_runs, import_units, load_existing_runs},
+        inputs::{ErrorOutput, apply_overrides, read_baseline, read_policy, select, select_all, validate},
+        more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
+        planted::HuntTarget,
+        unit_runner::UnitRunner,
     },
-    error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
+    error::{CommandError, CommandResult, usage::UsageError},
     files::{
-        artifacts::{Artifacts, Keep, Summary},
-        build_id,
-        cluster_options::ClusterOptions,
-        overridden,
+        artifacts::{Artifacts, Summary},
+        build_id, overridden,
         paths::Selection,
     },
     runner::{
-        broker::{self, BrokerOption},
+        broker,
         cpu_meter::CpuMeter,
         detection,
         detection::ExpectedDetection,
-        hold::HoldArg,
         interrupt::Interrupt,
         limits::Limits,
         pool,
@@ -80,194 +73,6 @@ use crate::{
     },
     terminal::streams::{MessageFormat, Streams},
 };
-
-const EXAMPLES: &str = "\
-A policy:
-  version = 1
-  name = \"main\"
-  scenarios = [\"smoke\", \"gate\"]            # relative to the policy's folder
-  filter = \"!tag(soak)\"
-  seeds = \"1..3\"                           # default: each scenario's own seeds
-  budget = \"10m\"
-  max-fail = 5
-  [expect]
-  sometimes = [\"leader-changed\"]           # in at least one run
-  thresholds = { \"confirm.p99\" = \"< 7s\" }  # in every run that measures it
-  [[planted]]
-  bug = \"confirm-before-sync\"              # must be caught; proves that the gate can fail
-  seeds = \"1..5\"
-  caught-by = [\"durability\"]
-  [[live]]                                 # as `ferret live`
-  scenarios = [\"shop.toml\"]
-  broker = \"rabbitmq\"
-  repeat = 3
-  [[explore]]                              # as `ferret explore`
-  scenarios = [\"shop.toml\"]
-  [baseline]
-  file = \"gate.baseline.json\"              # from `ferret baseline save`
-  tolerance = \"10%\"
-
-Examples:
-  ferret gate
-      gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
-  ferret gate builtin:rabbitmq --definitions definitions.json --rabbitmq-conf rabbitmq.conf
-      Shows which of your queues loses messages or stops, in which failure, and for how long.
-  ferret gate builtin:rabbitmq --definitions definitions.json --from /opt/rabbitmq-4.2
-      Also shows what the upgrade from that version to the installed one does to your queues.
-  ferret gate builtin:rabbitmq
-      Tests the installed RabbitMQ.
-  ferret gate builtin:rabbitmq --against /opt/rabbitmq-4.2
-      Also lists what behaves differently from that version, each as a short program. A failure
-      under faults passes if that version has it too.
-  ferret gate release.toml --annotate github
-      Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
-  ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
-  ferret merge part-1 part-2 part-3 part-4 --out whole
-  ferret gate --from whole
-      Splits the runs across machines, then applies the policy to the merged result. Runs made with
-      overriding options are rejected, as are runs from another build if the policy plants bugs.
-      Runs count as missing if their scenario or their application's code has since been edited.
-  ferret gate --seeds 11..12
-      Overrides the policy's seeds. They need not match the baseline's seeds.
-  ferret gate --broker rabbitmq
-      Runs the top-level scenarios and the planted bugs on RabbitMQ in virtual time. A baseline
-      keeps the runs of each broker apart.
-  ferret gate --sabotage forget-vote
-      Can this gate fail? With a bug in every node it must (exit code 100; 104 if no run detects
-      the bug).
-
-A metric has regressed if the seeds as a whole, or the share of much worse seeds, differ
-significantly from the baseline (p <= 0.001). If there are too few runs to decide, the gate runs
-more seeds of that scenario, or exits with 104. Live runs and explorations are not compared.
-
-Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
-checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
-
-Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
-    0  pass                             99  a threshold was crossed
-    1  internal error                  100  an invariant or a check failed
-    2  wrong usage, or results         102  undecided
-       that cannot be written
-    3  invalid policy or scenario      103  not deterministic
-    4  nothing selected                104  vacuous: a planted bug was not caught, a fault had no
-    5  runs are missing                     effect, something never happened, or a run is not in
-   10  worse than the baseline              the baseline, or only there";
-
-/// Run the checks in a policy file and give one verdict
-#[derive(Debug, Args)]
-#[command(after_long_help = EXAMPLES, after_help = "See `ferret gate --help` for a policy, examples and exit codes.")]
-pub(crate) struct GateArgs {
-    /// The policy file, or builtin:rabbitmq; the default is gate.toml or scenarios/gate.toml
-    #[arg(value_name = "POLICY")]
-    policy: Option<PathBuf>,
-
-    /// Evaluate the existing runs in this folder instead of running the scenarios; an installation or an image of
-    /// RabbitMQ stands for --upgrade-from
-    #[arg(long, value_name = "RUN")]
-    from: Option<PathBuf>,
-
-    /// With --definitions: also test the upgrade from this installation or image of RabbitMQ
-    #[arg(long, value_name = "OLDER")]
-    upgrade_from: Option<PathBuf>,
-
-    /// Compare the installed RabbitMQ with this older installation or image, or with `warren`; each difference in
-    /// behaviour fails the gate, and under faults only a new failure does
-    #[arg(long, value_name = "OLDER")]
-    against: Option<String>,
-
-    /// Execute only every Nth run, starting at the Kth, for `ferret merge`; skips the policy's other checks
-    #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
-    partition: Option<Slice>,
-
-    /// Use seeds A to B (inclusive) instead of the policy's seeds
-    #[arg(long, value_name = "A..B", value_parser = closed_range)]
-    seeds: Option<SeedRange>,
-
-    /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own
-    /// planted bugs, live runs and explorations
-    #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
-    sabotage: Option<Sabotage>,
-
-    /// Stop starting runs after the first run that fails or crosses a threshold of the policy
-    #[arg(long)]
-    fail_fast: bool,
-    /// Also compare scenarios that were edited after the baseline was saved
-    #[arg(long)]
-    compare_edited: bool,
-
-    /// With a table of queues: also print each run
-    #[arg(long, short)]
-    verbose: bool,
-
-    /// Also print CI annotations on standard output, mixed with the human-readable text
-    #[arg(long, value_name = "FOR", value_enum)]
-    annotate: Option<Annotate>,
-
-    /// The format of standard output
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
-    message_format: MessageFormat,
-
-    /// The output folder; the default is a new folder in target/ferret
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-
-    /// Which runs keep their event history; run.json is always kept
-    #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::Failed)]
-    keep: Keep,
-
-    /// The number of parallel runs; the default is the number of CPU cores
-    #[arg(long, value_name = "N")]
-    jobs: Option<NonZeroUsize>,
-
-    #[command(flatten)]
-    broker: BrokerOption,
-
-    #[command(flatten)]
-    hold: HoldArg,
-
-    #[command(flatten)]
-    cluster: ClusterOptions,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Annotate {
-    /// Workflow commands: ::error file=…,line=…
-    Github,
-}
-
-fn closed_range(text: &str) -> Result<SeedRange, ArgumentError> {
-    let range = seed_range(text)?;
-    if range.is_open() { Err(ArgumentError::OpenSeedRange) } else { Ok(range) }
-}
-
-impl GateArgs {
-    pub(crate) fn format(&self) -> MessageFormat {
-        self.message_format
-    }
-
-    /// `--from` also names an older RabbitMQ, as it does in the other commands.
-    fn stored_runs(&self) -> Option<&Path> {
-        self.from.as_deref().filter(|from| !names_rabbitmq(from))
-    }
-
-    fn older_version(&self) -> Option<&Path> {
-        self.upgrade_from.as_deref().or(self.from.as_deref().filter(|from| names_rabbitmq(from)))
-    }
-
-    fn check_options_of_stored_runs(&self) -> Result<(), UsageError> {
-        let options = [
-            ("--sabotage", self.sabotage.is_some()),
-            ("--partition", self.partition.is_some()),
-            ("--jobs", self.jobs.is_some()),
-            ("--seeds", self.seeds.is_some()),
-            ("--fail-fast", self.fail_fast),
-        ];
-        match options.into_iter().find(|(_, is_given)| *is_given && self.stored_runs().is_some()) {
-            Some((option, _)) => Err(UsageError::OptionWithStoredRuns(option)),
-            None => Ok(()),
-        }
-    }
-}
 
 pub(crate) fn gate<S: Simulate>(
     args: &GateArgs,
@@ -312,7 +117,10 @@ fn run_gate<S: Simulate>(
     if overridden::has_table(&parsed.policy.scenarios) && args.broker.broker == Some(broker::BrokerName::Warren) {
         return Err(UsageError::TableOnWarren.into());
     }
-    let mut against = Against::of(args, &mut parsed, simulate)?;
+    if args.against.is_some() || parsed.against.is_some() {
+        args.check_options_of_comparison()?;
+    }
+    let mut against = Against::of(args.against.as_ref(), &mut parsed, simulate)?;
     let failure_plan = apply_overrides(&mut parsed, simulate, interrupt.flag(), error_output, streams)?;
     let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
     let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();

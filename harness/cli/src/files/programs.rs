@@ -8,7 +8,7 @@ use std::{
 
 use ferret_programs::{Program, Setup, SyntaxError};
 use ferret_reports::internal::ReleaseComparison;
-use ferret_search::internal::{ProgramFinding, Suspect};
+use ferret_search::internal::{FirstRuns, ProgramFinding};
 use serde::{Deserialize, Serialize};
 use warren_types::text::quoted;
 
@@ -26,13 +26,7 @@ const STEM_CHARACTERS_MAX: usize = 60;
 pub(crate) struct FirstPass {
     /// Names both releases.
     pub(crate) releases: String,
-    pub(crate) seeds: BTreeMap<u64, SeedResult>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SeedResult {
-    pub(crate) programs: u64,
-    pub(crate) suspects: Vec<Suspect>,
+    pub(crate) seeds: BTreeMap<u64, FirstRuns>,
 }
 
 impl FirstPass {

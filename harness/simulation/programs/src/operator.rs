@@ -57,6 +57,12 @@ pub struct Answer {
     pub rows: Vec<Vec<(String, String)>>,
 }
 
+impl Answer {
+    pub fn failed(reason: String) -> Self {
+        Self { error: Some(reason), rows: Vec::new() }
+    }
+}
+
 #[derive(Default)]
 pub struct NodeLines {
     pub lines: Vec<String>,

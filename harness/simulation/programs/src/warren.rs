@@ -1,6 +1,6 @@
 //! Performs the orders of a program through Warren's management API.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use ferret_run::cluster_address;
 use ferret_sim::{LocalBoxFuture, SimPlatform};
@@ -12,10 +12,10 @@ use crate::{Answer, NodeLines, Operator, Order};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The commands of `rabbitmqctl` that a program for Warren can have.
-pub(crate) const COMMANDS: [&str; 4] = ["set_policy", "clear_policy", "set_operator_policy", "clear_operator_policy"];
-
 pub struct WarrenOperator;
+
+/// A request to the management API: its method, its path below `/api/`, and its body.
+type Call = (&'static str, String, Json);
 
 impl Operator for WarrenOperator {
     fn perform<'a>(
@@ -25,36 +25,70 @@ impl Operator for WarrenOperator {
         order: &'a Order<'a>,
     ) -> LocalBoxFuture<'a, Answer> {
         Box::pin(async move {
-            let failed = |error: String| Answer { error: Some(error), ..Answer::default() };
-            let (method, path, body) = match order {
+            let call = match order {
                 Order::SkipIdentifiers { .. } | Order::Restore => return Answer::default(),
-                Order::Begin { vhost } => ("PUT", format!("vhosts/{vhost}"), json!({})),
-                Order::End { vhost } => ("DELETE", format!("vhosts/{vhost}"), Json::Null),
-                Order::Tool { vhost, words, flags, definition, .. } if COMMANDS.contains(&words[0].as_str()) => {
-                    let kind = if words[0].contains("operator") { "operator-policies" } else { "policies" };
-                    let path = format!("{kind}/{vhost}/{}", words.get(1).map_or("", String::as_str));
-                    let mut policy = json!({ "pattern": words.get(2), "definition": definition });
-                    for (flag, value) in flags {
-                        policy[flag] = value.clone();
-                    }
-                    if words[0].starts_with("set") { ("PUT", path, policy) } else { ("DELETE", path, Json::Null) }
+                Order::Begin { vhost } => Some(("PUT", format!("vhosts/{vhost}"), json!({}))),
+                Order::End { vhost } => {
+                    // Most programs have no user.
+                    send(platform, node, ("DELETE", format!("users/{vhost}"), Json::Null)).await;
+                    Some(("DELETE", format!("vhosts/{vhost}"), Json::Null))
                 }
-                Order::Tool { .. } | Order::Kill { .. } | Order::Set { .. } => {
-                    return failed("Warren does not have this command".to_owned());
-                }
+                Order::Tool { vhost, words, flags, definition, .. } => call_for(vhost, words, flags, definition),
+                Order::Kill { .. } | Order::Set { .. } => None,
             };
-
-            let body = if body.is_null() { String::new() } else { body.to_string() };
-            let request = Request::Api { method: method.to_owned(), path: format!("/api/{path}"), body: body.into() };
-            match send_request(platform, &[cluster_address(node)], &request, TIMEOUT).await {
-                Ok(Reply::Api(..300, _)) => Answer::default(),
-                Ok(Reply::Api(_, body)) => failed(String::from_utf8_lossy(&body).into_owned()),
-                _ => failed("the management API did not answer".to_owned()),
+            match call {
+                Some(call) => send(platform, node, call).await,
+                None => Answer::failed("Warren does not have this command".to_owned()),
             }
         })
     }
 
     fn take_log(&self) -> NodeLines {
         NodeLines::default()
+    }
+}
+
+/// Returns the call that does what a command of `rabbitmqctl` does, if a program for Warren can have that command.
+pub(crate) fn call_for(
+    vhost: &str,
+    words: &[String],
+    flags: &BTreeMap<String, Json>,
+    definition: &Json,
+) -> Option<Call> {
+    let policy = |pattern: &str| {
+        let mut policy = json!({ "pattern": pattern, "definition": definition });
+        for (flag, value) in flags {
+            policy[flag] = value.clone();
+        }
+        policy
+    };
+
+    Some(match Vec::from_iter(words.iter().map(String::as_str))[..] {
+        ["set_policy", name, pattern] => ("PUT", format!("policies/{vhost}/{name}"), policy(pattern)),
+        ["clear_policy", name] => ("DELETE", format!("policies/{vhost}/{name}"), Json::Null),
+        ["set_operator_policy", name, pattern] => ("PUT", format!("operator-policies/{vhost}/{name}"), policy(pattern)),
+        ["clear_operator_policy", name] => ("DELETE", format!("operator-policies/{vhost}/{name}"), Json::Null),
+        ["add_user", user, password] => ("PUT", format!("users/{user}"), json!({ "password": password, "tags": "" })),
+        ["delete_user", user] => ("DELETE", format!("users/{user}"), Json::Null),
+        ["set_permissions", user, configure, write, read] => {
+            let body = json!({ "configure": configure, "write": write, "read": read });
+            ("PUT", format!("permissions/{vhost}/{user}"), body)
+        }
+        ["clear_permissions", user] => ("DELETE", format!("permissions/{vhost}/{user}"), Json::Null),
+        ["set_topic_permissions", user, exchange, write, read] => {
+            let body = json!({ "exchange": exchange, "write": write, "read": read });
+            ("PUT", format!("topic-permissions/{vhost}/{user}"), body)
+        }
+        _ => return None,
+    })
+}
+
+async fn send(platform: &SimPlatform, node: NodeId, (method, path, body): Call) -> Answer {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let request = Request::Api { method: method.to_owned(), path: format!("/api/{path}"), body: body.into() };
+    match send_request(platform, &[cluster_address(node)], &request, TIMEOUT).await {
+        Ok(Reply::Api(..300, _)) => Answer::default(),
+        Ok(Reply::Api(_, body)) => Answer::failed(String::from_utf8_lossy(&body).into_owned()),
+        _ => Answer::failed("the management API did not answer".to_owned()),
     }
 }

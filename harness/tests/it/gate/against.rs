@@ -50,7 +50,7 @@ fn a_release_equals_itself_also_in_parts_with_rabbitmq() {
 fn a_difference_fails_until_it_is_accepted_with_rabbitmq() {
     let policy = format!("{PROGRAMS}against = 'warren'\nseeds = '1..1'\n");
     let workspace = Workspace::new(&[("gate.toml", &policy)]);
-    assert_ends(&workspace, "gate --out out", 100, "Add each intended one to `accept-differences`");
+    assert_ends(&workspace, "gate --out out", 100, "to fix or to name in `accept-differences`");
 
     let file: Value = serde_json::from_str(&workspace.read("out/gate.json")).unwrap();
     let differences = file["against"]["differences"].as_array().unwrap();

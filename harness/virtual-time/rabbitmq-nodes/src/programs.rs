@@ -68,9 +68,8 @@ impl Operator for Cluster {
 }
 
 fn answer_of(reply: Result<String, AgentError>) -> Answer {
-    let failed = |error: String| Answer { error: Some(error), ..Answer::default() };
     match reply {
-        Ok(json) => serde_json::from_str(&json).unwrap_or_else(|error| failed(error.to_string())),
-        Err(error) => failed(error.to_string()),
+        Ok(json) => serde_json::from_str(&json).unwrap_or_else(|error| Answer::failed(error.to_string())),
+        Err(error) => Answer::failed(error.to_string()),
     }
 }

@@ -16,9 +16,6 @@ use crate::gate::{
     comparison::pluralize,
 };
 
-/// The further names are in the list of differences.
-const NAMES_MAX: usize = 5;
-
 /// `missing` is the number of seeds whose programs have not run. `accepted` has the names in the policy.
 pub fn check_programs(
     comparison: &ReleaseComparison,
@@ -35,26 +32,31 @@ pub fn check_programs(
 
     let new = with(DifferenceStanding::New);
     if !new.is_empty() {
-        let finding = format!("{}. Add each intended one to `accept-differences` under [expect]", names(&new));
+        let finding = format!("{} from {}, to fix or to name in `accept-differences`", new.len(), comparison.older);
         add("differences", Verdict::Violated, finding, new.first());
     }
     let undecided = with(DifferenceStanding::Undecided);
     if !undecided.is_empty() {
-        let finding = format!("{}. Each occurs in too few runs to rule out chance", names(&undecided));
+        let finding = format!("{} in too few runs to rule out chance", undecided.len());
         add("undecided differences", Verdict::Vacuous, finding, undecided.first());
     }
 
-    let ReleaseComparison { older, newer, programs, varying, unrepeated, .. } = comparison;
-    let mut finding = format!("{} ran on {older} and on {newer}", pluralize(*programs as usize, "program"));
+    let ReleaseComparison { older, newer, programs, deliveries, varying, unrepeated, .. } = comparison;
+    let mut finding = format!(
+        "{} ran on {older} and on {newer}, with {} delivered",
+        pluralize(*programs as usize, "program"),
+        pluralize(*deliveries as usize, "message")
+    );
     let intended = with(DifferenceStanding::Accepted).len();
     if intended > 0 {
         finding += &format!("; {} accepted", pluralize(intended, "difference"));
     }
-    if varying + unrepeated > 0 {
-        finding += &format!(
-            "; not compared: {} that vary on {older} too, and {unrepeated} that differed only once",
-            pluralize(*varying as usize, "observation")
-        );
+    if *varying > 0 {
+        finding +=
+            &format!("; not compared: {} that {older} itself varies", pluralize(*varying as usize, "observation"));
+    }
+    if *unrepeated > 0 {
+        finding += &format!("; {} did not repeat", pluralize(*unrepeated as usize, "difference"));
     }
     if missing > 0 {
         finding += &format!("; the programs of {} were not compared", pluralize(missing, "seed"));
@@ -66,17 +68,15 @@ pub fn check_programs(
     }
 
     // After a difference, `--fail-fast` leaves out the further seeds on purpose.
-    let verdict = if missing > 0 && new.is_empty() { Verdict::Incomplete } else { Verdict::Pass };
+    let verdict = if missing > 0 && new.is_empty() {
+        Verdict::Incomplete
+    } else if *deliveries == 0 {
+        Verdict::Vacuous
+    } else {
+        Verdict::Pass
+    };
     add("programs", verdict, finding, None);
     checks
-}
-
-fn names(differences: &[&BehaviourDifference]) -> String {
-    let names: Vec<&str> = differences.iter().take(NAMES_MAX).map(|difference| difference.name.as_str()).collect();
-    match differences.len() - names.len() {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names.join(", ")),
-    }
 }
 
 /// Checks the runs under faults, apart from the `compared` ones. `planned` does not count those either.

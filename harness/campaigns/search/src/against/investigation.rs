@@ -2,7 +2,9 @@
 //!
 //! Nothing is masked by its name. An observation is left out only if it varies between runs of the older release.
 
-use ferret_programs::{Program, Transcript};
+use std::collections::BTreeMap;
+
+use ferret_programs::{ObservedKind, Program, Transcript};
 use ferret_reports::internal::{BehaviourDifference, DifferenceRank, DifferenceStanding, FailureRate};
 use serde::{Deserialize, Serialize};
 use warren_collections::SharedSort;
@@ -55,13 +57,34 @@ enum Repeated {
     Unrepeated,
 }
 
-/// Runs a program once on each release.
+/// The result of running programs once on each release.
+#[derive(Default, Serialize, Deserialize)]
+pub struct FirstRuns {
+    pub programs: u64,
+    /// The messages that the older release has delivered. Two releases that serve nobody would agree too.
+    pub deliveries: u64,
+    pub suspects: Vec<Suspect>,
+}
+
+/// Runs each program once on each release.
 ///
 /// # Errors
 /// If a release cannot run programs.
-pub fn compare_once<R: Releases>(program: &Program, releases: &mut R) -> Result<Vec<Suspect>, R::Error> {
-    let (found, _) = run_both(program, releases)?;
-    Ok(found.into_iter().map(|it| Suspect { program: up_to(program, &it), effect: it.effect, rank: it.rank }).collect())
+pub fn compare_once<R: Releases>(programs: &[Program], releases: &mut R) -> Result<FirstRuns, R::Error> {
+    let mut result = FirstRuns { programs: programs.len() as u64, ..FirstRuns::default() };
+    for program in programs {
+        let (found, older) = run_both(program, releases)?;
+        let observed = older.steps.iter().flat_map(BTreeMap::values).flatten();
+        result.deliveries += observed.filter(|it| it.kind == ObservedKind::Message).count() as u64;
+        for symptom in found {
+            result.suspects.push(Suspect {
+                program: up_to(program, &symptom),
+                effect: symptom.effect,
+                rank: symptom.rank,
+            });
+        }
+    }
+    Ok(result)
 }
 
 /// Decides the suspects of one effect.

@@ -25,10 +25,7 @@ use ferret_search::{
 };
 
 pub(super) use self::programs::Programs;
-use super::{
-    GateArgs,
-    inputs::{ErrorOutput, select_all},
-};
+use super::inputs::{ErrorOutput, select_all};
 use crate::{
     error::{CommandError, usage::UsageError},
     files::{
@@ -36,7 +33,6 @@ use crate::{
         paths::{NoMatch, Selection},
     },
     runner::{
-        broker::BrokerName,
         interrupt::Interrupt,
         limits::Limits,
         releases::ComparedReleases,
@@ -55,7 +51,7 @@ const WHOLE_SWARM: &str = "builtin:rabbitmq/against/swarm-3.toml";
 /// These have about 2,000 programs, which cost as much as the runs under faults.
 const PROGRAM_SEEDS: std::ops::RangeInclusive<u64> = 1..=32;
 
-pub(super) struct Against {
+pub(crate) struct Against {
     pub(super) releases: ComparedReleases,
     accepted: BTreeSet<String>,
     /// The line of the policy that requires the comparison.
@@ -81,28 +77,20 @@ impl Resources<'_> {
 impl Against {
     /// Returns `None` if neither the command line nor the policy names an older release. Otherwise, it gives the
     /// policy the swarm that avoids nothing.
-    pub(super) fn of(
-        args: &GateArgs,
+    pub(crate) fn of(
+        option: Option<&String>,
         parsed: &mut ParsedPolicy,
         simulate: &impl Simulate,
     ) -> Result<Option<Self>, CommandError> {
         let policy = &mut parsed.policy;
-        let (older, folder, line) = match (&args.against, &parsed.against) {
+        let (older, folder, line) = match (option, &parsed.against) {
             (Some(older), _) => (older, Path::new("."), policy.scenarios_line),
             (None, Some(key)) => (&key.what, Path::new(&policy.path).parent().unwrap_or(Path::new(".")), key.line),
             (None, None) => return Ok(None),
         };
-
-        let conflicts = [
-            (
-                "the table of queues: run it on each release, and compare with --baseline",
-                overridden::has_table(&policy.scenarios),
-            ),
-            ("--sabotage", args.sabotage.is_some()),
-            ("--broker warren: write `--against warren`", args.broker.broker == Some(BrokerName::Warren)),
-        ];
-        if let Some((other, _)) = conflicts.into_iter().find(|(_, is_given)| *is_given) {
-            return Err(UsageError::AgainstWith(other).into());
+        if overridden::has_table(&policy.scenarios) {
+            let table = "the table of queues: run it on each release, and compare with --baseline";
+            return Err(UsageError::AgainstWith(table).into());
         }
 
         let releases = ComparedReleases::find(older, folder, simulate)?;
@@ -111,7 +99,7 @@ impl Against {
     }
 
     /// Applies the policy's filter and seeds to the programs, and returns the scenarios that it selects.
-    pub(super) fn select(
+    pub(crate) fn select(
         &mut self,
         policy: &mut Policy,
         error_output: ErrorOutput,

@@ -70,8 +70,9 @@ impl Writer<'_> {
         let draws = self.draws;
         let pattern = || draws.pick(&[".*", ".*", "^$", "q1", "^amq"]);
         match draws.below(14) {
+            5..11 if self.features == Features::OfWarren => self.any_request(),
             0..3 => self.ctl(&["set_permissions", USER, pattern(), pattern(), pattern()], Json::Null),
-            3 => self.ctl(&[draws.pick(&["clear_permissions", "delete_user", "clear_password"]), USER], Json::Null),
+            3 => self.ctl(&[draws.pick(&["clear_permissions", "delete_user"]), USER], Json::Null),
             4 => {
                 self.ctl(&["set_topic_permissions", USER, "amq.topic", pattern(), pattern()], Json::Null);
                 self.add(OWNER, Verb::Bind, &["q1", "amq.topic"], json!({ "key": "q1" }));
@@ -88,6 +89,7 @@ impl Writer<'_> {
                 self.ctl(&["set_vhost_limits"], json!({ limit: draws.pick(&[-1, 0, 1, 2]) }));
                 self.change_declaration();
             }
+            7 if draws.one_in(2) => self.ctl(&["clear_password", USER], Json::Null),
             7 => self.ctl(&["set_user_tags", USER, draws.pick(&["impersonator", "monitoring"])], Json::Null),
             8 => self.change_vhost(),
             9 => self.ctl(&["close_all_user_connections", USER, "closed"], Json::Null),

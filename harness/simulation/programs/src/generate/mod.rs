@@ -29,7 +29,7 @@ const READER: u8 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Features {
     OfRabbitMq,
-    /// AMQP without streams, and policies.
+    /// AMQP without streams, policies, users and permissions.
     OfWarren,
 }
 
@@ -75,6 +75,7 @@ impl Subject {
                 DeadLetters,
                 Expiry,
                 Priorities,
+                Access,
                 Routing,
                 Declarations,
                 Declarations,
@@ -83,7 +84,7 @@ impl Subject {
             ],
         };
         if features == Features::OfRabbitMq {
-            subjects.extend([Streams, Access, Settings, Crashes, Crashes, Maintenance]);
+            subjects.extend([Streams, Settings, Crashes, Crashes, Maintenance]);
         }
         subjects
     }
@@ -270,7 +271,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::warren::COMMANDS;
+    use crate::warren::call_for;
 
     #[test]
     fn sixteen_seeds_have_each_setup_and_each_kind_of_request() {
@@ -284,9 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn a_program_for_warren_has_only_amqp_and_policies() {
+    fn a_program_for_warren_has_only_requests_that_warren_knows() {
         for step in (1..=16).flat_map(|seed| programs_of_seed(seed, Features::OfWarren)).flat_map(|it| it.steps) {
-            assert!(step.client > 0 || step.verb == Verb::Wait || COMMANDS.contains(&step.request()), "{step}");
+            let has_call = step.verb == Verb::Ctl && call_for("v", &step.words, &[].into(), &Json::Null).is_some();
+            assert!(step.client > 0 || step.verb == Verb::Wait || has_call, "{step}");
             assert_ne!(step.text("x-queue-type").as_deref(), Some("stream"));
         }
     }

@@ -95,6 +95,11 @@ impl Writer<'_> {
         if self.is_about(Subject::Consumers) && draws.one_in(2) {
             keys["single-active-consumer"] = true.into();
         }
+        let returns_messages = self.is_about(Subject::Consumers) || self.is_about(Subject::DeadLetters);
+        if kind == QueueType::Quorum && returns_messages && self.features == Features::OfRabbitMq && draws.one_in(8) {
+            let retries = draws.pick(&["all", "failed", "returned"]);
+            merge(&mut keys, json!({ "delayed-retry-type": retries, "delayed-retry-min": 250 }));
+        }
         let has_priorities = self.is_about(Subject::Priorities) || (self.is_about(Subject::Crashes) && draws.one_in(2));
         if kind == QueueType::Classic && (has_priorities || draws.one_in(10)) {
             keys["max-priority"] = draws.pick(&[1, 3, 10]).into();
@@ -213,7 +218,9 @@ impl Writer<'_> {
         let draws = self.draws;
         let kind = match self.setup {
             Setup::Plugins => draws.pick(&["x-consistent-hash", "x-recent-history"]),
-            _ if self.features == Features::OfRabbitMq && draws.one_in(20) => "x-local-random",
+            _ if self.features == Features::OfRabbitMq && draws.one_in(12) => {
+                draws.pick(&["x-local-random", "x-modulus-hash"])
+            }
             _ => draws.pick(&["direct", "fanout", "topic", "topic", "headers"]),
         };
         let choices = json!({

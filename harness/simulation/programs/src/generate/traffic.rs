@@ -139,11 +139,12 @@ impl Writer<'_> {
         } else if self.is_about(Subject::Consumers) {
             // The later consumer often has the higher priority, so that it must take over.
             let priorities: &[i8] = if client == 3 { &[5, 5, 5, -1, 0, 0] } else { &[1, 0, 0] };
-            if let priority @ (..0 | 1..) = draws.pick(priorities) {
+            let priority = draws.pick(priorities);
+            if priority != 0 {
                 options["x-priority"] = priority.into();
             }
         }
-        let unusual = json!({ "auto-ack": [true], "exclusive": [true], "global": [true] });
+        let unusual = json!({ "auto-ack": [true], "exclusive": [true], "global": [true], "x-consumer-timeout": [550] });
         merge(&mut options, draws.some_of(16, &unusual));
         self.add(client, Verb::Consume, &[queue], options);
     }

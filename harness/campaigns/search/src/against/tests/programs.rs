@@ -58,7 +58,8 @@ fn has(program: &Program, option: &str) -> bool {
 
 fn compare(texts: &[&str], answer: impl Fn(Side, u64, &Program) -> Observed) -> Investigation {
     let mut releases = Scripted { answer, runs: BTreeMap::new() };
-    let suspects: Vec<_> = texts.iter().flat_map(|text| compare_once(&program(text), &mut releases).unwrap()).collect();
+    let programs = Vec::from_iter(texts.iter().map(|text| program(text)));
+    let suspects = compare_once(&programs, &mut releases).unwrap().suspects;
     investigate(suspects.iter().collect(), &mut releases).unwrap()
 }
 

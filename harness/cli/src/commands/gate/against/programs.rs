@@ -8,7 +8,7 @@ use ferret_reports::{
     Slice,
     internal::{DifferenceStanding, ReleaseComparison},
 };
-use ferret_search::internal::{Investigation, Suspect, accepts, compare_once, investigate};
+use ferret_search::internal::{FirstRuns, Investigation, Suspect, accepts, compare_once, investigate};
 use warren_collections::SharedSort;
 
 use super::{Against, Resources};
@@ -16,7 +16,7 @@ use crate::{
     error::CommandError,
     files::{
         artifacts::Artifacts,
-        programs::{FirstPass, SeedResult, write_difference},
+        programs::{FirstPass, write_difference},
     },
     runner::{
         releases::Clusters,
@@ -95,6 +95,7 @@ impl<'a> Programs<'a> {
         let releases = &self.against.releases;
         let mut comparison = releases.blank_comparison();
         comparison.programs = self.first_pass.seeds.values().map(|seed| seed.programs).sum();
+        comparison.deliveries = self.first_pass.seeds.values().map(|seed| seed.deliveries).sum();
         comparison.varying = self.found.varying;
         comparison.unrepeated = self.found.unrepeated;
 
@@ -116,26 +117,16 @@ impl<'a> Programs<'a> {
         }
 
         let features = self.against.releases.features();
-        let results = self.in_parallel(
-            seeds,
-            "seeds of programs",
-            streams,
-            |seed| *seed,
-            |seed, clusters| {
-                let programs = programs_of_seed(*seed, features);
-                let mut suspects = Vec::new();
-                for program in &programs {
-                    suspects.extend(compare_once(program, clusters)?);
-                }
-                Ok((*seed, SeedResult { programs: programs.len() as u64, suspects }))
-            },
-        )?;
+        let run = |seed: &u64, clusters: &mut Clusters<'_, '_>| {
+            Ok((*seed, compare_once(&programs_of_seed(*seed, features), clusters)?))
+        };
+        let results = self.in_parallel(seeds, "seeds of programs", streams, |seed| *seed, run)?;
         self.first_pass.seeds.extend(results);
         Ok(())
     }
 
     fn decide(&mut self, seeds: &[u64], streams: &mut Streams<'_>) -> Result<(), CommandError> {
-        let results: Vec<&SeedResult> = seeds.iter().filter_map(|seed| self.first_pass.seeds.get(seed)).collect();
+        let results: Vec<&FirstRuns> = seeds.iter().filter_map(|seed| self.first_pass.seeds.get(seed)).collect();
         let mut by_effect: BTreeMap<&str, Vec<&Suspect>> = BTreeMap::new();
         for suspect in results.iter().flat_map(|result| &result.suspects) {
             by_effect.entry(&suspect.effect).or_default().push(suspect);
