@@ -86,7 +86,7 @@ pub enum DifferenceStanding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ComparedFailure {
     pub standing: FailureStanding,
-    /// The invariant, with the kind of its violation if it has several.
+    /// The invariant, or the kind of its violation, such as `liveness/leaderless`.
     pub invariant: String,
     /// `quorum`, `classic`, `stream` and so on. Empty if the failure names no queue of the scenario.
     pub queue_type: String,

@@ -9,6 +9,7 @@ use std::{
 };
 
 use ferret_bridge::internal::{ClusterError, ProgramCluster, Release, Reuse, Sharing};
+use ferret_model::{Scenario, SimulatedBroker};
 use ferret_programs::{Features, Program, Setup, Store, Transcript};
 use ferret_reports::internal::ReleaseComparison;
 use ferret_search::internal::{Releases, Side};
@@ -72,6 +73,15 @@ impl ComparedReleases {
 
     pub(crate) fn features(&self) -> Features {
         if self.older == Release::Warren { Features::OfWarren } else { Features::OfRabbitMq }
+    }
+
+    /// Returns a scenario of the installed release as one of the older release.
+    pub(crate) fn on_older(&self, scenario: &Scenario) -> Scenario {
+        // The checkers and the known bugs depend on the version, so both releases are judged alike only with it.
+        let broker = SimulatedBroker::RabbitMq { version: self.older_version.clone() };
+        let mut older = scenario.with_broker(broker).expect("the scenario is valid for RabbitMQ");
+        older.rabbitmq.other_release = Some(self.older_name().to_owned());
+        older
     }
 
     /// Returns a comparison that has only the names of the releases.

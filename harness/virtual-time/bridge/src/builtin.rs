@@ -9,7 +9,8 @@ use std::{
 };
 
 use ferret_engine::{
-    BuiltinClients, Clients, Evaluation, Halt, PhaseResult, RawRun, RunOptions, RunOutput, completed, evaluate,
+    Backend, BuiltinClients, Clients, Evaluation, Faults, Halt, PhaseResult, RawRun, RunOptions, RunOutput, completed,
+    evaluate,
     progress::{Phase, Progress},
     run_phases,
 };
@@ -113,6 +114,7 @@ fn execute(
         // A swarm varies the clients, so the runs share nothing after the boot.
         backend.reseed(seed);
         cluster.begin_timeline();
+        backend.wait(stop, scenario.rabbitmq.start_delay, Faults::Off, |_| false).await.map_err(simulation_error)?;
         cluster.set_up(&mut backend, scenario, stop).await.map_err(node_error)?;
         let state = backend.start_clients(stop).await.map_err(simulation_error)?;
         let mut clients = BuiltinClients { scenario, state, stop };

@@ -17,7 +17,7 @@ use std::{
 };
 
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, RunOptions, progress::Progress};
-use ferret_model::{Scenario, SimulatedBroker};
+use ferret_model::Scenario;
 use ferret_programs::{Finished, Operator, Program, Setup, Store, Transcript, WarrenOperator, run_program};
 use ferret_rabbitmq_nodes::{BOOT_SEED, Cluster};
 use ferret_run::internal::{RunSeeds, SimBackend};
@@ -88,15 +88,10 @@ impl Release {
         if store == Store::Mnesia {
             text += "disabled-feature-flags = ['khepri_db']\n";
         }
-        self.applied_to(&Scenario::parse("programs", &text).expect("each setup is a valid scenario"))
-    }
-
-    /// Returns `scenario` for this release, whatever version it names.
-    pub fn applied_to(&self, scenario: &Scenario) -> Scenario {
-        let Self::Named(name) = self else { return scenario.clone() };
-        let unpinned = scenario.with_broker(SimulatedBroker::RabbitMq { version: None });
-        let mut scenario = unpinned.expect("the scenario is valid for RabbitMQ");
-        scenario.rabbitmq.other_release = Some(name.clone());
+        let mut scenario = Scenario::parse("programs", &text).expect("each setup is a valid scenario");
+        if let Self::Named(name) = self {
+            scenario.rabbitmq.other_release = Some(name.clone());
+        }
         scenario
     }
 }

@@ -3,9 +3,12 @@
 //! A seed gives another run on another build. So the drawn plan is kept, and run with further seeds on both releases.
 //! Failures count as the same if they have one invariant, type of queue and set of features, in whichever plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use ferret_model::{DeadLetterStrategy, Queue, Scenario};
+use ferret_model::{DeadLetterStrategy, Queue, Request, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT};
 use ferret_record::{InvariantResult, Reason, RunRecord, Verdict};
 use ferret_reports::internal::{ComparedFailure, FailureRate, FailureStanding};
 use warren_collections::{CollectTree, SharedSort};
@@ -22,6 +25,11 @@ const ROUNDS_MAX: u64 = 24;
 const RARITY_MAX: u64 = 4;
 /// Keeps the further seeds of a plan apart from the seeds of a gate.
 const SEED_STRIDE: u64 = 1_000_003;
+/// A node's periodic timers start at its boot, which no seed changes. A failure that needs a fault just before a tick
+/// would then occur in every run of one build, and in none of the other. So each round starts its load later, by a
+/// stride that spreads over the usual periods of 1 s and 5 s.
+const DELAY_STRIDE_MS: u64 = 1_618;
+const DELAY_MAX_MS: u64 = 5_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FailureKey {
@@ -119,13 +127,11 @@ impl FailureComparison {
 
             // The first round has the seed that failed, which often fails on a similar build too.
             let seed = plan.seed.wrapping_add(plan.rounds * SEED_STRIDE);
-            let scenario = &plan.scenario;
-            repeats.extend(sides.into_iter().map(|side| Repeat {
-                side,
-                scenario: scenario.clone(),
-                seed,
-                plan: index,
-            }));
+            let mut scenario = plan.scenario.clone();
+            scenario.rabbitmq.start_delay = Duration::from_millis(plan.rounds * DELAY_STRIDE_MS % DELAY_MAX_MS);
+            for side in sides {
+                repeats.push(Repeat { side, scenario: scenario.clone(), seed, plan: index });
+            }
             self.plans[index].rounds += 1;
         }
         repeats
@@ -251,7 +257,7 @@ fn failures_of(run: &RunRecord, reason: &Reason) -> Vec<QueueFailure> {
 fn by_queue(result: &InvariantResult) -> Vec<QueueFailure> {
     let finding = &result.finding;
     let failure = |kind: &str, queue: Option<&String>, explanation: &str| QueueFailure {
-        invariant: if kind.is_empty() { result.name.clone() } else { format!("{}/{kind}", result.name) },
+        invariant: if kind.is_empty() { result.name.clone() } else { kind.to_owned() },
         queue: queue.cloned(),
         explanation: explanation.to_owned(),
         is_loss: false,
@@ -286,13 +292,16 @@ fn features_of(scenario: &Scenario, queue: &Queue) -> Vec<String> {
     let is_quorum = type_of(scenario, queue) == "quorum";
     let has_transactions =
         scenario.publishers.iter().any(|group| group.transactions && scenario.queues[group.queue].name == queue.name);
+    let admins = scenario.admins.iter().filter(|group| scenario.queues[group.queue].name == queue.name);
+    let mut requests = admins.flat_map(|group| &group.requests);
+    let is_deleted =
+        requests.any(|it| matches!(it, Request::Delete | Request::DeleteIfEmpty | Request::DeleteIfUnused));
+
     let features = [
         ("at-least-once", scenario.dead_letter_strategy(queue) == DeadLetterStrategy::AtLeastOnce),
         ("dead-letters", rules.dead_letters.is_some()),
-        (
-            "delivery-limit",
-            rules.delivery_limit.is_some_and(|limit| limit != ferret_model::rabbitmq::DEFAULT_DELIVERY_LIMIT),
-        ),
+        ("deletes", is_deleted),
+        ("delivery-limit", rules.delivery_limit.is_some_and(|limit| limit != DEFAULT_DELIVERY_LIMIT)),
         ("max-length", rules.length_max.is_some() || rules.bytes_max.is_some()),
         ("one-replica", is_quorum && queue.group_size == 1),
         ("priorities", rules.priorities > 0),

@@ -169,8 +169,10 @@ impl Against {
                 || resources.may_start(),
                 |index| {
                     let repeat = &round[index];
-                    let release = if repeat.side == Side::Older { &self.releases.older } else { &Release::Installed };
-                    let scenario = release.applied_to(&repeat.scenario);
+                    let scenario = match repeat.side {
+                        Side::Older => self.releases.on_older(&repeat.scenario),
+                        Side::Newer => repeat.scenario.clone(),
+                    };
                     simulate_on_new_thread(simulate, RunRequest::new(&scenario, repeat.seed), resources.interrupt)
                         .record
                 },

@@ -48,6 +48,8 @@ pub struct RabbitMqSetup {
     pub keeps_unsynced_writes: bool,
     /// An installation or an image to run in place of the usual one. No key sets this. It is for `gate --against`.
     pub other_release: Option<String>,
+    /// The idle time between the boot and the start of the clients. No key sets this. It is for `gate --against` too.
+    pub start_delay: std::time::Duration,
     at_least_once: BTreeSet<String>,
     /// The released [`QueueKind`] has no variant for a stream, so the kind of these queues is `Classic`.
     streams: BTreeSet<String>,
