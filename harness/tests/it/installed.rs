@@ -49,7 +49,7 @@ fn a_scenario_that_has_left_the_gate_keeps_its_path() {
     assert_eq!(former.code, exit::PASS, "{}", former.err);
 
     let current = installed.spawn(&["check", "builtin:rabbitmq/gate"]);
-    assert!(current.out.contains("swarm.toml") && !current.out.contains("swarm-acks"), "{}", current.out);
+    assert!(current.out.contains("swarm-3.toml") && !current.out.contains("swarm-acks"), "{}", current.out);
 }
 
 #[test]

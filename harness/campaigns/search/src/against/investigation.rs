@@ -21,7 +21,7 @@ use super::{
 const CHANCE_MAX: f64 = 1e-5;
 /// These decide a difference that occurs in about two of five runs.
 const RUNS_MAX: u64 = 40;
-/// A race that differs in fewer runs than one in this many is too rare to tell from chance.
+/// A race that differs in fewer runs than one in this many cannot be distinguished from chance.
 const RARITY_MAX: u64 = 7;
 /// Each costs about as much as a hundred programs. The further programs of an effect are reported together.
 const SHRINKS_PER_EFFECT: usize = 12;
@@ -61,7 +61,7 @@ enum Repeated {
 #[derive(Default, Serialize, Deserialize)]
 pub struct FirstRuns {
     pub programs: u64,
-    /// The messages that the older release has delivered. Two releases that serve nobody would agree too.
+    /// The messages that the older release has delivered. Two releases that deliver nothing would agree too.
     pub deliveries: u64,
     pub suspects: Vec<Suspect>,
 }

@@ -209,7 +209,7 @@ impl Symptom {
     }
 }
 
-/// Tells the texts of errors apart by their first words, such as `number-of-channels-opened`.
+/// Distinguishes the texts of errors by their first words, such as `number-of-channels-opened`.
 fn first_words(text: &str) -> String {
     const WORDS: usize = 4;
 

@@ -36,7 +36,7 @@ pub(super) struct Login {
     pub user: String,
     pub password: String,
     pub frame_max: Option<u32>,
-    /// Whether the client tells the broker that it understands cancels, blocks and failed logins.
+    /// Whether the client announces support for cancels, blocks and failed logins.
     pub has_capabilities: bool,
 }
 
