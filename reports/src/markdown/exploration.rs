@@ -59,6 +59,11 @@ pub fn render_gate_summary(
 ) -> String {
     let mut prefix = gate_summary(file.gate, runs, file.queues);
     prefix.extend(file.against.map(super::against::render));
+    if file.against.is_some() && runs.is_empty() && unmade.runs.is_empty() {
+        // Only programs have run.
+        return prefix;
+    }
+
     let limit = prefix.len() + GATE_BYTES_MAX;
     let sections = explorations.iter().map(|record| render_exploration_markdown(record) + "\n");
     let omitted = push_while(&mut prefix, sections, limit);

@@ -45,6 +45,7 @@ pub mod internal {
                 Finding as ProgramFinding, FirstRuns, Investigation, Suspect, compare_once, investigate, replay,
             },
             releases::{Releases, Side},
+            symptom::annotated_steps,
         },
         detection::{Run, catch, control, hunt},
         explore::{

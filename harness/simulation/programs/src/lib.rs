@@ -2,7 +2,8 @@
 //!
 //! A program has no expected result: the other broker is the oracle.
 //!
-//! - `program` has the steps and their text, and `setup` the clusters on which they run.
+//! - `program` has the steps and their text, and `options` what each step takes.
+//! - `setup` has the clusters on which programs run.
 //! - `generate` draws programs.
 //! - `client` runs one in a virtual host of its own, and writes a `transcript`.
 //! - `operator` is what the client asks of the nodes, and `warren` answers that for Warren.
@@ -10,6 +11,7 @@
 mod client;
 mod generate;
 mod operator;
+mod options;
 mod program;
 mod setup;
 mod transcript;

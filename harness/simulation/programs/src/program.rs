@@ -14,13 +14,14 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::Setup;
+use crate::{
+    Setup,
+    options::{Values, values_of},
+};
 
 /// A generated program has about 30 steps. The limit keeps an edited one from running for hours.
 const STEPS_MAX: usize = 1_000;
 pub(crate) const CLIENTS_MAX: u8 = 9;
-/// The limits of the numeric options that cost time or memory.
-const LIMITS: [(&str, u64); 3] = [("count", 10_000), ("bytes", 200 << 20), ("ms", 3_600_000)];
 /// AMQP sends names and keys as short strings.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -132,7 +133,13 @@ pub enum SyntaxError {
     #[error("step {step}: `{verb}` lacks a name")]
     MissingWord { step: usize, verb: &'static str },
     #[error("step {step}: `{option}` must be a whole number up to {limit}")]
-    TooLarge { step: usize, option: &'static str, limit: u64 },
+    TooLarge { step: usize, option: String, limit: u64 },
+    #[error("step {step}: `{verb}` takes no further name, but has `{word}`. An option is written as `key=value`")]
+    FurtherWord { step: usize, verb: &'static str, word: String },
+    #[error("step {step}: `{verb}` has no option `{option}`")]
+    UnknownOption { step: usize, verb: &'static str, option: String },
+    #[error("step {step}: `{option}` can only be `true`. Leave it out for the opposite")]
+    NotTrue { step: usize, option: String },
     #[error("step {0} has a name or a value of more than {NAME_BYTES_MAX} bytes")]
     LongName(usize),
 }
@@ -214,9 +221,18 @@ impl Step {
         if self.words.len() < self.verb.words_min() {
             return Err(SyntaxError::MissingWord { step, verb: self.verb.name() });
         }
-        for (option, limit) in LIMITS {
-            if self.has(option) && self.number(option).is_none_or(|number| number > limit) {
-                return Err(SyntaxError::TooLarge { step, option, limit });
+        let words_max = self.verb.words_min() + usize::from(self.verb == Verb::Kill);
+        if let Some(word) = self.words.get(words_max).filter(|_| !self.verb.is_tool()) {
+            return Err(SyntaxError::FurtherWord { step, verb: self.verb.name(), word: word.clone() });
+        }
+
+        for (option, value) in &self.options {
+            let option = option.clone();
+            match values_of(self.verb, &option) {
+                None => return Err(SyntaxError::UnknownOption { step, verb: self.verb.name(), option }),
+                Some(values) if values.contains(value) => {}
+                Some(Values::UpTo(limit)) => return Err(SyntaxError::TooLarge { step, option, limit }),
+                Some(_) => return Err(SyntaxError::NotTrue { step, option }),
             }
         }
 
@@ -294,7 +310,7 @@ mod tests {
 
     #[test]
     fn each_generated_program_is_read_back_from_its_text() {
-        for program in (0..16).flat_map(|seed| programs_of_seed(seed, Features::OfRabbitMq)) {
+        for program in (0..200).flat_map(|seed| programs_of_seed(seed, Features::OfRabbitMq)) {
             assert_eq!(Program::parse(program.setup, &program.to_string()).as_ref(), Ok(&program), "{program}");
         }
     }
@@ -306,7 +322,16 @@ mod tests {
         assert_eq!(error("wait\nbasic.get q"), SyntaxError::Client(2));
         assert_eq!(error("c1 queue.bind q"), SyntaxError::MissingWord { step: 1, verb: "queue.bind" });
         assert_eq!(error("c1 basic.got q"), SyntaxError::UnknownVerb { step: 1, verb: "basic.got".to_owned() });
-        assert!(matches!(error("wait ms=-1"), SyntaxError::TooLarge { option: "ms", .. }));
+        assert!(matches!(error("wait ms=-1"), SyntaxError::TooLarge { limit: 3_600_000, .. }));
+    }
+
+    #[test]
+    fn an_option_that_would_be_ignored_is_refused() {
+        let error = |text| Program::parse(Setup::OneNode, text).expect_err("it is wrong");
+        assert!(matches!(error("c1 basic.publish q priorty=2"), SyntaxError::UnknownOption { .. }));
+        assert!(matches!(error("c1 queue.declare q durable=false"), SyntaxError::UnknownOption { .. }));
+        assert!(matches!(error("c1 basic.nack requeue=false"), SyntaxError::NotTrue { .. }));
+        assert!(matches!(error("wait 500"), SyntaxError::FurtherWord { .. }));
     }
 
     #[test]

@@ -42,6 +42,7 @@ fn a_release_equals_itself_also_in_parts_with_rabbitmq() {
     assert_ends(&workspace, "gate --partition slice:2/2 --out two", exit::PASS, "");
     assert_ends(&workspace, "merge one two --out whole", exit::PASS, "");
     assert_ends(&workspace, "gate --from whole", exit::PASS, "128 programs ran");
+    assert!(!workspace.read("whole/summary.md").contains("Nothing was run"));
     assert_ends(&workspace, "gate --from whole --against warren", 5, "run them again");
 }
 
@@ -72,6 +73,6 @@ fn the_steps_of_an_operator_have_their_effects_with_rabbitmq() {
     };
     let limited =
         "c1 queue.declare q\nrabbitmqctl set_policy p q max-length=1\nc1 basic.publish q count=2\nc2 basic.get q";
-    replay(limited, exit::PASS, "no difference");
+    replay(limited, exit::PASS, "c2: message 2\nno difference");
     replay("c1 queue.declare q\nrabbitmqctl purge_queue q", 100, "purge_queue.error-becomes-ok");
 }

@@ -66,6 +66,11 @@ pub enum InstallationError {
     Settings { path: String, reason: SettingsError },
     #[error("{path}: {reason}")]
     InvalidValue { path: String, reason: InvalidValue },
+    #[error(
+        "`{0}` is neither an installation of RabbitMQ nor an image with a tag. Name the folder that has `sbin` and \
+         `plugins`, or an image such as rabbitmq:3.13"
+    )]
+    UnknownRelease(String),
     #[error("cannot test the upgrade: {0}")]
     Upgrade(#[from] UpgradeError),
 }

@@ -13,11 +13,6 @@ pub(super) type Series = (u32, u32);
 /// Why a cluster cannot be upgraded as the scenario says.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
-    #[error(
-        "`{0}` is neither an installation of RabbitMQ nor an image with a tag. Name the folder that has `sbin` and \
-         `plugins`, or an image such as rabbitmq:3.13"
-    )]
-    NotFound(String),
     #[error("RabbitMQ does not support a downgrade, as from {from} to {to}. `from` must name the older version")]
     Downgrade { from: String, to: String },
     #[error(
@@ -41,7 +36,7 @@ impl Installation {
         }
 
         if !is_image(&path, name) {
-            return Err(UpgradeError::NotFound(name.to_owned()).into());
+            return Err(InstallationError::UnknownRelease(name.to_owned()));
         }
         Self::in_image(name, folder)
     }
@@ -114,6 +109,6 @@ mod tests {
     #[test]
     fn a_name_without_a_tag_is_no_image() {
         let error = Installation::named("old/rabbitmq", Path::new("/nowhere")).expect_err("it does not exist");
-        assert!(matches!(error, InstallationError::Upgrade(UpgradeError::NotFound(_))), "{error}");
+        assert!(matches!(error, InstallationError::UnknownRelease(_)), "{error}");
     }
 }

@@ -11,6 +11,6 @@ pub(crate) mod features;
 pub(crate) mod investigation;
 pub(crate) mod releases;
 mod shrink;
-mod symptom;
+pub(crate) mod symptom;
 #[cfg(test)]
 mod tests;

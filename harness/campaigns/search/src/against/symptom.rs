@@ -209,6 +209,16 @@ impl Symptom {
     }
 }
 
+/// Returns each step of a program, followed by comments with what it has observed.
+pub fn annotated_steps(program: &Program, run: &Transcript) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (step, sources) in program.steps.iter().zip(&run.steps) {
+        lines.push(step.to_string());
+        lines.extend(sources.iter().map(|(source, observed)| format!("#   {source}: {}", summary(observed, true))));
+    }
+    lines
+}
+
 /// Distinguishes the texts of errors by their first words, such as `number-of-channels-opened`.
 fn first_words(text: &str) -> String {
     const WORDS: usize = 4;

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use ferret_programs::Program;
 use ferret_reports::{Verdict, internal::DifferenceStanding};
-use ferret_search::internal::replay;
+use ferret_search::internal::{Releases, Side, annotated_steps, replay};
+use ferret_text::visible::escape_line;
 
 use crate::{
     error::CommandResult,
@@ -28,9 +29,15 @@ pub(super) fn replay_program(
     let mut comparison = releases.blank_comparison();
     writeln!(streams.err, "running the program on {} and on {}", comparison.older, comparison.newer)?;
 
-    let findings = releases.with_clusters(SEED, interrupt.flag(), |clusters| replay(program, clusters))?;
+    let (findings, run) = releases.with_clusters(SEED, interrupt.flag(), |clusters| {
+        Ok((replay(program, clusters)?, clusters.run(Side::Newer, program)?))
+    })?;
     comparison.differences = findings.into_iter().map(|finding| finding.difference).collect();
     if comparison.differences.is_empty() {
+        // Two releases also agree if both refuse a step, so the outcomes are shown.
+        for line in annotated_steps(program, &run) {
+            writeln!(streams.out, "    {}", escape_line(&line))?;
+        }
         writeln!(streams.out, "no difference between {} and {}", comparison.older, comparison.newer)?;
         return Ok(Exit::Pass);
     }
