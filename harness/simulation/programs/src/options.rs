@@ -52,6 +52,7 @@ pub(crate) fn values_of(verb: Verb, option: &str) -> Option<Values> {
 
         (Publish, "mandatory" | "immediate" | "transient" | "unconfirmed") => Flag,
         (Publish, "count") => UpTo(10_000),
+        (Publish, "gap-ms") => UpTo(100),
         (Publish, "bytes") => UpTo(200 << 20),
         (Publish, "priority") => UpTo(u8::MAX.into()),
         (Publish, "id" | "timestamp") => UpTo(u64::MAX),

@@ -73,6 +73,6 @@ fn the_steps_of_an_operator_have_their_effects_with_rabbitmq() {
     };
     let limited =
         "c1 queue.declare q\nrabbitmqctl set_policy p q max-length=1\nc1 basic.publish q count=2\nc2 basic.get q";
-    replay(limited, exit::PASS, "c2: message 2\nno difference");
+    replay(limited, exit::PASS, "c2: message 2 no difference");
     replay("c1 queue.declare q\nrabbitmqctl purge_queue q", 100, "purge_queue.error-becomes-ok");
 }

@@ -6,12 +6,13 @@ use ferret_programs::{Program, Setup, Step, Verb};
 use ferret_reports::internal::DifferenceRank;
 
 /// The options that only set an amount, or that go with another option.
-const INCIDENTAL: [&str; 18] = [
+const INCIDENTAL: [&str; 19] = [
     "apply-to",
     "count",
     "dead-letter-routing-key",
     "dest-queue",
     "dest-uri",
+    "gap-ms",
     "exchange",
     "id",
     "key",

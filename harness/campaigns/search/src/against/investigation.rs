@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_programs::{ObservedKind, Program, Transcript};
+use ferret_programs::{ObservedKind, Program, Transcript, Verb};
 use ferret_reports::internal::{BehaviourDifference, DifferenceRank, DifferenceStanding, FailureRate};
 use serde::{Deserialize, Serialize};
 use warren_collections::SharedSort;
@@ -228,6 +228,17 @@ fn repeat<R: Releases>(program: &Program, symptom: &Symptom, releases: &mut R) -
     }
     let expected = symptom.value(&first);
 
+    // How a node batches a burst depends on the length of its code paths. That is equal in all runs of one build, so
+    // repeats cannot show this race. If the batches matter, the program is decided without them.
+    if let Some(paced) = without_bursts(program)
+        && symptom.value(&releases.run(Side::Older, &paced)?) != expected
+    {
+        return Ok(match repeat(&paced, symptom, releases)? {
+            Repeated::Unrepeated => Repeated::Varies,
+            decided => decided,
+        });
+    }
+
     let mut differing = FailureRate::default();
     let mut example = None;
     let standing = loop {
@@ -271,6 +282,18 @@ fn repeat<R: Releases>(program: &Program, symptom: &Symptom, releases: &mut R) -
     };
     let finding = Finding { difference, program: program.clone(), older_log: first.log, newer_log: newer.log };
     Ok(Repeated::Differs(Box::new(finding)))
+}
+
+/// Returns the program with a gap between the messages of each burst, or `None` if it has no burst.
+fn without_bursts(program: &Program) -> Option<Program> {
+    /// This is longer than the jitter of the network and a few fsyncs, so a queue gets the messages one by one.
+    const GAP_MILLIS: u64 = 20;
+
+    let mut paced = program.clone();
+    for step in paced.steps.iter_mut().filter(|step| step.verb == Verb::Publish && step.has("count")) {
+        step.options.entry("gap-ms".to_owned()).or_insert(GAP_MILLIS.into());
+    }
+    (paced != *program).then_some(paced)
 }
 
 /// Also returns the run of the older release.

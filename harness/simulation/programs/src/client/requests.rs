@@ -1,14 +1,14 @@
 //! Turns the step of a client into AMQP methods. The client opens its connection and its channel when it needs them.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, channel, confirm, connection, exchange, queue, tx},
     types::{FieldTable, ShortString},
 };
 use ferret_workload::internal::{encode_content, field_table};
-use serde_json::Value as Json;
-use warren_platform::NodeId;
+use serde_json::{Value as Json, json};
+use warren_platform::{NodeId, Platform};
 
 use super::{
     Run, Shared,
@@ -80,7 +80,16 @@ impl Run<'_> {
             client.call(method!(Channel channel::Open), Awaited::Implied);
             client.await_answers().await;
         }
-        Request { shared: &self.shared, client: &client, step }.send();
+
+        let Some(gap) = step.number("gap-ms") else {
+            return Request { shared: &self.shared, client: &client, step }.send();
+        };
+        for offset in 0..step.number("count").unwrap_or(1) {
+            let id = step.number("id").unwrap_or(1).wrapping_add(offset);
+            let single = step.clone().with(json!({ "id": id, "count": 1 }));
+            Request { shared: &self.shared, client: &client, step: &single }.send();
+            self.shared.platform.sleep(Duration::from_millis(gap)).await;
+        }
     }
 
     /// The clients take the nodes in turn.

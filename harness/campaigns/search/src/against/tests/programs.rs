@@ -101,6 +101,19 @@ fn a_race_is_a_difference_only_if_the_older_release_does_not_have_it() {
 }
 
 #[test]
+fn an_outcome_that_depends_on_the_batches_of_a_burst_is_decided_without_them() {
+    let text = PROGRAM.replace("id=1", "id=1 count=3");
+    let is_burst = |program: &Program| has(program, "count") && !has(program, "gap-ms");
+
+    let batched = |side, _, it: &Program| message(if is_burst(it) { 2 + u64::from(side == Side::Newer) } else { 1 });
+    let of_both = compare(&[&text], batched);
+    assert_eq!((of_both.findings.len(), of_both.varying), (0, 1));
+
+    let of_newer = compare(&[&text], |side, _, it| message(1 + u64::from(side == Side::Newer && is_burst(it))));
+    assert_eq!(of_newer.findings[0].difference.standing, DifferenceStanding::New);
+}
+
+#[test]
 fn a_rare_difference_is_undecided_and_a_single_one_is_counted() {
     let rare = compare(&[PROGRAM], |side, run, _| message(1 + u64::from(side == Side::Newer && run % 3 == 1)));
     assert_eq!(rare.findings[0].difference.standing, DifferenceStanding::Undecided);
