@@ -41,8 +41,8 @@ fn a_release_equals_itself_also_in_parts_with_rabbitmq() {
 
     assert_ends(&workspace, "gate --partition slice:2/2 --out two", exit::PASS, "");
     assert_ends(&workspace, "merge one two --out whole", exit::PASS, "");
-    assert_ends(&workspace, "gate --from whole", exit::PASS, "128 programs ran");
-    assert!(!workspace.read("whole/summary.md").contains("Nothing was run"));
+    assert_ends(&workspace, "gate --from whole --out judged", exit::PASS, "128 programs ran");
+    assert!(!workspace.read("judged/summary.md").contains("Nothing was run"));
     assert_ends(&workspace, "gate --from whole --against warren", 5, "run them again");
 }
 
