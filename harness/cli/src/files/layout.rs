@@ -7,7 +7,7 @@ pub(crate) const SWEEP_FILE: &str = "sweep.json";
 pub(crate) const EXPLORATION_FILE: &str = "exploration.json";
 /// What `ferret merge` needs from one part of an exploration. Its format is internal.
 pub(crate) const PART_FILE: &str = "exploration-part.json";
-/// What `ferret gate --from` needs from the programs of `--against`. Its format is internal.
+/// The results of the programs of `--against`, for `ferret gate --from`. Its format is internal.
 pub(crate) const PROGRAMS_FILE: &str = "programs.json";
 pub(crate) const DIFFERENCES_FOLDER: &str = "differences";
 pub(crate) const RUN_FILE: &str = "run.json";

@@ -5,7 +5,7 @@
 //! - `program` has the steps and their text, and `options` what each step takes.
 //! - `setup` has the clusters on which programs run.
 //! - `generate` draws programs.
-//! - `client` runs one in a virtual host of its own, and writes a `transcript`.
+//! - `client` runs one in a separate virtual host, and writes a `transcript`.
 //! - `operator` is what the client asks of the nodes, and `warren` answers that for Warren.
 
 mod client;

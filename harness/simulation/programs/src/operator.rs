@@ -1,4 +1,4 @@
-//! What a program asks of the nodes, apart from AMQP.
+//! A program's requests to the nodes, apart from AMQP.
 
 use std::collections::BTreeMap;
 

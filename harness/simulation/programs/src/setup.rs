@@ -1,4 +1,4 @@
-//! The clusters on which programs run. Each needs a boot of its own, so there are few.
+//! The clusters on which programs run. Each needs a separate boot, so there are few.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What the clients and the operator have observed in one run of a program.
+//! The observations of the clients and the operator in one run of a program.
 //!
 //! AMQP orders the deliveries of a consumer and the replies of a channel, and nothing across those. So each is a
 //! [`Source`] of its own, and a transcript has no order between sources.

@@ -82,7 +82,7 @@ pub(super) struct Consumer {
     pub acks: bool,
 }
 
-/// What a client does with the reply to a request.
+/// The handling of the reply to a request.
 pub(super) enum Awaited {
     Recorded,
     /// The request is not a step, but one that a step needs. Only a refusal is recorded.

@@ -168,7 +168,7 @@ impl<'a> Programs<'a> {
         }
     }
 
-    /// Gives each job clusters of its own. Returns the results of the jobs that have finished, in their order.
+    /// Gives each job separate clusters. Returns the results of the jobs that have finished, in their order.
     fn in_parallel<J: Sync, R: Send>(
         &self,
         jobs: &[J],
