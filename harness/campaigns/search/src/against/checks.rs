@@ -53,7 +53,7 @@ pub fn check_programs(
     }
     if *varying > 0 {
         finding +=
-            &format!("; not compared: {} that {older} itself varies", pluralize(*varying as usize, "observation"));
+            &format!("; not compared: {} of a race or a random value", pluralize(*varying as usize, "observation"));
     }
     if *unrepeated > 0 {
         finding += &format!("; {} did not repeat", pluralize(*unrepeated as usize, "difference"));

@@ -1,6 +1,7 @@
 //! Turns the programs that have differed once into differences that are certain, short and named.
 //!
-//! Nothing is masked by its name. An observation is left out only if it varies between runs of the older release.
+//! Nothing is masked by its name. An observation is left out only if it varies between runs of the older release, or
+//! if it is the order of messages that have raced into a queue.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::{
     features::{Features, common_cause, features, name},
     releases::{Releases, Side, chance_of_excess},
     shrink::shrink,
-    symptom::{Symptom, symptoms},
+    symptom::{RACE_OF_PATHS, Symptom, symptoms},
 };
 
 /// A gate tests a few hundred observations that vary, so fewer than one gate in 200 has a false difference. Ten runs
@@ -100,6 +101,11 @@ pub fn investigate<R: Releases>(mut suspects: Vec<&Suspect>, releases: &mut R) -
     let mut groups: Vec<Group> = Vec::new();
     let mut shrinks = 0;
     for Suspect { effect, rank, program } in suspects {
+        if effect == RACE_OF_PATHS {
+            result.varying += 1;
+            continue;
+        }
+
         let own = features(program, *rank);
         if let Some(group) = groups.iter_mut().find(|group| group.needed.is_subset(&own)) {
             group.finding.difference.programs += 1;
@@ -171,7 +177,7 @@ pub fn replay<R: Releases>(program: &Program, releases: &mut R) -> Result<Vec<Fi
     }
 
     let mut findings = Vec::new();
-    for symptom in &found {
+    for symptom in found.iter().filter(|symptom| symptom.effect != RACE_OF_PATHS) {
         if let Repeated::Differs(finding) = repeat(&up_to(program, symptom), symptom, releases)? {
             findings.push(*finding);
         }

@@ -3,11 +3,14 @@
 //! A different header or count leaves both runs in the same state, so the comparison continues. After another reply or
 //! delivery, the states differ, and only a new crash still says something about the newer release.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_programs::{Observed, ObservedKind, Program, Source, Transcript};
 use ferret_reports::internal::DifferenceRank;
 use warren_collections::CollectTree;
+
+/// The effect of a race that is no difference. See [`Pair::has_race_of_paths`].
+pub(super) const RACE_OF_PATHS: &str = "race-of-paths";
 
 /// One observation that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,6 +134,10 @@ impl Pair<'_> {
             return None;
         }
 
+        if self.has_race_of_paths() {
+            return Some((RACE_OF_PATHS.to_owned(), DifferenceRank::Outcome));
+        }
+
         let exceeds = |one: &[Observed], other: &[Observed]| {
             let count = |list: &[Observed], message| list.iter().filter(|it| identity(it) == identity(message)).count();
             one.iter().any(|it| it.kind == ObservedKind::Message && count(one, it) > count(other, it))
@@ -141,6 +148,22 @@ impl Pair<'_> {
             _ => ("other-messages", DifferenceRank::Outcome),
         };
         Some((effect.to_owned(), rank))
+    }
+
+    /// Returns whether both releases deliver the same messages, and in the same order for each path into the queue.
+    ///
+    /// A channel and each queue that dead-letters are separate Erlang processes, and Erlang orders only the signals of
+    /// one sender. Which is first follows the length of their code paths, so it can be equal in all runs of one build.
+    fn has_race_of_paths(&self) -> bool {
+        fn by_path(messages: &[Observed]) -> BTreeMap<Option<&String>, Vec<(ObservedKind, &str)>> {
+            let mut paths: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for message in messages {
+                paths.entry(message.fields.get("header.x-last-death-queue")).or_default().push(identity(message));
+            }
+            paths
+        }
+
+        by_path(self.older) == by_path(self.newer)
     }
 
     fn first_change(&self) -> (String, DifferenceRank) {

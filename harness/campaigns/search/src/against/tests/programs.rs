@@ -7,7 +7,7 @@ use crate::against::{
     features::accepts,
     investigation::{Investigation, compare_once, investigate},
     releases::{Releases, Side},
-    symptom::symptoms,
+    symptom::{RACE_OF_PATHS, symptoms},
 };
 
 const PROGRAM: &str = "c1 queue.declare q x-max-length=2 x-message-ttl=5 x-queue-type=quorum
@@ -171,4 +171,25 @@ fn a_name_accepts_only_its_effect_with_all_its_features() {
     assert!(!accepts("other-messages:priority+quorum", "other-messages:classic+priority"));
     assert!(!accepts("other-messages:priority", "missing-messages:priority"));
     assert!(!accepts("", "missing-messages"));
+}
+
+#[test]
+fn the_order_of_messages_counts_only_within_one_path_into_the_queue() {
+    let effect = |newer: [u64; 3]| {
+        let observe = |number| {
+            let mut observed = message(number);
+            if number == 9 {
+                observed.fields.insert("header.x-last-death-queue".to_owned(), "other".to_owned());
+            }
+            observed
+        };
+        let run = |numbers: [u64; 3]| {
+            let deliveries = BTreeMap::from([(Source::Replies(2), numbers.map(observe).to_vec())]);
+            Transcript { steps: vec![deliveries, BTreeMap::new()], log: Vec::new() }
+        };
+        symptoms(&program("c2 basic.get q"), &run([1, 2, 9]), &run(newer)).remove(0).effect
+    };
+    assert_eq!(effect([1, 9, 2]), RACE_OF_PATHS);
+    assert_eq!(effect([2, 9, 1]), "other-messages");
+    assert_eq!(effect([1, 2, 2]), "other-messages");
 }
