@@ -51,6 +51,19 @@ pub struct ExplorationRecord {
     pub warnings: Vec<ExplorationWarning>,
     /// What the exploration could not try, and why.
     pub untested: Vec<String>,
+    /// The differences of the data that further runs had not decided when the exploration was stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub provisional: Vec<String>,
+    /// The instruction for the user if the run without faults does not pass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_step: Option<String>,
+    /// The number of simulations, including references, confirmations and replays. It can depend on the number of jobs.
+    /// Absent in real time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<u64>,
+    /// The sum of their virtual times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub simulated_seconds: Option<f64>,
 }
 
 /// One run of an exploration. The runs with the same `event` and `fault` form a cell of the matrix.
@@ -124,6 +137,9 @@ pub struct CauseDetails {
     pub remedy: Option<Remedy>,
     /// One sentence each, such as a refusal by the broker or the last error of a process.
     pub observations: Vec<String>,
+    /// How to find the mistake, if the cause has no remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_step: Option<String>,
 }
 
 /// A planned run that was not made, or was interrupted.
@@ -165,6 +181,11 @@ impl ExplorationRecord {
     #[doc(hidden)]
     pub fn observations(&self, cause: &FailureCause) -> &[String] {
         self.cause_details.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.observations)
+    }
+
+    #[doc(hidden)]
+    pub fn next_step_of(&self, cause: &FailureCause) -> Option<&str> {
+        self.cause_details.iter().find(|it| cause.points.first() == Some(&it.point))?.next_step.as_deref()
     }
 
     /// Returns "app-crashes at 12 points, app-repeats at 1 point; normal under faults".

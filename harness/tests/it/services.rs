@@ -20,6 +20,7 @@ mod sockets;
 mod stacks;
 mod test_suites;
 mod virtual_time;
+mod waits;
 
 use std::{
     io::{BufRead, BufReader},

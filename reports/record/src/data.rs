@@ -22,6 +22,9 @@ pub struct DataComparison {
     pub has_loss_in_files: bool,
     /// Data that was not compared, and differences that do not count.
     pub remarks: Vec<DataRemark>,
+    /// The columns whose values differ from those without faults, and were compared without the parts that vary there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub masked: Vec<String>,
 }
 
 /// A row, a key, a line, a call or a message that differs. Secrets are masked, and long values are cut.
@@ -126,6 +129,13 @@ impl DataLine {
 }
 
 impl DataComparison {
+    /// Returns `None` if no column was masked.
+    #[doc(hidden)]
+    pub fn describe_masked(columns: &[String]) -> Option<String> {
+        let list = columns.join(", ");
+        (!columns.is_empty()).then(|| format!("the values that vary without faults were not verified: {list}"))
+    }
+
     /// Adds a remark, unless its subject has one.
     pub fn add_remark(&mut self, subject: &str, text: String, is_difference: bool) {
         if self.remarks.iter().all(|remark| remark.subject != subject) {

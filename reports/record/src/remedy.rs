@@ -64,6 +64,7 @@ pub enum Remedy {
     UseHeartbeats,
     ShorterHeartbeats,
     WorkOffConnectionThread,
+    OtherResultBackend,
     /// The words of a record that has only sentences.
     Untyped(String),
 }
@@ -178,6 +179,10 @@ impl Remedy {
             Self::UseHeartbeats => "Turn heartbeats on",
             Self::ShorterHeartbeats => "Use a shorter heartbeat interval",
             Self::WorkOffConnectionThread => "Keep long work off the thread that serves the connection",
+            Self::OtherResultBackend => {
+                "Celery's result backend `rpc://` leaves the results that a client does not read unacked. Read each \
+                 result, set `task_ignore_result`, or choose another `result_backend`"
+            }
             Self::Untyped(text) => text,
         }
     }

@@ -44,6 +44,13 @@ pub fn render_exploration_html(
                 @if failed_baseline.is_none() { (scope(record, baseline)) }
             }
             @if let Some(run) = failed_baseline { (baseline_failure(run)) }
+            @if let Some(step) = &record.next_step { section #next-step { (next_step(step)) } }
+            @if !record.provisional.is_empty() {
+                section #provisional {
+                    h2 { "Provisional differences" }
+                    ul.more { @for difference in &record.provisional { li { (prose(difference)) } } }
+                }
+            }
             @if !record.causes.is_empty() {
                 section #causes {
                     h2 { (plural(record.causes.len(), "cause")) }
@@ -151,6 +158,10 @@ fn baseline_failure(LinkedRun { record, page }: LinkedRun<'_>) -> Markup {
     }
 }
 
+fn next_step(step: &str) -> Markup {
+    html! { p.why { b { "Next step: " } (prose(&sentence(step))) } }
+}
+
 fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup {
     let points = points_at(record, &cause.points);
     html! {
@@ -158,6 +169,7 @@ fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup
             h3 { (prose(&cause.sentence)) }
             @for observation in record.observations(cause) { p.why { (observation) } }
             @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (prose(&sentence(&cause.remedy))) } }
+            @if let Some(step) = record.next_step_of(cause) { (next_step(step)) }
             (super::application::stack_summary(record.stack_lines(cause)))
             (overview::command("Reproduce", &cause.reproduce))
             (links(record, &points, "cause", root))

@@ -93,6 +93,13 @@ pub fn render_exploration_markdown(record: &ExplorationRecord) -> String {
         push_part(&mut out, matrix.tables.iter().flat_map(lines), "more row");
         out.push_str(&legend(&matrix));
     }
+    if !record.provisional.is_empty() {
+        out.push_str("\n#### ⚠️ Provisional differences\n\n");
+        push_part(&mut out, record.provisional.iter().map(|it| format!("- {}\n", text(it))), "more difference");
+    }
+    if let Some(step) = &record.next_step {
+        let _ = writeln!(out, "\nNext step: {}", text(step));
+    }
     if !record.untested.is_empty() {
         out.push_str("\n#### ⚠️ Not tested\n\n");
         push_part(&mut out, record.untested.iter().map(|note| format!("- {}\n", text(note))), "more note");
@@ -115,6 +122,9 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> Str
     }
     if !cause.remedy.is_empty() {
         let _ = writeln!(out, "- Usual fix: {}", text(&cause.remedy));
+    }
+    if let Some(step) = record.next_step_of(cause) {
+        let _ = writeln!(out, "- Next step: {}", text(step));
     }
     let _ = writeln!(out, "- {result} at: {}", text(&record.describe_points(cause)));
     if let Some(point) = cause.points.first().and_then(|index| record.points.get(*index)) {

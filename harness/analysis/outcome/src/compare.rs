@@ -218,6 +218,7 @@ impl<'a> TableComparison<'_, 'a> {
             } else if run.len() < reference.len() {
                 missing_rows.extend(without_equal_rows(reference, &run));
             } else {
+                differences.extend(self.outliers(&run, &reference));
                 differences.extend(self.wrong_times(run, reference));
             }
         }
@@ -278,6 +279,25 @@ impl<'a> TableComparison<'_, 'a> {
 
         differences.extend(pairing.left.iter().map(|row| self.difference(Kind::Missing, &[], &[missing_rows[*row]])));
         differences.extend(pairing.right.iter().map(|row| self.difference(Kind::Extra, &[new_rows[*row]], &[])));
+        differences
+    }
+
+    /// The rows are equal apart from their random numbers. A reference with another order can have outliers too.
+    fn outliers(&self, run: &[&MaskedRow<'a>], reference: &[&MaskedRow<'a>]) -> Vec<Difference> {
+        if !self.of_outcomes.rules.is_exact {
+            return Vec::new();
+        }
+
+        let usual = reference.iter().flat_map(|row| &row.outliers).collect_set();
+        let mut differences = Vec::new();
+        for (actual, expected) in run.iter().zip(reference) {
+            let columns = actual.outliers.iter().filter(|column| !usual.contains(column));
+            let columns: Vec<String> = columns.map(|column| (*column).to_owned()).collect();
+            if !columns.is_empty() {
+                let difference = self.difference(Kind::Different, &[actual], &[expected]);
+                differences.push(Difference { columns, is_of_draw: true, ..difference });
+            }
+        }
         differences
     }
 
@@ -396,6 +416,7 @@ impl<'a> TableComparison<'_, 'a> {
             columns: Vec::new(),
             identity,
             is_of_time: false,
+            is_of_draw: false,
             has_new_ids: actual.iter().map(|row| &row.ids).collect_set().len() > expected.len(),
             may_vary: growth.is_some_and(|growth| !is_steady(&growth.steady_rows))
                 || (is_one_sided && self.variation().is_some_and(|it| it.has_varying_rest)),

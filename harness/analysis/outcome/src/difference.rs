@@ -26,6 +26,8 @@ pub struct Difference {
     pub identity: Vec<String>,
     /// Whether only the distance of a time from its write is wrong.
     pub is_of_time: bool,
+    /// Whether only a random number is wrong, and far from those of the references.
+    pub(crate) is_of_draw: bool,
     /// Whether the copies of a repeated row have different hidden ids, so that they are no duplicates.
     pub(crate) has_new_ids: bool,
     /// Whether references also differ in this way, so that it cannot be judged.
@@ -72,6 +74,7 @@ impl Difference {
             columns: Vec::new(),
             identity: Vec::new(),
             is_of_time: false,
+            is_of_draw: false,
             has_new_ids: false,
             may_vary: false,
             bookkeeping: BTreeSet::new(),

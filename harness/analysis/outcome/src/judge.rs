@@ -44,7 +44,11 @@ pub trait Runs {
         false
     }
 
-    fn note_lasting(&self, _difference: &Difference) {}
+    /// Receives the differences from before and after the long wait.
+    fn note_wait(&self, _before: &[&Difference], _after: &[&Difference]) {}
+
+    /// Receives a difference that the next runs may still explain.
+    fn note_provisional(&self, _difference: &Difference) {}
 }
 
 /// The results of the experiments, by the variants of their twins. The runs of a command share them.
@@ -62,6 +66,8 @@ pub struct Inputs {
     pub has_uncertain_request: bool,
     /// Whether a process has ended more often than without faults.
     pub has_crash: bool,
+    /// Whether a message was delivered again, or a request has failed that may have taken effect.
+    pub has_repetition: bool,
     pub parked: Option<Parked>,
 }
 
@@ -74,6 +80,8 @@ pub enum Doubt {
     Request,
     /// The reference without the parked messages has no data.
     ParkedWork,
+    /// The references show only a part of a random number's range.
+    Draw,
     /// The shifted reference does not pass.
     Variation,
 }
@@ -99,7 +107,9 @@ pub struct Judgement {
     /// The stores that are damaged only in this run.
     pub damaged: Vec<Gap>,
     pub gaps: BTreeSet<Gap>,
-    /// The columns that were compared without a part that varies, and that may be more than a time or an id.
+    /// The columns that differ from the usual reference, and were compared without a part that varies.
+    pub masked: BTreeSet<(TableId, String)>,
+    /// The masked columns whose hidden part may be more than a time or an id.
     pub varying: BTreeSet<(TableId, String)>,
     /// If there is a difference: the scenario's patterns that name no data. They may be mistyped.
     pub unused_patterns: Vec<String>,
@@ -139,19 +149,24 @@ impl Judgement {
 
 /// `usual` is the outcome of the default [`Variant`].
 pub fn judge(run: &Outcome, usual: &Arc<Outcome>, inputs: &Inputs, rules: &Rules, runs: &dyn Runs) -> Judgement {
-    let mut judgement = Search::new(run, usual, inputs, rules, runs).judge();
+    let search = |outcome| Search::new(outcome, usual, inputs, rules, runs);
+    // The long wait shows whether a table grows with time. Until then, none is taken to.
+    let mut judgement = search(run).with_steady_tables(&|_| true).judge();
     // A call cannot be taken back.
     let is_final =
         judgement.differences.iter().any(|it| it.table_kind == TableKind::Calls && it.kind == Kind::Repeated);
-    if is_final || judgement.open_differences().all(|difference| runs.is_lasting(difference)) {
+    if !is_final && judgement.open_differences().all(|difference| runs.is_lasting(difference)) {
         return judgement;
     }
 
-    let Some(late_outcome) = runs.late_outcome() else { return judgement };
-    let mut late = Search::new(&late_outcome, usual, inputs, rules, runs).after_wait().judge();
+    let late_outcome = if is_final { None } else { runs.late_outcome() };
+    let Some(late_outcome) = late_outcome else { return search(run).judge() };
+    let is_steady = |id: &TableId| late_outcome.rows(id).len() == run.rows(id).len();
+    let mut late =
+        Search::new(&late_outcome, usual, inputs, rules, runs).after_wait().with_steady_tables(&is_steady).judge();
     let hidden = judgement.differences.iter().filter(|difference| is_hidden_by_wait(difference, &late_outcome));
     late.differences.extend(hidden.cloned());
-    late.open_differences().for_each(|difference| runs.note_lasting(difference));
+    runs.note_wait(&Vec::from_iter(judgement.open_differences()), &Vec::from_iter(late.open_differences()));
 
     // The late outcome also has the large tables that the first one has skipped.
     let remaining: BTreeSet<TableId> = late.open_differences().map(|it| it.table.clone()).collect_set();

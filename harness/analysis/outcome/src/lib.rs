@@ -6,7 +6,8 @@
 //!
 //! - `table` and `outcome` have the data. `large` compares the tables that were read in part.
 //! - `variation` measures what differs between two references. `pairing` finds their corresponding rows, `tokens` and
-//!   `times` divide a value, and `mask` hides the parts that have moved. `links` follows the hidden ids.
+//!   `times` divide a value, and `mask` hides the parts that have moved. `links` follows the hidden ids, and
+//!   `draws` bounds the hidden numbers.
 //! - `rules` has the differences that the scenario accepts. `bookkeeping` sorts the others for the reader.
 //! - `compare` finds each `difference` between two outcomes. `answers` has the rules for the answers of a load.
 //! - `judge` and `search` look for a reference that explains them: with other `orders`, or without `parked` work.
@@ -15,6 +16,7 @@ mod answers;
 mod bookkeeping;
 mod compare;
 mod difference;
+mod draws;
 mod judge;
 mod large;
 mod links;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_collections::{CollectTree, SharedSort};
 
 use crate::{
+    draws::Draws,
     times::Reading,
     tokens::{Words, token_ranges, tokens},
 };
@@ -63,6 +64,8 @@ pub(crate) struct Masked {
     pub text: String,
     pub times: Vec<Time>,
     pub ids: Vec<Id>,
+    /// Whether a hidden number is far from all that the references have drawn.
+    pub has_outlier: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -93,6 +96,8 @@ struct Slot {
     has_doubtful_id: bool,
     /// The most by which a time has missed the shift of the clock.
     deviation_seconds: f64,
+    /// By the position of a token: the numbers that the references have there.
+    draws: BTreeMap<usize, Draws>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -201,6 +206,9 @@ impl Slot {
             }
         }
         let is_drawn = slot.has_draws() && has_majority_moved;
+        for pair in moved.iter().chain(fixed.iter().filter(|_| is_drawn)) {
+            slot.add_draws(pair);
+        }
 
         // With other random numbers, the rows may also have got their sequence numbers in another order.
         for pair in of_sequences {
@@ -230,6 +238,15 @@ impl Slot {
 
     fn has_draws(&self) -> bool {
         self.motions.values().any(|motion| *motion == Motion::Draw)
+    }
+
+    fn add_draws(&mut self, pair: &WordPair<'_>) {
+        for (position, token) in [pair.before, pair.after].into_iter().flat_map(|it| tokens(it).into_iter().enumerate())
+        {
+            if self.motions.get(&position) == Some(&Motion::Draw) {
+                self.draws.entry(position).or_default().add(token);
+            }
+        }
     }
 
     /// Adds the tokens that have not moved to `unmoved`. Returns the position at which the word has a random id.
@@ -292,6 +309,8 @@ impl Slot {
         for (position, range) in token_ranges(word).into_iter().enumerate() {
             let token = &word[range.clone()];
             let placeholder = self.motions.get(&position).and_then(|motion| self.hide(*motion, token, masked));
+            masked.has_outlier |=
+                placeholder == Some(RANDOM) && self.draws.get(&position).is_some_and(|draws| draws.is_outlier(token));
             if placeholder.is_none() && around_id.is_some_and(|known| !known.contains(token)) {
                 // The joiners next to an id may be a part of it.
                 id_start.get_or_insert(range.start);

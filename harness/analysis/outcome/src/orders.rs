@@ -46,6 +46,8 @@ pub(crate) fn are_complete(count: usize) -> bool {
 }
 
 /// Returns the usual order with some inputs repeated. `failures` has the number of uncertain attempts of each input.
+///
+/// The attempts of one outage usually fail in one way, so the order in which all have taken effect is the first.
 pub(crate) fn with_repetitions(failures: &[usize]) -> Vec<Vec<usize>> {
     let mut orders = vec![Vec::new()];
     for (input, failed) in failures.iter().enumerate() {
@@ -53,5 +55,12 @@ pub(crate) fn with_repetitions(failures: &[usize]) -> Vec<Vec<usize>> {
             (1..=failed + 1).flat_map(|copies| orders.iter().map(move |it| [it, &vec![input; copies][..]].concat()));
         orders = extended.take(REPETITIONS_MAX + 1).collect();
     }
-    orders.split_off(1)
+
+    let all: Vec<usize> = failures.iter().enumerate().flat_map(|(input, failed)| vec![input; failed + 1]).collect();
+    let mut orders = orders.split_off(1);
+    if !orders.is_empty() {
+        orders.retain(|order| *order != all);
+        orders.insert(0, all);
+    }
+    orders
 }

@@ -56,6 +56,8 @@ pub(crate) struct MaskedRow<'a> {
     pub times: Vec<(&'a str, Time)>,
     /// With the column, and the position among the ids of that cell.
     pub ids: Vec<(&'a str, usize, Id)>,
+    /// The columns with a hidden number that is far from those of the references.
+    pub outliers: Vec<&'a str>,
 }
 
 impl Variation {
@@ -225,7 +227,7 @@ impl TableVariation {
     }
 
     fn mask<'a>(&self, raw: &'a Row, columns: &BTreeSet<&str>, rules: &Rules) -> MaskedRow<'a> {
-        let mut row = MaskedRow { raw, cells: Row::new(), times: Vec::new(), ids: Vec::new() };
+        let mut row = MaskedRow { raw, cells: Row::new(), times: Vec::new(), ids: Vec::new(), outliers: Vec::new() };
         for (column, text) in raw.iter().filter(|(column, _)| columns.contains(column.as_str())) {
             let text = rules.without_replicas(text);
             match self.masks.get(column) {
@@ -233,6 +235,7 @@ impl TableVariation {
                 Some(mask) => {
                     let masked = mask.apply(&text);
                     row.cells.insert(column.clone(), masked.text);
+                    row.outliers.extend(masked.has_outlier.then_some(column.as_str()));
                     row.times.extend(masked.times.into_iter().map(|time| (column.as_str(), time)));
                     row.ids.extend(masked.ids.into_iter().enumerate().map(|(index, id)| (column.as_str(), index, id)));
                 }

@@ -131,6 +131,15 @@ pub trait Host: Backend {
         false
     }
 
+    /// Returns whether the run may end once its consumers with automatic acks have paused for unusually long. Its data
+    /// must then be compared with that of a run which has waited.
+    fn trusts_pauses(&self) -> bool {
+        false
+    }
+
+    /// Notes that the application has finished, and that only a wait for late work can follow.
+    fn note_rest(&mut self) {}
+
     /// Returns whether processes that have finished their work are killed in place of their shutdown.
     fn skips_shutdown(&self) -> bool {
         false

@@ -20,6 +20,12 @@ pub trait Child {
         Vec::new()
     }
 
+    /// Returns how long ago this or an earlier start of the command has written files, oldest first, if that is known.
+    #[doc(hidden)]
+    fn write_ages(&self) -> Vec<Duration> {
+        Vec::new()
+    }
+
     /// Marks the command as a process of the scenario, whose connections to the others pass through their links.
     #[doc(hidden)]
     fn join_links(&self) {}

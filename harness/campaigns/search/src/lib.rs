@@ -53,6 +53,7 @@ pub mod internal {
             causes::{Explored, causes},
             coverage::Coverage,
             data_coverage::DataCoverage,
+            next_steps::{step_after_failed_start, step_without_remedy},
             planner::Planner,
             point::{Point, row_details},
             reaction::Reaction,

@@ -217,8 +217,14 @@ pub(super) fn print_result(
 
     let counts = record.counts();
     let verdict = outcome::verdict_name(*verdict);
-    let points = pluralize(counts.tested() as u64, "point");
-    writeln!(streams.out, "{verdict}: {} of {points} failed{}, in {effort}", counts.failed, record.qualifications())
+    let mut result = match counts.tested() {
+        0 => "no point was tested".to_owned(),
+        tested => format!("{} of {} failed", counts.failed, pluralize(tested as u64, "point")),
+    };
+    if !record.provisional.is_empty() {
+        result += &format!("; {}", pluralize(record.provisional.len() as u64, "provisional difference"));
+    }
+    writeln!(streams.out, "{verdict}: {result}{}, in {effort}", record.qualifications())
 }
 
 impl ExploreArgs {

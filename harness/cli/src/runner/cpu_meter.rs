@@ -82,6 +82,10 @@ impl<S: Simulate> Simulate for CpuMeter<'_, S> {
         Ok(survey)
     }
 
+    fn effort(&self) -> ferret_bridge::internal::Effort {
+        self.simulate.effort()
+    }
+
     fn take_notes(&self) -> Vec<String> {
         self.simulate.take_notes()
     }

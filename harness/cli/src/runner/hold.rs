@@ -69,6 +69,10 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
         self.simulate.survey(nodes, questions, stop)
     }
 
+    fn effort(&self) -> ferret_bridge::internal::Effort {
+        self.simulate.effort()
+    }
+
     fn take_notes(&self) -> Vec<String> {
         self.simulate.take_notes()
     }

@@ -25,6 +25,8 @@ pub struct RunRequest<'a> {
     pub planted_home: Option<&'a Path>,
     /// Whether the observations get the result files of the application.
     pub leaves_results: bool,
+    /// Whether the run is one point of an exploration.
+    pub is_point: bool,
 }
 
 impl<'a> RunRequest<'a> {
@@ -38,6 +40,7 @@ impl<'a> RunRequest<'a> {
             stacks_at: None,
             planted_home: None,
             leaves_results: false,
+            is_point: false,
         }
     }
 
@@ -115,6 +118,11 @@ pub trait Simulate: Sync {
     /// If RabbitMQ refuses them, or does not boot.
     fn survey(&self, nodes: &Scenario, questions: &Questions, stop: &AtomicBool) -> Result<NodeSurvey, SurveyError> {
         ferret_bridge::internal::survey(nodes, questions, &Sharing::nothing(), stop)
+    }
+
+    /// Counts all runs of applications so far.
+    fn effort(&self) -> ferret_bridge::internal::Effort {
+        ferret_bridge::internal::Effort::default()
     }
 
     /// Returns the notes of [`Self::end_command`] that are already known. Each note is returned once.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
 
 use ferret_app::internal::Judged;
-use ferret_bridge::internal::{Announcer, NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
+use ferret_bridge::internal::{Announcer, Effort, EffortMeter, NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
 use ferret_engine::{RunOutput, Support, progress::Progress};
 use ferret_model::{Scenario, failures::Questions};
 use ferret_run::{Bare, internal::ReleaseError};
@@ -18,22 +18,24 @@ pub struct Simulation;
 pub struct Simulator {
     /// `None` if each run stands alone.
     shared: Option<Mutex<Sharing>>,
+    effort: Arc<EffortMeter>,
 }
 
 impl Default for Simulator {
     fn default() -> Self {
-        Self { shared: Some(Mutex::default()) }
+        Self { shared: Some(Mutex::default()), effort: Arc::default() }
     }
 }
 
 impl Simulator {
     /// `print` gets the warnings that cannot wait for the end of a run.
     pub(crate) fn with_warnings(print: fn(&str)) -> Self {
-        Self { shared: Some(Mutex::new(Sharing { announcer: Arc::new(Announcer::new(print)), ..Sharing::default() })) }
+        let sharing = Sharing { announcer: Arc::new(Announcer::new(print)), ..Sharing::default() };
+        Self { shared: Some(Mutex::new(sharing)), effort: Arc::default() }
     }
 
     pub fn without_snapshots() -> Self {
-        Self { shared: None }
+        Self { shared: None, effort: Arc::default() }
     }
 
     fn shared(&self) -> Option<MutexGuard<'_, Sharing>> {
@@ -45,11 +47,11 @@ impl Simulate for Simulator {
     type Event = TraceEvent;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
-        let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home, leaves_results } = request;
+        let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home, leaves_results, is_point } = request;
         let sharing =
             || self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse, leaves_results, ..it.clone() });
         let (output, observations) = if scenario.has_processes() {
-            let sharing = sharing();
+            let sharing = Sharing { effort: Arc::clone(&self.effort), is_point, ..sharing() };
             let Judged { output, observations } = match stacks_at {
                 Some(point) => ferret_bridge::internal::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
                 None => ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress),
@@ -79,6 +81,10 @@ impl Simulate for Simulator {
         let sharing =
             self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse: Reuse::Everything, ..it.clone() });
         ferret_bridge::internal::survey(nodes, questions, &sharing, stop)
+    }
+
+    fn effort(&self) -> Effort {
+        self.effort.total()
     }
 
     fn take_notes(&self) -> Vec<String> {

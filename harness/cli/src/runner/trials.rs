@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use ferret_app::internal::{Baseline, Observations, compare_runs};
+use ferret_bridge::internal::Effort;
 use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_flow::Flow;
@@ -66,6 +67,9 @@ pub(crate) trait TrialSimulator: Sync {
 
     /// See [`Simulate::take_notes`].
     fn notes(&self) -> Vec<String>;
+
+    /// See [`Simulate::effort`].
+    fn effort_so_far(&self) -> Effort;
 }
 
 impl<S: Simulate> TrialSimulator for S {
@@ -86,6 +90,10 @@ impl<S: Simulate> TrialSimulator for S {
 
     fn notes(&self) -> Vec<String> {
         self.take_notes()
+    }
+
+    fn effort_so_far(&self) -> Effort {
+        self.effort()
     }
 }
 
@@ -118,6 +126,12 @@ pub(crate) struct Trial<'a, 'broker> {
     pub(crate) reference: Option<&'a Flow>,
     /// The name of the exploration to which the run belongs.
     pub(crate) exploration: Option<&'a str>,
+}
+
+impl Trial<'_, '_> {
+    fn request(&self) -> RunRequest<'_> {
+        RunRequest { is_point: self.exploration.is_some(), ..RunRequest::new(self.scenario, self.seed) }
+    }
 }
 
 pub(crate) struct Trials<'a> {
@@ -213,7 +227,7 @@ impl Trials<'_> {
         }
 
         let stop = &self.cutoff.stop;
-        let request = RunRequest::new(trial.scenario, trial.seed);
+        let request = trial.request();
         let run = kept.unwrap_or_else(|| simulator.repeat(request, stop));
         if run.record.trace_hash != record.trace_hash {
             return (!stop.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
@@ -240,9 +254,7 @@ impl Trials<'_> {
     ) -> Result<FinishedRun, LiveError> {
         let stop = &self.cutoff.stop;
         let FinishedRun { mut record, history, observations, node_logs } = match trial.backend {
-            Backend::Simulation(simulator) => {
-                simulator.run_and_verify(RunRequest::new(trial.scenario, trial.seed), stop, progress)
-            }
+            Backend::Simulation(simulator) => simulator.run_and_verify(trial.request(), stop, progress),
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
                 let (_, runner) = match kept {

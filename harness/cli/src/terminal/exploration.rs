@@ -21,7 +21,10 @@ const UNTESTED_LINES_MAX: usize = 5;
 const OBSERVATIONS_MAX: usize = 3;
 
 pub(crate) fn exploration(record: &ExplorationRecord, verbose: bool, style: Style) -> String {
-    findings(record, verbose, style) + &data_block(&record.data_lines)
+    let mut text = String::from_iter(record.next_step.iter().map(|step| paragraph("  next step: ", step, style)));
+    text += &findings(record, verbose, style);
+    text.extend(record.provisional.iter().map(|it| style.warning(&paragraph("provisional: ", it, style))));
+    text + &data_block(&record.data_lines)
 }
 
 fn findings(record: &ExplorationRecord, verbose: bool, style: Style) -> String {
@@ -71,6 +74,7 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause, verbos
     if !cause.remedy.is_empty() {
         text += &paragraph("   usual fix: ", &cause.remedy, style);
     }
+    text.extend(record.next_step_of(cause).map(|step| paragraph("   next step: ", step, style)));
 
     let label = if record.is_undecided(cause) { "undecided at" } else { "failed at" };
     text += &paragraph(&format!("   {label}: "), &record.describe_points(cause), style);

@@ -52,6 +52,11 @@ pub fn is_for_control(name: &str) -> bool {
     is_control_exchange(name) || name.starts_with("celeryev.")
 }
 
+/// Returns whether a body begins like a result that the backend `rpc://` sends to its client.
+pub fn is_rpc_result(body: &[u8]) -> bool {
+    body.starts_with(br#"{"task_id": ""#)
+}
+
 /// Returns whether a command starts the dashboard Flower, which usually runs from the application's image.
 pub fn is_dashboard(command: &str) -> bool {
     command.contains("celery") && command.ends_with(" flower") || command.contains(" flower --")

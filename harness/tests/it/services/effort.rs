@@ -12,11 +12,13 @@ command = ['python3', '-c', 'while True: sum(range(10 ** 6)); print(\"migrating\
 ready = { output = 'never' }
 ";
 
-/// Reads an exploration without the names of its folders.
+/// Reads an exploration without the names of its folders, and without its effort.
 fn findings(shop: &Shop, out: &str) -> ExplorationRecord {
     let mut record: ExplorationRecord =
         serde_json::from_str(&shop.0.read(&format!("{out}/exploration.json"))).expect("the record is valid");
     record.points.iter_mut().for_each(|point| point.folder.clear());
+    // Each part makes its own references and confirmations.
+    assert!(record.runs.take() > Some(record.points.len() as u64) && record.simulated_seconds.take() > Some(0.0));
     record.causes.iter_mut().for_each(|cause| cause.reproduce.clear());
     record.warnings.iter_mut().for_each(|warning| warning.reproduce.clear());
     record

@@ -1,8 +1,11 @@
 //! Decides which runs are repeated. A snapshot that has lost some state, or a shortcut, could otherwise make a correct
 //! application fail. Only the first run with each symptom is repeated.
+//!
+//! A cold start can cost as much as ten runs. While each has had the very trace of its run from a snapshot, only a
+//! failure of another invariant gets one.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, PoisonError},
 };
 
@@ -12,7 +15,14 @@ use warren_collections::set_of;
 
 /// The symptoms that such repetitions have shown.
 #[derive(Default)]
-pub struct Confirmations(Mutex<BTreeSet<Symptom>>);
+pub struct Confirmations(Mutex<Confirmed>);
+
+#[derive(Default)]
+struct Confirmed {
+    symptoms: BTreeSet<Symptom>,
+    /// For each application with a cold start: whether all have had the traces of their runs.
+    has_exact_snapshots: BTreeMap<String, bool>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Repetition {
@@ -32,11 +42,29 @@ pub(crate) struct Symptom {
 
 impl Confirmations {
     pub(crate) fn has_all(&self, symptoms: &BTreeSet<Symptom>) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_superset(symptoms)
+        let confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        symptoms.iter().all(|symptom| confirmed.has(symptom))
     }
 
     pub(crate) fn add(&self, symptoms: BTreeSet<Symptom>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(symptoms);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).symptoms.extend(symptoms);
+    }
+
+    pub(crate) fn note_cold_start(&self, application: &str, has_same_trace: bool) {
+        let mut confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *confirmed.has_exact_snapshots.entry(application.to_owned()).or_insert(true) &= has_same_trace;
+    }
+}
+
+impl Confirmed {
+    fn has(&self, symptom: &Symptom) -> bool {
+        let Symptom { application, repetition, invariant, .. } = symptom;
+        if *repetition != Repetition::ColdStart || self.has_exact_snapshots.get(application) != Some(&true) {
+            return self.symptoms.contains(symptom);
+        }
+
+        let mut known = self.symptoms.iter().filter(|known| known.repetition == Repetition::ColdStart);
+        known.any(|known| known.application == *application && known.invariant == *invariant)
     }
 }
 
@@ -73,5 +101,33 @@ impl Repetition {
             symptoms.insert(symptom("", record.verdict().name(), Vec::new()));
         }
         symptoms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn symptom(invariant: &str, kind: &str) -> BTreeSet<Symptom> {
+        set_of([Symptom {
+            application: "shop".to_owned(),
+            repetition: Repetition::ColdStart,
+            invariant: invariant.to_owned(),
+            kind: kind.to_owned(),
+            subjects: Vec::new(),
+        }])
+    }
+
+    #[test]
+    fn each_kind_of_failure_gets_a_cold_start_once_a_trace_has_differed() {
+        let confirmations = Confirmations::default();
+        confirmations.add(symptom("app-effects", "repeated"));
+        confirmations.note_cold_start("shop", true);
+        assert!(confirmations.has_all(&symptom("app-effects", "missing")));
+        assert!(!confirmations.has_all(&symptom("app-returns", "")));
+
+        confirmations.note_cold_start("shop", false);
+        confirmations.note_cold_start("shop", true);
+        assert!(!confirmations.has_all(&symptom("app-effects", "missing")));
     }
 }

@@ -16,7 +16,7 @@ use ferret_app::{
     Child, Launch, Network, Variables, amqp_variables,
     internal::{
         ClusterLogin, DeclaredDefinitions, Host, Idleness, Links, Resolver, TestDefinitions, WithheldMessage,
-        skipped_entries,
+        compares_data, skipped_entries,
     },
     proxy::Proxy,
 };
@@ -71,6 +71,8 @@ pub(crate) struct SimHost<'a> {
     announcer: Arc<Announcer>,
     /// When the cluster became ready.
     pub zero: Nanos,
+    pub trace_at_rest: Option<u64>,
+    compares_data: bool,
     /// The number of faults that have been noted for stacks.
     started_faults: usize,
 }
@@ -116,6 +118,8 @@ impl<'a> SimHost<'a> {
             setup,
             announcer,
             zero: Nanos(0),
+            trace_at_rest: None,
+            compares_data: compares_data(scenario) && scenario.application.links != Some(false),
             started_faults: 0,
         })
     }
@@ -360,6 +364,14 @@ impl Host for SimHost<'_> {
 
     fn avoids_restarts(&self) -> bool {
         self.scenario.application.shortcuts == Some(true)
+    }
+
+    fn trusts_pauses(&self) -> bool {
+        self.compares_data && self.started_faults > 0
+    }
+
+    fn note_rest(&mut self) {
+        self.trace_at_rest = Some(self.admin.platform().trace_hash());
     }
 
     fn skips_shutdown(&self) -> bool {

@@ -14,6 +14,7 @@ mod confirmation;
 mod containers;
 mod cost;
 mod data;
+mod effort;
 mod error;
 mod helper_processes;
 mod host;
@@ -30,6 +31,7 @@ mod support;
 mod survey;
 mod tls;
 mod trial;
+mod waits;
 
 pub use self::compat::*;
 
@@ -43,6 +45,7 @@ pub mod internal {
     pub use crate::{
         builtin::run_builtin,
         confirmation::Confirmations,
+        effort::{Effort, EffortMeter},
         isolation::{ALLOW_OVERLAYS, Announcer, OUTSIDE},
         probe::{ProbeError, probe, probe_image, probe_isolation, probe_snapshots},
         program_cluster::{ClusterError, ProgramCluster, Release},

@@ -1,7 +1,7 @@
 //! The run without faults, with which the runs of a command are compared, and at whose events a swarm aims.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -12,10 +12,10 @@ use std::{
 use ferret_app::internal::{Judged, Observations, RunData, compares_data, is_failure_of_load};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
-use ferret_outcome::{Kind, Measurements, Outcome, Rules, TableId, Variant, is_shutdown_harmless};
+use ferret_outcome::{Measurements, Outcome, Rules, Variant, is_shutdown_harmless};
 use ferret_record::{InvariantResult, Source, Verdict};
 
-use crate::{data::Loads, start_seed::first_of_block, trial::Context};
+use crate::{data::Loads, start_seed::first_of_block, trial::Context, waits::Waits};
 
 /// A sweep over many scenarios or blocks of seeds keeps only this many references.
 const REFERENCES_MAX: usize = 32;
@@ -27,8 +27,7 @@ pub(crate) struct Reference {
     pub flow: Flow,
     pub survey: Survey,
     pub data: Option<RunData>,
-    /// The differences from this run that a long wait has not repaired.
-    pub lasting: Mutex<BTreeSet<(TableId, Kind)>>,
+    pub waits: Waits,
     pub measurements: Measurements,
     /// The scenario without its faults.
     scenario: Scenario,
@@ -73,7 +72,7 @@ impl Reference {
             data: data.and_then(Result::ok),
             scenario,
             verdict,
-            lasting: Mutex::default(),
+            waits: Waits::default(),
             measurements: Measurements::default(),
             variants: Mutex::default(),
         })

@@ -1,9 +1,9 @@
 //! Runs one seed of a scenario with processes, and the further runs that its verdict needs.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, OnceCell, RefCell},
     sync::{
-        Arc, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -14,23 +14,24 @@ use ferret_app::internal::{
 };
 use ferret_engine::{
     RunOptions,
-    progress::{Phase, Progress},
+    progress::{Phase, Progress, monitor::Notice},
 };
-use ferret_flow::Flow;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_outcome::{Difference, Kind, Measurements, Outcome, Runs, Variant};
 use ferret_rabbitmq_nodes::{Clusters, unsynced};
-use ferret_record::{InvariantResult, Reason, RunRecord, Source, Verdict};
+use ferret_record::{FindingName, InvariantResult, Reason, RunRecord, Source, Verdict};
 use ferret_supervisor::internal::{Reuse, Snapshots};
 
 use crate::{
     confirmation::{Confirmations, Repetition},
+    effort::EffortMeter,
     error::Error,
     isolation::Announcer,
     reference::{Reference, References},
     shortcuts::{Shortcuts, Skipping},
     start_seed::{first_of_block, with_other_start},
     trial::{Context, Purpose, abandon, application_key, run_once},
+    waits::{Exposure, traffic},
 };
 
 /// What a run may take over from other runs.
@@ -41,7 +42,10 @@ pub struct Sharing {
     pub clusters: Arc<Clusters>,
     pub confirmations: Arc<Confirmations>,
     pub announcer: Arc<Announcer>,
+    pub effort: Arc<EffortMeter>,
     pub reuse: Reuse,
+    /// Whether the run is one point of an exploration, which reports each cause once.
+    pub is_point: bool,
     /// Whether this is the only run of its command. Its observations then have its result files.
     pub leaves_results: bool,
 }
@@ -97,11 +101,17 @@ struct Variants<'a> {
     runs: RunMaker<'a>,
     reference: &'a Reference,
     with_faults: &'a Scenario,
-    /// A run with a failed check has already waited for late work.
+    /// Whether the run has already waited for late work, as it does after a failed check.
     has_waited: bool,
-    /// Whether the run may take over what others have learned in their wait for late work.
-    trusts_other_waits: bool,
-    late_flow: Cell<Option<Flow>>,
+    /// Whether a difference can only add a warning, in an application whose waits are expensive.
+    trusts_any_wait: bool,
+    exposure: Exposure,
+    /// The [`traffic`] of the run with faults.
+    traffic: usize,
+    /// The repetition of the run with a wait for late work, if the comparison has needed it.
+    late: OnceCell<Observations>,
+    /// The first difference, once it is known.
+    provisional: RefCell<Option<Difference>>,
 }
 
 impl RunMaker<'_> {
@@ -148,15 +158,19 @@ impl RunMaker<'_> {
         }
 
         let reference = self.reference(scenario);
-        let has_waited = record.violated().any(|result| result.finding.source == Source::Check);
-        let trusts_other_waits = scenario.application.shortcuts == Some(true) && !can_data_decide(record, scenario);
+        let has_waited = record.violated().any(|result| result.finding.source == Source::Check)
+            || matches!(&observations.data, Some(Ok(data)) if data.has_waited);
+        let trusts_any_wait = scenario.application.shortcuts == Some(true) && !can_data_decide(record, scenario);
         let variants = reference.as_deref().map(|reference| Variants {
             runs: self,
             reference,
             with_faults: scenario,
             has_waited,
-            trusts_other_waits,
-            late_flow: Cell::default(),
+            trusts_any_wait,
+            exposure: Exposure::of(record, &observations.flow),
+            traffic: traffic(&observations.flow),
+            late: OnceCell::new(),
+            provisional: RefCell::default(),
         });
         let baseline = variants.as_ref().map(|variants| Baseline {
             flow: &variants.reference.flow,
@@ -164,13 +178,25 @@ impl RunMaker<'_> {
         });
         let mut compared = record.clone();
         compare_runs(&mut compared, observations, scenario, baseline);
-        observations.late_flow = variants.and_then(|variants| variants.late_flow.take());
+        let (late, provisional) = variants
+            .map_or((None, None), |it| (it.late.into_inner(), it.provisional.into_inner().map(|it| it.describe())));
+        if let Some(late) = late {
+            // The late run has executed the faults again, so it is also a replay.
+            let is_independent = !observations.has_reused && observations.caveats.is_empty();
+            if is_independent && late.trace_at_rest.is_some() && late.trace_at_rest == observations.trace_at_rest {
+                observations.application.replayable.get_or_insert(true);
+            }
+            observations.late_flow = Some(late.flow);
+        }
 
         // An interrupted reference might have explained a difference, so that comparison does not count.
         if !self.is_stopped() {
             *record = compared;
         } else {
             observations.application.data = None;
+            let note = |it| format!("provisional: {it}. The run was stopped before further runs had decided that");
+            observations.application.notes.extend(provisional.as_ref().map(note));
+            observations.provisional = provisional;
             // A finished run keeps a failure that needs no comparison.
             if !matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::Incomplete) {
                 record.add_problem(Reason::Stopped);
@@ -232,7 +258,9 @@ impl RunMaker<'_> {
         }
 
         sharing.confirmations.add(Repetition::ColdStart.symptoms(&application, &cold));
-        if cold.output.record.trace_hash == output.record.trace_hash {
+        let has_same_trace = cold.output.record.trace_hash == output.record.trace_hash;
+        sharing.confirmations.note_cold_start(&application, has_same_trace);
+        if has_same_trace {
             observations.application.replayable = Some(true);
         }
         if matches!(cold.output.record.verdict(), Verdict::Violated | Verdict::Incomplete) {
@@ -281,10 +309,24 @@ impl RunMaker<'_> {
     }
 }
 
+impl Variants<'_> {
+    /// Further runs can take minutes, so the user learns what they are for.
+    fn show_provisional(&self) {
+        if let Some((monitor, difference)) =
+            self.runs.context.progress.monitor().zip(self.provisional.borrow().as_ref())
+        {
+            monitor
+                .notify(Notice::Provisional { table: difference.table.to_string(), sentence: difference.describe() });
+        }
+    }
+}
+
 impl Runs for Variants<'_> {
     fn reference(&self, variant: &Variant) -> Option<Arc<Outcome>> {
-        self.reference
-            .variant(variant, self.runs.context.stop, |scenario| self.runs.run_without_faults(scenario, variant))
+        self.reference.variant(variant, self.runs.context.stop, |scenario| {
+            self.show_provisional();
+            self.runs.run_without_faults(scenario, variant)
+        })
     }
 
     fn measurements(&self) -> &Measurements {
@@ -292,13 +334,24 @@ impl Runs for Variants<'_> {
     }
 
     fn is_lasting(&self, difference: &Difference) -> bool {
-        let lasting = self.reference.lasting.lock().unwrap_or_else(PoisonError::into_inner);
-        self.trusts_other_waits && lasting.contains(&(difference.table.clone(), difference.kind))
+        let waits = &self.reference.waits;
+        if self.trusts_any_wait {
+            return waits.has_outlasted(difference);
+        }
+        self.runs.context.sharing.is_point && waits.is_lasting(difference, &self.exposure)
     }
 
-    fn note_lasting(&self, difference: &Difference) {
-        let mut lasting = self.reference.lasting.lock().unwrap_or_else(PoisonError::into_inner);
-        lasting.insert((difference.table.clone(), difference.kind));
+    fn note_wait(&self, before: &[&Difference], after: &[&Difference]) {
+        let was_idle =
+            self.late.get().is_some_and(|late| !late.flow.is_truncated && traffic(&late.flow) <= self.traffic);
+        self.reference.waits.add(before, after, &self.exposure, was_idle);
+    }
+
+    fn note_provisional(&self, difference: &Difference) {
+        // After a stop, the experiments lack their runs, so each time and id would look like a difference.
+        if !self.runs.is_stopped() {
+            self.provisional.replace(Some(difference.clone()));
+        }
     }
 
     fn late_outcome(&self) -> Option<Arc<Outcome>> {
@@ -306,12 +359,13 @@ impl Runs for Variants<'_> {
             return None;
         }
 
-        let mut scenario = self.with_faults.clone();
-        scenario.application.keeps_data = false;
-        let variant = Variant { is_late: true, ..Variant::default() };
-        let judged = self.runs.run_for_data(&scenario, &variant);
-        self.late_flow.set(Some(judged.observations.flow));
-        Some(judged.observations.data?.ok()?.outcome)
+        let late = self.late.get_or_init(|| {
+            self.show_provisional();
+            let mut scenario = self.with_faults.clone();
+            scenario.application.keeps_data = false;
+            self.runs.run_for_data(&scenario, &Variant { is_late: true, ..Variant::default() }).observations
+        });
+        Some(Arc::clone(&late.data.as_ref()?.as_ref().ok()?.outcome))
     }
 }
 
@@ -326,11 +380,15 @@ fn can_data_decide(record: &RunRecord, scenario: &Scenario) -> bool {
 /// takes no repeated work back.
 fn may_need_shutdown(judged: &Judged) -> bool {
     let record = &judged.output.record;
-    if record.verdict() != Verdict::Pass {
-        return !record.violated().any(|result| result.finding.source == Source::Check);
+    let differences = judged.observations.application.data.iter().flat_map(|data| &data.differences);
+    let mut kinds = differences.map(|difference| &difference.kind);
+    if record.verdict() == Verdict::Pass {
+        return kinds.any(|kind| kind == Kind::Missing.name());
     }
-    let mut differences = judged.observations.application.data.iter().flat_map(|data| &data.differences);
-    differences.any(|difference| difference.kind == Kind::Missing.name())
+
+    let is_of_data = record.violated().all(|result| result.name == FindingName::Effects);
+    let has_only_repeated_work = is_of_data && kinds.clone().count() > 0 && kinds.all(|it| it == Kind::Repeated.name());
+    !has_only_repeated_work && !record.violated().any(|result| result.finding.source == Source::Check)
 }
 
 /// Repeats a run up to one of its instants. The result has the stacks there, unless the run differed before. The rest

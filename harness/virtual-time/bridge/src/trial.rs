@@ -132,6 +132,7 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
             Some(judged) => judged,
             None => complete(true)?.expect("an application is always judged"),
         };
+        sharing.effort.add_run(judged.output.record.virtual_seconds);
         drop(kept_data.map(tempfile::TempDir::keep));
         Ok(judged)
     };
@@ -246,6 +247,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let cost = run_cost(scenario, &programs, host.suspensions() > 0);
     host.notes.extend(cost.has_skipped_time.then(|| SKIPPED_TIME.to_owned()));
     let notes = std::mem::take(&mut host.notes);
+    let trace_at_rest = host.trace_at_rest;
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
         raw.stopped = false;
@@ -281,6 +283,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.used_files.changed = programs.file_usage.changed;
     observations.cost = cost;
     observations.data = data;
+    observations.trace_at_rest = trace_at_rest;
     observations.caveats = programs.caveats;
     observations.has_reused = programs.has_reused;
     observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();

@@ -30,7 +30,7 @@ named! {
     RepeatedRequest = "repeated-request" => (Warning, "The load repeated a failed request, and both took effect.");
     FailedLoad = "failed-load" => (Note, "A load process that succeeds without faults has failed after one, so its remaining inputs are missing.");
     DoneAfterAll = "done-after-all" => (Note, "A publish was lost, and the data is the same as without faults.");
-    DoneUnconfirmed = "done-unconfirmed" => (Warning, "As `done-after-all`, but without confirms it may be luck.");
+    DoneUnconfirmed = "done-unconfirmed" => (Warning, "As `done-after-all`, but without confirms or with automatic acks it may be luck.");
     Interrupted = "interrupted" => (SetAside, "The run was stopped, which can cause a violation or hide one.");
     Abandoned = "abandoned" => (SetAside, "The run ended for a reason other than its faults.");
     LateWakeup = "late-wakeup" => (SetAside, "Ferret woke a program too late, which can make it fail.");

@@ -16,6 +16,7 @@ pub(super) struct Facts {
     pub is_fragile: bool,
     /// Its publisher had just acked a delivery. If that was its input, a retry would not survive a crash.
     pub follows_ack: bool,
+    pub is_celery_result: bool,
 }
 
 pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
@@ -23,6 +24,7 @@ pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
 
     Some(match situation {
         AutoAcked(_) | Lost(Loss::AutoAck) => Remedy::ManualAcks,
+        AckedAfter(Takeback::ForgottenAck) | Held(..) if facts.is_celery_result => Remedy::OtherResultBackend,
         AckedAfter(Takeback::ForgottenAck) | Held(Holding::Overtaken, _) => Remedy::AckOnEveryPath,
         _ if facts.has_other_cause => return None,
 
@@ -78,12 +80,14 @@ mod tests {
         use Situation::*;
         let plain = Facts::default();
         let explained = Facts { has_other_cause: true, ..plain };
+        let celery_result = Facts { is_celery_result: true, ..explained };
         let dead_letter = Facts { is_lost_dead_letter: true, ..plain };
 
         for (expected, situation, facts, twin) in [
             (Remedy::UseConfirms, Lost(Loss::WithoutConfirms), plain, explained),
             (Remedy::LimitRetries, Poison, plain, explained),
             (Remedy::StayWithinDeliveryLimit, OverDefaultLimit, plain, explained),
+            (Remedy::OtherResultBackend, Held(Holding::Alone, Wait::Complete), celery_result, plain),
             (Remedy::RouteDeadLetters, Discarded(Discarding::ByQueue), dead_letter, plain),
             (Remedy::BindDurableQueue, WithoutSubscriber, plain, Facts { has_default_exchange: true, ..plain }),
             (Remedy::MakeDurable, Lost(Loss::Confirmed), Facts { is_fragile: true, ..plain }, plain),

@@ -178,6 +178,7 @@ impl Wording<'_, '_> {
             has_default_exchange: account.publish.address.exchange.name.is_empty(),
             is_fragile: durability_risk(self.situations.ledger, account, entry).is_some(),
             follows_ack: self.situations.copies.follows_ack(account.publish),
+            is_celery_result: ferret_catalog::celery::is_rpc_result(&account.publish.body.preview),
         }
     }
 

@@ -57,7 +57,11 @@ impl Search<'_> {
             }
             if variation.opaque_columns.contains(column) {
                 gaps.push(gap(Some(column), "it is binary or very long, and its hash varies without faults"));
-            } else if mask.may_hide_result() {
+                continue;
+            }
+
+            self.judgement.masked.insert((id.clone(), column.clone()));
+            if mask.may_hide_result() {
                 self.judgement.varying.insert((id.clone(), column.clone()));
             }
         }

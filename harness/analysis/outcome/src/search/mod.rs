@@ -31,6 +31,8 @@ pub(crate) struct Search<'a> {
     runs: &'a dyn Runs,
     /// Whether `run` was read after the wait for late work.
     is_late: bool,
+    /// Returns whether a table is known to keep its length as time passes.
+    is_steady: &'a dyn Fn(&TableId) -> bool,
     twins: Vec<Variant>,
     experiments: Vec<Experiment>,
     variation: Arc<Variation>,
@@ -62,6 +64,7 @@ impl<'a> Search<'a> {
             rules,
             runs,
             is_late: false,
+            is_steady: &|_| false,
             twins: Vec::new(),
             experiments: Vec::new(),
             variation: Arc::default(),
@@ -78,11 +81,16 @@ impl<'a> Search<'a> {
         Self { is_late: true, ..self }
     }
 
+    pub fn with_steady_tables(self, is_steady: &'a dyn Fn(&TableId) -> bool) -> Self {
+        Self { is_steady, ..self }
+    }
+
     pub fn judge(mut self) -> Judgement {
         // The run and the usual reference share their start, so most runs leave identical data.
         let exact_rules = Rules { is_exact: true, ..self.rules.clone() };
         if self.differs_from_usual(&exact_rules) {
             self.explain(&exact_rules);
+            self.doubt_tables(Doubt::Draw, |search, id| search.open[id].iter().all(|it| it.is_of_draw));
             self.add_bookkeeping(&exact_rules);
         }
 
@@ -115,6 +123,7 @@ impl<'a> Search<'a> {
     }
 
     fn explain(&mut self, exact_rules: &Rules) {
+        self.note_other_length();
         let shifted = Variant { is_shifted: true, ..Variant::default() };
         let is_measured = self.measure(&shifted);
         if has_sequence(self.usual) && self.differs_from_usual(exact_rules) {
@@ -122,6 +131,9 @@ impl<'a> Search<'a> {
         }
 
         self.open_tables();
+        if let Some(difference) = self.open.values().flatten().min_by_key(|it| (it.is_bookkeeping(), it.kind)) {
+            self.runs.note_provisional(difference);
+        }
         if let Some(parked) = &self.inputs.parked {
             self.account_for(parked);
         }
@@ -131,7 +143,11 @@ impl<'a> Search<'a> {
         }
         self.try_reference(&shifted);
 
-        for order in with_repetitions(&self.inputs.failures) {
+        for (index, order) in with_repetitions(&self.inputs.failures).into_iter().enumerate() {
+            // A further input can remove a row, as a repeated toggle does. The first of these references shows that.
+            if index > 0 && self.open.values().flatten().all(|it| it.kind == Kind::Missing) {
+                break;
+            }
             let explained = self.try_reference(&Variant { order, ..Variant::default() });
             self.judgement.of_repeated_input.extend(explained);
         }
@@ -143,11 +159,28 @@ impl<'a> Search<'a> {
 
         // This shows the data that changes with time, and the random values that were equal by chance.
         let late_twin = Variant { is_late: true, ..shifted };
-        if !self.open.is_empty() && self.measure(&late_twin) {
+        let may_explain = self.open.keys().any(|id| !self.has_repeated_work(id) || !(self.is_steady)(id));
+        if may_explain && self.measure(&late_twin) {
             self.compare_open_tables_again();
             self.try_reference(&Variant { is_late: true, ..Variant::default() });
             self.try_reference(&late_twin);
         }
+    }
+
+    /// A time or an id does not change the number of rows, so such a difference is known before any experiment.
+    fn note_other_length(&self) {
+        let comparison = Comparison::new(self.run, self.usual, &self.variation, self.rules);
+        for id in comparison.tables().into_iter().filter(|id| !self.has_usual_count(self.run, id)) {
+            let is_of_length = |difference: &Difference| difference.kind != Kind::Different;
+            if let Some(difference) = self.counting(comparison.differences(id)).into_iter().find(is_of_length) {
+                return self.runs.note_provisional(&difference);
+            }
+        }
+    }
+
+    /// Returns whether an open table only has further copies of rows, in a run that has repeated some work.
+    fn has_repeated_work(&self, id: &TableId) -> bool {
+        self.inputs.has_repetition && self.open[id].iter().all(|difference| difference.kind == Kind::Repeated)
     }
 
     /// Adds the experiment with this twin. Returns false if one of its runs has failed.

@@ -19,6 +19,11 @@ struct Dependence {
 
 impl Search<'_> {
     pub(super) fn try_orders(&mut self) {
+        // The run has handled its messages in the usual order, and has only done some of that work again.
+        if !self.inputs.may_be_reordered && self.open.keys().all(|id| self.has_repeated_work(id)) {
+            return;
+        }
+
         let count = self.inputs.failures.len();
         let mut dependences: BTreeMap<TableId, Dependence> = BTreeMap::new();
         let mut has_reference = false;

@@ -104,6 +104,39 @@ fn a_random_code_that_is_sent_must_be_the_stored_one() {
 }
 
 #[test]
+fn a_random_number_far_from_those_of_the_references_is_not_equal() {
+    let text = |[one, two, three]: [u32; 3]| format!("accounts !name points = a {one}, b {two}, c {three}");
+    let shop = system(|it| text(if it.is_shifted { [104, 117, 109] } else { [112, 101, 115] }));
+    assert_eq!(shop.accepts(&text([100, 119, 125])).masked.len(), 1);
+
+    let doubled = shop.judge(&text([100, 219, 119]));
+    assert_eq!(doubled.doubt, Some(crate::Doubt::Draw));
+    assert_eq!(doubled.undecided[0].describe(), "accounts.points of `b` is 219; without faults it is 101");
+}
+
+#[test]
+fn a_hidden_id_is_listed_unless_it_has_its_usual_value() {
+    let shop = with_twin("resets !name token_hash = a p3p3p3", "resets !name token_hash = a r1r1r1");
+    assert_eq!(shop.accepts("resets !name token_hash = a x5x5x5").masked.first().unwrap().1, "token_hash");
+    assert!(shop.accepts("resets !name token_hash = a p3p3p3").masked.is_empty());
+}
+
+#[test]
+fn a_row_that_a_redelivery_has_repeated_needs_no_other_order_and_no_late_reference() {
+    let further_runs = |late| {
+        let mut shop = constant("notes body = a, b");
+        shop.inputs.failures = vec![0, 0];
+        shop.inputs.has_repetition = true;
+        shop.late = Some(late);
+        shop.rejects("notes body = a, b, b", "2 times");
+        shop.runs.get()
+    };
+    // A table that has grown in the wait may do so without faults too.
+    assert!(further_runs("notes body = a, b, b") < further_runs("notes body = a, b, b, b"));
+    assert_eq!(further_runs("notes body = a, b, b"), 4, "only the shifted reference is asked for");
+}
+
+#[test]
 fn a_small_random_number_may_have_any_value() {
     let text = |one, other| format!("prizes !id points = a {one}, b {other}, c {other}");
     let shop = system(|it| if it.is_shifted { text(11, 12) } else { text(11, 13) });

@@ -126,7 +126,13 @@ impl Runs for ScriptedRuns<'_> {
         self.runs.is_lasting(difference)
     }
 
-    fn note_lasting(&self, difference: &Difference) {
-        self.runs.note_lasting(difference);
+    fn note_wait(&self, before: &[&Difference], after: &[&Difference]) {
+        self.runs.note_wait(before, after);
+    }
+
+    fn note_provisional(&self, difference: &Difference) {
+        let mut masked = difference.clone();
+        super::rows::mask_secrets_in(&mut masked);
+        self.runs.note_provisional(&masked);
     }
 }

@@ -85,6 +85,10 @@ impl DataFinding<'_> {
                 "A message in a dead-letter queue or a failed request may explain this. A run without that work did \
                  not become quiet or took another course, so Ferret could not compare the two"
             }
+            Doubt::Draw => {
+                "That number varies without faults, but this value is far outside those of all runs without faults. \
+                 If it is a duration, or its range is that wide, leave it out with `ignore-data`"
+            }
             Doubt::Variation => {
                 "A time or a random value may explain this. Ferret could not measure that, because a run without \
                  faults fails with other random numbers and a later clock. Try `ferret run --seeds 1..32` without steps"

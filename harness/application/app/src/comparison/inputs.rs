@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_flow::{Flow, Outcome, advice::Runs, order::is_reordered, script::Script};
+use ferret_flow::{Call, Flow, Origin, Outcome, Work, advice::Runs, order::is_reordered, script::Script};
 use ferret_model::{
     Scenario,
     application::{Process, Restart, Role},
@@ -76,8 +76,11 @@ pub(super) fn inputs(
     let may_be_reordered =
         (!flow.has_links || is_reordered(flow, usual)) && !runs.is_some_and(Runs::has_overlapping_writes);
     let has_crash = exits(flow) > exits(usual);
+    let is_redelivery = |work: &Work| matches!(work.origin, Origin::Delivery { is_redelivery: true, .. });
+    let is_uncertain = |call: &Call| call.arrived.is_some() && call.has_failed() && call.may_write();
+    let has_repetition = flow.works.iter().any(is_redelivery) || flow.calls.iter().any(is_uncertain);
     let failures = data.failures.clone();
-    Ok((Inputs { failures, may_be_reordered, has_uncertain_request, has_crash, parked: None }, scripts))
+    Ok((Inputs { failures, may_be_reordered, has_uncertain_request, has_crash, has_repetition, parked: None }, scripts))
 }
 
 fn exits(flow: &Flow) -> usize {

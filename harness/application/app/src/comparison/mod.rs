@@ -2,14 +2,14 @@
 //!
 //! `inputs` decides whether the runs can be compared, and `ferret-outcome` compares their data. `finding` and `rows`
 //! describe the result, and `causes` names the request or the message behind it.
-//! `lost_publishes` lowers the findings that the data refutes. `requests` has the rules for the
+//! `lost_messages` lowers the findings that the data refutes. `requests` has the rules for the
 //! servers whose data cannot be read, and `failed_load` those for a test suite that has given up.
 
 mod causes;
 pub(crate) mod failed_load;
 mod finding;
 mod inputs;
-mod lost_publishes;
+mod lost_messages;
 mod requests;
 mod rows;
 
@@ -103,6 +103,7 @@ pub fn compare_runs(
     }
 
     application.notes.extend(data.iter().flat_map(|data| &data.remarks).map(|remark| remark.text.clone()));
+    application.notes.extend(data.iter().filter_map(|data| DataComparison::describe_masked(&data.masked)));
     application.data = data;
     // An exploration keeps the observations of many runs.
     observations.data = None;
@@ -207,7 +208,7 @@ impl<'a> Comparison<'a> {
         let unread = self.unread_servers();
         let is_equal = unread.is_empty() && judgement.explains_compared_data();
         if is_equal && inputs.parked.is_none() && !record.invariants.iter().any(is_failed_check) {
-            self.lower_lost_publishes(record, !judgement.proves_equality());
+            self.lower_lost_messages(record, !judgement.proves_equality());
         }
 
         let reason = "Ferret cannot read it".to_owned();
@@ -397,7 +398,7 @@ fn has_faults(record: &RunRecord) -> bool {
 /// Returns whether a finding fails the run whatever its data is. Missing data would only be its consequence.
 fn is_decided(record: &RunRecord) -> bool {
     record.violated().any(|it| {
-        it.finding.source == Source::Ferret && !lost_publishes::is_about_lost_publish(it) && !is_failure_of_load(it)
+        it.finding.source == Source::Ferret && !lost_messages::is_about_lost_message(it) && !is_failure_of_load(it)
     })
 }
 

@@ -17,15 +17,17 @@ const CHARACTERS_MAX: usize = 2_000;
 
 /// The scenario's own secrets are masked already. This masks the values that their names mark as secrets.
 pub(super) fn mask_secrets(judgement: &mut Judgement) {
-    for difference in judgement.all_differences_mut() {
-        let is_key_value = difference.table_kind != TableKind::Calls;
-        for row in difference.actual.iter_mut().chain(&mut difference.expected) {
-            let mut names = ["key", "field", "name"].into_iter().filter_map(|column| row.get(column));
-            let has_secret_value = is_key_value && names.any(|name| is_secret_column(name));
-            for (column, text) in row.iter_mut() {
-                let is_secret = is_secret_column(column) || (has_secret_value && column == "value");
-                *text = if is_secret { MASK.to_owned() } else { shortened(text) };
-            }
+    judgement.all_differences_mut().for_each(mask_secrets_in);
+}
+
+pub(super) fn mask_secrets_in(difference: &mut Difference) {
+    let is_key_value = difference.table_kind != TableKind::Calls;
+    for row in difference.actual.iter_mut().chain(&mut difference.expected) {
+        let mut names = ["key", "field", "name"].into_iter().filter_map(|column| row.get(column));
+        let has_secret_value = is_key_value && names.any(|name| is_secret_column(name));
+        for (column, text) in row.iter_mut() {
+            let is_secret = is_secret_column(column) || (has_secret_value && column == "value");
+            *text = if is_secret { MASK.to_owned() } else { shortened(text) };
         }
     }
 }
@@ -62,10 +64,7 @@ pub(super) fn comparison(judgement: &Judgement, flow: &Flow, usual: &Flow) -> Da
         );
         data.add_remark(&format!("order of {}", difference.table), text, true);
     }
-    for (table, column) in &judgement.varying {
-        let text = format!("a part of {table}.{column} varies without faults, so only the rest of it was compared");
-        data.add_remark(&format!("{table}.{column}"), text, false);
-    }
+    data.masked = judgement.masked.iter().map(|(table, column)| escape_line(&format!("{table}.{column}"))).collect();
     for gap in gaps {
         data.add_remark(&gap.pattern(), describe_gap(gap), false);
     }

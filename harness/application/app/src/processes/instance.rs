@@ -154,6 +154,12 @@ impl Instance {
         self.owner.child.borrow().as_ref().map_or_else(Vec::new, |child| child.sleeps())
     }
 
+    /// Returns the times at which the process has written files, in order.
+    pub fn file_writes(&self, now: Time) -> Vec<Time> {
+        let ages = self.owner.child.borrow().as_ref().map_or_else(Vec::new, |child| child.write_ages());
+        ages.into_iter().map(|age| now.saturating_sub(ferret_events::nanos(age))).collect()
+    }
+
     pub fn is_busy(&self) -> bool {
         self.owner.child.borrow().as_ref().is_some_and(|child| child.is_busy())
     }

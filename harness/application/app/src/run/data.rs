@@ -33,6 +33,12 @@ pub struct RunData {
     pub failures: Vec<usize>,
     /// The number of distinct messages of each kind that were delivered.
     pub messages: BTreeMap<MessageKind, usize>,
+    /// The kinds of which a message was acked automatically.
+    pub automatic: BTreeSet<MessageKind>,
+    /// When each process has written files.
+    pub file_writes: BTreeMap<String, Vec<u64>>,
+    /// Whether the run has ended with as long a silence as a wait for late work would add.
+    pub has_waited: bool,
     pub parking: Parking,
 }
 
@@ -118,7 +124,24 @@ impl AppRun<'_> {
 
         let masked = |kind: MessageKind| MessageKind { queue: mask(&kind.queue), ..kind };
         let messages = queues.seen.into_iter().map(|(kind, seen)| (masked(kind), seen.len())).collect_map();
-        RunData { outcome: Arc::new(outcome), failures, messages, parking: Parking::of(&self.recorder.read(), &mask) }
+        RunData {
+            outcome: Arc::new(outcome),
+            failures,
+            messages,
+            automatic: queues.automatic.into_iter().map(masked).collect_set(),
+            file_writes: self.file_writes.clone(),
+            has_waited: self.has_waited,
+            parking: Parking::of(&self.recorder.read(), &mask),
+        }
+    }
+
+    /// Notes the writes and the timers of the processes, before they are stopped.
+    pub(super) fn note_effects(&mut self) {
+        self.has_waited = self.has_had_long_pause();
+
+        let now = self.recorder.now();
+        self.file_writes =
+            self.services.under_test().map(|it| (it.owner.name.clone(), it.file_writes(now))).collect_map();
     }
 
     /// Returns when each server has finished its last request that may write.
@@ -139,6 +162,7 @@ impl AppRun<'_> {
 #[derive(Default)]
 struct Queues {
     seen: BTreeMap<MessageKind, BTreeSet<MessageKey>>,
+    automatic: BTreeSet<MessageKind>,
     left: Vec<Part>,
 }
 
@@ -164,8 +188,9 @@ impl Queues {
             let properties = Properties::decode(&publish.properties);
             let kind = MessageKind { queue: name.clone(), task: crate::flow::name(publish, &properties) };
             let key = MessageKey { id: properties.message_id, body_hash: publish.body.hash };
-            queues.seen.entry(kind).or_default().insert(key.clone());
+            queues.seen.entry(kind.clone()).or_default().insert(key.clone());
             if recording.connection(delivery.channel).is_of_application() {
+                queues.automatic.extend(delivery.no_ack.then_some(kind));
                 consumed.extend(delivery.acked().map(|_| (delivery.queue, key)));
                 continue;
             }

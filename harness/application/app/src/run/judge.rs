@@ -73,6 +73,10 @@ pub struct Observations {
     pub flow: Flow,
     /// The flow of the same run with a wait for late work, if the comparison of its data has needed that.
     pub late_flow: Option<Flow>,
+    /// The hash of the trace when the application had finished. A run that then waits for late work has the same.
+    pub trace_at_rest: Option<u64>,
+    /// A difference of the data that further runs had not decided when the run was stopped.
+    pub provisional: Option<String>,
     /// `None` unless the host has tried to read the data.
     pub data: Option<Result<super::RunData, super::NotCompared>>,
     /// The instants at which a replay can take stacks. A live run has none.

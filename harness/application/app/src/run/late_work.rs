@@ -71,6 +71,13 @@ impl AppRun<'_> {
         Ok(())
     }
 
+    /// Returns whether a wait for late work would only repeat a silence that has just ended.
+    pub(super) fn has_had_long_pause(&mut self) -> bool {
+        let silence = self.recorder.now() - self.quiet.last_activity(&self.interceptor);
+        let has_long_sleep = self.longest_sleep() > LONG_RECHECK / 2;
+        silence + self.quiet.limits.quiet >= nanos(LONG_RECHECK) && !has_long_sleep && !self.is_polling()
+    }
+
     fn long_pause(&self) -> Duration {
         LONG_RECHECK.max(self.longest_sleep() + self.scenario.application.quiet)
     }
@@ -146,10 +153,23 @@ impl AppRun<'_> {
         Ok(has_fired(self, host))
     }
 
-    /// Returns whether a process has made a request in the second half of a long pause that has just ended.
+    /// Returns whether a process has made a request by itself in the second half of a long pause that has just ended.
     fn is_polling(&self) -> bool {
         let log = self.links.log.borrow();
         let since = self.recorder.now().saturating_sub(nanos(LONG_RECHECK) / 2);
-        log.is_truncated() || log.calls.last().is_some_and(|call| call.sent.at_ns >= since)
+        let recent = &log.calls[log.calls.partition_point(|call| call.sent.at_ns < since)..];
+
+        // The retries of a `[[load]]` are Ferret's own, and so are the requests that serve them.
+        let loads = self.services.instances.iter().filter(|instance| instance.spec.is_simple_load());
+        let loads = Vec::from_iter(loads.map(|load| &load.owner.name));
+        let mut served_until = None;
+        for call in recent {
+            if loads.contains(&&call.client.process) {
+                served_until = Some(call.reply.as_ref().map_or(call.sent, |(at, _)| *at));
+            } else if served_until.is_none_or(|until| call.sent > until) {
+                return true;
+            }
+        }
+        log.is_truncated()
     }
 }

@@ -31,6 +31,8 @@ pub struct Limits {
     pub quiet: Time,
     pub liveness: Time,
     pub has_virtual_time: bool,
+    /// Whether a long pause shows that a consumer with automatic acks has finished.
+    pub trusts_pauses: bool,
     /// [`NEVER`] during the load.
     pub load_ended: Time,
     drain: Time,
@@ -42,6 +44,7 @@ impl Limits {
             quiet: nanos(scenario.application.quiet),
             liveness: nanos(scenario.run.liveness),
             has_virtual_time: false,
+            trusts_pauses: false,
             load_ended: NEVER,
             drain: nanos(scenario.run.drain),
         }
@@ -58,6 +61,11 @@ impl Limits {
             Patience::Long => LONG_WAIT,
         };
         wait.max(self.liveness)
+    }
+
+    /// Returns the shortest pause after which a process counts as finished, if the wire cannot show that.
+    pub fn pause_min(&self) -> Time {
+        if self.has_virtual_time { 2 * self.liveness } else { 0 }
     }
 
     /// Returns whether a delay ends so late that not even a run in virtual time would wait for it.
@@ -95,7 +103,9 @@ mod tests {
     #[test]
     fn the_wait_for_a_recovery_grows_with_the_load_and_only_in_virtual_time() {
         let wait = |has_virtual_time, load_ended| {
-            let limits = Limits { quiet: SECOND, liveness: 15 * SECOND, has_virtual_time, load_ended, drain: 0 };
+            let liveness = 15 * SECOND;
+            let limits =
+                Limits { quiet: SECOND, liveness, has_virtual_time, trusts_pauses: false, load_ended, drain: 0 };
             limits.wait_for(Patience::Recovery) / SECOND
         };
         assert_eq!([wait(true, NEVER), wait(true, SECOND), wait(true, 20 * MINUTE)], [300, 300, 1200]);

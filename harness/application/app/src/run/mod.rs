@@ -1,6 +1,7 @@
 //! One run of an application: its state, and the loop that lets time pass. `phases` implements the phases, and `judge`
 //! computes the verdict.
 
+mod backlog;
 mod checks;
 mod cost;
 mod data;
@@ -21,6 +22,7 @@ mod unseen;
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     env,
     ffi::OsString,
     rc::Rc,
@@ -118,6 +120,10 @@ pub struct AppRun<'a> {
     /// When the application last became quiet, or Ferret last stopped waiting for it.
     waited_until: Time,
     conclusion: Option<Conclusion>,
+    /// When each process has written files, as of the end of that wait.
+    file_writes: BTreeMap<String, Vec<Time>>,
+    /// See [`RunData::has_waited`].
+    has_waited: bool,
     reported: Reported,
 }
 
@@ -211,6 +217,8 @@ impl<'a> AppRun<'a> {
             idle: IdleState::default(),
             waited_until: 0,
             conclusion: None,
+            file_writes: BTreeMap::new(),
+            has_waited: false,
             reported: Reported::default(),
             scenario: scenario.clone(),
             attached,
@@ -257,6 +265,8 @@ impl<'a> AppRun<'a> {
                 self.services.notice_failed_start();
             }
             self.report_progress(host.scheduler());
+            // The event of a step may come after any pause.
+            self.quiet.limits.trusts_pauses = host.trusts_pauses() && !self.interceptor.is_armed();
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
             }

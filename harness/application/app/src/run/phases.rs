@@ -55,6 +55,10 @@ impl<H: Host> Workload<H> for AppRun<'_> {
             self.quiet.disturb(self.recorder.now());
         }
         self.run_checks(host).await?;
+        host.note_rest();
+        if host.has_virtual_time() {
+            self.note_effects();
+        }
         if let Some(extension) = host.late_wait() {
             self.wait_for_late_data(host, extension).await?;
         }
@@ -217,7 +221,7 @@ impl AppRun<'_> {
     pub(super) fn activity(&mut self) -> Activity {
         match self.builtin.is_none() && self.services.under_test().all(Instance::is_over) {
             true => Activity::Finished,
-            false => self.quiet.activity(&self.interceptor, &self.services),
+            false => self.quiet.activity(&self.interceptor, &self.links.log.borrow(), &self.services),
         }
     }
 

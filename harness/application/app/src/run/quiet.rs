@@ -11,7 +11,7 @@ use ferret_ledger::{
     recording::{MILLISECOND, Recording, SECOND, Time},
 };
 use ferret_model::fates::ExpectedFates;
-use ferret_proxy::proxy::interceptor::Interceptor;
+use ferret_proxy::{links::CallLog, proxy::interceptor::Interceptor};
 
 use super::{
     limits::{Limits, Patience},
@@ -163,7 +163,7 @@ impl QuietDetector {
         }
     }
 
-    pub fn activity(&mut self, interceptor: &Interceptor, services: &Services) -> Activity {
+    pub fn activity(&mut self, interceptor: &Interceptor, calls: &CallLog, services: &Services) -> Activity {
         let now = interceptor.recorder.now();
         interceptor.recorder.write().observed_until = now;
         self.read_traffic(interceptor);
@@ -186,7 +186,7 @@ impl QuietDetector {
         if now >= self.valid_until {
             self.valid_until = now + (without_progress / 16).max(self.search_interval(recording));
             self.searched_at = now;
-            let found = self.find_unfinished(interceptor, services);
+            let found = self.find_unfinished(interceptor, calls, services);
             // A process that has just reconnected needs time to act.
             if found.is_none() && self.unfinished.is_some() {
                 self.traffic.active_at = self.traffic.active_at.max(now.saturating_sub(self.limits.quiet / 2));
@@ -207,6 +207,7 @@ impl QuietDetector {
         };
         let lull = Lull {
             recording,
+            calls,
             services,
             traffic: &self.traffic,
             limits: &self.limits,
@@ -231,13 +232,13 @@ impl QuietDetector {
         (recording.seen.len() as Time * MILLISECOND).clamp(100 * MILLISECOND, longest)
     }
 
-    fn find_unfinished(&self, interceptor: &Interceptor, services: &Services) -> Option<Unfinished> {
+    fn find_unfinished(&self, interceptor: &Interceptor, calls: &CallLog, services: &Services) -> Option<Unfinished> {
         let recording = &*interceptor.recorder.read();
         let exports = interceptor.exports.borrow();
         let disturbances = &Disturbances::default();
         let evidence = &Evidence::new(recording, &exports, disturbances);
         let Self { traffic, limits, expected, .. } = self;
-        Search { evidence, services, traffic, limits, expected, now: interceptor.recorder.now() }.run()
+        Search { evidence, calls, services, traffic, limits, expected, now: interceptor.recorder.now() }.run()
     }
 
     fn working(&self, now: Time) -> Activity {

@@ -8,6 +8,7 @@ use ferret_ledger::{
     recording::{Answer, Consumer, EndCause, ExitCause, Publish, Time},
 };
 use ferret_model::{application::Role, fates::ExpectedFates};
+use ferret_proxy::links::CallLog;
 
 use super::{
     limits::{Limits, Patience},
@@ -41,6 +42,7 @@ impl Unfinished {
 
 pub struct Search<'a> {
     pub evidence: &'a Evidence<'a>,
+    pub calls: &'a CallLog,
     pub services: &'a Services,
     pub traffic: &'a Traffic,
     pub limits: &'a Limits,
@@ -101,9 +103,8 @@ impl Search<'_> {
         if consumers().next().is_some() && consumers().all(|consumer| consumer.attached < Some(cancelled)) {
             let what = if is_connected { "had not subscribed again" } else { "had not reconnected" };
             // A consumer may notice the interruption only after its current job.
-            let mut deliveries = recording.consumed().filter(|it| recording.client_name(it.channel) == name);
-            let was_working = cancelled > started && deliveries.any(|it| it.until() >= cancelled);
-            let patience = if was_working { Patience::Long } else { Patience::Recovery };
+            let is_working = cancelled > started && self.may_have_long_job(name, cancelled);
+            let patience = if is_working { Patience::Long } else { Patience::Recovery };
             return Some(Unfinished::required(format!("{name} {what}"), patience));
         }
 
@@ -128,6 +129,33 @@ impl Search<'_> {
         // The process may be starting or backing off. It may as well connect only when it has work, or never.
         let may_connect_soon = !is_connected && self.now < lost + self.limits.liveness;
         may_connect_soon.then(|| Unfinished::optional(Patience::Short))
+    }
+
+    /// Returns whether a job that the process had at `interrupted` may outlast the wait for a recovery. That is so
+    /// unless the run has seen that the jobs of its queue are short. A thread that sleeps in a job is `unseen` work.
+    fn may_have_long_job(&self, name: &str, interrupted: Time) -> bool {
+        /// A job is short if this many of them fit into the wait for a recovery.
+        const SHORT_JOBS: Time = 10;
+
+        let recording = self.evidence.recording;
+        let mut longest_jobs: BTreeMap<QueueId, Time> = BTreeMap::new();
+        let mut unfinished = Vec::new();
+        for delivery in recording.consumed().filter(|it| recording.client_name(it.channel) == name) {
+            match delivery.acked().filter(|_| !delivery.no_ack) {
+                Some(acked) => {
+                    let longest = longest_jobs.entry(delivery.queue).or_default();
+                    *longest = acked.saturating_sub(delivery.at).max(*longest);
+                }
+                None if delivery.until() >= interrupted => unfinished.push(delivery.queue),
+                None => {}
+            }
+        }
+
+        let short = self.limits.wait_for(Patience::Recovery) / SHORT_JOBS;
+        let awaits_reply = self.calls.calls.iter().any(|call| {
+            call.client.process == name && call.arrived.is_some() && call.reply.is_none() && call.fault.is_none()
+        });
+        unfinished.iter().any(|queue| awaits_reply || longest_jobs.get(queue).is_none_or(|job| *job > short))
     }
 
     /// Background traffic always has a message under way, so only its older messages are unfinished.

@@ -2,8 +2,10 @@
 //! automatic acks, or a publisher's pause. Ferret waits for such work once after each progress.
 
 use ferret_ledger::recording::{Recording, SECOND, Time};
+use ferret_proxy::links::CallLog;
 
 use super::{
+    backlog::{Backlog, PAUSE_FACTOR},
     limits::{Limits, Patience},
     traffic::Traffic,
 };
@@ -11,12 +13,11 @@ use crate::processes::{Services, instance::Instance};
 
 /// These waits together last at most this long, because a timer can publish forever.
 const BUDGET: Time = 600 * SECOND;
-/// A publisher has stopped once it has paused for this many times its longest earlier pause.
-const PAUSE_FACTOR: Time = 3;
 
 /// The state of the application when nothing on the wire is worth more waiting.
 pub struct Lull<'a> {
     pub recording: &'a Recording,
+    pub calls: &'a CallLog,
     pub services: &'a Services,
     pub traffic: &'a Traffic,
     pub limits: &'a Limits,
@@ -59,6 +60,10 @@ impl UnseenWork {
             from: lull.now,
             until: if is_affordable { lull.end() } else { lull.now },
         });
+        // Each effect of a backlog moves its end.
+        if is_affordable && lull.now >= allowance.until {
+            allowance.until = lull.end_of_backlogs().unwrap_or(0).max(allowance.until);
+        }
         lull.now < allowance.until
     }
 }
@@ -66,14 +71,17 @@ impl UnseenWork {
 impl Lull<'_> {
     fn end(&self) -> Time {
         let running = self.services.under_test().filter(|instance| instance.is_alive());
-        let ends = running.flat_map(|it| [self.wake_up(it), self.next_publish(it), self.automatic_backlog(it)]);
+        let ends = running.flat_map(|it| [self.wake_up(it), self.next_publish(it)]);
         ends.flatten().max().unwrap_or(self.now)
     }
 
     /// An idle thread often sleeps for an hour, so Ferret waits that long only before it reports a stall.
     fn wake_up(&self, instance: &Instance) -> Option<Time> {
         let longest = self.limits.wait_for(if self.is_stalled { Patience::Long } else { Patience::Recovery });
-        let sleeps = instance.sleeps().into_iter().filter(|sleep| !sleep.waits_for_io);
+        // The timer of an event loop is usually a heartbeat. Without a connection, it can be a job or a backoff.
+        let mut open = self.recording.connections.iter().filter(|connection| connection.end.is_none());
+        let counts_event_loops = self.is_stalled && !open.any(|it| it.service() == Some(&instance.owner.name));
+        let sleeps = instance.sleeps().into_iter().filter(|sleep| counts_event_loops || !sleep.waits_for_io);
         let remaining = sleeps.map(|sleep| ferret_events::nanos(sleep.remaining)).filter(|it| *it <= longest).max()?;
         Some(self.now + remaining + self.limits.quiet)
     }
@@ -82,13 +90,17 @@ impl Lull<'_> {
         let publishes = self.traffic.as_source(self.recording, instance)?;
         let longest_pause = publishes.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
         let longest = self.limits.wait_for(Patience::Recovery);
-        let shortest = if self.limits.has_virtual_time { 2 * self.limits.liveness } else { 0 };
-        Some(publishes.last()? + (PAUSE_FACTOR * longest_pause).min(longest).max(shortest))
+        Some(publishes.last()? + (PAUSE_FACTOR * longest_pause).min(longest).max(self.limits.pause_min()))
     }
 
-    fn automatic_backlog(&self, instance: &Instance) -> Option<Time> {
-        let mut deliveries = self.traffic.received_by(self.recording, instance);
-        let has_backlog = self.limits.has_virtual_time && deliveries.any(|delivery| delivery.no_ack);
-        has_backlog.then(|| self.since + self.limits.wait_for(Patience::Recovery))
+    fn end_of_backlogs(&self) -> Option<Time> {
+        let Self { recording, calls, traffic, limits, .. } = self;
+        let running = self.services.under_test().filter(|instance| limits.has_virtual_time && instance.is_alive());
+        let backlogs = running.filter_map(|it| Backlog::of(it, recording, traffic, &calls.calls, self.now));
+
+        let latest = self.since + limits.wait_for(Patience::Recovery);
+        let trusts_pauses = limits.trusts_pauses && !calls.is_truncated();
+        let end = |backlog: Backlog| backlog.end(limits.pause_min()).filter(|_| trusts_pauses).unwrap_or(latest);
+        backlogs.map(|backlog| end(backlog).min(latest)).max()
     }
 }

@@ -94,14 +94,14 @@ impl<'a> FailedRun<'a> {
 
         let effects = self.run.violated().find(|result| result.name == FindingName::Effects);
         let from_calls = checks.iter().copied().chain(effects).find_map(|result| result.finding.advice.clone());
-        let Some(fault) = self.last_fault() else { return from_calls };
+        let Some(fault) = self.last_fault() else { return from_calls.or_else(|| for_findings(&findings)) };
         if let Some(advice) = self.ignored_cancel(&fault) {
             return Some(advice);
         }
 
         // A finding is about the use of AMQP, which comes before any request of a handler.
         if !findings.is_empty() {
-            return self.for_findings(&findings, &fault).or(from_calls);
+            return for_findings(&findings).or(from_calls);
         }
         self.stale_tag(&fault).or(from_calls).or_else(|| self.for_check(checks.first().copied().or(effects)?, &fault))
     }
@@ -134,22 +134,6 @@ impl<'a> FailedRun<'a> {
 
         let evidence = format!("{} sent no `basic.consume` after the broker had cancelled its consumer", fault.process);
         Some(Remedy::SubscribeAfterCancel.because(evidence))
-    }
-
-    /// Returns a single finding's own remedy if its process went on working. A process that hangs or has exited shows
-    /// the same symptoms for another reason.
-    fn for_findings(&self, findings: &[&InvariantResult], fault: &Fault<'_>) -> Option<Advice> {
-        // These follow from a setting of the client, whatever it did afterwards.
-        let mut all_advice = findings.iter().filter_map(|finding| finding.finding.advice.as_ref());
-        if let Some(advice) = all_advice.find(|it| matches!(it.remedy, Remedy::UseHeartbeats | Remedy::ManualAcks)) {
-            return Some(advice.clone());
-        }
-
-        let [finding] = findings else { return None };
-        let case = finding.witness.first()?;
-        let since = fault.began_ns.max(case.at_ns);
-        let went_on = self.events.iter().any(|event| event.process == case.who && event.at_ns > since);
-        if went_on { finding.finding.advice.clone() } else { None }
     }
 
     /// Returns the ids of the messages that the last line of a failed check names.
@@ -280,6 +264,14 @@ impl<'a> FailedRun<'a> {
         }
         self.skip_repeats(process, evidence)
     }
+}
+
+/// Returns the remedy of the first finding that has one.
+fn for_findings(findings: &[&InvariantResult]) -> Option<Advice> {
+    let mut all = findings.iter().filter_map(|finding| finding.finding.advice.as_ref());
+    // A setting of the client explains the other findings.
+    let of_setting = all.clone().find(|it| matches!(it.remedy, Remedy::UseHeartbeats | Remedy::ManualAcks));
+    of_setting.or(all.next()).cloned()
 }
 
 fn with_id<'a>(traffic: &'a Traffic, id: &'a str) -> impl Iterator<Item = &'a MessageTraffic> {

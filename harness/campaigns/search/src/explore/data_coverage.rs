@@ -1,8 +1,8 @@
 //! States which data an exploration has compared. A remark of many runs is shown once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::ApplicationRecord;
+use ferret_record::{ApplicationRecord, DataComparison};
 
 #[derive(Default)]
 pub struct DataCoverage {
@@ -10,6 +10,7 @@ pub struct DataCoverage {
     /// Both are keyed by the subject.
     gaps: BTreeMap<String, Remark>,
     differences: BTreeMap<String, Remark>,
+    masked: BTreeSet<String>,
 }
 
 struct Remark {
@@ -22,6 +23,7 @@ impl DataCoverage {
     pub fn add(&mut self, point: usize, application: &ApplicationRecord) {
         let Some(data) = &application.data else { return };
         self.has_compared |= data.rows > 0;
+        self.masked.extend(data.masked.iter().cloned());
         for remark in &data.remarks {
             let own = (point, remark.text.clone());
             let remarks = if remark.is_difference { &mut self.differences } else { &mut self.gaps };
@@ -41,7 +43,8 @@ impl DataCoverage {
     }
 
     pub fn gaps(&self) -> impl Iterator<Item = String> {
-        self.gaps.values().map(Remark::describe)
+        let masked = DataComparison::describe_masked(&Vec::from_iter(self.masked.iter().cloned()));
+        self.gaps.values().map(Remark::describe).chain(masked)
     }
 
     /// Describes the differences that do not count.

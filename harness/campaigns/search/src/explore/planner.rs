@@ -241,6 +241,23 @@ impl Planner<'_> {
         work.is_some() && writes.any(|call| self.sees_writes(&event.group, Some(&call.server.group)))
     }
 
+    /// Returns whether the events make a failure of the probe likely: a crash loses a message with an automatic ack,
+    /// and a lost ack repeats a write.
+    fn suggests(&self, probe: &Probe, events: &[ProtocolEvent], index: usize) -> bool {
+        let event = &events[index];
+        match (probe.kind, probe.column) {
+            (MessageCounter::Delivered, PointFault::KillAfter) => {
+                let is_ack =
+                    |other: &ProtocolEvent| other.kind == MessageCounter::Acked && other.queues == event.queues;
+                !events.iter().any(is_ack)
+            }
+            (MessageCounter::Acked, PointFault::LoseAck) => {
+                self.is_crashed_at_writes(event, index) || self.fsyncs.iter().any(|(_, name)| *name == event.process)
+            }
+            _ => false,
+        }
+    }
+
     /// Describes the helpers and the other servers that the processes may use, for a run without links.
     fn untested_servers(&self) -> String {
         let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
@@ -324,6 +341,7 @@ impl Planner<'_> {
                         route: class.route.clone(),
                         fault: probe.fault,
                         is_common: probe.is_common,
+                        is_suggested: self.suggests(probe, events, index),
                     }),
                 });
             }

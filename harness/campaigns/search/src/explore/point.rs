@@ -64,6 +64,9 @@ pub(super) struct EventSite {
     pub(super) fault: Option<ProcessFault>,
     /// Whether a second fault may follow, with `--depth 2`.
     pub(super) is_common: bool,
+    /// Whether the run without faults suggests that the point fails.
+    #[serde(default)]
+    pub(super) is_suggested: bool,
 }
 
 /// The request at which a point is aimed.
@@ -83,6 +86,10 @@ impl Point {
 
     pub(super) fn situation(&self) -> Option<Situation> {
         if let PointFault::Situation(situation) = self.fault { Some(situation) } else { None }
+    }
+
+    pub(super) fn is_suggested(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.is_suggested)
     }
 
     pub(super) fn is_optional(&self) -> bool {

@@ -7,17 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ferret_model::application::Situation;
 use ferret_record::PointFault;
-use warren_collections::SharedSort;
 
 use super::{
+    order::{KnownCauses, Wave, likeliest_first},
     point::{Point, Round},
     reaction::Reaction,
 };
 
 /// A smaller plan is filled to this size with optional points.
 const SMALL_PLAN: usize = 100;
-/// Added to a point's rank for each earlier point of its handler with the same fault and server.
-const REPETITION_RANK: usize = 20;
 /// This many classes of recovery code get all their faults. Later classes get only the likeliest.
 const FULL_RECOVERIES_MAX: usize = 6;
 const RECOVERIES_MAX: usize = 20;
@@ -26,17 +24,32 @@ const RECOVERIES_MAX: usize = 20;
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct PointResult {
     pub has_failed: bool,
+    /// Whether a client has never reconnected.
+    #[serde(default)]
+    pub never_reconnects: bool,
     /// `None` unless the run has passed and its faults had an effect.
     pub reaction: Option<Reaction>,
     /// The points that are planned from the run.
     pub next: Vec<Point>,
 }
 
+/// Of the waiting points, those of the earliest stage are tried first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Stage {
+    /// Whether its points will probably fail for a known cause.
+    is_postponed: bool,
+    round: Round,
+    wave: Wave,
+}
+
 #[derive(Default)]
 pub struct Schedule {
     /// Whether the optional points are all tried.
     is_exhaustive: bool,
-    waiting: BTreeMap<Round, VecDeque<Point>>,
+    waiting: BTreeMap<Stage, VecDeque<Point>>,
+    /// The stage of the last point that was handed out.
+    stage: Option<Stage>,
+    causes: KnownCauses,
     left_out: Vec<Point>,
     /// The points that were handed out.
     started: Vec<Point>,
@@ -59,11 +72,11 @@ impl Schedule {
     /// `points` are planned from the run without faults.
     pub fn new(points: Vec<Point>, is_exhaustive: bool) -> Self {
         let mut schedule = Self { is_exhaustive, ..Self::default() };
-        for point in likeliest_first(points) {
+        for (wave, point) in likeliest_first(points) {
             if point.is_optional() && !is_exhaustive && schedule.waiting() >= SMALL_PLAN {
                 schedule.left_out.push(point);
             } else {
-                schedule.enqueue(point);
+                schedule.enqueue_in(wave, point);
             }
         }
         schedule
@@ -95,8 +108,11 @@ impl Schedule {
                 self.applied += 1;
             }
 
-            let point = self.waiting.values_mut().find_map(VecDeque::pop_front)?;
-            if self.admit(&point) {
+            let (stage, point) = self.waiting.iter_mut().find_map(|(stage, it)| Some((*stage, it.pop_front()?)))?;
+            if !stage.is_postponed && self.must_postpone(&point) {
+                self.waiting.entry(Stage { is_postponed: true, ..stage }).or_default().push_back(point);
+            } else if self.admit(&point) {
+                self.stage = Some(stage);
                 self.started.push(point.clone());
                 return Some(point);
             }
@@ -138,14 +154,26 @@ impl Schedule {
     }
 
     fn enqueue(&mut self, point: Point) {
-        let round = if point.follows_crashes() { Round::Late } else { point.round };
-        self.waiting.entry(round).or_default().push_back(point);
+        self.enqueue_in(Wave::Rest, point);
+    }
+
+    fn enqueue_in(&mut self, wave: Wave, point: Point) {
+        let (round, wave) = if point.follows_crashes() { (Round::Late, Wave::Rest) } else { (point.round, wave) };
+        self.waiting.entry(Stage { is_postponed: false, round, wave }).or_default().push_back(point);
+    }
+
+    fn must_postpone(&self, point: &Point) -> bool {
+        let mut postponed = self.waiting.iter().filter(|(stage, _)| stage.is_postponed).flat_map(|(_, points)| points);
+        let awaits_crash = point.follows_crashes() && postponed.any(|other| other.fault.kills_client());
+        awaits_crash || self.causes.explain(point)
     }
 
     fn needs_result(&self) -> bool {
         let pending = &self.started[self.applied..];
         match self.waiting.iter().find(|(_, points)| !points.is_empty()) {
-            Some((round, _)) => *round >= Round::Late && pending.iter().any(Point::extends_plan),
+            Some((next, _)) if next.round >= Round::Late => pending.iter().any(Point::extends_plan),
+            Some((next, _)) if next.round > Round::Typical => false,
+            Some((next, _)) => self.stage != Some(*next) && !pending.is_empty(),
             None => !pending.is_empty(),
         }
     }
@@ -161,6 +189,9 @@ impl Schedule {
 
     fn apply(&mut self, index: usize, result: PointResult) {
         let point = &self.started[index];
+        if result.has_failed && point.steps.len() == 1 {
+            self.causes.add(point, result.never_reconnects);
+        }
         if result.has_failed && point.round == Round::Typical {
             self.has_failed_crash |= point.fault.kills_client() || point.fault == PointFault::KillServer;
             if point.fault == PointFault::KillAfter && point.site.is_some() {
@@ -205,21 +236,4 @@ impl Schedule {
         points[..count].iter().for_each(|point| self.enqueue(point.clone()));
         self.left_out.extend_from_slice(&points[count..]);
     }
-}
-
-/// Sorts the points so that every handler gets its likeliest faults once, before any gets one of them again.
-fn likeliest_first(mut points: Vec<Point>) -> Vec<Point> {
-    points.shared_sort_by_key(|point| point.rank);
-
-    let mut counts = BTreeMap::new();
-    let mut ranked = Vec::new();
-    for point in points {
-        let handler = point.request.as_ref().map_or(&point.event, |request| &request.row.work);
-        let earlier = counts.entry((point.round, handler.clone(), point.slug())).or_insert(0);
-        ranked.push((point.rank + REPETITION_RANK * *earlier, point));
-        *earlier += 1;
-    }
-
-    ranked.shared_sort_by_key(|(rank, point)| (point.round, *rank));
-    ranked.into_iter().map(|(_, point)| point).collect()
 }

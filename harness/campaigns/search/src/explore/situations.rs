@@ -384,7 +384,7 @@ impl SituationPlanner<'_> {
             event: format!("{name} as a {role}"),
             condition: format!("{name} {} and {what}", class.predicate),
             subject: role.to_owned(),
-            site: Some(EventSite { trigger, route: class.route.clone(), fault, is_common: false }),
+            site: Some(EventSite { trigger, route: class.route.clone(), fault, is_common: false, is_suggested: false }),
             ..point
         })
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_bridge::internal::Reuse;
+use ferret_bridge::internal::{Effort, Reuse};
 use ferret_live::internal::output_of;
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
@@ -71,6 +71,8 @@ pub(crate) struct Measurements {
 struct Measurement {
     name: &'static str,
     runs: usize,
+    /// Also counts the references and the confirmations of those runs.
+    effort: Effort,
     wall: Duration,
     /// Includes the application's processes.
     cpu: Duration,
@@ -152,7 +154,7 @@ impl<S: Simulate> Bench<'_, S> {
         let meter = CpuMeter::new(self.simulate);
         let run = |steps: &Vec<String>| {
             let scenario = with_fault_steps(&copy.scenario, steps, self.seed).expect("the planner's steps are valid");
-            let request = RunRequest { reuse, ..RunRequest::new(&scenario, self.seed) };
+            let request = RunRequest { reuse, is_point: true, ..RunRequest::new(&scenario, self.seed) };
             simulate_on_new_thread(&meter, request, self.interrupt).record.verdict()
         };
         let next = AtomicUsize::new(1);
@@ -160,6 +162,7 @@ impl<S: Simulate> Bench<'_, S> {
         let work = || std::iter::from_fn(take).map(run).fold(Verdict::Pass, Verdict::max);
 
         let began = now();
+        let effort_before = self.simulate.effort();
         let own_cpu_before = own_cpu().ok_or(Skipped::NoCpuTime)?;
         let first = run(&timelines[0]);
         let verdict = thread::scope(|scope| {
@@ -170,7 +173,8 @@ impl<S: Simulate> Bench<'_, S> {
         let ferret_cpu = own_cpu().ok_or(Skipped::NoCpuTime)? - own_cpu_before;
         // A run that could not start has no time of processes.
         let cpu = meter.total().map_or(ferret_cpu, |total| total.0.max(ferret_cpu));
-        Ok(Measurement { name, runs: timelines.len(), wall, cpu, ferret_cpu, verdict })
+        let effort = self.simulate.effort().since(effort_before);
+        Ok(Measurement { name, runs: timelines.len(), effort, wall, cpu, ferret_cpu, verdict })
     }
 }
 
@@ -205,6 +209,9 @@ impl Measurements {
             "application", "runs", "wall", "CPU/run", "Ferret", "processes", "runs/CPU minute"
         )];
         rows.extend(self.all().map(Measurement::row));
+        let Measurement { runs, effort, .. } = self.with_snapshots;
+        let simulated = effort.simulated.as_secs_f64();
+        rows.push(format!("explore: {} simulations and {simulated:.0} simulated seconds for {runs} runs", effort.runs));
         rows.push(format!("snapshots: {:.2}x the failure points per CPU minute", self.snapshot_speedup()));
         rows.push(format!("two jobs: {:.2}x the failure points per minute of wall time", self.two_jobs_speedup()));
         rows.extend(self.calls.rows());
@@ -248,6 +255,8 @@ impl Measurement {
         json!({
             "figure": self.name,
             "runs": self.runs,
+            "simulations": self.effort.runs,
+            "simulated_seconds": self.effort.simulated.as_secs_f64(),
             "wall_seconds": self.wall.as_secs_f64(),
             "cpu_seconds": self.cpu.as_secs_f64(),
             "ferret_cpu_seconds": self.ferret_cpu.as_secs_f64(),

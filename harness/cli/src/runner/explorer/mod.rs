@@ -8,6 +8,7 @@ mod search;
 
 use std::{io, path::Path};
 
+use ferret_bridge::internal::Effort;
 use ferret_flow::Flow;
 use ferret_live::{LiveError, internal::unsupported_thresholds};
 use ferret_model::{Scenario, faults::Capability};
@@ -58,7 +59,13 @@ impl<'a> Explorer<'a> {
     /// # Errors
     /// If a live run fails.
     pub(crate) fn run(&self, streams: &mut Streams<'_>, report: &mut Report<'_>) -> Result<Exploration, LiveError> {
+        let effort_before = self.effort();
         let mut evidence = execution::execute(self, streams, report)?;
+        if let Some((before, after)) = effort_before.zip(self.effort()) {
+            let Effort { runs, simulated } = after.since(before);
+            evidence.runs = runs;
+            evidence.simulated_seconds = simulated.as_secs_f64();
+        }
         if self.slice.is_some() {
             let artifacts = self.trials.artifacts;
             let file = artifacts.folder().join(PART_FILE);
@@ -73,6 +80,13 @@ impl<'a> Explorer<'a> {
             exploration.record.untested.extend(notes);
         }
         Ok(exploration)
+    }
+
+    fn effort(&self) -> Option<Effort> {
+        match self.backend {
+            Backend::Live(_) => None,
+            Backend::Simulation(simulator) => Some(simulator.effort_so_far()),
+        }
     }
 
     fn can_kill_nodes(&self) -> bool {

@@ -21,6 +21,8 @@ impl Plan {
 /// Returns the evidence of the whole exploration. The plan and the run without faults are those of `first`.
 pub(crate) fn join(first: Evidence, others: Vec<Evidence>) -> Evidence {
     let mut whole = Evidence { plan: first.plan, without_faults: first.without_faults, ..Evidence::default() };
+    whole.runs = first.runs + others.iter().map(|part| part.runs).sum::<u64>();
+    whole.simulated_seconds = first.simulated_seconds + others.iter().map(|part| part.simulated_seconds).sum::<f64>();
     let all = first.points.into_iter().chain(others.into_iter().flat_map(|part| part.points));
     let mut stored: Vec<PlannedPoint> = all.collect();
 

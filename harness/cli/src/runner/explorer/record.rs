@@ -8,7 +8,8 @@ use ferret_reports::{
     CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, Verdict,
 };
 use ferret_search::internal::{
-    Coverage, DataCoverage, Diagnosis, Explored, Point, PointResult, causes, row_details, warnings,
+    Coverage, DataCoverage, Diagnosis, Explored, Point, PointResult, causes, row_details, step_after_failed_start,
+    step_without_remedy, warnings,
 };
 use serde::{Deserialize, Serialize};
 use warren_collections::{CollectTree, SharedSort};
@@ -28,6 +29,11 @@ pub(crate) struct Evidence {
     pub(crate) points: Vec<PlannedPoint>,
     /// Describes the points that the schedule has left out.
     pub(super) left_out: Vec<String>,
+    /// See [`ExplorationRecord::runs`]. Zero in real time.
+    #[serde(default)]
+    pub(super) runs: u64,
+    #[serde(default)]
+    pub(super) simulated_seconds: f64,
 }
 
 /// The plan from the run without faults. It is empty unless that run has passed.
@@ -60,6 +66,9 @@ pub(crate) struct PlannedPoint {
     /// Has only the comparison of the data.
     pub(super) application: ApplicationRecord,
     pub(super) stacks: Option<Vec<String>>,
+    /// A difference of the data, if the run was interrupted before that was decided.
+    #[serde(default)]
+    pub(super) provisional: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,6 +97,7 @@ impl PlannedPoint {
             application: ApplicationRecord::default(),
             outage_gap: None,
             stacks: None,
+            provisional: None,
         }
     }
 }
@@ -97,6 +107,10 @@ impl Evidence {
         let mut record = self.matrix();
         record.scenario.clone_from(&scenario.name);
         record.events = self.plan.events;
+        record.runs = (self.runs > 0).then_some(self.runs);
+        record.simulated_seconds = record.runs.map(|_| self.simulated_seconds.round());
+        record.next_step = self.without_faults.as_ref().and_then(step_after_failed_start);
+        record.provisional.extend(self.points.iter().flat_map(|planned| planned.provisional.clone()));
         self.add_findings(&mut record, &scenario.application);
         self.add_gaps(&mut record, &scenario.application, scope);
         let shortfall = note_untested_points(&mut record, self.without_faults.as_ref(), scope);
@@ -168,7 +182,7 @@ impl Evidence {
         record.causes = causes_of(&tried);
         for first in record.causes.iter().map(|cause| cause.points[0]) {
             let example = tried[first].planned;
-            record.cause_details.push(cause_details(first, &example.diagnosis));
+            record.cause_details.push(cause_details(first, &tried[first]));
 
             let mut stacks = CauseStacks::default();
             stacks.point = first;
@@ -224,11 +238,13 @@ fn causes_of(tried: &[Tried<'_>]) -> Vec<FailureCause> {
     causes
 }
 
-fn cause_details(point: usize, diagnosis: &Diagnosis) -> CauseDetails {
+fn cause_details(index: usize, Tried { planned, run, .. }: &Tried<'_>) -> CauseDetails {
+    let PlannedPoint { point, diagnosis, .. } = planned;
     let mut details = CauseDetails::default();
-    details.point = point;
+    details.point = index;
     details.remedy = diagnosis.advice.as_ref().map(|advice| advice.remedy.clone());
     details.observations.clone_from(&diagnosis.observations);
+    details.next_step = diagnosis.advice.is_none().then(|| step_without_remedy(point, run));
     details
 }
 

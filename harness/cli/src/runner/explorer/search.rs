@@ -3,7 +3,7 @@
 use ferret_app::internal::Observations;
 use ferret_flow::Flow;
 use ferret_model::{Scenario, application::Application};
-use ferret_record::{RunRecord, Verdict};
+use ferret_record::{FindingName, RunRecord, Verdict};
 use ferret_search::internal::{
     FailedRun, Failover, KnownTraffic, Observed, Planner, Point, PointResult, Reaction, Schedule, SituationPlanner,
 };
@@ -101,6 +101,15 @@ impl<'a> Search<'a> {
             *diagnosis = FailedRun { application, point, run, events, traffic, baseline, flow, processes }.diagnose();
         }
 
+        let PlannedPoint { point, provisional, .. } = &mut self.evidence.points[index];
+        let describe = |difference| {
+            format!(
+                "If {}, {difference}. Further runs may explain that. To decide it: `{}`",
+                point.condition, run.replay
+            )
+        };
+        *provisional = observations.provisional.as_ref().filter(|_| run.verdict() == Verdict::Incomplete).map(describe);
+
         let mut result = self.result_of(&self.evidence.points[index].point, run, observations);
         let planned = &mut self.evidence.points[index];
         if run.verdict() == Verdict::Pass
@@ -116,7 +125,12 @@ impl<'a> Search<'a> {
 
     fn result_of(&self, point: &Point, run: &RunRecord, observations: &Observations) -> PointResult {
         if run.verdict() != Verdict::Pass || run.faults.iter().any(|fault| !fault.bit) {
-            return PointResult { has_failed: run.verdict() == Verdict::Violated, ..PointResult::default() };
+            let never_reconnects = run.violated().any(|result| result.name == FindingName::Returns);
+            return PointResult {
+                has_failed: run.verdict() == Verdict::Violated,
+                never_reconnects,
+                ..PointResult::default()
+            };
         }
         let Some(began) = run.faults.iter().filter_map(|fault| fault.began_ns).min() else {
             return PointResult::default();
@@ -129,7 +143,7 @@ impl<'a> Search<'a> {
         if self.is_deep {
             next.extend(planner.second_faults(point, &observations.events, began));
         }
-        PointResult { has_failed: false, reaction: Some(Reaction::of(&observations.flow)), next }
+        PointResult { reaction: Some(Reaction::of(&observations.flow)), next, ..PointResult::default() }
     }
 
     pub(super) fn finish(mut self) -> Evidence {

@@ -60,6 +60,8 @@ struct HeldLine {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     CrashLoop(String),
+    /// With the table.
+    Provisional(String),
     Slowness(slowness::Kind),
 }
 
@@ -178,6 +180,11 @@ impl StatusDisplay {
                 Notice::FurtherRun => {
                     self.speaker = Some(job);
                     self.print_next(format!("--- {label}: a further run"));
+                }
+                Notice::Provisional { table, sentence } => {
+                    if self.topics.insert(Topic::Provisional(table)) {
+                        self.remark(&format!("provisional, in {label}: {sentence}. Further runs will decide that"));
+                    }
                 }
                 Notice::CrashLoop { process, how, last_line } => {
                     let output = last_line.map_or("It has no output".to_owned(), |it| format!("Its last line: {it}"));

@@ -61,6 +61,11 @@ pub enum Notice {
     },
     /// The following output belongs to a further run.
     FurtherRun,
+    /// A table differs from that of a run without faults. Further runs may still explain it.
+    Provisional {
+        table: String,
+        sentence: String,
+    },
     /// A process has crashed repeatedly before the first fault. `how` is a predicate: "exited with status 1".
     CrashLoop {
         process: String,

@@ -357,6 +357,12 @@ impl Child for Process {
         LostWrites { bytes: loss.bytes, changes: loss.changes }
     }
 
+    fn write_ages(&self) -> Vec<Duration> {
+        let name = self.programs.state.borrow().processes[&self.id].launch.name.clone();
+        let times = self.programs.call(|supervisor| supervisor.write_times(&name));
+        times.into_iter().map(|time| self.programs.now().saturating_sub(time)).collect()
+    }
+
     fn sleeps(&self) -> Vec<Sleep> {
         let waits = self.programs.call(|supervisor| supervisor.timed_waits(self.id)).into_iter();
         waits.map(|wait| Sleep { remaining: wait.remaining, waits_for_io: wait.waits_for_io }).collect()

@@ -101,6 +101,11 @@ impl Clock {
         self.epoch + self.visible
     }
 
+    /// Returns the time of the simulation that the programs see, without advancing it.
+    pub fn elapsed(&self) -> Nanos {
+        self.visible
+    }
+
     /// Returns the monotonic clock, without advancing it.
     pub fn monotonic(&self) -> Nanos {
         UPTIME + self.visible

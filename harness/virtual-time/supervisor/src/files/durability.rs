@@ -101,9 +101,18 @@ impl Files {
     pub fn note_writer(&mut self, context: &Context, fd: u64, file: FileId) {
         let command = context.command.name();
         let is_of_run = || self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))).is_some();
-        if !self.writers.knows(file, command) && is_of_run() {
+        if !self.writers.knows(file, command) {
+            if !is_of_run() {
+                return;
+            }
             self.writers.note(file, command);
         }
+        self.writers.note_time(command, context.clock.elapsed());
+    }
+
+    /// Returns the times of the simulation at which a command has written files of the run.
+    pub fn write_times(&self, command: &str) -> &[Nanos] {
+        self.writers.times(command)
     }
 
     pub(super) fn note_open(&mut self, context: &Context, at: PathAt) {

@@ -2,7 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{guest::FileId, kernel::Restored};
+use warren_collections::SharedSort;
+
+use crate::{clock::Nanos, guest::FileId, kernel::Restored};
+
+/// The writes within this time count as one, such as those of a transaction and its journal.
+const BURST: Nanos = 20_000_000;
+/// A snapshot copies the times, so a command has at most this many. The last one is always that of its last burst.
+const BURSTS_MAX: usize = 1_000;
 
 /// For each file of the run that was written after the start-up, the names of the commands that have ever
 /// opened it.
@@ -13,6 +20,8 @@ pub(super) struct Writers {
     files: BTreeMap<FileId, FileUse>,
     /// This is kept apart from `files`, because a snapshot drops the ids of deleted files.
     pub sets: FileWriters,
+    /// For each command, when it has begun each burst of writes.
+    bursts: BTreeMap<String, Vec<Nanos>>,
 }
 
 #[derive(Clone, Default)]
@@ -36,6 +45,20 @@ impl Writers {
         self.sets.insert(known.commands.clone());
     }
 
+    pub fn note_time(&mut self, command: &str, now: Nanos) {
+        if self.times(command).last().is_some_and(|last| now < last + BURST) {
+            return;
+        }
+
+        let times = self.bursts.entry(command.to_owned()).or_default();
+        times.truncate(BURSTS_MAX - 1);
+        times.push(now);
+    }
+
+    pub fn times(&self, command: &str) -> &[Nanos] {
+        self.bursts.get(command).map_or(&[], Vec::as_slice)
+    }
+
     /// Notes that a command opens a file of the run for reading.
     pub fn note_reader(&mut self, file: FileId, command: &str) {
         let known = self.files.entry(file).or_default();
@@ -57,5 +80,11 @@ impl Writers {
     pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
         self.files.extend(restored.files(&saved.files));
         self.sets.extend(saved.sets.iter().cloned());
+        for (command, saved_times) in &saved.bursts {
+            let times = self.bursts.entry(command.clone()).or_default();
+            times.extend(saved_times);
+            times.shared_sort();
+            times.dedup();
+        }
     }
 }

@@ -172,6 +172,12 @@ impl Session {
         waits
     }
 
+    /// Returns when the commands with this name have written files of the run, in order.
+    pub fn write_times(&mut self, command: &str) -> Vec<Duration> {
+        let Reply::Times(times) = self.call(Request::WriteTimes(command.to_owned())) else { return Vec::new() };
+        times
+    }
+
     /// Returns when a program can next run for another reason than one of the `postponed` timeouts.
     pub fn next_work(&mut self, postponed: Timeouts) -> Option<Duration> {
         let Reply::Time(time) = self.call(Request::NextWork(postponed)) else { return None };

@@ -49,6 +49,8 @@ pub(super) enum Request {
     /// With the ticket.
     FinishSync(ProcessId, u64, SyncOutcome),
     TimedWaits(ProcessId),
+    /// With the name of the command.
+    WriteTimes(String),
     NextWork(Timeouts),
     SetHosts(Box<HostTable>),
     CloseNetwork(Box<Allowed>),
@@ -83,6 +85,7 @@ pub(super) enum Reply {
     Lookups(Lookups),
     Step(Step, StepDetails),
     TimedWaits(Vec<TimedWait>),
+    Times(Vec<Duration>),
     Time(Option<Duration>),
     Bytes(Vec<u8>),
     Count(usize),
@@ -171,6 +174,7 @@ impl Request {
             Self::WrittenFiles => Ok(Reply::WrittenFiles(supervisor.written_files())),
             Self::WrittenPaths => Ok(Reply::Paths(supervisor.written_paths())),
             Self::Inspect(command) => Ok(Reply::Inspection(supervisor.inspect(command))),
+            Self::WriteTimes(ref command) => Ok(Reply::Times(supervisor.write_times(command))),
             Self::Lookups(ref command) => Ok(Reply::Lookups(supervisor.lookups(command))),
             Self::Dial(id) => Ok(Reply::Dial(supervisor.dial(id))),
             Self::Link(command) => done(|| supervisor.link(command)),

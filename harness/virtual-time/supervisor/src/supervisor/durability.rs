@@ -75,6 +75,11 @@ impl Supervisor {
         self.files.writers()
     }
 
+    /// Returns the times of the simulation at which a command has begun each burst of writes to the run's files.
+    pub(crate) fn write_times(&self, command: &str) -> Vec<std::time::Duration> {
+        self.files.write_times(command).iter().copied().map(std::time::Duration::from_nanos).collect()
+    }
+
     pub(crate) fn file_usage(&self) -> FileUsage {
         self.files.usage()
     }

@@ -250,7 +250,7 @@ fn a_cancel_is_blamed_only_if_the_process_did_not_subscribe_again() {
 }
 
 #[test]
-fn a_finding_gives_its_remedy_only_if_it_is_alone_and_its_process_went_on() {
+fn a_cause_has_the_remedy_of_its_finding_unless_the_broker_has_failed() {
     let finding = |name: &str, who: &str| {
         let mut result = violation(name, "1 was lost");
         result.witness =
@@ -260,7 +260,7 @@ fn a_finding_gives_its_remedy_only_if_it_is_alone_and_its_process_went_on() {
     };
     let after_nack = |findings| remedy("publish-nack", &run(findings), &Traffic::default());
     assert_eq!(after_nack(vec![finding("app-retries", "relay")]), Some(Remedy::PublishUntilConfirmed));
-    assert_eq!(after_nack(vec![finding("app-retries", "web")]), None);
-    assert_eq!(after_nack(vec![finding("app-retries", "relay"), finding("app-resumes", "relay")]), None);
+    let both = vec![finding("app-retries", "relay"), finding("app-resumes", "relay")];
+    assert_eq!(after_nack(both), Some(Remedy::PublishUntilConfirmed));
     assert_eq!(after_nack(vec![finding("no-confirmed-loss", "relay")]), None);
 }

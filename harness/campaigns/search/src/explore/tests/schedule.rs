@@ -7,7 +7,7 @@ use ferret_flow::{
 use ferret_record::PointFault;
 
 use super::*;
-use crate::explore::{reaction::Reaction, recovery::KnownTraffic};
+use crate::explore::{order::Family, reaction::Reaction, recovery::KnownTraffic};
 
 /// The queue of a handler, or `BACKGROUND`, and its statements.
 type Activity<'a> = (&'a str, &'a str);
@@ -163,6 +163,35 @@ fn control_traffic_gets_one_late_point_and_no_requests() {
 fn every_handler_gets_a_fault_before_any_gets_it_again() {
     let tried = run_all(&mut Schedule::new(large_plan(), false), 1, |_| PointResult::default());
     assert_eq!(required(&tried, PointFault::LoseReply), [["COMMIT"; 12], ["INSERT log"; 12]].concat());
+}
+
+/// The plan of a relay, of which only the kinds of events are kept.
+fn relay_plan(kinds: &[MessageCounter]) -> Vec<Point> {
+    let mut events = events(3, |_| String::new());
+    events.retain(|event| kinds.contains(&event.kind));
+    plan_with(&[], |planner| planner.first_faults(&events))
+}
+
+#[test]
+fn a_consumer_with_automatic_acks_is_crashed_first() {
+    let first = |kinds| Schedule::new(relay_plan(kinds), false).next_point().unwrap().slug();
+    assert_eq!(first(&[MessageCounter::Published, MessageCounter::Delivered]), "relay-delivery-crash-after");
+    assert_eq!(first(&MessageCounter::ALL), "relay-ack-cut");
+}
+
+#[test]
+fn the_further_points_of_a_known_cause_come_last_with_any_number_of_jobs() {
+    let run = |point: &Point| {
+        let is_cut = point.family() == Family::LostConnection;
+        PointResult { has_failed: is_cut, never_reconnects: is_cut, ..PointResult::default() }
+    };
+    let plan = relay_plan(&MessageCounter::ALL);
+    let tried = run_all(&mut Schedule::new(plan.clone(), false), 1, run);
+    assert_eq!(tried.len(), plan.len());
+    assert_eq!(run_all(&mut Schedule::new(plan, false), 5, run), tried);
+
+    let has_failed = Vec::from_iter(tried.iter().map(|point| run(point).has_failed));
+    assert!(has_failed[0] && has_failed[1..].is_sorted() && has_failed[has_failed.len() - 2], "{has_failed:?}");
 }
 
 #[test]

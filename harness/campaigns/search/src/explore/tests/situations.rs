@@ -144,6 +144,7 @@ fn follow_ups_precede_edges_and_no_tag_is_blamed_for_an_early_ack() {
     for acks_early in [false, true] {
         let mut schedule = Schedule::new(plan(&scenario("always"), true).0, true);
         let next = run_all(&mut schedule, 1, |point| PointResult {
+            never_reconnects: false,
             has_failed: acks_early && point.slug() == "relay-ack-crash-after",
             reaction: None,
             next: follow_ups(std::slice::from_ref(point)),

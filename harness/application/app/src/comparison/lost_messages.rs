@@ -1,0 +1,150 @@
+//! A lost publish, or a message with an automatic ack, is no failure if its work was done after all: before the fault,
+//! by a retry under a new id, by a repeated request, or by a sweep of a table. The wire cannot show that, and equal
+//! data can.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_flow::{Call, Flow, Origin, Outcome, Work};
+use ferret_record::{ExcuseKind, FindingName, InvariantResult, RunRecord};
+use warren_collections::{CollectTree, SharedSort};
+
+use super::{Baseline, Comparison};
+
+pub(super) fn is_about_lost_message(result: &InvariantResult) -> bool {
+    matches!(result.finding_name(), Some(FindingName::Confirms | FindingName::Retries | FindingName::Acks))
+}
+
+impl Comparison<'_> {
+    /// Call this only if the compared data equals that of a reference, and no check has failed.
+    pub(super) fn lower_lost_messages(&self, record: &mut RunRecord, has_gaps: bool) {
+        // Only the scenario's checks can stand for the data that was not compared.
+        if has_gaps && self.scenario.application.checks.is_empty() {
+            return;
+        }
+
+        let Some(Ok(data)) = &self.observations.data else { return };
+        let Some(Baseline { flow, data: Some((usual, _)) }) = self.baseline else { return };
+
+        // Equal data says nothing about a message whose work leaves no data, or only data that is ignored.
+        // The results of Celery, which `ferret init` leaves out, never count as the work of a message.
+        let is_own = |pattern: &String| !ferret_catalog::celery::IGNORED_DATA.contains(&pattern.as_str());
+        let ignores_data = has_gaps || self.scenario.application.data.ignored.iter().any(is_own);
+        let shows_work = |queue: &str| {
+            !ignores_data && !self.may_hide_loss && is_each_message_written(queue, flow, &usual.file_writes)
+        };
+        for (kind, count) in &usual.messages {
+            let has_all = data.messages.get(kind).is_some_and(|own| own >= count);
+            if !has_all && !shows_work(&kind.queue) {
+                return;
+            }
+        }
+        let mut automatic = data.automatic.union(&usual.automatic).peekable();
+        let shows_automatic_work = automatic.peek().is_some() && automatic.all(|kind| shows_work(&kind.queue));
+
+        record.invariants.amend(|result| {
+            let is_configured = self.scenario.expect.severities.keys().any(|name| result.name == *name);
+            let is_unproven = result.name == FindingName::Acks && !shows_automatic_work;
+            if !is_about_lost_message(result) || !result.is_violated() || is_configured || is_unproven {
+                return;
+            }
+
+            let kind = if result.name == FindingName::Retries {
+                ExcuseKind::DoneAfterAll
+            } else {
+                ExcuseKind::DoneUnconfirmed
+            };
+            let circumstance = "The data is the same as without faults, so the work was done after all";
+            result.excuse(kind.because(circumstance));
+            result.finding.circumstances.push(circumstance.to_owned());
+        });
+    }
+}
+
+/// Returns whether each message of a queue has led to a write in the run without faults.
+fn is_each_message_written(queue: &str, flow: &Flow, file_writes: &BTreeMap<String, Vec<u64>>) -> bool {
+    let works = flow.works.iter().zip(flow.calls_by_work()).filter(|(work, _)| is_delivery_from(queue, work));
+    let mut has_message = false;
+    let mut doubtful = BTreeSet::new();
+    for (work, calls) in works {
+        has_message = true;
+        if !calls.iter().any(|index| is_stored(&flow.calls[*index])) {
+            doubtful.insert(&work.peer.process);
+        }
+    }
+
+    let has_writes = |process: &&String| {
+        let files = file_writes.get(*process).map_or(&[][..], Vec::as_slice);
+        has_write_for_each_message(process, queue, flow, files)
+    };
+    has_message && doubtful.iter().all(has_writes)
+}
+
+/// A write to a file belongs to no known message, and a sweep can do the work of a message that is still on its way.
+/// So each message only needs a separate write of its consumer, after its publish and before any other kind of work.
+fn has_write_for_each_message(process: &str, queue: &str, flow: &Flow, file_writes: &[u64]) -> bool {
+    let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
+    let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
+    let mut writes = Vec::from_iter(transactions.collect_map().into_values().chain(file_writes.iter().copied()));
+    writes.shared_sort();
+    let mut writes = writes.into_iter();
+
+    let works = Vec::from_iter(flow.works.iter().filter(|work| work.peer.process == process && !work.is_control()));
+    let mut kinds = works.chunk_by(|one, next| flow.name_of(one) == flow.name_of(next)).peekable();
+    while let Some(of_one_kind) = kinds.next() {
+        let other_work = kinds.peek().map_or(u64::MAX, |works| works[0].began.at_ns);
+        for work in of_one_kind.iter().filter(|work| is_delivery_from(queue, work)) {
+            let published = flow.message_of(work).map_or(work.began, |message| message.published);
+            if writes.find(|at| *at >= published.at_ns).is_none_or(|at| at >= other_work) {
+                return false;
+            }
+        }
+    }
+    true
+}
+
+fn is_delivery_from(name: &str, work: &Work) -> bool {
+    matches!(&work.origin, Origin::Delivery { queue, .. } if queue == name)
+}
+
+fn is_stored(call: &Call) -> bool {
+    let is_result_of_celery = call.request.object().is_some_and(ferret_catalog::celery::is_table);
+    call.is_write() && call.outcome == Outcome::Committed && !is_result_of_celery
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_flow::{Instant, Peer, Transit};
+
+    use super::*;
+
+    /// A worker gets a message from each of these queues, 100 ns apart, and writes files at these times.
+    fn is_written(queues: &[&str], file_writes: &[u64]) -> bool {
+        let mut flow = Flow::default();
+        for (number, queue) in (0..).zip(queues) {
+            let origin = Origin::Delivery {
+                message: None,
+                queue: (*queue).to_owned(),
+                is_redelivery: false,
+                is_acked: true,
+                transit: Transit::default(),
+                answer: None,
+            };
+            let peer = Peer { process: "worker".to_owned(), group: "worker".to_owned() };
+            flow.works.push(Work { peer, origin, began: Instant::end_of(100 * number), ended: None });
+        }
+        is_each_message_written("mails", &flow, &BTreeMap::from([("worker".to_owned(), file_writes.to_vec())]))
+    }
+
+    #[test]
+    fn each_message_needs_a_later_write_of_its_own() {
+        assert!(is_written(&["mails", "mails"], &[150, 300]));
+        assert!(!is_written(&["mails", "mails"], &[150]));
+        assert!(!is_written(&["mails", "mails"], &[10, 20]));
+    }
+
+    #[test]
+    fn the_write_for_another_queue_does_not_count() {
+        assert!(is_written(&["mails", "bills"], &[10, 110]));
+        assert!(!is_written(&["mails", "bills"], &[110, 120]));
+    }
+}

@@ -1,0 +1,108 @@
+//! Tests of how long a run waits, and of consumers with automatic acks.
+
+use super::Shop;
+
+const WORKER: &str = r#"
+import os, select, socket, sqlite3, time
+from amqp import Channel, short
+BUG = "BUG" in os.environ
+db = sqlite3.connect("shop.db", isolation_level=None)
+db.execute("create table if not exists jobs (name unique, status)")
+def set_status(name, status): db.execute("insert or replace into jobs values (?, ?)", [name, status])
+def pause(seconds):
+    # Like an event loop, it hides its timer behind a shorter one.
+    for _ in range(seconds): select.select([idle], [], [], 1)
+idle, peer = socket.socketpair()
+channel = Channel("orders")
+channel.socket.settimeout(None)
+"#;
+const AUTOMATIC: &str = r#"channel.call(60, 20, b"\0\0" + short("orders") + short("c") + b"\2\0\0\0\0")"#;
+
+const SCENARIO: &str = r#"
+version = 1
+name = "shop"
+cluster.nodes = 1
+run.duration = "2s"
+processes = [{ name = "worker", command = ["python3", "worker.py"], restart = "always" }]
+load = [{ publish = { queue = "orders", id = "order-{n}" }, body = "order-{n}", count = 3 }]
+application.compare-data = "exact"
+"#;
+const CRASH: &str = "{ after = { delivered = 2, process = 'worker' }, delay = '20ms', kill = { process = 'worker' } }";
+
+fn worker(code: &str, step: &str) -> Shop {
+    let shop = Shop::with("");
+    shop.0.write("shop.toml", &format!("{SCENARIO}timeline.steps = [{step}]"));
+    shop.0.write("worker.py", &format!("{WORKER}{}", code.replace("AUTOMATIC", AUTOMATIC)));
+    shop
+}
+
+fn virtual_seconds(shop: &Shop) -> f64 {
+    shop.record()["virtual_seconds"].as_f64().unwrap()
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn automatic_acks_are_a_warning_if_a_sweep_finishes_the_work_and_the_run_needs_no_long_wait() {
+    let code = r#"
+AUTOMATIC
+for (name,) in [] if BUG else db.execute("select name from jobs").fetchall(): set_status(name, "done")
+while True:
+    name = channel.receive()[1]; set_status(name, "running"); time.sleep(0.05); set_status(name, "done")
+"#;
+    let shop = worker(code, CRASH);
+    shop.expect("ferret run shop.toml", 0, "warning app-acks");
+    assert!(virtual_seconds(&shop) < 60.0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "jobs.status of `order-2` is `running`");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn automatic_acks_fail_if_the_work_leaves_no_data() {
+    let code = "set_status('start', 'done')\nAUTOMATIC\nwhile True: channel.receive(); time.sleep(0.05)";
+    worker(code, CRASH).expect("ferret run shop.toml", 100, "app-acks is violated");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn work_that_follows_an_unusual_pause_is_still_compared() {
+    let code = r#"
+is_restart = db.execute("select * from jobs").fetchall()
+AUTOMATIC
+for _ in range(1 if is_restart else 3): set_status(channel.receive()[1], "running")
+pause(100)
+db.execute("update jobs set status = ?", ["lost" if BUG and is_restart else "done"])
+time.sleep(1e6)
+"#;
+    let shop = worker(code, CRASH);
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "(app-effects is violated)");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_consumer_that_has_lost_its_connection_gets_a_long_wait_only_if_its_job_may_be_long() {
+    let code = r#"
+channel.consume()
+try:
+    while True: tag, name = channel.receive(); pause(5); channel.ack(tag)
+except Exception: pause(5000)
+"#;
+    let cut_at = |nth: u32| {
+        let step =
+            format!("{{ after = {{ delivered = {nth}, process = 'worker' }}, reset = {{ process = 'worker' }} }}");
+        let shop = worker(code, &step);
+        shop.expect("ferret run shop.toml", 100, "never reconnected");
+        virtual_seconds(&shop)
+    };
+    assert!(cut_at(2) < 400.0);
+    // No job has ended, so the run has not seen how long one takes.
+    assert!(cut_at(1) > 3_900.0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_failure_without_faults_says_how_to_explore_despite_it() {
+    let shop = worker("channel.consume()\nchannel.receive()\ntime.sleep(1e6)", "");
+    let output = shop.run("ferret explore shop.toml", 100);
+    assert!(output.contains("app-unacked = \"warn\"") && output.contains("no point was tested"), "{output}");
+}
