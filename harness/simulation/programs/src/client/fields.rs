@@ -1,5 +1,7 @@
 //! Writes the body of a message, and turns a received message into the fields of an observation.
 
+use std::ops::RangeInclusive;
+
 use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
@@ -45,7 +47,7 @@ pub(super) fn add_content(shared: &Shared, observed: &mut Observed, properties: 
         ("reply-to", reply_to),
         ("expiration", text(properties.expiration().as_ref())),
         ("message-id", text(properties.message_id().as_ref())),
-        ("timestamp", properties.timestamp().map(|seconds| shared.show_time(seconds, 1))),
+        ("timestamp", properties.timestamp().map(|seconds| shared.show_time(seconds))),
         ("type", text(properties.kind().as_ref())),
         ("user-id", text(properties.user_id().as_ref())),
         ("app-id", text(properties.app_id().as_ref())),
@@ -57,18 +59,16 @@ pub(super) fn add_content(shared: &Shared, observed: &mut Observed, properties: 
 }
 
 impl Shared {
-    /// Each run has its own time. A time within it is shown as such, and any other as its number.
-    fn show_time(&self, time: u64, units_per_second: u64) -> String {
-        let during = self.began.as_secs()..=self.platform.wall().as_secs();
-        if during.contains(&(time / units_per_second)) { "{now}".to_owned() } else { time.to_string() }
+    fn show_time(&self, number: u64) -> String {
+        show_time(number, self.began.as_secs()..=self.platform.wall().as_secs())
     }
 
     /// A number keeps its type, because some clients cast it.
     fn show(&self, value: &AMQPValue) -> String {
         match value {
             AMQPValue::LongString(text) => format!("{:?}", text.to_string()),
-            AMQPValue::Timestamp(seconds) => self.show_time(*seconds, 1),
-            AMQPValue::LongLongInt(number @ 0..) => self.show_time(number.cast_unsigned(), 1_000),
+            AMQPValue::Timestamp(seconds) => self.show_time(*seconds),
+            AMQPValue::LongLongInt(number @ 0..) => self.show_time(number.cast_unsigned()),
             AMQPValue::FieldArray(items) => {
                 format!("[{}]", Vec::from_iter(items.as_slice().iter().map(|item| self.show(item))).join(", "))
             }
@@ -78,5 +78,26 @@ impl Shared {
             }
             other => format!("{other:?}"),
         }
+    }
+}
+
+/// Each run has its own time. A number that is a time within the run is shown as such, with its unit.
+fn show_time(number: u64, seconds_of_run: RangeInclusive<u64>) -> String {
+    const UNITS: [(&str, u64); 4] = [("s", 1), ("ms", 1_000), ("us", 1_000_000), ("ns", 1_000_000_000)];
+
+    match UNITS.iter().find(|(_, per_second)| seconds_of_run.contains(&(number / per_second))) {
+        Some((unit, _)) => format!("{{now in {unit}}}"),
+        None => number.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_time_within_the_run_is_hidden_in_any_unit_and_another_time_is_not() {
+        let show = |number| super::show_time(number, 1_767_225_600..=1_767_225_610);
+        assert_eq!(show(1_767_225_609), "{now in s}");
+        assert_eq!(show(1_767_225_609_500), "{now in ms}");
+        assert_eq!(show(1_767_225_611), "1767225611");
     }
 }
