@@ -45,16 +45,16 @@ pub fn render_exploration_html(
             }
             @if let Some(run) = failed_baseline { (baseline_failure(run)) }
             @if let Some(step) = &record.next_step { section #next-step { (next_step(step)) } }
-            @if !record.provisional.is_empty() {
-                section #provisional {
-                    h2 { "Provisional differences" }
-                    ul.more { @for difference in &record.provisional { li { (prose(difference)) } } }
-                }
-            }
             @if !record.causes.is_empty() {
                 section #causes {
                     h2 { (plural(record.causes.len(), "cause")) }
                     (causes(record, CAUSES_SHOWN, root))
+                }
+            }
+            @if !record.provisional.is_empty() {
+                section #provisional {
+                    h2 { "Provisional differences" }
+                    ul.more { @for difference in &record.provisional { li { (prose(difference)) } } }
                 }
             }
             @if record.warnings_under_faults().next().is_some() {

@@ -155,7 +155,8 @@ pub fn judge(run: &Outcome, usual: &Arc<Outcome>, inputs: &Inputs, rules: &Rules
     // A call cannot be taken back.
     let is_final =
         judgement.differences.iter().any(|it| it.table_kind == TableKind::Calls && it.kind == Kind::Repeated);
-    if !is_final && judgement.open_differences().all(|difference| runs.is_lasting(difference)) {
+    let is_known = judgement.open_differences().all(|difference| runs.is_lasting(difference));
+    if !is_final && is_known && !may_have_ended_too_soon(run, usual, &judgement) {
         return judgement;
     }
 
@@ -172,6 +173,17 @@ pub fn judge(run: &Outcome, usual: &Arc<Outcome>, inputs: &Inputs, rules: &Rules
     let remaining: BTreeSet<TableId> = late.open_differences().map(|it| it.table.clone()).collect_set();
     judgement.differences.retain(|it| remaining.contains(&it.table) && !it.is_of_skipped_table());
     if judgement.differences.is_empty() { late } else { judgement }
+}
+
+/// Returns whether a table could not be compared, in a run that is much shorter than its reference. A periodic job may
+/// then only have had fewer turns.
+fn may_have_ended_too_soon(run: &Outcome, usual: &Outcome, judgement: &Judgement) -> bool {
+    /// A run with faults is shorter by more than this only if it has left out a wait.
+    const MARGIN_SECONDS: f64 = 60.0;
+
+    let seconds = |outcome: &Outcome| outcome.period.ended - outcome.period.began;
+    let is_of_variation = |gap: &Gap| gap.table.is_some() && !run.gaps.contains(gap) && !usual.gaps.contains(gap);
+    seconds(run) + MARGIN_SECONDS < seconds(usual) && judgement.gaps.iter().any(is_of_variation)
 }
 
 /// Returns whether the wait itself has removed a difference, and the application has not.

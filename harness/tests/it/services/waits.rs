@@ -80,6 +80,17 @@ time.sleep(1e6)
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_periodic_job_gets_as_many_turns_as_without_faults() {
+    let code = "AUTOMATIC\nwhile True: set_status(channel.receive()[1], 'done')";
+    let clock = "processes = [{ name = 'clock', command = ['python3', 'clock.py'] }, ";
+    let shop = worker(code, CRASH).replace("shop.toml", "processes = [", clock);
+    let ticks = "while True:\n    for _ in range(60): select.select([idle], [], [], 1)\n    open('ticks', 'a').write('tick\\n')";
+    shop.0.write("clock.py", &format!("import select, socket\nidle, peer = socket.socketpair()\n{ticks}"));
+    shop.run("ferret run shop.toml", 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_consumer_that_has_lost_its_connection_gets_a_long_wait_only_if_its_job_may_be_long() {
     let code = r#"
 channel.consume()

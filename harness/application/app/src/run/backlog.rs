@@ -5,7 +5,7 @@
 //! was still to come then shows as a difference, for which Ferret waits.
 
 use ferret_flow::Call;
-use ferret_ledger::recording::{Answer, Recording, Time};
+use ferret_ledger::recording::{Answer, Recording, SECOND, Time};
 use warren_collections::SharedSort;
 
 use super::traffic::Traffic;
@@ -19,7 +19,7 @@ pub struct Backlog {
     /// The times of the deliveries with automatic acks.
     deliveries: Vec<Time>,
     effects: Vec<Time>,
-    /// Whether a request or a publish has failed. The process may repeat it from a timer, although it took effect.
+    /// Whether a request or a publish may have failed. The process may repeat it from a timer, although it took effect.
     may_retry: bool,
 }
 
@@ -43,7 +43,7 @@ impl Backlog {
         let mut backlog = Self { deliveries, effects: instance.file_writes(now), may_retry: false };
         for call in calls.iter().filter(|call| call.client.process == *name && !call.is_overhead()) {
             backlog.effects.push(call.sent.at_ns);
-            backlog.may_retry |= call.sent.at_ns >= started && call.has_failed();
+            backlog.may_retry |= call.sent.at_ns >= started && may_have_been_given_up(call);
         }
         for (index, publish) in recording.publishes.iter().enumerate() {
             if recording.client_name(publish.channel) == name && !traffic.is_background(index) {
@@ -83,6 +83,15 @@ impl Backlog {
         }
         end
     }
+}
+
+/// A client can time out, and still get the reply later.
+fn may_have_been_given_up(call: &Call) -> bool {
+    /// Few clients have a shorter timeout.
+    const TIMEOUT_MIN: Time = SECOND;
+
+    let is_slow = call.reply.as_ref().is_some_and(|(at, _)| at.at_ns >= call.sent.at_ns + TIMEOUT_MIN);
+    call.has_failed() || call.fault.is_some() || is_slow
 }
 
 #[cfg(test)]
