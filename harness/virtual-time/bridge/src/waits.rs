@@ -21,7 +21,7 @@ struct Known {
     repaired: BTreeSet<TableId>,
 }
 
-/// What the faults of a run have hit. That decides which retries are pending.
+/// The processes and links that the faults of a run have hit. They decide which retries are pending.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Exposure {
     processes: BTreeSet<String>,

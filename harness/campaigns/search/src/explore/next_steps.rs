@@ -1,4 +1,4 @@
-//! Says how to go on after a failure for which Ferret knows no fix.
+//! Gives the next step after a failure for which Ferret knows no fix.
 
 use ferret_record::{InvariantVerdict, RunRecord, Source, Verdict};
 
