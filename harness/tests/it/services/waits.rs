@@ -28,6 +28,7 @@ load = [{ publish = { queue = "orders", id = "order-{n}" }, body = "order-{n}", 
 application.compare-data = "exact"
 "#;
 const CRASH: &str = "{ after = { delivered = 2, process = 'worker' }, delay = '20ms', kill = { process = 'worker' } }";
+const PAUSE: &str = "{ after = { delivered = 2, process = 'worker' }, for = '1s', pause = { process = 'worker' } }";
 
 fn worker(code: &str, step: &str) -> Shop {
     let shop = Shop::with("");
@@ -51,8 +52,11 @@ while True:
 "#;
     let shop = worker(code, CRASH);
     shop.expect("ferret run shop.toml", 0, "warning app-acks");
-    assert!(virtual_seconds(&shop) < 60.0);
     shop.expect("BUG=1 ferret run shop.toml", 100, "jobs.status of `order-2` is `running`");
+
+    let shop = worker(code, PAUSE);
+    shop.run("ferret run shop.toml", 0);
+    assert!(virtual_seconds(&shop) < 60.0);
 }
 
 #[test]
@@ -80,10 +84,26 @@ time.sleep(1e6)
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_late_recovery_job_of_a_restarted_consumer_is_awaited_although_the_data_is_equal() {
+    let code = r#"
+is_restart = db.execute("select * from jobs").fetchall()
+AUTOMATIC
+for _ in range(1 if is_restart else 3): set_status(channel.receive()[1], "done")
+pause(100)
+if BUG and is_restart: set_status("order-1", "done twice")
+pause(10000)
+"#;
+    let shop = worker(code, CRASH);
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("BUG=1 ferret run shop.toml", 100, "`done twice`");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_periodic_job_gets_as_many_turns_as_without_faults() {
     let code = "AUTOMATIC\nwhile True: set_status(channel.receive()[1], 'done')";
     let clock = "processes = [{ name = 'clock', command = ['python3', 'clock.py'] }, ";
-    let shop = worker(code, CRASH).replace("shop.toml", "processes = [", clock);
+    let shop = worker(code, PAUSE).replace("shop.toml", "processes = [", clock);
     let ticks = "while True:\n    for _ in range(60): select.select([idle], [], [], 1)\n    open('ticks', 'a').write('tick\\n')";
     shop.0.write("clock.py", &format!("import select, socket\nidle, peer = socket.socketpair()\n{ticks}"));
     shop.run("ferret run shop.toml", 0);

@@ -19,7 +19,8 @@ pub struct Backlog {
     /// The times of the deliveries with automatic acks.
     deliveries: Vec<Time>,
     effects: Vec<Time>,
-    /// Whether a request or a publish may have failed. The process may repeat it from a timer, although it took effect.
+    /// Whether the process has restarted, or a request or a publish may have failed. It may then repeat finished work
+    /// from a timer.
     may_retry: bool,
 }
 
@@ -39,17 +40,17 @@ impl Backlog {
         }
 
         let name = &instance.owner.name;
-        let started = instance.lives.last().map_or(0, |life| life.from_ns);
-        let mut backlog = Self { deliveries, effects: instance.file_writes(now), may_retry: false };
+        let has_restarted = instance.lives.len() > 1;
+        let mut backlog = Self { deliveries, effects: instance.file_writes(now), may_retry: has_restarted };
         for call in calls.iter().filter(|call| call.client.process == *name && !call.is_overhead()) {
             backlog.effects.push(call.sent.at_ns);
-            backlog.may_retry |= call.sent.at_ns >= started && may_have_been_given_up(call);
+            backlog.may_retry |= may_have_been_given_up(call);
         }
         for (index, publish) in recording.publishes.iter().enumerate() {
             if recording.client_name(publish.channel) == name && !traffic.is_background(index) {
                 backlog.effects.push(publish.at);
                 let has_failed = matches!(publish.answer, Some((_, Answer::Nacked | Answer::Interrupted)));
-                backlog.may_retry |= publish.at >= started && has_failed;
+                backlog.may_retry |= has_failed;
             }
         }
 
