@@ -7,6 +7,9 @@ const CHANCE_MAX: f64 = 1e-3;
 /// Many draws show the bounds of a uniform distribution closely, but not those of a skewed one.
 const MARGIN_MIN: f64 = 2.0;
 
+/// Fewer values show no range. They are also those of a process id, of which each reference has one.
+const DRAWS_MIN: usize = 4;
+
 /// A token has no sign, so these are magnitudes.
 #[derive(Default)]
 pub(crate) struct Draws {
@@ -31,7 +34,7 @@ impl Draws {
 
     pub fn is_outlier(&self, token: &str) -> bool {
         let Some((value, (least, greatest))) = number(token).zip(self.bounds) else { return false };
-        if self.has_text || self.distinct.len() < 2 {
+        if self.has_text || self.distinct.len() < DRAWS_MIN {
             return false;
         }
 

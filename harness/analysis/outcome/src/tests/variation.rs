@@ -76,6 +76,7 @@ fn a_random_text_may_have_any_joiners() {
 fn a_random_value_does_not_hide_the_other_rows_of_its_column() {
     let shop = with_twin("settings !name value = pid 41, sent 5", "settings !name value = pid 44, sent 5");
     assert_eq!(shop.accepts("settings !name value = pid 50, sent 5").varying.len(), 1);
+    shop.accepts("settings !name value = pid 14200, sent 5");
     shop.rejects("settings !name value = pid 50, sent 6", "of `sent` is 6");
 }
 

@@ -80,7 +80,7 @@ fn is_each_message_written(queue: &str, flow: &Flow, file_writes: &BTreeMap<Stri
 }
 
 /// A write to a file belongs to no known message, and a sweep can do the work of a message that is still on its way.
-/// So each message only needs a separate write of its consumer, after its publish and before any other kind of work.
+/// So each message only needs a separate write of its consumer, between its publish and the next work.
 fn has_write_for_each_message(process: &str, queue: &str, flow: &Flow, file_writes: &[u64]) -> bool {
     let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
     let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
@@ -89,14 +89,11 @@ fn has_write_for_each_message(process: &str, queue: &str, flow: &Flow, file_writ
     let mut writes = writes.into_iter();
 
     let works = Vec::from_iter(flow.works.iter().filter(|work| work.peer.process == process && !work.is_control()));
-    let mut kinds = works.chunk_by(|one, next| flow.name_of(one) == flow.name_of(next)).peekable();
-    while let Some(of_one_kind) = kinds.next() {
-        let other_work = kinds.peek().map_or(u64::MAX, |works| works[0].began.at_ns);
-        for work in of_one_kind.iter().filter(|work| is_delivery_from(queue, work)) {
-            let published = flow.message_of(work).map_or(work.began, |message| message.published);
-            if writes.find(|at| *at >= published.at_ns).is_none_or(|at| at >= other_work) {
-                return false;
-            }
+    for (index, work) in works.iter().enumerate().filter(|(_, work)| is_delivery_from(queue, work)) {
+        let published = flow.message_of(work).map_or(work.began, |message| message.published);
+        let next_work = works.get(index + 1).map_or(u64::MAX, |next| next.began.at_ns);
+        if writes.find(|at| *at >= published.at_ns).is_none_or(|at| at >= next_work) {
+            return false;
         }
     }
     true
@@ -137,7 +134,8 @@ mod tests {
 
     #[test]
     fn each_message_needs_a_later_write_of_its_own() {
-        assert!(is_written(&["mails", "mails"], &[150, 300]));
+        assert!(is_written(&["mails", "mails"], &[50, 300]));
+        assert!(!is_written(&["mails", "mails"], &[150, 300]));
         assert!(!is_written(&["mails", "mails"], &[150]));
         assert!(!is_written(&["mails", "mails"], &[10, 20]));
     }
