@@ -38,6 +38,7 @@ mod assertions;
 mod clock;
 mod compat;
 mod container;
+mod cpuid;
 mod data;
 mod disk;
 mod dotnet;

@@ -19,6 +19,7 @@ use crate::{
     ProcessId,
     clock::{Clock, Nanos},
     container::identity::Identity,
+    cpuid::CpuidTrap,
     guest::{Caller, FileId, GuestPtr, PAGE_MIN, Pid, Tracee, file_id, memory::GuestType, sys},
     kernel::{Handle, Obstacle, Restored, Saver},
     report::Report,
@@ -99,6 +100,7 @@ pub(crate) struct Process {
     command: ProcessId,
     /// `None` unless it is in a container.
     pub identity: Option<Identity>,
+    pub cpuid_trap: CpuidTrap,
     /// A page for the arguments of injected calls.
     scratch: Option<GuestPtr<u8>>,
     virtual_cpu_time: Nanos,
@@ -213,6 +215,7 @@ impl Programs {
         let process = Process {
             command,
             identity,
+            cpuid_trap: CpuidTrap::Off,
             scratch: None,
             virtual_cpu_time: 0,
             is_dotnet: None,

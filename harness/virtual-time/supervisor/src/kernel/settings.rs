@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::guest::{Batch, Sysno, Tracee, call::Args};
+use crate::guest::{Batch, Sysno, Tracee, arch::ARCH_SET_CPUID, call::Args};
 
 const IOPRIO_WHO_PROCESS: u64 = 1;
 /// With this argument, `personality` changes nothing.
@@ -10,7 +10,7 @@ const QUERY_PERSONALITY: u64 = 0xffff_ffff;
 /// The system call `getpriority` returns this number less the nice value.
 const NICE_OFFSET: i64 = 20;
 // Options of `arch_prctl`, which fails on arm64.
-const ARCH_SET_CPUID: u64 = 0x1012;
+const ARCH_GET_CPUID: u64 = 0x1011;
 const ARCH_GET_XCOMP_PERM: u64 = 0x1022;
 const ARCH_REQ_XCOMP_PERM: u64 = 0x1023;
 const ARCH_ENABLE_TAGGED_ADDR: u64 = 0x4002;
@@ -71,6 +71,7 @@ pub(super) struct Settings {
     priority: u64,
     io_priority: u64,
     policy: u64,
+    traps_cpuid: bool,
     /// A bit for each set of registers that the process may use.
     permitted_registers: u64,
 }
@@ -87,6 +88,7 @@ impl Settings {
         let priority = batch.attempt(Sysno::getpriority, &[]);
         let io_priority = batch.attempt(Sysno::ioprio_get, &[IOPRIO_WHO_PROCESS]);
         let policy = batch.attempt(Sysno::sched_getscheduler, &[]);
+        let allows_cpuid = batch.attempt(Sysno::arch_prctl, &[ARCH_GET_CPUID]);
         let results = batch.run(tracee)?;
 
         // A kernel without one of these has no such state.
@@ -99,6 +101,7 @@ impl Settings {
             priority: value(priority),
             io_priority: value(io_priority),
             policy: value(policy),
+            traps_cpuid: results.of(allows_cpuid).is_ok_and(|is_allowed| is_allowed == 0),
             permitted_registers: results.read(permitted_registers),
         })
     }
@@ -117,6 +120,7 @@ impl Settings {
         batch.attempt(Sysno::personality, &[self.personality]);
         batch.attempt(Sysno::setpriority, &[0, 0, (NICE_OFFSET - self.priority as i64) as u64]);
         batch.attempt(Sysno::ioprio_set, &[IOPRIO_WHO_PROCESS, 0, self.io_priority]);
+        batch.attempt(Sysno::arch_prctl, &[ARCH_SET_CPUID, (!self.traps_cpuid).into()]);
         if self.permitted_registers >> XFEATURE_XTILEDATA & 1 == 1 {
             batch.attempt(Sysno::arch_prctl, &[ARCH_REQ_XCOMP_PERM, XFEATURE_XTILEDATA]);
         }

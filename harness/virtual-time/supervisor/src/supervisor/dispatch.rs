@@ -31,6 +31,7 @@ impl Supervisor {
             self.scheduler.wait_for_disk(&mut self.log);
             return Ok(Flow::Yield);
         }
+        self.programs.process(caller.pid).cpuid_trap.before_call(caller)?;
         self.note_local_candidate(caller)?;
         self.log.enter_call(self.scheduler.current().name(), LoggedCall { number, fd: descriptor(caller, call) });
         let flow =

@@ -9,6 +9,7 @@ use super::Supervisor;
 use crate::{
     Error, Event, ProcessId,
     container::View,
+    cpuid::CpuidTrap,
     guest::{
         Caller, GuestPtr, Tracee,
         abi::AuxiliaryEntry,
@@ -39,6 +40,10 @@ impl Supervisor {
         let tracee = self.scheduler.current().tracee().clone();
         tracee.after_exec();
         self.programs.process(tracee.pid).after_exec();
+        // A broker node does not use the processor's random numbers, so it need not pay for the trap.
+        if !self.programs.is_dedicated {
+            self.programs.process(tracee.pid).cpuid_trap = CpuidTrap::Pending;
+        }
         self.files.after_exec(&tracee);
         self.timers.after_exec(tracee.pid);
         self.patch_auxiliary_vector(&tracee)?;

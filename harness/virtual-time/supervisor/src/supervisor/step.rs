@@ -1,6 +1,6 @@
 //! Runs the threads in the turns that the scheduler draws, and handles their ptrace stops.
 
-use std::{io, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{io, mem, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::{Flow, Supervisor};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     files::SyncEnd,
     guest::{
         Caller, Tracee,
-        arch::{call_result, emulate_counter},
+        arch::{call_result, emulate_counter, emulate_cpuid},
         call::SideEffect,
         spin_loop::{self, SLICE},
         sys::Request,
@@ -260,7 +260,7 @@ impl Supervisor {
     ///
     /// The log may need an extra stop at the exit of the call. That stop is not returned, so it uses no budget.
     fn resume(&mut self, tracee: &Tracee, awaited: Awaited) -> io::Result<Stop> {
-        let signal = self.scheduler.take_signal();
+        let mut signal = self.scheduler.take_signal();
         let thread = self.scheduler.current().name();
         if self.log.awaits_result(thread) {
             if tracee.is_in_call() {
@@ -273,7 +273,16 @@ impl Supervisor {
             self.log.leave_call(thread, call_result(tracee)?);
         }
 
-        spin_loop::run(tracee, signal, awaited, &mut |length| self.scheduler.draw_position(length, &mut self.log))
+        // The scheduler does not see a trapped `cpuid`, so that a machine without the trap draws the same turns.
+        loop {
+            let mut draw_position = |length| self.scheduler.draw_position(length, &mut self.log);
+            let stop = spin_loop::run(tracee, mem::take(&mut signal), awaited, &mut draw_position)?;
+            let may_be_cpuid =
+                stop == Stop::Signal(libc::SIGSEGV) && self.programs.process(tracee.pid).cpuid_trap.is_active();
+            if !may_be_cpuid || !emulate_cpuid(tracee.tid)? {
+                return Ok(stop);
+            }
+        }
     }
 
     fn preempt(&mut self, preemption: Preemption) -> io::Result<Flow> {

@@ -315,3 +315,36 @@ print('rdrand', basic >> 62 & 1, 'rdseed', extended >> 18 & 1)",
     driver.finish(process);
     assert_eq!(driver.output.trim(), "rdrand 0 rdseed 0");
 }
+
+/// Defines `has_random_numbers()`, which executes `cpuid`, and `is_trapped()`.
+#[cfg(target_arch = "x86_64")]
+const CPUID: &str = "
+import ctypes, mmap
+def cpuid(leaf, move_to_eax):
+    # push rbx; mov eax, edi; xor ecx, ecx; cpuid; mov eax, RESULT; pop rbx; ret
+    page = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
+    page.write(bytes.fromhex('53 89f8 31c9 0fa2' + move_to_eax + '5b c3'))
+    address = ctypes.addressof(ctypes.c_char.from_buffer(page))
+    return ctypes.CFUNCTYPE(ctypes.c_uint32, ctypes.c_uint32)(address)(leaf)
+def has_random_numbers(): return bool(cpuid(1, '89c8') >> 30 & 1 or cpuid(7, '89d8') >> 18 & 1)
+def is_trapped(): return ctypes.CDLL(None).syscall(158, 0x1011, 0) == 0
+";
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+#[ignore = "second tier: real processes"]
+fn a_starting_program_does_not_see_the_random_numbers_of_the_processor_where_cpuid_can_fault() {
+    let can_fault = fs::read_to_string("/proc/cpuinfo").unwrap().contains(" cpuid_fault");
+    let has_rdrand = is_x86_feature_detected!("rdrand");
+    let (is_trapped, is_visible) = (u8::from(can_fault), u8::from(has_rdrand && !can_fault));
+
+    // The snapshot is taken in `wait()`, while the trap is active. The first child ends the trap.
+    let script = format!(
+        "{CPUID}
+wait()
+assert (is_trapped(), has_random_numbers()) == ({is_trapped}, {is_visible})
+join(child(has_random_numbers))
+assert not is_trapped()"
+    );
+    crate::snapshots::compare(&[&script]);
+}

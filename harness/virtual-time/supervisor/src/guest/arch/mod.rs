@@ -19,7 +19,7 @@ use self::aarch64 as native;
 pub(crate) use self::native::{
     CALL_INSTRUCTION, EpollEvent, HAS_COHERENT_CODE, PAGE_MAX, PROCESSOR, SHARED_START, Stat, address_end,
     native_number, prepare_program,
-    registers::{ExtendedRegisters, Registers, call_result, emulate_counter},
+    registers::{ExtendedRegisters, Registers, call_result, emulate_counter, emulate_cpuid},
 };
 #[cfg(not(target_arch = "aarch64"))]
 use self::x86_64 as native;
@@ -29,3 +29,6 @@ pub(crate) const IS_SUPPORTED: bool =
 
 /// The arguments of the `prctl` call that makes reads of the cycle counter fault. arm64 has it since Linux 6.12.
 pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
+
+/// The option of `arch_prctl` that allows `cpuid` with the argument 1, and makes it fault with 0.
+pub(crate) const ARCH_SET_CPUID: u64 = 0x1012;

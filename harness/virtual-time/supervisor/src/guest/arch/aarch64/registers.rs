@@ -177,6 +177,11 @@ pub(crate) fn call_result(tracee: &Tracee) -> io::Result<i64> {
     Ok(if is_interrupted { RESTART } else { registers.result() })
 }
 
+/// arm64 has no `cpuid`.
+pub(crate) fn emulate_cpuid(_: Pid) -> io::Result<bool> {
+    Ok(false)
+}
+
 /// If the thread faulted at a read of the counter or of its frequency, completes the instruction and returns true.
 pub(crate) fn emulate_counter(tid: Pid, nanoseconds: impl FnOnce() -> u64) -> io::Result<bool> {
     // These are `mrs` instructions, without the bits that name the destination.

@@ -1,4 +1,4 @@
-//! The registers of x86-64, and `rdtsc`.
+//! The registers of x86-64, and the instructions `rdtsc` and `cpuid`.
 
 use std::{io, ops::Range};
 
@@ -172,4 +172,42 @@ pub(crate) fn emulate_counter(tid: Pid, counter: impl FnOnce() -> u64) -> io::Re
     words[RAX] = counter & 0xffff_ffff;
     words[RDX] = counter >> 32;
     Registers(words).store(tid).map(|()| true)
+}
+
+/// If the thread faulted at `cpuid`, completes the instruction without `rdrand` and `rdseed`, and returns true.
+pub(crate) fn emulate_cpuid(tid: Pid) -> io::Result<bool> {
+    const CPUID: [u8; 2] = [0x0f, 0xa2];
+    const RDRAND_IN_ECX: u32 = 1 << 30;
+    const RDSEED_IN_EBX: u32 = 1 << 18;
+
+    let Registers(mut words) = Registers::load(tid)?;
+    let mut code = [0; CPUID.len()];
+    if sys::read_memory(tid, words[RIP], &mut code).is_err() || code != CPUID {
+        return Ok(false);
+    }
+
+    let (leaf, subleaf) = (words[RAX] as u32, words[RCX] as u32);
+    let [eax, mut ebx, mut ecx, edx] = cpuid(leaf, subleaf);
+    match (leaf, subleaf) {
+        (1, _) => ecx &= !RDRAND_IN_ECX,
+        (7, 0) => ebx &= !RDSEED_IN_EBX,
+        _ => {}
+    }
+
+    for (register, value) in [(RAX, eax), (RBX, ebx), (RCX, ecx), (RDX, edx)] {
+        words[register] = value.into();
+    }
+    words[RIP] += CPUID.len() as u64;
+    Registers(words).store(tid).map(|()| true)
+}
+
+#[cfg(target_arch = "x86_64")]
+fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
+    let result = std::arch::x86_64::__cpuid_count(leaf, subleaf);
+    [result.eax, result.ebx, result.ecx, result.edx]
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn cpuid(_: u32, _: u32) -> [u32; 4] {
+    unreachable!("an unsupported architecture starts no program")
 }
