@@ -174,6 +174,7 @@ impl<S: Simulate> internal::Simulate for Adapter<'_, S> {
             spool,
             log,
             cpu,
+            work: Default::default(),
             observations: observations.map(Into::into),
         }
     }
@@ -188,7 +189,8 @@ impl<S: Simulate> internal::Simulate for Adapter<'_, S> {
 }
 
 fn to_released<E>(simulated: internal::Simulated<E>) -> (Simulated<E>, Option<Observations>) {
-    let internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations } = simulated;
+    let internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations, .. } =
+        simulated;
     (
         Simulated { record: record.into(), trace, packets, machines, history: history.into(), spool, log, cpu },
         observations.map(Observations::from),

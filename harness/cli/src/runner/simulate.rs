@@ -5,7 +5,7 @@ use std::{path::Path, sync::atomic::AtomicBool, time::Duration};
 use ferret_app::internal::{Observations, StackPoint};
 use ferret_bridge::internal::{NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_events::{History, Spool};
+use ferret_events::{History, Spool, simulation::WorkCounts};
 use ferret_model::{Scenario, failures::Questions};
 use ferret_record::RunRecord;
 use ferret_run::Bare;
@@ -66,6 +66,7 @@ pub struct Simulated<E> {
     pub log: Vec<LogLine>,
     /// The CPU time used by threads other than the caller, if the OS reports it.
     pub cpu: Option<Duration>,
+    pub work: WorkCounts,
     /// The results that only a scenario with processes has.
     pub observations: Option<Observations>,
 }
@@ -82,6 +83,7 @@ impl<E> Simulated<E> {
             spool: None,
             log: Vec::new(),
             cpu: None,
+            work: WorkCounts::default(),
             observations: None,
         }
     }

@@ -73,8 +73,8 @@ impl Simulate for Simulator {
         } else {
             (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
         };
-        let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
-        Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
+        let RunOutput { record, trace, packets, machines, history, spool, log, cpu, work } = output;
+        Simulated { record, trace, packets, machines, history, spool, log, cpu, work, observations }
     }
 
     fn survey(&self, nodes: &Scenario, questions: &Questions, stop: &AtomicBool) -> Result<NodeSurvey, SurveyError> {

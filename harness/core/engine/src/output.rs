@@ -6,7 +6,7 @@ use ferret_check::Invariant;
 use ferret_events::{
     History, Nanos, Spool,
     operator::OperatorEffects,
-    simulation::{LogLine, Packet, SimError, TraceEvent},
+    simulation::{LogLine, Packet, SimError, TraceEvent, WorkCounts},
 };
 use ferret_model::KnownBug;
 use ferret_record::{ChaosRecord, ClusterStates, ExcuseKind, FaultRecord, InvariantResult, LeaderSpan, RunRecord};
@@ -21,6 +21,7 @@ pub struct RawRun {
     pub chaos: Vec<ChaosRecord>,
     pub trace_hash: u64,
     pub trace_events: u64,
+    pub work: WorkCounts,
     pub trace: Vec<TraceEvent>,
     /// The captured packets. Empty unless packet capture is enabled.
     pub packets: Vec<Packet>,
@@ -109,6 +110,7 @@ pub struct RunOutput {
     pub log: Vec<LogLine>,
     /// The CPU time of the run's threads, if the operating system reports it.
     pub cpu: Option<Duration>,
+    pub work: WorkCounts,
 }
 
 /// Makes a fault's start and end times relative to `zero`, the start of the load phase.

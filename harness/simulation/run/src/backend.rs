@@ -400,6 +400,7 @@ impl<'a> SimBackend<'a> {
             chaos,
             trace_hash,
             trace_events,
+            work: self.world.work(),
             trace,
             packets,
             load_began: zero,

@@ -1,9 +1,7 @@
-//! A deterministic simulation of machines, processes, the network and disks, in virtual time and from one seed. Only
-//! this module uses turmoil.
+//! A deterministic simulation of machines, processes, the network and disks, in virtual time and from one seed.
 //!
-//! All machines run on a single turmoil host, which never crashes. Each machine has a kernel (network stack and disk)
-//! and a process (broker or client code) that sees only its [`SimPlatform`]. Kill, power loss, restart and pause are
-//! implemented here instead of by turmoil. This lets the kernel close the connections of a killed process, while a
+//! All machines share one executor. Each machine has a kernel (network stack and disk) and a process (broker or client
+//! code) that sees only its [`SimPlatform`]. So the kernel can close the connections of a killed process, while a
 //! machine without power sends nothing.
 //!
 //! The models are described in [`net`], [`disk`], `machine`, `processor`, `clock` and [`entropy`]. Not modelled:
@@ -19,8 +17,8 @@ mod clock;
 mod compat;
 pub mod disk;
 pub mod entropy;
+mod executor;
 mod frame_loss;
-mod idle;
 mod isolate;
 mod log;
 mod machine;
@@ -32,6 +30,7 @@ mod rest;
 mod rng;
 mod shared_host;
 mod stable_hash;
+mod timers;
 mod trace;
 mod watchdog;
 mod world;
@@ -62,12 +61,9 @@ pub use crate::compat::root::*;
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{
-        idle::WakeSignal,
-        net::{
-            stream::Socket,
-            timeouts::{KeepAlive, SocketTimeouts},
-        },
+    pub use crate::net::{
+        stream::Socket,
+        timeouts::{KeepAlive, SocketTimeouts},
     };
 }
 

@@ -21,10 +21,7 @@ use std::{
 };
 
 pub(super) use process::Process;
-use tokio::{
-    task::AbortHandle,
-    time::{Instant, Sleep},
-};
+use tokio::task::AbortHandle;
 use warren_platform::NodeId;
 
 use super::{
@@ -35,6 +32,7 @@ use super::{
     net::{Arrival, Departure, Kernel, Segment},
     processor::Processor,
     rng::SimRng,
+    timers::Sleep,
     world::Shared,
 };
 
@@ -307,7 +305,6 @@ impl Machine {
         timer: &mut KernelTimer,
         out: &mut Vec<Segment>,
     ) -> Poll<()> {
-        self.world.sync_clock();
         self.kernel.with(|stack| stack.set_kernel_waker(context.waker()));
         if self.start_due.take() {
             self.boot();
@@ -408,13 +405,13 @@ fn earlier(a: Option<u64>, b: Option<u64>) -> Option<u64> {
 /// A single timer for many deadlines, which fires no later than the earliest. Kernels use it for stream timers, and the
 /// network for packet arrivals.
 pub(super) struct KernelTimer {
-    sleep: Pin<Box<Sleep>>,
+    sleep: Sleep,
     armed: Option<u64>,
 }
 
 impl KernelTimer {
     pub(super) fn new(world: &Shared) -> Self {
-        Self { sleep: Box::pin(world.sleep(Duration::ZERO)), armed: Some(0) }
+        Self { sleep: world.sleep(Duration::ZERO), armed: Some(0) }
     }
 
     /// Arms the timer for `deadline`, unless it is set for an earlier time. Returns whether it has fired.
@@ -422,13 +419,10 @@ impl KernelTimer {
         if let Some(deadline) = deadline
             && self.armed.is_none_or(|armed| deadline < armed)
         {
-            #[expect(clippy::disallowed_methods, reason = "this is the kernel, below the platform")]
-            let from = Instant::now();
-            self.sleep.as_mut().reset(from + Duration::from_nanos(deadline.saturating_sub(world.now())));
-            world.idle.add_deadline(deadline);
+            self.sleep.reset(deadline.max(world.now()));
             self.armed = Some(deadline);
         }
-        let fired = self.armed.is_some() && self.sleep.as_mut().poll(context).is_ready();
+        let fired = self.armed.is_some() && Pin::new(&mut self.sleep).poll(context).is_ready();
         if fired {
             self.armed = None;
         }

@@ -1,8 +1,4 @@
-//! The single turmoil host that runs all machines and delivers their packets.
-//!
-//! Turmoil wakes every host and checks every pair of hosts on each tick, which would dominate the cost of a mostly idle
-//! run. With a single host, the runtime skips from event to event. Each machine still has its own kernel, process,
-//! disk, clocks and links.
+//! The main task of a simulation, which starts the machines' kernels and delivers their packets.
 
 use std::{
     cell::RefCell,
@@ -35,7 +31,7 @@ impl SharedHost {
     }
 
     /// The host's main task. It starts kernels and delivers packets until the simulation ends.
-    pub(super) async fn run(self: Rc<Self>, world: Weak<Shared>) -> turmoil::Result {
+    pub(super) async fn run(self: Rc<Self>, world: Weak<Shared>) {
         let mut timer = world.upgrade().map(|world| KernelTimer::new(&world));
         poll_fn(|context| {
             self.spawn_new_kernels(context);
@@ -63,7 +59,6 @@ impl SharedHost {
 fn deliver_packets(context: &mut Context<'_>, world: &Shared, timer: &mut KernelTimer) {
     world.transit.borrow_mut().set_delivery_waker(context.waker());
     loop {
-        world.sync_clock();
         let now = world.now();
         while let Some((token, to)) = { world.transit.borrow_mut().arrive(now) } {
             world.machine(to).arrive(token);

@@ -5,10 +5,10 @@ use std::{
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 
-use ferret_events::{Nanos, nanos};
+use ferret_events::{Nanos, nanos, simulation::WorkCounts};
 use warren_platform::{Chaos, NodeId, Observation, Sabotage};
 
 use super::{
@@ -18,7 +18,7 @@ use super::{
     clock::Clock,
     disk::DiskState,
     entropy,
-    idle::{IdleTime, WakeSignal},
+    executor::Executor,
     isolate::panic_message,
     machine::{Boot, Identity, Machine},
     message_hooks::MessageHooks,
@@ -26,14 +26,12 @@ use super::{
     rest::Rest,
     rng::SimRng,
     shared_host::SharedHost,
+    timers::{Sleep, Timers},
     trace::Trace,
 };
 
 /// Receives the brokers' observations in the order in which they occur.
 pub type ObservationSink = Rc<dyn Fn(Nanos, NodeId, Observation)>;
-
-/// The name of the turmoil host that runs all machines.
-const HOST: &str = "world";
 
 /// The ids of the network's random streams. The ids of the machines' streams lie between these two.
 const LOSS_RNG_STREAM: u64 = 0;
@@ -86,7 +84,7 @@ impl Default for WorldConfig {
 /// The simulation state shared by all machines.
 pub(super) struct Shared {
     clock: Cell<u64>,
-    pub(super) idle: IdleTime,
+    pub(super) timers: Rc<Timers>,
     pub(super) rest: Rest,
     pub(super) paging_divisor: Cell<u64>,
     trace: Trace,
@@ -106,16 +104,9 @@ impl Shared {
         self.clock.get()
     }
 
-    fn set_clock(&self, nanos: u64) {
+    pub(super) fn set_clock(&self, nanos: u64) {
         self.clock.set(nanos);
         entropy::set_time(nanos);
-    }
-
-    /// Updates the cached clock from turmoil. Time does not advance during a poll, so one call per poll is enough.
-    pub(super) fn sync_clock(&self) {
-        if let Some(elapsed) = turmoil::sim_elapsed() {
-            self.set_clock(self.idle.world_time(elapsed));
-        }
     }
 
     pub(super) fn trace(&self, machine: Option<MachineId>, kind: TraceKind, a: u64, b: u64) {
@@ -162,10 +153,8 @@ impl Shared {
         self.machines.borrow().iter().find(|machine| machine.name == name).map(|machine| machine.id)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the sleep that all platforms of the world are built on")]
-    pub(super) fn sleep(&self, duration: Duration) -> tokio::time::Sleep {
-        self.idle.add_deadline(self.now().saturating_add(nanos(duration)));
-        tokio::time::sleep(duration)
+    pub(super) fn sleep(&self, duration: Duration) -> Sleep {
+        self.timers.sleep_until(self.now().saturating_add(nanos(duration)))
     }
 }
 
@@ -177,7 +166,8 @@ struct Inner {
     config: WorldConfig,
     seed: Cell<u64>,
     shared: Rc<Shared>,
-    sim: RefCell<turmoil::Sim<'static>>,
+    executor: RefCell<Executor>,
+    ticks: Cell<u64>,
     host: Rc<SharedHost>,
 }
 
@@ -194,16 +184,9 @@ impl World {
     /// Creates an empty world at time zero. `sink` receives every observation of every process.
     pub fn new(config: WorldConfig, sink: ObservationSink) -> Self {
         let latency_min = config.latency.start.max(Duration::from_millis(1));
-        let mut sim = turmoil::Builder::new()
-            .rng_seed(config.seed)
-            .epoch(UNIX_EPOCH + entropy::EPOCH)
-            .tick_duration(config.tick)
-            // Turmoil checks this limit only if it has clients. The orchestrator decides when the run ends.
-            .simulation_duration(Duration::MAX)
-            .build();
         let shared = Rc::new(Shared {
             clock: Cell::new(0),
-            idle: IdleTime::default(),
+            timers: Rc::default(),
             rest: Rest::default(),
             paging_divisor: Cell::new(1),
             trace: Trace::new(config.trace),
@@ -227,10 +210,8 @@ impl World {
         });
         shared.set_clock(0);
         let host = Rc::new(SharedHost::default());
-        let software = Rc::clone(&host);
-        let world = Rc::downgrade(&shared);
-        sim.host(HOST, move || Rc::clone(&software).run(world.clone()));
-        Self(Rc::new(Inner { seed: Cell::new(config.seed), config, shared, sim: RefCell::new(sim), host }))
+        let executor = RefCell::new(Executor::new(Rc::clone(&host).run(Rc::downgrade(&shared))));
+        Self(Rc::new(Inner { seed: Cell::new(config.seed), config, shared, executor, ticks: Cell::new(0), host }))
     }
 
     /// Adds a machine with host name `name`, which starts at the next step. `boot` creates its process on each start.
@@ -314,25 +295,23 @@ impl World {
     /// # Errors
     /// Fails if a task panicked in this tick or an earlier one.
     pub fn step(&self) -> Result<(), SimError> {
-        let mut sim = self.0.sim.borrow_mut();
-        let idle = &self.0.shared.idle;
-        idle.before_step();
-        let stepped = catch_unwind(AssertUnwindSafe(|| sim.step().map_err(|error| error.to_string())));
-        self.0.shared.set_clock(idle.world_time(sim.elapsed()));
-        idle.after_step(self.now().0);
+        let shared = &self.0.shared;
+        let mut executor = self.0.executor.borrow_mut();
+        // Another world of this thread may have set the C library's clock.
+        shared.set_clock(shared.now());
+        let end = shared.now() + nanos(self.0.config.tick);
+        let stepped = catch_unwind(AssertUnwindSafe(|| executor.run_until(shared, end)));
+        self.0.ticks.update(|ticks| ticks + 1);
         super::watchdog::record_tick();
-        if let Some(failure) = &*self.0.shared.failure.borrow() {
+
+        if let Some(failure) = &*shared.failure.borrow() {
             return Err(failure.clone());
         }
-        match stepped {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(message)) => Err(SimError::Engine(message)),
-            Err(panic) => Err(SimError::Engine(panic_message(&*panic))),
-        }
+        stepped.map_err(|panic| SimError::Engine(panic_message(&*panic)))
     }
 
-    /// Advances virtual time by one tick if no timer of a platform fires and no packet arrives in it. Otherwise returns
-    /// false, and [`Self::step`] must run the tick. Use `step` also after any action that may have woken a task.
+    /// Advances virtual time by one tick if no task is ready, no timer fires and no packet arrives in it. Otherwise
+    /// returns false, and [`Self::step`] must run the tick.
     pub fn skip_idle_tick(&self) -> bool {
         !self.skip_idle_ticks(1).is_zero()
     }
@@ -341,7 +320,9 @@ impl World {
     #[doc(hidden)]
     pub fn skip_idle_ticks(&self, ticks_max: u64) -> Duration {
         let shared = &self.0.shared;
-        let skipped = shared.idle.skip(shared.now(), nanos(self.0.config.tick), ticks_max);
+        let tick = nanos(self.0.config.tick);
+        let idle = self.0.executor.borrow().idle_ns(shared);
+        let skipped = ticks_max.min(idle / tick) * tick;
         if skipped > 0 {
             shared.set_clock(shared.now() + skipped);
         }
@@ -349,11 +330,17 @@ impl World {
     }
 
     #[doc(hidden)]
-    pub fn wake_signal(&self) -> WakeSignal {
-        self.0.shared.idle.woken.clone()
+    pub fn work(&self) -> WorkCounts {
+        let shared = &self.0.shared;
+        WorkCounts {
+            ticks: self.0.ticks.get(),
+            polls: shared.machines.borrow().iter().map(|machine| machine.counters().polls).sum(),
+            timers: shared.timers.count(),
+            packets: shared.transit.borrow().departed(),
+        }
     }
 
-    /// Sets whether the heartbeats of an idle cluster may be left out. After `false`, [`Self::step`] must run the tick.
+    /// Sets whether the heartbeats of an idle cluster may be left out.
     #[doc(hidden)]
     pub fn allow_rest(&self, is_allowed: bool) {
         self.0.shared.rest.allow(self.now().0, is_allowed);

@@ -248,7 +248,6 @@ fn serve(
 
     while let Ok(program) = without_watchdog(|| programs.recv()) {
         let _ = inbox.send(program);
-        backend.wake_signal().raise();
         let result = loop {
             if stop.load(std::sync::atomic::Ordering::Relaxed) {
                 return Err(Halt::Interrupted);

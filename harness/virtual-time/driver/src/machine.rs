@@ -21,17 +21,14 @@ impl Machine {
         let platform = Rc::new(OnceCell::new());
         let (tasks, queued) = mpsc::unbounded_channel();
         let once = std::cell::Cell::new(Some((Rc::clone(&platform), queued)));
-        // The run signals processes and releases connections between two ticks, which wakes these tasks.
-        let signal = backend.wake_signal();
         backend.add_client(name, move |platform| {
             let (shared, mut queued) = once.take().expect("the machine starts once");
             shared.get_or_init(|| platform.clone());
-            let signal = signal.clone();
-            Box::pin(signal.clone().watch(async move {
+            Box::pin(async move {
                 while let Some(task) = queued.recv().await {
-                    platform.spawn("bridge", signal.clone().watch(task));
+                    platform.spawn("bridge", task);
                 }
-            }))
+            })
         });
         Rc::new(Self { platform, tasks })
     }

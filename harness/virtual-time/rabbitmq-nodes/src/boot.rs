@@ -29,7 +29,7 @@ use warren_platform::NodeId;
 
 use super::{
     agent::{AgentError, Request},
-    cluster::{Cluster, WorldAccess},
+    cluster::Cluster,
 };
 use crate::error::{Error, simulation_error};
 
@@ -50,7 +50,7 @@ impl Cluster {
         scenario: &Scenario,
         stop: &AtomicBool,
     ) -> PhaseResult<Error> {
-        self.world.get_or_init(|| WorldAccess { clock: Box::new(backend.clock()), wake_signal: backend.wake_signal() });
+        self.clock.get_or_init(|| Box::new(backend.clock()));
         let run = &scenario.run;
         let server = &self.installation.initial().server;
         let key = format!("{:?}", (server, &self.initial_files, scenario.cluster.nodes, run.net, run.disk));

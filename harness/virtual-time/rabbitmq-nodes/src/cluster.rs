@@ -23,7 +23,7 @@ use ferret_rabbitmq::{
 };
 use ferret_record::{ClusterState, CommandRecord, FunctionCoverage, NodeService, ReportedNode};
 use ferret_run::internal::{Command, ExternalBroker, NodeStatus, Service, disk_free_limit};
-use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH, internal::WakeSignal};
+use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH};
 use ferret_supervisor::internal::{Disk, Reuse, Session, Setup, Summary};
 use warren_collections::CollectTree;
 use warren_platform::{NodeId, Platform};
@@ -70,7 +70,7 @@ pub struct Cluster {
     pub(super) last_started: Cell<NodeId>,
     has_timeline_begun: Cell<bool>,
     /// Set once the simulation exists.
-    pub(super) world: OnceCell<WorldAccess>,
+    pub(super) clock: OnceCell<Box<dyn Fn() -> Nanos>>,
     view: Rc<RefCell<ClusterView>>,
     pub(super) tracker: RefCell<Tracker>,
     leaders: RefCell<LeaderSpans>,
@@ -85,11 +85,6 @@ pub struct Cluster {
     pub(super) commands: RefCell<Commands>,
     summaries: RefCell<Vec<Summary>>,
     failure: OnceCell<String>,
-}
-
-pub(super) struct WorldAccess {
-    pub clock: Box<dyn Fn() -> Nanos>,
-    pub wake_signal: WakeSignal,
 }
 
 /// The reports that cost time, and that only some scenarios need.
@@ -197,7 +192,7 @@ impl Cluster {
             modules: OnceCell::new(),
             last_started: Cell::new(NodeId(1)),
             has_timeline_begun: Cell::new(false),
-            world: OnceCell::new(),
+            clock: OnceCell::new(),
             tracker: Tracker::new(&view, ROOT, scenario.cluster.node_ids().collect()).into(),
             view,
             leaders: RefCell::default(),
@@ -214,7 +209,6 @@ impl Cluster {
         self.for_each_session(|NodeId(node), session| session.reseed(self.seed.wrapping_mul(16).wrapping_add(node)));
 
         self.nodes.borrow().values().flat_map(|state| &state.process).for_each(|node| node.begin_reports());
-        self.world().wake_signal.raise();
     }
 
     /// Ends the nodes.
@@ -265,12 +259,11 @@ impl Cluster {
         request: &Request<'_>,
     ) -> impl Future<Output = Result<String, AgentError>> + use<> {
         let reply = self.process(node).map(|node| node.agent.ask(request));
-        self.world().wake_signal.raise();
         async { reply.ok_or(AgentError::NoAnswer)?.await }
     }
 
     pub(super) fn situations(&self) -> Vec<Situation> {
-        self.replicas.borrow().situations((self.world().clock)())
+        self.replicas.borrow().situations(self.now())
     }
 
     pub(super) fn for_each_session(&self, act: impl Fn(NodeId, &mut Session)) {
@@ -287,8 +280,8 @@ impl Cluster {
         self.nodes.borrow().get(&node)?.process.clone()
     }
 
-    fn world(&self) -> &WorldAccess {
-        self.world.get().expect("the boot has begun")
+    fn now(&self) -> Nanos {
+        self.clock.get().expect("the boot has begun")()
     }
 
     fn note_leaders(&self) {
@@ -297,7 +290,7 @@ impl Cluster {
         let mut view = self.view.borrow_mut();
         // A node can still name one that has ended.
         down.iter().for_each(|node| view.node_down(*node));
-        self.leaders.borrow_mut().sample(&view, &down, (self.world().clock)());
+        self.leaders.borrow_mut().sample(&view, &down, self.now());
     }
 }
 

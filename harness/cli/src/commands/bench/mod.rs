@@ -5,6 +5,7 @@ mod calls;
 mod checker;
 mod memory;
 mod simulation;
+mod work;
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -38,9 +39,12 @@ Benchmarks:
 
 A ratio of 20x is 20 virtual seconds in one second of wall time; a run's wall time includes
 checking its history, but not writing its files. The `engine` column gives the ratio of
-the engine alone: the same machines and packets, without brokers and clients. Memory is the
+the turmoil library on the same machines and packets, without brokers and clients. Memory is the
 peak resident size of this process. All benchmarks except those with two jobs run on one core,
 one at a time. Use an idle machine and a release build.
+
+The table `work` counts executed ticks, polls of tasks, timers, packets and recorded events. Those
+counts are the same on every machine.
 
 `explore` and `retry` need python3 and virtual time, and are skipped without them. They divide
 the CPU time of a run between Ferret (the cluster, the supervisor and the checkers) and the
@@ -82,11 +86,11 @@ pub(crate) fn bench<S: Simulate>(
     let mut exit = Exit::Pass;
     // Run the simulations first: later steps need more memory and would distort the peak.
     let figures = simulation::benchmarks();
-    let measured = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
+    let mut measurements = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
     if human {
         print_row(simulation::table_header())?;
     }
-    for mut measured in measured {
+    for measured in &mut measurements {
         if interrupt.asked() {
             return Ok(Exit::Incomplete);
         }
@@ -107,6 +111,10 @@ pub(crate) fn bench<S: Simulate>(
     }
     print_row(if human { jobs.row() } else { jobs.json().to_string() })?;
     if human {
+        print_row(format!("\n{}", work::table_header()))?;
+        for measured in &measurements {
+            print_row(measured.work.row())?;
+        }
         print_row(checker::table_header())?;
     }
     for operations in checker::OPERATIONS {

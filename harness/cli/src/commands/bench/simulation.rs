@@ -13,7 +13,7 @@ use ferret_run::Bare;
 use serde_json::{Value, json};
 
 use crate::{
-    commands::bench::memory,
+    commands::bench::{memory, work::Work},
     runner::{
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
@@ -62,13 +62,19 @@ pub(crate) struct Measurement<'a> {
     record: RunRecord,
     peak_bytes: Option<u64>,
     bare: Option<Bare>,
+    pub(super) work: Work,
 }
 
 impl Benchmark {
     pub(crate) fn measure<S: Simulate>(&self, seed: u64, simulate: &S, interrupt: &Interrupt) -> Measurement<'_> {
         let reset = memory::reset_peak();
-        let record = self.run(seed, false, simulate, interrupt).record;
-        Measurement { figure: self, record, peak_bytes: memory::peak().filter(|_| reset), bare: None }
+        let run = self.run(seed, false, simulate, interrupt);
+        let work = Work::of(self.label(), &run);
+        Measurement { figure: self, record: run.record, peak_bytes: memory::peak().filter(|_| reset), bare: None, work }
+    }
+
+    fn label(&self) -> String {
+        format!("{}, {}", self.name, self.client.name())
     }
 
     fn run<S: Simulate>(
@@ -121,7 +127,7 @@ impl Measurement<'_> {
         let verdict = &self.record.verdict();
         format!(
             "{:<16}{:>6}{virtual_seconds:>8.1} s{wall_seconds:>7.2} s{:>8.1}x{:>9}{:>10}{:>12}{:>9}  {}",
-            format!("{}, {}", self.figure.name, self.figure.client.name()),
+            self.figure.label(),
             format!("{:?}", self.figure.scenario.run.tick),
             self.ratio(),
             self.engine_ratio().map_or("unknown".to_owned(), |ratio| format!("{ratio:.1}x")),
@@ -147,6 +153,7 @@ impl Measurement<'_> {
             "messages": self.record.messages.published,
             "messages_per_wall_second": self.messages_per_second(),
             "peak_memory_bytes": self.peak_bytes,
+            "work": self.work.json(),
             "verdict": self.record.verdict(),
         })
     }

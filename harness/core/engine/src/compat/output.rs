@@ -64,6 +64,7 @@ impl From<RawRun> for crate::RawRun {
             chaos: raw.chaos,
             trace_hash: raw.trace_hash,
             trace_events: raw.trace_events,
+            work: Default::default(),
             trace: raw.trace,
             packets: raw.packets,
             machines: raw.machines,
@@ -137,6 +138,7 @@ impl From<RunOutput> for crate::RunOutput {
             spool: output.spool,
             log: output.log,
             cpu: output.cpu,
+            work: Default::default(),
         }
     }
 }

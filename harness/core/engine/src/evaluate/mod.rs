@@ -114,8 +114,8 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, meter: Option<Meter>) -> Ru
     evaluator.check_metrics(&metrics);
     evaluator.judge(results, has_tested_clients);
 
-    let RawRun { history, trace, packets, machines, log, .. } = evaluator.raw;
-    RunOutput { record: evaluator.record, trace, packets, machines, history, spool: None, log, cpu: None }
+    let RawRun { history, trace, packets, machines, log, work, .. } = evaluator.raw;
+    RunOutput { record: evaluator.record, trace, packets, machines, history, spool: None, log, cpu: None, work }
 }
 
 /// Moves the results of a run from `raw` into `record`, one part at a time.

@@ -18,6 +18,18 @@ use crate::Nanos;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MachineId(pub u32);
 
+/// The work that a simulation has done. These counts do not depend on the machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WorkCounts {
+    /// The ticks that were executed, not skipped.
+    pub ticks: u64,
+    /// The polls of the processes' tasks.
+    pub polls: u64,
+    pub timers: u64,
+    /// The packets that have entered the network.
+    pub packets: u64,
+}
+
 /// A fatal simulation error. It always indicates a bug in the simulated program or in the simulator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SimError {

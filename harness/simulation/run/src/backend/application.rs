@@ -6,7 +6,7 @@ use ferret_engine::{Scheduler, rebase_fault_times};
 use ferret_events::{History, Nanos};
 use ferret_model::Scenario;
 use ferret_record::FaultRecord;
-use ferret_sim::{LocalBoxFuture, SimPlatform, internal::WakeSignal};
+use ferret_sim::{LocalBoxFuture, SimPlatform};
 use ferret_workload::WorkloadState;
 use warren_platform::NodeId;
 
@@ -44,13 +44,6 @@ impl SimBackend<'_> {
     pub fn add_client(&mut self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) {
         // No step can name this group.
         self.nemesis.clients.entry(String::new()).or_default().push(self.world.add_client(name, boot));
-        self.world.wake_signal().raise();
-    }
-
-    /// Returns the signal for the tasks that can be woken between two ticks.
-    #[doc(hidden)]
-    pub fn wake_signal(&self) -> WakeSignal {
-        self.world.wake_signal()
     }
 
     /// Adds the scenario's built-in clients, which reach each node at `address`.
@@ -59,7 +52,6 @@ impl SimBackend<'_> {
         let (clients, controls) =
             machines::add_clients(&SimClientHost { world: &self.world, address }, &self.scenario, state, &self.view);
         self.nemesis.add_clients(clients, controls);
-        self.world.wake_signal().raise();
     }
 
     /// Returns a copy of the history and of the fault records so far.

@@ -155,7 +155,6 @@ impl SimBackend<'_> {
         };
         self.sampler.add_clients(clients.values().flatten().copied());
         self.nemesis.add_clients(clients, controls);
-        self.world.wake_signal().raise();
         state
     }
 
@@ -170,9 +169,7 @@ impl SimBackend<'_> {
             }) as _
         };
         // The name is not valid in a scenario, so it cannot collide.
-        let declarer = self.world.add_client("the declarer", declare);
-        self.world.wake_signal().raise();
-        declarer
+        self.world.add_client("the declarer", declare)
     }
 }
 

@@ -129,7 +129,6 @@ impl TaskWrapper {
         if !self.process.alive.get() {
             return Poll::Ready(());
         }
-        machine.world.sync_clock();
         let mut counters = machine.counters.get();
         if machine.paused.get() {
             counters.polls_held += 1;

@@ -44,6 +44,11 @@ impl TransitQueue {
         self.in_flight.pop().map(|Reverse((_, _, token, to))| (token, to))
     }
 
+    /// Returns the number of segments so far.
+    pub(crate) fn departed(&self) -> u64 {
+        self.departed
+    }
+
     /// Returns the arrival time of the next segment.
     pub(crate) fn next_arrival(&self) -> Option<u64> {
         self.in_flight.peek().map(|Reverse((due, ..))| *due)

@@ -34,7 +34,7 @@ impl Cluster {
                     }
                 }
                 if self.watched.status {
-                    let follows_command = self.commands.borrow().earliest_cause((self.world().clock)()).is_some();
+                    let follows_command = self.commands.borrow().earliest_cause(self.now()).is_some();
                     let queues = rows.iter().map(|row| row.name().to_owned()).collect_set();
                     self.rules.borrow_mut().read_listing(node, queues, follows_command);
                 }
@@ -46,7 +46,7 @@ impl Cluster {
                 self.coverage.borrow_mut().merge(&reported);
             }
             Report::Definitions(queues) => {
-                let now = (self.world().clock)();
+                let now = self.now();
                 let earliest = self.commands.borrow().earliest_cause(now);
                 for queue in queues.into_iter().filter(|it| self.tracker.borrow().vhost_of(&it.name) == it.vhost) {
                     self.rules.borrow_mut().read(node, queue, earliest, now);
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     fn read_effect(&self, effect: CommandEffect) {
-        let now = (self.world().clock)();
+        let now = self.now();
         let mut effects = self.effects.borrow_mut();
         match effect {
             CommandEffect::Removal(removal) => {

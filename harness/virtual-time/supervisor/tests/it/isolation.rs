@@ -336,7 +336,8 @@ def is_trapped(): return ctypes.CDLL(None).syscall(158, 0x1011, 0) == 0
 fn a_starting_program_does_not_see_the_random_numbers_of_the_processor_where_cpuid_can_fault() {
     let can_fault = fs::read_to_string("/proc/cpuinfo").unwrap().contains(" cpuid_fault");
     let has_rdrand = is_x86_feature_detected!("rdrand");
-    let (is_trapped, is_visible) = (u8::from(can_fault), u8::from(has_rdrand && !can_fault));
+    let is_trapped = u8::from(can_fault);
+    let is_visible = u8::from(has_rdrand && !can_fault);
 
     // The snapshot is taken in `wait()`, while the trap is active. The first child ends the trap.
     let script = format!(

@@ -186,7 +186,8 @@ pub(crate) fn emulate_cpuid(tid: Pid) -> io::Result<bool> {
         return Ok(false);
     }
 
-    let (leaf, subleaf) = (words[RAX] as u32, words[RCX] as u32);
+    let leaf = words[RAX] as u32;
+    let subleaf = words[RCX] as u32;
     let [eax, mut ebx, mut ecx, edx] = cpuid(leaf, subleaf);
     match (leaf, subleaf) {
         (1, _) => ecx &= !RDRAND_IN_ECX,
