@@ -23,6 +23,8 @@ pub struct Variant {
     pub advances_sequences: bool,
     /// Its data is read after a long wait.
     pub is_late: bool,
+    /// Each process gets its deliveries one by one, with a pause after each.
+    pub is_paced: bool,
     /// The inputs that the loads send. Empty for their usual order.
     pub order: Vec<usize>,
     pub withheld: BTreeSet<Withheld>,
@@ -41,6 +43,11 @@ pub trait Runs {
 
     /// Returns whether such a difference has outlasted the long wait in another run, and need not be waited for again.
     fn is_lasting(&self, _difference: &Difference) -> bool {
+        false
+    }
+
+    /// Returns whether each message of the queue leads to a write in a [paced](Variant::is_paced) reference.
+    fn writes_when_paced(&self, _queue: &str) -> bool {
         false
     }
 

@@ -113,6 +113,11 @@ pub trait Host: Backend {
         Vec::new()
     }
 
+    /// Returns the least time between two deliveries to one process, if this run paces them.
+    fn delivery_pause(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns the inputs to which this run limits its loads.
     fn scripts(&self) -> Vec<ferret_flow::script::Script> {
         Vec::new()

@@ -68,6 +68,24 @@ fn automatic_acks_fail_if_the_work_leaves_no_data() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn automatic_acks_in_a_burst_are_a_warning_only_if_each_message_leaves_data() {
+    // All three messages wait in the queue when the worker subscribes. With BUG, the second one leaves no data.
+    let code = r#"
+ORDERS = ["order-1", "order-3"] if BUG else ["order-1", "order-2", "order-3"]
+def work(name):
+    if name in ORDERS: set_status(name, "running"); time.sleep(0.03); set_status(name, "done")
+for name in ORDERS if db.execute("select * from jobs").fetchall() else []: work(name)
+time.sleep(0.5)
+AUTOMATIC
+while True: work(channel.receive()[1])
+"#;
+    let shop = worker(code, CRASH);
+    shop.expect("ferret run shop.toml", 0, "warning app-acks");
+    shop.expect("BUG=1 ferret run shop.toml", 100, "app-acks is violated");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn work_that_follows_an_unusual_pause_is_still_compared() {
     let code = r#"
 is_restart = db.execute("select * from jobs").fetchall()

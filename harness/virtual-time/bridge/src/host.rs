@@ -348,6 +348,12 @@ impl Host for SimHost<'_> {
         messages
     }
 
+    fn delivery_pause(&self) -> Option<Duration> {
+        /// This is the usual interval of a load. A longer pause would make publishers send their messages again.
+        const PAUSE: Duration = Duration::from_millis(100);
+        self.variant.is_paced.then_some(PAUSE)
+    }
+
     fn scripts(&self) -> Vec<ferret_flow::script::Script> {
         self.variant.scripts.clone()
     }

@@ -1,7 +1,7 @@
 //! The run without faults, with which the runs of a command are compared, and at whose events a swarm aims.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::internal::{Judged, Observations, RunData, compares_data, is_failure_of_load};
+use ferret_app::internal::{Judged, Observations, RunData, compares_data, is_failure_of_load, written_queues};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
 use ferret_outcome::{Measurements, Outcome, Rules, Variant, is_shutdown_harmless};
@@ -34,6 +34,8 @@ pub(crate) struct Reference {
     verdict: Verdict,
     has_assertions: bool,
     variants: Mutex<BTreeMap<Variant, Slot<Outcome>>>,
+    /// The queues whose messages each lead to a write in the paced variant.
+    written_queues: Slot<BTreeSet<String>>,
 }
 
 impl Reference {
@@ -75,6 +77,7 @@ impl Reference {
             waits: Waits::default(),
             measurements: Measurements::default(),
             variants: Mutex::default(),
+            written_queues: Slot::default(),
         })
     }
 
@@ -133,6 +136,19 @@ impl Reference {
         let slot = Arc::clone(slots.entry(variant.clone()).or_default());
         drop(slots);
         fill(&slot, stop, make)
+    }
+
+    /// Returns whether each message of `queue` leads to a write in the paced variant, which `run` makes once.
+    pub fn writes_when_paced(&self, queue: &str, stop: &AtomicBool, run: impl FnOnce(&Scenario) -> Judged) -> bool {
+        let make = || {
+            let usual = self.data.as_ref()?;
+            let Observations { flow, data, .. } = run(&self.scenario).observations;
+            if flow.is_truncated {
+                return None;
+            }
+            Some(Arc::new(written_queues(&flow, &data?.ok()?, usual)))
+        };
+        fill(&self.written_queues, stop, make).is_some_and(|queues| queues.contains(queue))
     }
 }
 

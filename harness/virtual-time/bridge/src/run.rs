@@ -329,6 +329,12 @@ impl Runs for Variants<'_> {
         })
     }
 
+    fn writes_when_paced(&self, queue: &str) -> bool {
+        let paced = Variant { is_paced: true, ..Variant::default() };
+        let run = |scenario: &Scenario| self.runs.run_without_faults(scenario, &paced);
+        self.reference.writes_when_paced(queue, self.runs.context.stop, run)
+    }
+
     fn measurements(&self) -> &Measurements {
         &self.reference.measurements
     }

@@ -9,6 +9,7 @@ use ferret_record::{ExcuseKind, FindingName, InvariantResult, RunRecord};
 use warren_collections::{CollectTree, SharedSort};
 
 use super::{Baseline, Comparison};
+use crate::run::RunData;
 
 pub(super) fn is_about_lost_message(result: &InvariantResult) -> bool {
     matches!(result.finding_name(), Some(FindingName::Confirms | FindingName::Retries | FindingName::Acks))
@@ -22,15 +23,25 @@ impl Comparison<'_> {
             return;
         }
 
+        // The decision can cost a further run.
+        if !record.violated().any(is_about_lost_message) {
+            return;
+        }
+
         let Some(Ok(data)) = &self.observations.data else { return };
-        let Some(Baseline { flow, data: Some((usual, _)) }) = self.baseline else { return };
+        let Some(Baseline { flow, data: Some((usual, further_runs)) }) = self.baseline else { return };
 
         // Equal data says nothing about a message whose work leaves no data, or only data that is ignored.
         // The results of Celery, which `ferret init` leaves out, never count as the work of a message.
         let is_own = |pattern: &String| !ferret_catalog::celery::IGNORED_DATA.contains(&pattern.as_str());
         let ignores_data = has_gaps || self.scenario.application.data.ignored.iter().any(is_own);
         let shows_work = |queue: &str| {
-            !ignores_data && !self.may_hide_loss && is_each_message_written(queue, flow, &usual.file_writes)
+            if ignores_data || self.may_hide_loss {
+                return false;
+            }
+            // In a burst of deliveries, nothing shows to which message a write to a file belongs.
+            is_each_message_written(queue, flow, &usual.file_writes, Earliest::Publish)
+                || further_runs.writes_when_paced(queue)
         };
         for (kind, count) in &usual.messages {
             let has_all = data.messages.get(kind).is_some_and(|own| own >= count);
@@ -60,8 +71,36 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns whether each message of a queue has led to a write in the run without faults.
-fn is_each_message_written(queue: &str, flow: &Flow, file_writes: &BTreeMap<String, Vec<u64>>) -> bool {
+/// The earliest moment at which a write can be the work of a message.
+#[derive(Clone, Copy)]
+enum Earliest {
+    /// A sweep can do the work of a message that is still on its way.
+    Publish,
+    /// A paced delivery comes long after its publish, and the writes in between belong to other messages.
+    Delivery,
+}
+
+/// Returns the queues of which each message has led to a write, in a run with paced deliveries.
+pub fn written_queues(paced: &Flow, data: &RunData, usual: &RunData) -> BTreeSet<String> {
+    let mut queues = usual.messages.keys().map(|kind| kind.queue.clone()).collect_set();
+    for (kind, count) in &usual.messages {
+        // The run may have ended before its last delivery.
+        if data.messages.get(kind).is_none_or(|own| own < count) {
+            queues.remove(&kind.queue);
+        }
+    }
+
+    queues.retain(|queue| is_each_message_written(queue, paced, &data.file_writes, Earliest::Delivery));
+    queues
+}
+
+/// Returns whether each message of a queue has led to a write in a run without faults.
+fn is_each_message_written(
+    queue: &str,
+    flow: &Flow,
+    file_writes: &BTreeMap<String, Vec<u64>>,
+    earliest: Earliest,
+) -> bool {
     let works = flow.works.iter().zip(flow.calls_by_work()).filter(|(work, _)| is_delivery_from(queue, work));
     let mut has_message = false;
     let mut doubtful = BTreeSet::new();
@@ -74,14 +113,20 @@ fn is_each_message_written(queue: &str, flow: &Flow, file_writes: &BTreeMap<Stri
 
     let has_writes = |process: &&String| {
         let files = file_writes.get(*process).map_or(&[][..], Vec::as_slice);
-        has_write_for_each_message(process, queue, flow, files)
+        has_write_for_each_message(process, queue, flow, files, earliest)
     };
     has_message && doubtful.iter().all(has_writes)
 }
 
-/// A write to a file belongs to no known message, and a sweep can do the work of a message that is still on its way.
-/// So each message only needs a separate write of its consumer, between its publish and the next work.
-fn has_write_for_each_message(process: &str, queue: &str, flow: &Flow, file_writes: &[u64]) -> bool {
+/// A write to a file belongs to no known message. So each message only needs a separate write of its consumer, before
+/// the consumer's next work.
+fn has_write_for_each_message(
+    process: &str,
+    queue: &str,
+    flow: &Flow,
+    file_writes: &[u64],
+    earliest: Earliest,
+) -> bool {
     let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
     let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
     let mut writes = Vec::from_iter(transactions.collect_map().into_values().chain(file_writes.iter().copied()));
@@ -90,9 +135,12 @@ fn has_write_for_each_message(process: &str, queue: &str, flow: &Flow, file_writ
 
     let works = Vec::from_iter(flow.works.iter().filter(|work| work.peer.process == process && !work.is_control()));
     for (index, work) in works.iter().enumerate().filter(|(_, work)| is_delivery_from(queue, work)) {
-        let published = flow.message_of(work).map_or(work.began, |message| message.published);
+        let from = match earliest {
+            Earliest::Publish => flow.message_of(work).map_or(work.began, |message| message.published),
+            Earliest::Delivery => work.began,
+        };
         let next_work = works.get(index + 1).map_or(u64::MAX, |next| next.began.at_ns);
-        if writes.find(|at| *at >= published.at_ns).is_none_or(|at| at >= next_work) {
+        if writes.find(|at| *at >= from.at_ns).is_none_or(|at| at >= next_work) {
             return false;
         }
     }
@@ -129,7 +177,8 @@ mod tests {
             let peer = Peer { process: "worker".to_owned(), group: "worker".to_owned() };
             flow.works.push(Work { peer, origin, began: Instant::end_of(100 * number), ended: None });
         }
-        is_each_message_written("mails", &flow, &BTreeMap::from([("worker".to_owned(), file_writes.to_vec())]))
+        let file_writes = BTreeMap::from([("worker".to_owned(), file_writes.to_vec())]);
+        is_each_message_written("mails", &flow, &file_writes, Earliest::Publish)
     }
 
     #[test]

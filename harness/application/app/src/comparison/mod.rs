@@ -27,8 +27,8 @@ use ferret_record::{
 use ferret_text::internal::wildcard;
 use warren_collections::{CollectTree, set_of};
 
-pub use self::failed_load::is_failure_of_load;
 use self::{causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, requests::blocked_until};
+pub use self::{failed_load::is_failure_of_load, lost_messages::written_queues};
 use crate::run::{NotCompared, Observations, RunData};
 
 /// An explanation describes at most this many differences.
