@@ -76,7 +76,10 @@ pub(crate) fn policy(path: &Path) -> Option<io::Result<String>> {
     let inner = strip_builtin_prefix(path)?;
     let is_named = |file: &str| file == inner || file.strip_suffix("/gate.toml") == Some(inner);
     let found = POLICIES.get().into_iter().flatten().find(|(file, _)| is_named(file));
-    let unknown = || io::Error::new(ErrorKind::NotFound, "no such built-in policy; available: builtin:rabbitmq");
+    let unknown = || {
+        let available = format!("{PREFIX}rabbitmq, {PREFIX}rabbitmq/jepsen");
+        io::Error::new(ErrorKind::NotFound, format!("no such built-in policy; available: {available}"))
+    };
     Some(found.map(|(_, text)| (*text).to_owned()).ok_or_else(unknown))
 }
 
