@@ -28,6 +28,8 @@ pub struct Variant {
     /// The inputs that the loads send. Empty for their usual order.
     pub order: Vec<usize>,
     pub withheld: BTreeSet<Withheld>,
+    /// The consumers of this queue get no message.
+    pub silent_queue: Option<String>,
     /// The loads have only these inputs.
     pub scripts: Vec<Script>,
 }
@@ -49,6 +51,12 @@ pub trait Runs {
     /// Returns whether each message of the queue leads to a write in a [paced](Variant::is_paced) reference.
     fn writes_when_paced(&self, _queue: &str) -> bool {
         false
+    }
+
+    /// Returns the late outcome of a reference in which the queue is [silent](Variant::silent_queue). Returns `None`
+    /// unless that delays the writes of the queue's consumers.
+    fn delayed_by_silence(&self, _queue: &str) -> Option<Arc<Outcome>> {
+        None
     }
 
     /// Receives the differences from before and after the long wait.

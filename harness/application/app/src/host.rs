@@ -113,6 +113,11 @@ pub trait Host: Backend {
         Vec::new()
     }
 
+    /// Returns the queue whose consumers get no message in this run.
+    fn silent_queue(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the least time between two deliveries to one process, if this run paces them.
     fn delivery_pause(&self) -> Option<Duration> {
         None

@@ -20,7 +20,8 @@ pub use ferret_proxy::proxy::withheld::WithheldMessage;
 pub use crate::{
     assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
     comparison::{
-        Baseline, compare_runs, compares_data, effects_severity, is_failure_of_load, needs_reference, written_queues,
+        Baseline, compare_runs, compares_data, effects_severity, is_failure_of_load, needs_reference,
+        wake_ups::is_delayed_by_silence, written_queues,
     },
     host::{Host, LostWrites},
     hosts::{AMQP_PORTS, HostTable, Resolver, node_address},

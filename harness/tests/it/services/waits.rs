@@ -86,6 +86,28 @@ while True: work(channel.receive()[1])
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn messages_that_write_nothing_are_excused_only_if_they_merely_wake_a_sweep() {
+    // The first message or the sweep does all jobs. With BUG, only the sweep does, and the messages have unseen work.
+    let code = r#"
+def sweep():
+    for name in ["a", "b", "c"]:
+        if not db.execute("select * from jobs where name = ?", [name]).fetchall(): set_status(name, "done")
+AUTOMATIC
+next_sweep = time.monotonic() + 3
+while True:
+    if select.select([channel.socket], [], [], max(0, next_sweep - time.monotonic()))[0]:
+        channel.receive()
+        if not BUG: sweep()
+    else:
+        sweep(); next_sweep += 30
+"#;
+    let shop = worker(code, CRASH);
+    shop.expect("ferret run shop.toml", 0, "warning app-acks");
+    shop.expect("BUG=1 ferret run shop.toml", 100, "app-acks is violated");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn work_that_follows_an_unusual_pause_is_still_compared() {
     let code = r#"
 is_restart = db.execute("select * from jobs").fetchall()

@@ -348,6 +348,10 @@ impl Host for SimHost<'_> {
         messages
     }
 
+    fn silent_queue(&self) -> Option<String> {
+        self.variant.silent_queue.clone()
+    }
+
     fn delivery_pause(&self) -> Option<Duration> {
         /// This is the usual interval of a load. A longer pause would make publishers send their messages again.
         const PAUSE: Duration = Duration::from_millis(100);

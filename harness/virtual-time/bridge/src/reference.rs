@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::internal::{Judged, Observations, RunData, compares_data, is_failure_of_load, written_queues};
+use ferret_app::internal::{
+    Judged, Observations, RunData, compares_data, is_delayed_by_silence, is_failure_of_load, written_queues,
+};
 use ferret_flow::Flow;
 use ferret_model::{RequestSpan, Scenario, Survey};
 use ferret_outcome::{Measurements, Outcome, Rules, Variant, is_shutdown_harmless};
@@ -132,6 +134,32 @@ impl Reference {
             let is_sound = output.record.violated().all(is_expected) || self.verdict == Verdict::Violated;
             is_sound.then_some(observations.data?.ok()?.outcome)
         };
+        self.outcome_of(variant, stop, make)
+    }
+
+    /// Returns the outcome of a variant with a silent queue, if the consumer's writes come later in it.
+    pub fn delayed_by_silence(
+        &self,
+        variant: &Variant,
+        stop: &AtomicBool,
+        run: impl FnOnce(&Scenario) -> Judged,
+    ) -> Option<Arc<Outcome>> {
+        let make = || {
+            let (queue, usual) = variant.silent_queue.as_ref().zip(self.data.as_ref())?;
+            let Observations { flow, data, .. } = run(&self.scenario).observations;
+            let data = data?.ok()?;
+            let is_delayed = !flow.is_truncated && is_delayed_by_silence(queue, (&self.flow, usual), (&flow, &data));
+            is_delayed.then_some(data.outcome)
+        };
+        self.outcome_of(variant, stop, make)
+    }
+
+    fn outcome_of(
+        &self,
+        variant: &Variant,
+        stop: &AtomicBool,
+        make: impl FnOnce() -> Option<Arc<Outcome>>,
+    ) -> Option<Arc<Outcome>> {
         let mut slots = self.variants.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = Arc::clone(slots.entry(variant.clone()).or_default());
         drop(slots);

@@ -335,6 +335,12 @@ impl Runs for Variants<'_> {
         self.reference.writes_when_paced(queue, self.runs.context.stop, run)
     }
 
+    fn delayed_by_silence(&self, queue: &str) -> Option<Arc<Outcome>> {
+        let silent = Variant { silent_queue: Some(queue.to_owned()), is_late: true, ..Variant::default() };
+        let run = |scenario: &Scenario| self.runs.run_without_faults(scenario, &silent);
+        self.reference.delayed_by_silence(&silent, self.runs.context.stop, run)
+    }
+
     fn measurements(&self) -> &Measurements {
         &self.reference.measurements
     }

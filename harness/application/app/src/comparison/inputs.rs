@@ -24,6 +24,15 @@ struct Accepted {
     requests: usize,
 }
 
+pub(super) struct RunInputs {
+    /// Without parked work.
+    pub inputs: Inputs,
+    /// One for each load that has had other inputs than usual.
+    pub scripts: Vec<Script>,
+    /// A driver that differs only by messages which were lost. Equal data shows that their work was done.
+    pub driver_with_loss: Option<String>,
+}
+
 pub(super) fn rules(scenario: &Scenario, flow: &Flow) -> Rules {
     let data = &scenario.application.data;
     Rules {
@@ -34,28 +43,36 @@ pub(super) fn rules(scenario: &Scenario, flow: &Flow) -> Rules {
     }
 }
 
-/// Also returns a script for each load that has had other inputs than usual. The result has no parked work.
 pub(super) fn inputs(
     scenario: &Scenario,
     data: &RunData,
     flow: &Flow,
     usual: &Flow,
     runs: Option<&Runs<'_>>,
-) -> Result<(Inputs, Vec<Script>), NotCompared> {
+    has_lost_message: bool,
+) -> Result<RunInputs, NotCompared> {
     let application = &scenario.application;
     let drivers = application.processes.iter().filter(|process| is_driver(process, usual));
     let mut senders = Vec::from_iter(drivers.flat_map(Process::instances));
     senders.extend(scenario.has_builtin_clients().then(|| BUILTIN_CLIENTS.to_owned()));
     let mut scripts = Vec::new();
+    let mut driver_with_loss = None;
     for driver in &senders {
         if !flow.has_links || flow.is_truncated || usual.is_truncated {
             return Err(NotCompared::UnseenInputs(driver.clone()));
         }
-        if Accepted::of(driver, flow, usual) != Accepted::of(driver, usual, usual) {
-            let is_load =
-                application.processes.iter().any(|it| it.role == Role::Load && it.instances().contains(driver));
-            let script = Script::of(driver, flow, usual).filter(|_| is_load);
-            scripts.push(script.ok_or_else(|| NotCompared::OtherInputs(driver.clone()))?);
+        let accepted = Accepted::of(driver, flow, usual);
+        let usually = Accepted::of(driver, usual, usual);
+        if accepted == usually {
+            continue;
+        }
+
+        let is_load = application.processes.iter().any(|it| it.role == Role::Load && it.instances().contains(driver));
+        let lacks_only_messages = accepted.messages < usually.messages && accepted.requests == usually.requests;
+        match Script::of(driver, flow, usual) {
+            Some(script) if is_load => scripts.push(script),
+            _ if has_lost_message && lacks_only_messages => driver_with_loss = Some(driver.clone()),
+            _ => return Err(NotCompared::OtherInputs(driver.clone())),
         }
     }
     senders.retain(|sender| scripts.iter().all(|script| script.load != *sender));
@@ -80,7 +97,8 @@ pub(super) fn inputs(
     let is_uncertain = |call: &Call| call.arrived.is_some() && call.has_failed() && call.may_write();
     let has_repetition = flow.works.iter().any(is_redelivery) || flow.calls.iter().any(is_uncertain);
     let failures = data.failures.clone();
-    Ok((Inputs { failures, may_be_reordered, has_uncertain_request, has_crash, has_repetition, parked: None }, scripts))
+    let inputs = Inputs { failures, may_be_reordered, has_uncertain_request, has_crash, has_repetition, parked: None };
+    Ok(RunInputs { inputs, scripts, driver_with_loss })
 }
 
 fn exits(flow: &Flow) -> usize {

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_flow::{Call, Flow, Origin, Outcome, Work};
+use ferret_outcome::Rules;
 use ferret_record::{ExcuseKind, FindingName, InvariantResult, RunRecord};
 use warren_collections::{CollectTree, SharedSort};
 
-use super::{Baseline, Comparison};
+use super::{Baseline, Comparison, wake_ups};
 use crate::run::RunData;
 
 pub(super) fn is_about_lost_message(result: &InvariantResult) -> bool {
@@ -17,7 +18,7 @@ pub(super) fn is_about_lost_message(result: &InvariantResult) -> bool {
 
 impl Comparison<'_> {
     /// Call this only if the compared data equals that of a reference, and no check has failed.
-    pub(super) fn lower_lost_messages(&self, record: &mut RunRecord, has_gaps: bool) {
+    pub(super) fn lower_lost_messages(&self, record: &mut RunRecord, has_gaps: bool, rules: &Rules) {
         // Only the scenario's checks can stand for the data that was not compared.
         if has_gaps && self.scenario.application.checks.is_empty() {
             return;
@@ -42,6 +43,7 @@ impl Comparison<'_> {
             // In a burst of deliveries, nothing shows to which message a write to a file belongs.
             is_each_message_written(queue, flow, &usual.file_writes, Earliest::Publish)
                 || further_runs.writes_when_paced(queue)
+                || wake_ups::only_wakes(queue, &usual.outcome, rules, further_runs)
         };
         for (kind, count) in &usual.messages {
             let has_all = data.messages.get(kind).is_some_and(|own| own >= count);
@@ -127,11 +129,7 @@ fn has_write_for_each_message(
     file_writes: &[u64],
     earliest: Earliest,
 ) -> bool {
-    let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
-    let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
-    let mut writes = Vec::from_iter(transactions.collect_map().into_values().chain(file_writes.iter().copied()));
-    writes.shared_sort();
-    let mut writes = writes.into_iter();
+    let mut writes = write_times(process, flow, file_writes).into_iter();
 
     let works = Vec::from_iter(flow.works.iter().filter(|work| work.peer.process == process && !work.is_control()));
     for (index, work) in works.iter().enumerate().filter(|(_, work)| is_delivery_from(queue, work)) {
@@ -147,7 +145,16 @@ fn has_write_for_each_message(
     true
 }
 
-fn is_delivery_from(name: &str, work: &Work) -> bool {
+/// Returns when a process has written to servers and files, in order. A transaction counts once.
+pub(super) fn write_times(process: &str, flow: &Flow, file_writes: &[u64]) -> Vec<u64> {
+    let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
+    let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
+    let mut writes = Vec::from_iter(transactions.collect_map().into_values().chain(file_writes.iter().copied()));
+    writes.shared_sort();
+    writes
+}
+
+pub(super) fn is_delivery_from(name: &str, work: &Work) -> bool {
     matches!(&work.origin, Origin::Delivery { queue, .. } if queue == name)
 }
 

@@ -2,8 +2,8 @@
 //!
 //! `inputs` decides whether the runs can be compared, and `ferret-outcome` compares their data. `finding` and `rows`
 //! describe the result, and `causes` names the request or the message behind it.
-//! `lost_messages` lowers the findings that the data refutes. `requests` has the rules for the
-//! servers whose data cannot be read, and `failed_load` those for a test suite that has given up.
+//! `lost_messages` lowers the findings that the data refutes, with the help of `wake_ups`. `requests` has the rules for
+//! the servers whose data cannot be read, and `failed_load` those for a test suite that has given up.
 
 mod causes;
 pub(crate) mod failed_load;
@@ -12,6 +12,7 @@ mod inputs;
 mod lost_messages;
 mod requests;
 mod rows;
+pub(crate) mod wake_ups;
 
 use std::sync::Arc;
 
@@ -27,7 +28,9 @@ use ferret_record::{
 use ferret_text::internal::wildcard;
 use warren_collections::{CollectTree, set_of};
 
-use self::{causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, requests::blocked_until};
+use self::{
+    causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, inputs::RunInputs, requests::blocked_until,
+};
 pub use self::{failed_load::is_failure_of_load, lost_messages::written_queues};
 use crate::run::{NotCompared, Observations, RunData};
 
@@ -186,7 +189,9 @@ impl<'a> Comparison<'a> {
             return Err(NotCompared::NoReference);
         };
         let flow = &self.observations.flow;
-        let (mut inputs, scripts) = inputs::inputs(self.scenario, data, flow, usual_flow, runs)?;
+        let has_lost_message = record.violated().any(lost_messages::is_about_lost_message);
+        let RunInputs { mut inputs, scripts, driver_with_loss } =
+            inputs::inputs(self.scenario, data, flow, usual_flow, runs, has_lost_message)?;
         inputs.parked = data.parking.beyond(&usual.parking, self.has_outage(record));
         if scripts.iter().any(Script::has_uncertain_write) {
             let without = &mut inputs.parked.get_or_insert_default().without_failed_writes;
@@ -203,12 +208,16 @@ impl<'a> Comparison<'a> {
             None => Arc::clone(&usual.outcome),
         };
         let mut judgement = ferret_outcome::judge(&data.outcome, &reference, &inputs, &rules, &references);
+        // A difference may only mean that the system never accepted the lost input.
+        if let Some(driver) = driver_with_loss.filter(|_| judgement.has_difference()) {
+            return Err(NotCompared::OtherInputs(driver));
+        }
         rows::mask_secrets(&mut judgement);
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
         let is_equal = unread.is_empty() && judgement.explains_compared_data();
         if is_equal && inputs.parked.is_none() && !record.invariants.iter().any(is_failed_check) {
-            self.lower_lost_messages(record, !judgement.proves_equality());
+            self.lower_lost_messages(record, !judgement.proves_equality(), &rules);
         }
 
         let reason = "Ferret cannot read it".to_owned();

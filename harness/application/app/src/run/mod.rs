@@ -147,6 +147,7 @@ impl<'a> AppRun<'a> {
         host.watch_policies(PolicyWatch::new(&recorder));
         let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
         interceptor.withhold(host.withheld_messages());
+        interceptor.silence(host.silent_queue());
         interceptor.pace_deliveries(host.delivery_pause());
         let proxy =
             |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };

@@ -145,6 +145,7 @@ struct State {
     frames: Vec<FrameEvent>,
     routes: BTreeMap<Rc<Address>, CachedRoute>,
     withheld: Withheld,
+    silent_queue: Option<String>,
     delivery_pause: Option<Duration>,
 }
 
@@ -215,6 +216,11 @@ impl Interceptor {
         self.state.borrow_mut().withheld = Withheld::new(messages);
     }
 
+    /// Withholds every message of this queue.
+    pub fn silence(&self, queue: Option<String>) {
+        self.state.borrow_mut().silent_queue = queue;
+    }
+
     /// With a pause, each process gets a delivery at most that often.
     pub fn pace_deliveries(&self, pause: Option<Duration>) {
         self.state.borrow_mut().delivery_pause = pause;
@@ -241,7 +247,9 @@ impl Interceptor {
         };
 
         let recording = self.recorder.read();
-        self.state.borrow_mut().withheld.contains(publish, &recording.queue(queue).name, &recording)
+        let queue: &str = &recording.queue(queue).name;
+        let state = &mut *self.state.borrow_mut();
+        state.silent_queue.as_deref() == Some(queue) || state.withheld.contains(publish, queue, &recording)
     }
 
     pub fn is_armed(&self) -> bool {
