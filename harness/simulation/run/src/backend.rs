@@ -197,7 +197,7 @@ impl<'a> SimBackend<'a> {
                 }
             }
         };
-        let world = World::new(world_config(&scenario, seeds.start, options), Rc::new(sink));
+        let world = World::without_tokio_timers(world_config(&scenario, seeds.start, options), Rc::new(sink));
         let trace = {
             let world = world.clone();
             move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))

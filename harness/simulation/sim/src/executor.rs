@@ -1,8 +1,8 @@
 //! Runs the tasks of all machines, and moves the clock from one timer to the next.
 //!
-//! The tasks are in a `LocalSet` of tokio, which polls them in the order in which they were woken. The runtime has no
-//! clock: all timers are [`Timers`](super::timers::Timers). A tick in which no task is ready and no timer is due can be
-//! skipped.
+//! The tasks are in a `LocalSet` of tokio, which polls them in the order in which they were woken. Ferret's runs give
+//! the runtime no clock: all their timers are [`Timers`](super::timers::Timers). A tick in which no task is ready and
+//! no timer is due can be skipped.
 //!
 //! An application's proxy must create its timers with `Network::sleep`. Each time that a wait compares with the clock
 //! must be known to `AppRun::time_to_next_poll`, or the wait ends late.
@@ -19,7 +19,7 @@ use std::{
 
 use tokio::{runtime::Runtime, task::LocalSet};
 
-use super::world::Shared;
+use super::{tokio_clock::TokioClock, world::Shared};
 
 pub(super) struct Executor {
     runtime: Runtime,
@@ -27,6 +27,7 @@ pub(super) struct Executor {
     has_ready_tasks: Arc<ReadyFlag>,
     /// Sets `has_ready_tasks`. The `LocalSet` calls it when a task is woken outside a poll, or is left after a batch.
     waker: Waker,
+    tokio_clock: Option<TokioClock>,
 }
 
 struct ReadyFlag(AtomicBool);
@@ -43,30 +44,42 @@ impl Wake for ReadyFlag {
 
 impl Executor {
     /// Creates an executor whose first task is `main`.
-    pub(super) fn new(main: impl Future<Output = ()> + 'static) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().build();
-        let runtime = runtime.expect("a runtime without I/O needs no resource that can be refused");
+    pub(super) fn new(main: impl Future<Output = ()> + 'static, tokio_clock: Option<TokioClock>) -> Self {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        if tokio_clock.is_some() {
+            builder.enable_time().start_paused(true);
+        }
+        let runtime = builder.build().expect("a runtime without I/O needs no resource that can be refused");
         let tasks = LocalSet::new();
         tasks.spawn_local(main);
 
         let has_ready_tasks = Arc::new(ReadyFlag(AtomicBool::new(true)));
-        Self { runtime, tasks, waker: Waker::from(Arc::clone(&has_ready_tasks)), has_ready_tasks }
+        Self { runtime, tasks, waker: Waker::from(Arc::clone(&has_ready_tasks)), has_ready_tasks, tokio_clock }
     }
 
     /// Runs all tasks up to `end_ns`. The timers of that time fire, and their tasks run in the next call.
     pub(super) fn run_until(&mut self, world: &Shared, end_ns: u64) {
-        let Self { runtime, tasks, has_ready_tasks, waker } = self;
+        let Self { runtime, tasks, has_ready_tasks, waker, tokio_clock } = self;
         let ReadyFlag(has_ready_tasks) = &**has_ready_tasks;
         has_ready_tasks.store(true, Relaxed);
 
         runtime.block_on(poll_fn(|context| {
             while !has_ready_tasks.load(Relaxed) {
-                let next_ns = world.timers.next_deadline().map_or(end_ns, |deadline| deadline.min(end_ns));
+                let mut next_ns = world.timers.next_deadline().map_or(end_ns, |deadline| deadline.min(end_ns));
+                if tokio_clock.is_some() {
+                    next_ns = next_ns.min(TokioClock::next_possible_deadline(world.now()));
+                }
                 world.set_clock(next_ns);
                 world.timers.fire_until(next_ns);
                 if next_ns == end_ns {
                     return Poll::Ready(());
                 }
+                if tokio_clock.is_some() {
+                    break;
+                }
+            }
+            if let Some(tokio_clock) = tokio_clock {
+                tokio_clock.advance_to(world.now());
             }
 
             // One poll runs a batch of tasks. The set never ends, because `main` does not.
@@ -145,6 +158,27 @@ mod tests {
         world.step().unwrap();
         world.skip_idle_ticks(u64::MAX);
         assert_eq!(world.now(), ferret_events::Nanos(61_000_000_000));
+    }
+
+    #[test]
+    fn a_program_of_a_library_user_can_still_wait_with_tokio() {
+        for tick in [1, 5].map(Duration::from_millis) {
+            let world = World::new(WorldConfig { tick, ..WorldConfig::default() }, Rc::new(|_, _, _| {}));
+            let woken = Rc::new(RefCell::new(Vec::new()));
+            let times = Rc::clone(&woken);
+            world.add_client("sleeper", move |platform| {
+                let times = Rc::clone(&times);
+                Box::pin(async move {
+                    for millis in [3, 7, 100] {
+                        #[expect(clippy::disallowed_methods, reason = "released programs may do this")]
+                        tokio::time::sleep(Duration::from_millis(millis)).await;
+                        times.borrow_mut().push(platform.now().as_millis());
+                    }
+                })
+            });
+            world.run_for(Duration::from_secs(1)).unwrap();
+            assert_eq!(*woken.borrow(), [3, 10, 110], "with a tick of {tick:?}");
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod rng;
 mod shared_host;
 mod stable_hash;
 mod timers;
+mod tokio_clock;
 mod trace;
 mod watchdog;
 mod world;

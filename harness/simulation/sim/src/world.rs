@@ -27,6 +27,7 @@ use super::{
     rng::SimRng,
     shared_host::SharedHost,
     timers::{Sleep, Timers},
+    tokio_clock::TokioClock,
     trace::Trace,
 };
 
@@ -183,6 +184,16 @@ impl Drop for Inner {
 impl World {
     /// Creates an empty world at time zero. `sink` receives every observation of every process.
     pub fn new(config: WorldConfig, sink: ObservationSink) -> Self {
+        Self::create(config, sink, Some(TokioClock::default()))
+    }
+
+    /// Like [`Self::new`], but faster. Its tasks cannot use `tokio::time`.
+    #[doc(hidden)]
+    pub fn without_tokio_timers(config: WorldConfig, sink: ObservationSink) -> Self {
+        Self::create(config, sink, None)
+    }
+
+    fn create(config: WorldConfig, sink: ObservationSink, tokio_clock: Option<TokioClock>) -> Self {
         let latency_min = config.latency.start.max(Duration::from_millis(1));
         let shared = Rc::new(Shared {
             clock: Cell::new(0),
@@ -210,7 +221,7 @@ impl World {
         });
         shared.set_clock(0);
         let host = Rc::new(SharedHost::default());
-        let executor = RefCell::new(Executor::new(Rc::clone(&host).run(Rc::downgrade(&shared))));
+        let executor = RefCell::new(Executor::new(Rc::clone(&host).run(Rc::downgrade(&shared)), tokio_clock));
         Self(Rc::new(Inner { seed: Cell::new(config.seed), config, shared, executor, ticks: Cell::new(0), host }))
     }
 
