@@ -1,7 +1,7 @@
 //! Moves tokio's clock with the world's, for the released [`World::new`](crate::World::new).
 //!
-//! A program of a library user may wait with `tokio::time`. tokio does not tell its next deadline, so such a world
-//! stops at every millisecond of a tick. Ferret's own runs do without that.
+//! A program of a library user may wait with `tokio::time`. tokio does not expose its next deadline, so such a
+//! world stops at every millisecond of a tick. Ferret's own runs do without that.
 
 use std::{
     pin::pin,

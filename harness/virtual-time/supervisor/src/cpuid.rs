@@ -1,7 +1,7 @@
 //! Hides the processor's random numbers, `rdrand` and `rdseed`, from a program that is starting.
 //!
-//! Those instructions cannot be trapped, but programs ask `cpuid` whether they exist. `std::random_device` of libstdc++
-//! does, and otherwise uses the seeded numbers of the kernel. Some x86-64 machines can make `cpuid` fault.
+//! Those instructions cannot be trapped, but programs detect them with `cpuid`. If `std::random_device` of libstdc++
+//! finds neither, it uses the seeded numbers of the kernel. Some x86-64 machines can make `cpuid` fault.
 //!
 //! The trap lasts only for a program's start. Linux changes a register of the processor at each switch to or from a
 //! thread that has it, which in a virtual machine makes every stop four times as costly.
