@@ -81,13 +81,13 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
             let rest = DEAD_CLIENT_TIMEOUT.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0));
             backend.wait(self.stop, rest, Faults::Off, |_| false).await?;
         }
-        // The drain does not show that a consumer of a stream has stalled, because it reads the same messages anyway.
-        if self.state.busy.get() == 0 && backend.has_recovered() && !self.scenario.has_stream_consumers() {
-            return Ok(());
+
+        // Consumers stay for the rest of the liveness bound, so that the checkers can see whether deliveries stall.
+        let rest = run.liveness.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0)) + backend.tick();
+        if self.state.busy.get() > 0 {
+            return backend.wait(self.stop, rest, Faults::Off, |_| false).await;
         }
-        // Consumers stay for the whole liveness bound, so that the checkers can see whether deliveries stall.
-        let rest = run.liveness.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0));
-        backend.wait(self.stop, rest + backend.tick(), Faults::Off, |_| false).await
+        backend.wait_for_recovery(self.stop, rest).await
     }
 
     async fn drain(&mut self, backend: &mut B) -> PhaseResult<B::Error> {

@@ -111,6 +111,14 @@ pub trait Backend {
         false
     }
 
+    /// Lets `limit` pass, unless the backend can show earlier that the rest would reveal no stall.
+    async fn wait_for_recovery(&mut self, stop: &AtomicBool, limit: Duration) -> PhaseResult<Self::Error> {
+        if self.has_recovered() {
+            return Ok(());
+        }
+        self.wait(stop, limit, Faults::Off, |_| false).await
+    }
+
     /// Before the drain, waits for dead letters that a queue still has to forward. No client can receive those.
     async fn wait_for_dead_letters(&mut self, _stop: &AtomicBool) -> PhaseResult<Self::Error> {
         Ok(())

@@ -462,13 +462,23 @@ impl Backend for SimBackend<'_> {
         self.sees_replicas() && self.liveness_at_rest() == Some(InvariantVerdict::Undecided)
     }
 
+    async fn wait_for_recovery(&mut self, stop: &AtomicBool, limit: Duration) -> PhaseResult<SimError> {
+        if !self.sees_replicas() {
+            return self.wait_for_external_rest(stop, limit).await;
+        }
+        if self.has_recovered() {
+            return Ok(());
+        }
+        self.wait(stop, limit, Faults::Off, |_| false).await
+    }
+
     async fn wait_for_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         self.wait_for_external_dead_letters(stop).await
     }
 
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         if !self.sees_replicas() {
-            return Ok(());
+            return self.confirm_external_rest(stop).await;
         }
         self.converge(stop).await?;
         if self.liveness_at_rest() == Some(InvariantVerdict::Holds) {

@@ -47,7 +47,7 @@ pub mod internal {
         },
         bare::bare,
         faults::{
-            external::ExternalBroker,
+            external::{ExternalBroker, RemainingWork},
             tools::{Command, NodeStatus, Operation, Service},
         },
         machines::{BALANCER, add_clients, add_patient_clients, balancer_address, declare_quorum_queues},

@@ -58,8 +58,7 @@ spawn(fun() ->
     Same = fun(Value) -> Value end,
 
     Members = fun() -> [Node || rabbit:is_running(), Node <- lists:sort(rabbit_nodes:list_members())] end,
-    %% A node that is stopping lists no queue.
-    Queues = fun() -> All = rabbit_amqqueue:list(), true = rabbit:is_running(), All end,
+    Queues = fun ferret_state:queues/0,
     Report = fun(Fields) -> catch Send($R, rabbit_json:encode(Fields)) end,
     FlagsToDisable = fun() -> case file:read_file("disabled_flags") of {ok, Text} -> Lines(Text); _ -> [] end end,
 
@@ -85,6 +84,18 @@ spawn(fun() ->
         Module
     end,
 
+    %% Each boot searches the code path for the file of each application, with a system call for every folder.
+    MoveToFront = fun MoveToFront(Application, Moved) ->
+        File = not lists:member(Application, Moved) andalso code:where_is_file(atom_to_list(Application) ++ ".app"),
+        case is_list(File) andalso file:consult(File) of
+            {ok, [{application, _, Keys}]} ->
+                code:add_patha(filename:dirname(File), cache),
+                lists:foldl(MoveToFront, [Application | Moved], proplists:get_value(applications, Keys, []));
+            _ ->
+                Moved
+        end
+    end,
+
     Handle = fun
         ($L, Modules) ->
             Load([binary_to_atom(Module) || Module <- Lines(Modules)]),
@@ -93,6 +104,7 @@ spawn(fun() ->
             Compile(binary_to_list(Source)),
             <<>>;
         ($A, _) ->
+            MoveToFront(rabbit, [kernel, stdlib]),
             ferret_coverage:load_modules(),
             Load([list_to_atom(filename:basename(File, ".beam"))
                   || Application <- [rabbit, rabbit_common, ra, aten, ranch, khepri],
@@ -123,6 +135,8 @@ spawn(fun() ->
         ($V, _) ->
             Report(#{state => ferret_state:read()}),
             <<>>;
+        ($W, _) ->
+            rabbit_json:encode(ferret_remaining_work:read());
         ($G, _) ->
             rabbit_json:encode(ferret_state:enabled_flags(FlagsToDisable()));
         ($F, _) ->

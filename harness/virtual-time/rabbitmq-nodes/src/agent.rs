@@ -21,11 +21,12 @@ use crate::reports::Report;
 pub(super) const SOURCE: &str = include_str!("agent.erl");
 
 /// The modules that the agent calls. They would be too slow if they were evaluated.
-pub(super) const MODULES: [&str; 4] = [
+pub(super) const MODULES: [&str; 5] = [
     include_str!("coverage.erl"),
     include_str!("thresholds.erl"),
     include_str!("state.erl"),
     include_str!("effects.erl"),
+    include_str!("remaining_work.erl"),
 ];
 
 pub(super) enum Request<'a> {
@@ -47,6 +48,8 @@ pub(super) enum Request<'a> {
     WatchDefinitions,
     /// Reports the state of the node and of its queues once.
     ReportState,
+    /// Lists the messages of the node's replicas, as `remaining_work.rs` describes.
+    ListRemainingWork,
     /// Lists the feature flags that the first boot was to leave disabled, and has not.
     ListEnabledFlags,
     /// Begins to report the functions that the node has not called.
@@ -94,6 +97,7 @@ impl Request<'_> {
             Self::WatchStatus => (b'S', ""),
             Self::WatchDefinitions => (b'P', ""),
             Self::ReportState => (b'V', ""),
+            Self::ListRemainingWork => (b'W', ""),
             Self::ListEnabledFlags => (b'G', ""),
             Self::SetUsableSpace(bytes) => (b'D', bytes),
             Self::CountRunningNodes => (b'N', ""),

@@ -22,7 +22,7 @@ use ferret_rabbitmq::{
     ra::{LogEvent, Replicas},
 };
 use ferret_record::{ClusterState, CommandRecord, FunctionCoverage, NodeService, ReportedNode};
-use ferret_run::internal::{Command, ExternalBroker, NodeStatus, Service, disk_free_limit};
+use ferret_run::internal::{Command, ExternalBroker, NodeStatus, RemainingWork, Service, disk_free_limit};
 use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH};
 use ferret_supervisor::internal::{Disk, Reuse, Session, Setup, Summary};
 use warren_collections::CollectTree;
@@ -38,6 +38,7 @@ use super::{
     findings::{LOG_LINES_MAX, NodeLog},
     installation::Installation,
     node::{self, Node},
+    remaining_work,
     reports::Statuses,
     rules::ReportedRules,
     state::{self, StateReading},
@@ -510,6 +511,17 @@ impl ExternalBroker for Cluster {
 
     fn state(&self) -> ClusterState {
         self.reading.borrow().state()
+    }
+
+    fn remaining_work(&self, nodes: &[NodeId]) -> LocalBoxFuture<'static, RemainingWork> {
+        let pending: Vec<_> = nodes.iter().map(|node| self.ask(*node, &Request::ListRemainingWork)).collect();
+        Box::pin(async move {
+            let mut replies = Vec::new();
+            for reply in pending {
+                replies.push(reply.await);
+            }
+            remaining_work::combine(&replies)
+        })
     }
 
     fn members(&self) -> Vec<NodeId> {

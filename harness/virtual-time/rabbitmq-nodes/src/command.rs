@@ -102,13 +102,18 @@ pub(super) async fn run(cluster: Rc<Cluster>, platform: SimPlatform, command: Co
         Err(error) => return fail(&cluster, &line, error).await,
     };
     shell.mapper.borrow_mut().skip_registrations(number as u32);
+    let mut failure = None;
     tokio::select! {
         biased;
         () = shell.exited.notified() => cluster.commands.borrow_mut().periods[number].ended = Some(platform.nanos()),
         () = platform.sleep(command.timeout) => {}
-        error = shell.driver.run(&platform, &shell) => return fail(&cluster, &line, error.into()).await,
+        error = shell.driver.run(&platform, &shell) => failure = Some(error),
     }
+    // The summary of a failed session says whether the run can be repeated without snapshots.
     cluster.add_summary(shell.driver.call(Session::finish));
+    if let Some(error) = failure {
+        return fail(&cluster, &line, error.into()).await;
+    }
 
     let mut record = CommandRecord::default();
     record.node = command.node.to_string();

@@ -5,6 +5,7 @@
 //! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster.
 //! - `command` runs the `lines` of an operator. `reports`, `rules` and `effects` follow what they do.
 //! - `state` reads the cluster before and after the timeline, and `leftovers` judges the result.
+//! - `remaining_work` asks the nodes whether the settle phase can end.
 //! - `findings` reads the nodes' logs, and `survey` asks a node about the user's definitions.
 //! - `programs` performs the commands of the programs on which two releases are compared.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
@@ -26,6 +27,7 @@ mod paths;
 mod plant;
 mod ports;
 mod programs;
+mod remaining_work;
 mod reports;
 mod rules;
 pub mod search;

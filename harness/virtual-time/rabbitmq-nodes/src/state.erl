@@ -2,7 +2,8 @@
 %%
 %% `state.rs` describes the answer.
 -module(ferret_state).
--export([read/0, service/0, alarms/0, definition/1, disable_flags/1, enabled_flags/1]).
+-export([read/0, service/0, alarms/0, partitions/0, queues/0, definition/1, members/1]).
+-export([disable_flags/1, enabled_flags/1]).
 
 read() ->
     Service = service(),
@@ -42,6 +43,16 @@ partitions() ->
         true -> lists:sort(rabbit_node_monitor:partitions());
         false -> []
     end.
+
+%% Unlike `rabbit_amqqueue:list`, this does not ask the other nodes whether they run. It fails while the node stops,
+%% because no queue is listed then.
+queues() ->
+    IsListed = fun(Queue) ->
+        amqqueue:get_state(Queue) =/= stopped orelse lists:member(amqqueue:qnode(Queue), [node() | nodes()])
+    end,
+    All = lists:filter(IsListed, rabbit_db_queue:get_all()),
+    true = rabbit:is_running(),
+    All.
 
 %% A deprecated feature that is permitted counts as a disabled flag.
 disabled_flags() ->

@@ -35,10 +35,11 @@ pub(super) const AMQP_PORT: u16 = 5672;
 pub(super) const DISTRIBUTION_PORT: u16 = 25672;
 pub(super) const COOKIE: &str = "ferret";
 
-/// Only one thread runs at a time, so further schedulers and pollers would only add switches. A snapshot cannot hold
-/// the second mapping of the JIT compiler's code.
-pub(super) const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true -start_epmd false \
-                            -kernel inet_dist_use_interface {127,0,0,1}";
+/// Only one thread runs at a time, so further schedulers and pollers would only add switches. So would an allocator for
+/// each thread (`+Mut`), whose blocks a helper thread must return to their owner. A snapshot cannot hold the second
+/// mapping of the JIT compiler's code.
+pub(super) const ERLANG_FLAGS: &str = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +Mut false +JMsingle true \
+                                       -start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
 const PROGRAM_NAME: &str = "rabbitmq";
 
 /// The programs and the bridged ports of a session.

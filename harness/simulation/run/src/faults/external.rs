@@ -68,6 +68,9 @@ pub trait ExternalBroker {
     /// Returns the answers so far.
     fn state(&self) -> ClusterState;
 
+    /// Asks each of `nodes` what it still has to do. A node may never answer.
+    fn remaining_work(&self, nodes: &[NodeId]) -> LocalBoxFuture<'static, RemainingWork>;
+
     /// Returns the members of the cluster, as most nodes report them.
     fn members(&self) -> Vec<NodeId>;
 
@@ -82,6 +85,15 @@ pub trait ExternalBroker {
 
     /// Returns why a node cannot continue in the simulation.
     fn failure(&self) -> Option<String>;
+}
+
+/// What a cluster still has to do, according to its nodes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RemainingWork {
+    /// All nodes serve, and the replicas agree. Only `queues` have messages, and no consumer holds one.
+    OnlyReadyMessages { queues: BTreeSet<String> },
+    /// The cluster may be recovering, or a message is on its way.
+    Any,
 }
 
 pub(crate) struct ExternalNodes {
@@ -104,6 +116,8 @@ pub(crate) struct ExternalNodes {
     pub(super) busy_slots: BTreeSet<u32>,
     pub(super) command_count: u32,
     pub(crate) has_load_ended: bool,
+    /// The end of the liveness bound, if the settle phase has ended before it.
+    pub(crate) skipped_until: Option<Nanos>,
     /// Whether the state at the end has been read, so that Ferret may return nodes to service.
     pub(super) may_repair: bool,
     /// The nodes that a command has shut down, and that have not been started since.
@@ -128,6 +142,7 @@ impl ExternalNodes {
             busy_slots: BTreeSet::new(),
             command_count: 0,
             has_load_ended: false,
+            skipped_until: None,
             may_repair: false,
             shut_down: BTreeSet::new(),
             states: ClusterStates::default(),
