@@ -49,6 +49,19 @@ fn only_a_single_run_leaves_its_result_files_and_a_failure_leaves_them_once() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_load_with_a_wrong_address_is_not_offered_a_stub() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = server.local_addr().unwrap().port();
+    let tables =
+        format!("[application]\noutside = []\n[[load]]\nhttp = 'POST http://localhost:{port}/'\n[[processes]]");
+    let shop = Shop::with("").replace("shop.toml", "[[processes]]", &tables);
+    let output = shop.run("ferret run shop.toml", 100);
+
+    assert!(output.contains("Send the load to one of your processes") && !output.contains("stub"), "{output}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_refused_server_is_named_with_its_variable_and_the_line_for_a_stub() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = server.local_addr().unwrap().port();

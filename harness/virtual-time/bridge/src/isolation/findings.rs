@@ -13,6 +13,9 @@ use crate::{error::Error, run::replay_warning, trial::abandon};
 /// The name of the warning that a contact with a server outside was refused.
 pub const OUTSIDE: &str = "outside";
 const SHARED_FILES: &str = "shared-files";
+/// A stub would answer the load, and the application would get no work.
+const LOAD_REMEDY: &str = "Send the load to one of your processes, by its name and the port on which it listens. In a \
+                           Compose file, that is the container's port. To reach a real server, add it to `outside`";
 /// A note names at most this many files.
 const NAMED_FILES_MAX: usize = 5;
 /// Compiling fewer modules takes no noticeable time.
@@ -40,7 +43,7 @@ pub(crate) fn add_isolation(
         ));
     }
 
-    record.invariants.extend(refusal_warning(&isolation.refusals, mask));
+    record.invariants.extend(refusal_warning(&isolation.refusals, scenario, mask));
     if !isolation.contacts.is_empty() {
         observations.application.replayable = Some(false);
         record.invariants.push(contact_warning(&isolation.contacts, scenario, mask));
@@ -86,14 +89,19 @@ fn source_of(contact: &Contact) -> String {
     contact.variable.as_ref().map(|name| format!(" (from {name})")).unwrap_or_default()
 }
 
-fn refusal_warning(refusals: &[Contact], mask: &dyn Fn(&str) -> String) -> Option<InvariantResult> {
+fn refusal_warning(
+    refusals: &[Contact],
+    scenario: &Scenario,
+    mask: &dyn Fn(&str) -> String,
+) -> Option<InvariantResult> {
     let mut attempts = Vec::new();
     for contact in refusals {
         attempts.push(format!("{} could not reach {}{}", contact.command, contact.target, source_of(contact)));
     }
 
     let impact = format!("{}, which is outside the scenario", attempts.first()?);
-    let mut explanation = refusal_remedy(&refusals[0]);
+    let first = &refusals[0];
+    let mut explanation = if is_of_load(first, scenario) { LOAD_REMEDY.to_owned() } else { refusal_remedy(first) };
     if attempts.len() > 1 {
         explanation += &format!(". Also, {}", attempts[1..].join("; "));
     }
@@ -107,6 +115,11 @@ fn refusal_warning(refusals: &[Contact], mask: &dyn Fn(&str) -> String) -> Optio
     warning.finding.cases = refusals.len() as u64;
     warning.finding.subjects.clients.extend(refusals.iter().map(|contact| contact.command.clone()));
     Some(warning)
+}
+
+fn is_of_load(contact: &Contact, scenario: &Scenario) -> bool {
+    let mut loads = scenario.application.processes.iter().filter(|process| process.is_simple_load());
+    loads.any(|load| load.instances().contains(&contact.command))
 }
 
 fn refusal_remedy(contact: &Contact) -> String {
