@@ -10,6 +10,8 @@ mod error;
 mod exit_status;
 mod files;
 mod overview;
+#[cfg(test)]
+mod reference_page;
 mod runner;
 mod slow_build;
 mod terminal;

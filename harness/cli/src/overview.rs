@@ -8,7 +8,7 @@ const EXAMPLES: &str = "\
 Test your queues in each kind of failure:
   ferret gate builtin:rabbitmq --definitions definitions.json
 Rehearse an upgrade of RabbitMQ:
-  ferret gate builtin:rabbitmq --definitions definitions.json --from ~/rabbitmq-4.2.5
+  ferret gate builtin:rabbitmq --definitions definitions.json --upgrade-from ~/rabbitmq-4.2.5
 Test your services:
   ferret init             create ferret.toml from your Compose file or Procfile
   ferret explore          try a fault at each kind of message and request

@@ -300,7 +300,7 @@ fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
     let step = r#"{ at = "500ms", rolling-restart = { node = "all", down = "100ms", pause = "1s" } }"#;
     let upgrade = format!("{SCENARIO}timeline = {{ steps = [{step}] }}\n");
     let from = older.display().to_string();
-    let output = live(folder.path(), &upgrade, &["--from", &from]).output().expect("it runs");
+    let output = live(folder.path(), &upgrade, &["--upgrade-from", &from]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     assert!(output_text(&output).contains("older and then Warren"), "{}", output_text(&output));
     let starts = fs::read_to_string(folder.path().join("starts")).expect("it was started");

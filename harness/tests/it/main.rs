@@ -38,6 +38,7 @@ mod model_and_maintenance;
 mod operations;
 mod output_dir;
 mod planted;
+mod printed_tables;
 mod publisher_faults;
 mod replay;
 mod reproducer;

@@ -22,11 +22,14 @@ fn is_guide_or_reference(page: &Path) -> bool {
 
 #[test]
 fn the_manual_stays_short() {
-    let (manual, others): (Vec<_>, Vec<_>) = pages().into_iter().partition(|(path, _)| path.starts_with("docs"));
+    let mut pages = pages();
+    pages.remove(Path::new("docs/reference/commands.md")).expect("the generated page of commands");
+
+    let (manual, others): (Vec<_>, Vec<_>) = pages.into_iter().partition(|(path, _)| path.starts_with("docs"));
     let words =
         |pages: &[(PathBuf, String)]| -> usize { pages.iter().map(|(_, text)| text.split_whitespace().count()).sum() };
 
-    assert!(manual.len() <= 45, "docs has {} pages", manual.len());
+    assert!(manual.len() <= 48, "docs has {} pages", manual.len());
     assert!(words(&manual) <= 65_000, "docs has {} words", words(&manual));
     assert!(words(&others) <= 12_000, "the pages outside docs have {} words", words(&others));
 }

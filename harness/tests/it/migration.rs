@@ -1,4 +1,4 @@
-//! Makes the mistakes of tutorial 6 in the shipped migration. `.ci/release` also runs it without a mistake.
+//! Makes the mistakes of tutorial 3 in the shipped migration. `.ci/release` also runs it without a mistake.
 
 use std::{env, fs};
 
@@ -18,7 +18,7 @@ fn failure_with(file: &str, replacements: &[(&str, &str)]) -> String {
 
     let workspace = Workspace::new(&Vec::from_iter(FILES.into_iter().zip(texts.iter().map(String::as_str))));
     let older = env::var("OLDER_RABBITMQ").unwrap();
-    let (code, output) = workspace.spawn(["run", "scenario.toml", "--from", &older]).unwrapped();
+    let (code, output) = workspace.spawn(["run", "scenario.toml", "--upgrade-from", &older]).unwrapped();
     assert_eq!(code, 100, "{output}");
     output
 }

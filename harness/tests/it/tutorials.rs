@@ -11,25 +11,25 @@ use crate::style::workspace_root;
 #[test]
 #[ignore = "second tier: runs many seeds"]
 fn the_scenario_tutorial_works_as_written() {
-    assert!(follow("4-simulated-cluster.md") >= 6);
+    assert!(follow("7-simulated-cluster.md") >= 6);
 }
 
 #[test]
 #[ignore = "second tier: starts real nodes, and installs pika"]
 fn the_application_tutorial_works_as_written() {
-    assert!(follow("3-live-cluster.md") >= 4);
+    assert!(follow("6-live-cluster.md") >= 4);
 }
 
 #[test]
 #[ignore = "second tier: makes many runs, and installs pika"]
 fn the_services_tutorial_works_as_written() {
-    assert!(follow("2-crash-services.md") >= 4);
+    assert!(follow("5-crash-services.md") >= 4);
 }
 
 #[test]
 #[ignore = "needs RABBITMQ_HOME, and an older version in OLDER_RABBITMQ"]
 fn the_upgrade_tutorial_works_as_written_with_rabbitmq() {
-    assert!(follow("5-upgrade.md") >= 2);
+    assert!(follow("2-upgrade.md") >= 2);
 }
 
 /// Returns the number of commands that were run, including edits.

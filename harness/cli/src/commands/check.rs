@@ -24,7 +24,7 @@ use crate::{
     exit_status::Exit,
     files::{builtin, paths::Selection, reading::read_text},
     runner::{
-        broker::{self, BrokerOption, FromOption, Refusal},
+        broker::{self, BrokerOption, Refusal, UpgradeOption},
         simulate::Simulate,
     },
     terminal::{
@@ -59,7 +59,7 @@ pub(crate) struct CheckArgs {
     broker: BrokerOption,
 
     #[command(flatten)]
-    from: FromOption,
+    upgrade: UpgradeOption,
 }
 
 pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut Streams<'_>) -> CommandResult {
@@ -72,7 +72,7 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
         return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
     }
     let mut selection = Selection::read_for_any_clients(&paths);
-    args.from.select(&mut selection);
+    args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     if selection.is_empty() {
         return Err(CommandError::NothingFound);

@@ -69,9 +69,11 @@ pub(crate) struct LoadArgs {
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = budget_parser)]
     lasts: Duration,
 
+    /// The number of publishers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     publishers: u32,
 
+    /// The number of consumers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=10_000))]
     consumers: u32,
 

@@ -20,7 +20,7 @@ use crate::{
     exit_status::Exit,
     files::{build_id::build_id, paths::Selection, programs::ProgramFile, reading::read_text},
     runner::{
-        broker::{self, BrokerOption, FromOption},
+        broker::{self, BrokerOption, UpgradeOption},
         interrupt::Interrupt,
         run_thread::{simulate_and_time, simulate_on_new_thread},
         simulate::{RunRequest, Simulate, Simulated},
@@ -82,7 +82,7 @@ pub(crate) struct ReplayArgs {
     broker: BrokerOption,
 
     #[command(flatten)]
-    from: FromOption,
+    upgrade: UpgradeOption,
 }
 
 fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
@@ -103,7 +103,7 @@ pub(crate) fn replay<S: Simulate>(
             || args.node.is_some()
             || args.log
             || args.broker.broker.is_some()
-            || args.from.is_given()
+            || args.upgrade.is_given()
         {
             return Err(UsageError::OptionWithProgram.into());
         }
@@ -117,7 +117,7 @@ pub(crate) fn replay<S: Simulate>(
         return Err(CommandError::NotOneScenario(args.path.clone()));
     };
     let repro = written.repro.as_ref().ok_or_else(|| UsageError::NotReproducer(args.path.clone()))?;
-    args.from.select(&mut selection);
+    args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;
     args.broker.prepare(&mut selection.scenarios[0], simulate)?;

@@ -36,7 +36,7 @@ use crate::{
         paths::{NoMatch, Selection},
     },
     runner::{
-        broker::{self, BrokerOption, FromOption},
+        broker::{self, BrokerOption, UpgradeOption},
         cpu_meter::CpuMeter,
         detection::{ExpectedDetection, MATCHING},
         hold::HoldArg,
@@ -196,7 +196,7 @@ pub(crate) struct RunArgs {
     broker: BrokerOption,
 
     #[command(flatten)]
-    from: FromOption,
+    upgrade: UpgradeOption,
 
     /// Run every seed twice and compare the events; by default only a sample runs twice. With RabbitMQ, each second
     /// run boots a new cluster
@@ -330,7 +330,7 @@ pub(crate) fn run<S: Simulate>(
             return Err(NoMatch::new(text, &args.paths).into());
         }
     }
-    args.from.select(&mut selection);
+    args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, format, streams)?;
     for scenario in &mut selection.scenarios {

@@ -36,7 +36,7 @@ use crate::{
         writing::{ensure_writable, write_file},
     },
     runner::{
-        broker::{self, BrokerOption, FromOption},
+        broker::{self, BrokerOption, UpgradeOption},
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
         pool,
@@ -112,7 +112,7 @@ pub(crate) struct ShrinkArgs {
     broker: BrokerOption,
 
     #[command(flatten)]
-    from: FromOption,
+    upgrade: UpgradeOption,
 
     /// The time limit for the search: 90s, 10m, 2h; the default is 60s, or 5m with [[processes]] or RabbitMQ
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
@@ -161,7 +161,7 @@ pub(crate) fn shrink<S: Simulate>(
     streams: &mut Streams<'_>,
 ) -> CommandResult {
     let mut selection = Selection::read(std::slice::from_ref(&args.path));
-    args.from.select(&mut selection);
+    args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;
     let [scenario] = &selection.scenarios[..] else {

@@ -34,20 +34,20 @@ pub(crate) struct BrokerOption {
 }
 
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct FromOption {
+pub(crate) struct UpgradeOption {
     /// Start the nodes with this older installation or image of RabbitMQ, overriding the scenario's `from`
-    #[arg(long, value_name = "OLDER")]
-    from: Option<String>,
+    #[arg(long, alias = "from", value_name = "OLDER")]
+    upgrade_from: Option<String>,
 }
 
-impl FromOption {
+impl UpgradeOption {
     pub(crate) fn is_given(&self) -> bool {
-        self.from.is_some()
+        self.upgrade_from.is_some()
     }
 
     /// Gives each scenario this older version, and so the broker RabbitMQ. Call it before [`BrokerOption::select`].
     pub(crate) fn select(&self, selection: &mut Selection) {
-        let Some(older) = &self.from else { return };
+        let Some(older) = &self.upgrade_from else { return };
         let older = absolute_if_present(Path::new("."), older);
         selection.change_broker(&SimulatedBroker::RabbitMq { version: None });
         selection.scenarios.iter_mut().for_each(|scenario| *scenario = scenario.starting_from(&older));

@@ -194,7 +194,8 @@ pub(super) struct ClusterTable {
     pub(super) spares: Field<u64>,
     /// The older version that the nodes start with. A `rolling-restart` upgrades them to the current one. For RabbitMQ,
     /// it is the folder of an installation, relative to this file's folder, or an image. For Warren, it is a commit
-    /// that the `ferret-upgrades` program includes: 4a93df2. `--from` overrides it. Default: the current version.
+    /// that the `ferret-upgrades` program includes: 4a93df2. `--upgrade-from` overrides it. Default: the current
+    /// version.
     #[schemars(extend("examples" = ["rabbitmq:3.13", "4a93df2"]))]
     pub(super) from: Field<String>,
     /// The number of log entries after which a queue takes a snapshot and compacts its log. Default 4096.

@@ -49,7 +49,7 @@ impl KnownBug {
                 link: Some("https://github.com/rabbitmq/ra/pull/637"),
                 fixed_in: Some("4.3.3"),
             },
-            // The published fixes of these two only move the crash, as `docs/evidence/rabbitmq.md` shows.
+            // The published fixes of these two only move the crash, so no release counts as fixed.
             Self::TruncationToSnapshot => Descriptor {
                 name: "ra-558",
                 effect: "a replica crashed as it truncated its log to its snapshot",

@@ -20,7 +20,7 @@ pub fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
     let queue = scenario.queues.iter().find(|queue| queue.kind == QueueKind::Mirrored && is_at_least_4(version))?;
     Some(format!(
         "queue `{}` is mirrored, and RabbitMQ {version} has no mirrored queues (removed in 4.0). Use a quorum queue, \
-         set RABBITMQ_HOME to RabbitMQ 3, or upgrade from RabbitMQ 3 with `--from`",
+         set RABBITMQ_HOME to RabbitMQ 3, or upgrade from RabbitMQ 3 with `--upgrade-from`",
         queue.name
     ))
 }

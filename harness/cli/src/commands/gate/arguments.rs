@@ -54,7 +54,7 @@ Examples:
       gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
   ferret gate builtin:rabbitmq --definitions definitions.json --rabbitmq-conf rabbitmq.conf
       Shows which of your queues loses messages or stops, in which failure, and for how long.
-  ferret gate builtin:rabbitmq --definitions definitions.json --from /opt/rabbitmq-4.2
+  ferret gate builtin:rabbitmq --definitions definitions.json --upgrade-from /opt/rabbitmq-4.2
       Also shows what the upgrade from that version to the installed one does to your queues.
   ferret gate builtin:rabbitmq
       Tests the installed RabbitMQ.
@@ -103,8 +103,7 @@ pub(crate) struct GateArgs {
     #[arg(value_name = "POLICY")]
     pub(super) policy: Option<PathBuf>,
 
-    /// Evaluate the existing runs in this folder instead of running the scenarios; an installation or an image of
-    /// RabbitMQ stands for --upgrade-from
+    /// Evaluate the existing runs in this folder instead of running the scenarios
     #[arg(long, value_name = "RUN")]
     pub(super) from: Option<PathBuf>,
 
@@ -187,7 +186,7 @@ impl GateArgs {
         self.message_format
     }
 
-    /// `--from` also names an older RabbitMQ, as it does in the other commands.
+    /// A `--from` that names an older RabbitMQ is a released spelling of `--upgrade-from`.
     pub(super) fn stored_runs(&self) -> Option<&Path> {
         self.from.as_deref().filter(|from| !names_rabbitmq(from))
     }

@@ -197,7 +197,7 @@ impl Task<'_> {
             scenario
                 .from
                 .iter()
-                .map(|from| format!("{path} begins with the older version {from}: use `ferret live --from`")),
+                .map(|from| format!("{path} begins with the older version {from}: use `ferret live --upgrade-from`")),
         );
         found.extend(unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
         found

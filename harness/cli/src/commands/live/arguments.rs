@@ -45,7 +45,7 @@ Examples:
       Three nodes of the RabbitMQ that is installed here. No root, no Docker, no settings changed.
   ferret live builtin:live/killed-leader.toml --broker warren --broker rabbitmq --repeat 10
       Alternates between both brokers, then prints the median and worst metrics of each.
-  ferret live builtin:live/rolling-restart.toml --from ~/old/ferret
+  ferret live builtin:live/rolling-restart.toml --upgrade-from ~/old/ferret
       A rolling upgrade: nodes start on the older build and restart on this build.
       With --broker rabbitmq it is an older rabbitmq-server, and RABBITMQ_HOME has the newer one.
   ferret live my.toml --broker amqp://rabbit1,amqp://rabbit2,amqp://rabbit3 \\
@@ -84,8 +84,8 @@ pub(crate) struct LiveArgs {
     pub(super) api: Option<HttpApi>,
 
     /// Start the nodes with this older `ferret` or `rabbitmq-server`. A node is upgraded when it restarts
-    #[arg(long, value_name = "PROGRAM")]
-    pub(super) from: Option<PathBuf>,
+    #[arg(long, alias = "from", value_name = "PROGRAM")]
+    pub(super) upgrade_from: Option<PathBuf>,
 
     /// The command that kills a node of your cluster; $NODE is the node's number
     #[arg(long, value_name = "COMMAND", requires = "start")]

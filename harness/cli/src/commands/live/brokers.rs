@@ -22,11 +22,11 @@ pub(crate) enum BrokerError {
     RabbitMqNotInstalled,
     #[error("`{scenario}` is for {nodes} nodes, and --broker names {urls}: give one URL for each")]
     NodeCount { scenario: String, nodes: u64, urls: usize },
-    #[error("--from is for one broker whose nodes Ferret starts")]
+    #[error("--upgrade-from is for one broker whose nodes Ferret starts")]
     CannotUpgrade,
     #[error("`{0}` restarts no node, so none would be upgraded: add a step such as rolling-restart")]
     NoRestart(String),
-    #[error("{path} begins with the older version {release}: name its `ferret` or `rabbitmq-server` by --from PROGRAM")]
+    #[error("{path} begins with the older version {release}: name its `ferret` or `rabbitmq-server` by --upgrade-from")]
     NeedsOlderProgram { path: String, release: String },
     #[error("--api needs exactly one running cluster: name it with --broker URL,URL,URL")]
     ApiWithoutCluster,
@@ -104,7 +104,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
         let is_used = |broker: &BrokerArg| scenarios.iter().any(|scenario| broker.is_default_for(scenario));
         brokers.extend([BrokerArg::Warren, BrokerArg::RabbitMq].into_iter().filter(is_used));
     }
-    if args.from.is_some() {
+    if args.upgrade_from.is_some() {
         if brokers.len() > 1 || matches!(brokers[0], BrokerArg::Existing(_)) {
             return Err(BrokerError::CannotUpgrade);
         }
@@ -130,7 +130,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
     let has_app = args.serve || !args.command.is_empty();
     for broker_arg in &brokers {
         broker_arg.check_node_count(scenarios)?;
-        let mut broker = broker_arg.broker(commands(args), args.from.clone())?;
+        let mut broker = broker_arg.broker(commands(args), args.upgrade_from.clone())?;
         if let Broker::Existing(endpoints, _) = &mut broker {
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(args.api.clone()));
         }
@@ -174,10 +174,10 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
     let needs_broker = scenario.uses_rabbitmq() || !matches!(broker_arg, BrokerArg::Warren);
     let broker = needs_broker.then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
-    let older = args.from.as_ref().map(|older| older.display().to_string());
+    let older = args.upgrade_from.as_ref().map(|older| older.display().to_string());
     let api = args.api.as_ref().filter(|_| matches!(broker_arg, BrokerArg::Existing(_))).map(ToString::to_string);
     let flags = [
-        ("--from", &older),
+        ("--upgrade-from", &older),
         ("--broker", &broker),
         ("--api", &api),
         ("--kill", &args.kill),

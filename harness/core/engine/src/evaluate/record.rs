@@ -71,7 +71,7 @@ pub fn replay_command_with(
         line += &format!(" --broker {broker}");
     }
     if let Some(older) = scenario.from.as_ref().filter(|_| scenario.uses_rabbitmq()) {
-        line += &format!(" --from {}", quoted(older));
+        line += &format!(" --upgrade-from {}", quoted(older));
     }
     if let Some(sabotage) = sabotage {
         line += &format!(" --sabotage {}", sabotage.name());

@@ -121,7 +121,7 @@ pub(crate) const ROLLING_RESTART: Fault = Fault {
     )],
     notes: "The nodes restart in the order of the list. A node that does not stop gracefully is killed after 20 s, \
             or after 30 s in a live run. A live run, and one on RabbitMQ, waits for each node to boot. With `from` \
-            under `[cluster]` or `--from`, this is a rolling upgrade.",
+            under `[cluster]` or `--upgrade-from`, this is a rolling upgrade.",
     needs: Some(Capability::Kill),
     option: Some(FaultOption {
         text: "how = \"stop\"",
