@@ -134,6 +134,9 @@ pub struct QueueCell {
     /// Other confirmed messages that are gone: expired ones, those over a limit, and lost dead letters.
     #[serde(default)]
     pub dropped: u64,
+    /// Confirmed messages whose fates are unknown. If there are any, `lost` and `dropped` can be too low.
+    #[serde(default)]
+    pub unchecked: u64,
     pub repeated: u64,
     pub reordered: u64,
     pub publish_outage: Option<Downtime>,
@@ -267,11 +270,16 @@ impl QueueCell {
     pub fn figures(&self) -> [String; 6] {
         let messages = |number: u64| if self.seeds == 0 { "?".to_owned() } else { count(number) };
         let time = |time: Option<Downtime>| time.map_or("?".to_owned(), |time| time.to_string());
-        let is_loss_known =
-            self.lost > 0 || matches!(self.verdict, Verdict::Pass | Verdict::Threshold | Verdict::Violated);
+        let missing = |number: u64, is_complete: bool| match number {
+            0 if !is_complete => "?".to_owned(),
+            _ => messages(number),
+        };
+
+        let are_fates_known = self.unchecked == 0;
+        let is_decided = matches!(self.verdict, Verdict::Pass | Verdict::Threshold | Verdict::Violated);
         [
-            if is_loss_known { messages(self.lost) } else { "?".to_owned() },
-            messages(self.dropped),
+            missing(self.lost, are_fates_known && is_decided),
+            missing(self.dropped, are_fates_known),
             messages(self.repeated),
             messages(self.reordered),
             time(self.publish_outage),

@@ -62,6 +62,8 @@ pub struct QueueFigures {
     pub lost: u64,
     /// The part of `undelivered` and `missing_dead_letters` that a correct broker may have removed.
     pub dropped: u64,
+    /// Confirmed messages whose fates are unknown, as after a failed final drain. They may be lost or dropped.
+    pub unchecked: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

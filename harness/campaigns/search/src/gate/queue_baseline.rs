@@ -56,6 +56,11 @@ fn split_entry_name(name: &str) -> Option<(&str, &str)> {
 fn metrics(record: &RunRecord, row: &QueueRow) -> Option<Metrics> {
     let figures = RowFigures::new(record, &row.tested, row.copy.as_deref());
     let of_queue = figures.of_queue?;
+    if figures.unchecked > 0 {
+        // Its counts are too low, and would pass for an improvement.
+        return None;
+    }
+
     let counts = [figures.lost, figures.dropped, of_queue.repeated, of_queue.reordered];
     let mut metrics: Metrics = CELL_COUNTS.into_iter().map(str::to_owned).zip(counts).collect_map();
 

@@ -145,6 +145,8 @@ pub(super) struct RowFigures<'a> {
     pub(super) lost: u64,
     is_loss_of_copy: bool,
     pub(super) dropped: u64,
+    /// The larger number of messages without a known fate, of the tested queue and of its copy.
+    pub(super) unchecked: u64,
     pub(super) delivery_outage: Option<LongestOutage>,
 }
 
@@ -154,8 +156,10 @@ impl<'a> RowFigures<'a> {
         let counts = |figures: Option<&QueueFigures>| figures.map_or((0, 0), |figures| lost_and_dropped(run, figures));
 
         let of_queue = find(queue);
+        let of_copy = copy.and_then(find);
         let (lost, dropped) = counts(of_queue);
-        let (lost_by_copy, _) = counts(copy.and_then(find));
+        let (lost_by_copy, _) = counts(of_copy);
+        let unchecked = of_queue.into_iter().chain(of_copy).map(|figures| figures.unchecked).max();
 
         // The time of a loss or a drop is not known. So if messages are missing, the recorded outage can be too short.
         let complete = of_queue.filter(|figures| lost == 0 && figures.undelivered == 0);
@@ -164,6 +168,7 @@ impl<'a> RowFigures<'a> {
             lost: lost.max(lost_by_copy),
             is_loss_of_copy: lost_by_copy > lost,
             dropped,
+            unchecked: unchecked.unwrap_or(0),
             delivery_outage: complete.and_then(|figures| figures.delivery_outage),
         }
     }
@@ -188,7 +193,7 @@ struct CellReader<'a> {
 
 impl CellReader<'_> {
     fn read(&self, run: &RunRecord) -> QueueCell {
-        let RowFigures { of_queue: figures, lost, is_loss_of_copy, dropped, delivery_outage } =
+        let RowFigures { of_queue: figures, lost, is_loss_of_copy, dropped, unchecked, delivery_outage } =
             RowFigures::new(run, &self.class.queue, self.class.copy.as_deref());
         let is_excused = run
             .result(Invariant::NoConfirmedLoss.name())
@@ -202,6 +207,7 @@ impl CellReader<'_> {
             seeds: 1,
             lost,
             dropped,
+            unchecked,
             is_stalled: false,
             repeated: figures.map_or(0, |figures| figures.repeated),
             reordered: figures.map_or(0, |figures| figures.reordered),
@@ -331,6 +337,7 @@ fn without_runs() -> QueueCell {
         seeds: 0,
         lost: 0,
         dropped: 0,
+        unchecked: 0,
         is_stalled: false,
         repeated: 0,
         reordered: 0,
@@ -359,6 +366,7 @@ fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
         seeds: worst.seeds + other.seeds,
         lost: worst.lost.max(other.lost),
         dropped: worst.dropped.max(other.dropped),
+        unchecked: worst.unchecked.max(other.unchecked),
         is_stalled: worst.is_stalled || other.is_stalled,
         repeated: worst.repeated.max(other.repeated),
         reordered: worst.reordered.max(other.reordered),

@@ -38,6 +38,8 @@ pub struct QueueTotals {
     pub lost: u64,
     /// The others of `undelivered` and `missing_dead_letters`, unless they are unchecked.
     pub dropped: u64,
+    /// The run could not determine their fates.
+    pub unchecked: u64,
 }
 
 /// The messages that a queue has discarded without passing them on.
@@ -136,6 +138,7 @@ impl AccountTotals {
             totals.missing_dead_letters += u64::from(is_missing_letter);
             totals.lost += u64::from(is_lost);
             totals.dropped += u64::from((is_undelivered || is_missing_letter) && !is_lost && !is_unchecked);
+            totals.unchecked += u64::from(is_unchecked && !is_lost);
         }
     }
 }

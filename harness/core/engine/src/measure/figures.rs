@@ -28,6 +28,7 @@ pub(super) fn summarize(
         figures.missing_dead_letters = totals.missing_dead_letters;
         figures.lost = totals.lost;
         figures.dropped = totals.dropped;
+        figures.unchecked = totals.unchecked;
     }
     queues.retain(|figures| *figures != QueueFigures { queue: figures.queue.clone(), ..QueueFigures::default() });
     write_worst_outage(&queues, latency);

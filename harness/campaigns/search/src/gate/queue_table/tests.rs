@@ -180,6 +180,21 @@ fn with_counts(counts: &[(&str, u64, u64)]) -> RunRecord {
 }
 
 #[test]
+fn a_failed_drain_leaves_the_loss_unknown_beside_another_violation() {
+    let with_unchecked = |unchecked| {
+        let mut record = with_counts(&[("mail", 0, 0)]);
+        let mail = record.figures.as_mut().unwrap().queues.last_mut().unwrap();
+        mail.unchecked = unchecked;
+        violate(&mut record, Invariant::Liveness, |_| {});
+        record
+    };
+
+    assert_eq!(cells(&[with_unchecked(0)], &[])[0], "violated: 0, 0, 0, 0, ?, ?");
+    assert_eq!(cells(&[with_unchecked(0), with_unchecked(155)], &[])[0], "violated: ?, ?, 0, 0, ?, ?");
+    assert_eq!(cells(&[with_unchecked(155)], &[])[1], "violated: 0, 0, 0, 0, 1.0 s, ?");
+}
+
+#[test]
 fn a_ttl_does_not_hide_a_loss_that_its_copy_has() {
     let plan = plan_of(r#"{"queues": [{"name": "mail", "arguments": {"x-message-ttl": 15000}}]}"#);
     let word_and_counts = |lost_by_copy| {
