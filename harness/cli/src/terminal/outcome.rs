@@ -125,9 +125,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
     let collapsed_count = |weight: u8| if verbose { None } else { groups.get(&weight).map(|(_, names)| names.len()) };
     if let Some(holding) = collapsed_count(HOLDS) {
         let vacuous = match collapsed_count(VACUOUS_OPTIONAL) {
-            Some(count) => {
-                format!("; {count} {}, with nothing to check", if count == 1 { "is vacuous" } else { "are vacuous" })
-            }
+            Some(count) => format!("; {count} had nothing to check"),
             None => String::new(),
         };
         let verb = if holding == 1 { "invariant holds" } else { "invariants hold" };

@@ -43,6 +43,8 @@ pub enum InstallationError {
     Missing,
     #[error("the nodes cannot start: {0}")]
     Image(#[from] Box<ferret_images::Error>),
+    #[error("the nodes cannot start: {0}. To use an installed RabbitMQ instead, remove `image` under `[cluster]`")]
+    ClusterImage(Box<ferret_images::Error>),
     #[error("the image {image} has no `{program}` in its PATH. Name an image of RabbitMQ, such as rabbitmq:4.2")]
     NotInImage { image: String, program: &'static str },
     #[error("RABBITMQ_HOME is {}, which has no `sbin/rabbitmq-server`. Set it to the folder that has `sbin` and `plugins`", .0.display())]
@@ -83,7 +85,10 @@ impl Installation {
         } else if let Some(scenario) = scenario
             && let Some(image) = &scenario.rabbitmq.image
         {
-            Self::in_image(image, &scenario.working_directory())?
+            Self::in_image(image, &scenario.working_directory()).map_err(|error| match error {
+                InstallationError::Image(cause) => InstallationError::ClusterImage(cause),
+                other => other,
+            })?
         } else if let Some(image) = std::env::var(IMAGE_VARIABLE).ok().filter(|image| !image.is_empty()) {
             Self::in_image(&image, Path::new("."))?
         } else {

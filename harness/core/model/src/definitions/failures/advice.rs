@@ -199,6 +199,12 @@ impl FailurePlan {
         if queue.text("x-overflow") == Some("reject-publish-dlx") {
             caveats.push("a full queue still refuses a message, but no longer dead-letters it".to_owned());
         }
+        let policies = [&queue.answer.policy, &queue.answer.operator_policy];
+        for choice in policies.into_iter().filter(|choice| choice.best_for_quorum != choice.best) {
+            if let Some(name) = choice.best.first() {
+                caveats.push(format!("the policy `{name}` no longer applies; any keys that carry over get a new one"));
+            }
+        }
         if !self.answers.has_mirroring {
             caveats
                 .push(format!("a quorum queue drops or dead-letters a message after {DEFAULT_DELIVERY_LIMIT} returns"));

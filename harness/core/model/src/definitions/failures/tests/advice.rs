@@ -45,7 +45,11 @@ fn a_quorum_queue_keeps_the_dead_lettering_of_its_mirroring_policy() {
         "definition": { "dead-letter-exchange": "amq.fanout" },
     });
     assert_eq!(file["policies"][1], expected);
-    assert_eq!(Vec::from_iter(files.caveats.values().flatten()), ["its priorities (`max-priority`) do not carry over"]);
+    let caveats = [
+        "its priorities (`max-priority`) do not carry over",
+        "the policy `ha` no longer applies; any keys that carry over get a new one",
+    ];
+    assert_eq!(Vec::from_iter(files.caveats.values().flatten()), caveats);
 }
 
 #[test]
