@@ -28,7 +28,7 @@ BOOT_TIMEOUT_SECONDS = 180
 # The number of seeds beyond the first, over which the cost of one seed is averaged.
 FURTHER_SEEDS = 6
 # The nodes without the supervisor get the same flags and plugin folders as those in virtual time.
-ERLANG_FLAGS = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +JMsingle true"
+ERLANG_FLAGS = "+S 1:1 +SDcpu 1:1 +SDio 4 +A 1 +IOs false +Mut false +JMsingle true"
 PLUGINS = ("rabbit-*", "credentials_obfuscation-*")
 
 SCENARIO = """

@@ -40,10 +40,14 @@ fn printed_tables() -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_table_of_the_readme_is_read() {
+fn each_cell_of_the_guide_is_read() {
     let tables = printed_tables();
-    let (_, readme) = tables.iter().find(|(page, _)| page == "README.md").expect("the README has a table");
-    assert_eq!(verdicts(readme)[&("emails", "power-loss")], "loses");
+    let (_, table) = tables.iter().find(|(page, _)| page.ends_with("your-queues.md")).expect("the guide has a table");
+
+    let cells = verdicts(table);
+    assert_eq!(cells.len(), 16);
+    assert_eq!(cells[&("emails", "power-loss")], "loses");
+    assert_eq!(cells[&("orders.dead", "power-loss")], "ok");
 }
 
 #[test]
