@@ -33,6 +33,44 @@ impl<'a> Line<'a> {
     }
 }
 
+/// Decides which lines of one node show a failure. A supervisor also logs a child's orderly exit as an error, for
+/// example that of a shovel which has finished.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct FailureFilter {
+    /// The supervisor whose report has shown no failure so far.
+    supervisor: Option<String>,
+}
+
+impl FailureFilter {
+    /// Takes each line of the node, in order.
+    pub fn shows_failure(&mut self, line: &Line<'_>) -> bool {
+        if line.level != "ERROR" {
+            return false;
+        }
+        let Some((process, message)) = split_process(line.text) else { return true };
+        if message.starts_with("supervisor:") {
+            self.supervisor = Some(process.to_owned());
+            return false;
+        }
+
+        let is_in_report = self.supervisor.as_deref() == Some(process) && message != "crasher:";
+        let is_failure = match message.strip_prefix("reason: ") {
+            Some(reason) if is_in_report => !is_orderly_exit(reason),
+            _ => !is_in_report,
+        };
+        if is_failure {
+            self.supervisor = None;
+        }
+        is_failure
+    }
+}
+
+/// These are the reasons for which OTP logs no crash report.
+fn is_orderly_exit(reason: &str) -> bool {
+    matches!(reason, "normal" | "shutdown") || reason.starts_with("{shutdown,")
+}
+
 /// An Erlang process that has ended with an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Crash {
@@ -97,6 +135,26 @@ mod tests {
         assert_eq!(line, Line { level: "WARN", text: "<0.9.0> closing [a] connection" });
         let banner = "  Erlang:      27.3.4 [jit] ";
         assert_eq!(Line::parse(banner), Line { level: "INFO", text: banner });
+    }
+
+    #[test]
+    fn a_supervisor_report_is_a_failure_unless_the_exit_was_orderly() {
+        let has_failure = |reason: &str, next: &str| {
+            let texts = [
+                "<0.8.0>     supervisor: {<0.8.0>,rabbit_shovel_dyn_worker_sup}",
+                "<0.8.0>     errorContext: child_terminated",
+                &format!("<0.8.0>     reason: {reason}"),
+                "<0.8.0>     offender: [{pid,<0.9.0>},",
+                next,
+            ];
+            let mut filter = FailureFilter::default();
+            texts.into_iter().any(|text| filter.shows_failure(&Line { level: "ERROR", text }))
+        };
+
+        assert!(!has_failure("{shutdown,autodelete}", "<0.8.0> "));
+        assert!(has_failure("killed", "<0.8.0> "));
+        assert!(has_failure("{shutdown,autodelete}", "<0.7.0> Error on AMQP connection"));
+        assert!(has_failure("{shutdown,autodelete}", "<0.8.0>   crasher:"));
     }
 
     #[test]

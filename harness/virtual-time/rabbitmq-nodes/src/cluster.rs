@@ -18,7 +18,7 @@ use ferret_model::{Action, MachineFault, Scenario, TriggerEvent, chain::Situatio
 use ferret_rabbitmq::{
     LeaderSpans,
     leaders::Tracker,
-    log::{Crash, Line},
+    log::{Crash, FailureFilter, Line},
     ra::{LogEvent, Replicas},
 };
 use ferret_record::{ClusterState, CommandRecord, FunctionCoverage, NodeService, ReportedNode};
@@ -136,6 +136,7 @@ struct NodeState {
     /// The clock of its last process, which a fault may have skewed.
     clock: Option<SimPlatform>,
     log: Vec<LogLine>,
+    failures: FailureFilter,
     exits: Vec<Crash>,
     /// The index in `log` at which its last process began.
     first_line: usize,
@@ -371,16 +372,15 @@ impl Cluster {
     }
 
     pub(super) fn add_log_line(&self, platform: &SimPlatform, line: &str) {
-        let Line { level, text } = Line::parse(line);
+        let line @ Line { level, text } = Line::parse(line);
         let at = platform.nanos();
-        if let Some(state) = self.nodes.borrow_mut().get_mut(&platform.node())
-            && state.log.len() < LOG_LINES_MAX
-            && !text.is_empty()
-        {
-            state.log.push(LogLine { at, machine: platform.machine(), level, text: text.to_owned() });
-        }
-        if level == "ERROR" {
-            self.note_disturbance();
+        if let Some(state) = self.nodes.borrow_mut().get_mut(&platform.node()) {
+            if state.log.len() < LOG_LINES_MAX && !text.is_empty() {
+                state.log.push(LogLine { at, machine: platform.machine(), level, text: text.to_owned() });
+            }
+            if state.failures.shows_failure(&line) {
+                self.note_disturbance();
+            }
         }
         if text == HALTING {
             self.statuses.borrow_mut().note_halting(platform.node());
