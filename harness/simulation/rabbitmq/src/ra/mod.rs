@@ -96,6 +96,8 @@ pub struct Replicas {
     ids: BTreeMap<(NodeId, GroupId), String>,
     /// The latest replicas that a change of members has removed.
     removed: BTreeSet<(NodeId, GroupId)>,
+    /// The latest replicas whose disks were wiped.
+    wiped: BTreeSet<(NodeId, GroupId)>,
     log_events: Vec<LogEvent>,
     known_acks: KnownAcks,
     ignored_snapshots: IgnoredSnapshots,
@@ -172,7 +174,7 @@ impl Replicas {
     /// Notes that a node has lost its disk. Its next replicas are new ones, and cannot keep the promises of the old.
     #[doc(hidden)]
     pub fn wipe_node(&mut self, node: NodeId) {
-        self.removed.extend(self.ids.keys().filter(|(holder, _)| *holder == node));
+        self.wiped.extend(self.ids.keys().filter(|(holder, _)| *holder == node));
     }
 
     fn start(&mut self, node: NodeId, started: Started, now: Nanos) {
@@ -189,9 +191,12 @@ impl Replicas {
         self.queues.insert(group, queue.clone());
         self.created.entry((node, group)).or_insert(now);
 
-        // A node that was removed from the queue begins with a new, empty replica.
-        let is_new = self.ids.insert((node, group), id.clone()).is_some_and(|last| last != id);
-        if is_new && self.removed.remove(&(node, group)) {
+        // A node that was removed from the queue begins with a new, empty replica. So does a wiped one, which 4.3 gives
+        // its old id.
+        let has_new_id = self.ids.insert((node, group), id.clone()).is_some_and(|last| last != id);
+        let was_removed = has_new_id && self.removed.remove(&(node, group));
+        let was_wiped = self.wiped.remove(&(node, group));
+        if was_removed || was_wiped {
             self.votes.remove(&(node, group));
             self.running.retain(|_, old| (old.node, old.group) != (node, group));
             self.record(node, vec![TimedObservation { at: now, observation: Observation::GroupClosed { group } }]);

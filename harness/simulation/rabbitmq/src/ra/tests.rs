@@ -409,3 +409,19 @@ fn dead_letters_are_pending_while_the_leader_holds_them() {
     queue.step(1, &holding(0));
     assert!(!queue.replicas.has_pending_dead_letters());
 }
+
+#[test]
+fn a_replica_may_restart_empty_with_its_old_id_only_after_a_wipe() {
+    let restart_empty = |is_wiped: bool| {
+        let mut queue = Queue::new();
+        queue.replicas.end_node(NodeId(3));
+        if is_wiped {
+            queue.replicas.wipe_node(NodeId(3));
+        }
+        queue.restart(3, &json!({ "term": 0, "last": [0, 0], "synced": [0, 0] }));
+        queue.reported(&[])
+    };
+
+    assert_eq!(restart_empty(true), [""; 0]);
+    assert!(restart_empty(false).contains(&"monotonic".to_owned()));
+}
