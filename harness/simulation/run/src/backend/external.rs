@@ -18,6 +18,9 @@ use crate::{
     machines,
 };
 
+/// RabbitMQ checks its unconfirmed dead letters every 180 s, and resends those that have waited for that long.
+pub(super) const RESEND_TIMEOUT: Duration = Duration::from_secs(370);
+
 pub(super) fn add_nodes(
     world: &World,
     scenario: &Scenario,
@@ -111,9 +114,6 @@ impl SimBackend<'_> {
     }
 
     pub(super) async fn wait_for_external_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
-        /// RabbitMQ checks its unconfirmed dead letters every 180 s, and resends those that have waited for that long.
-        const RESEND_TIMEOUT: Duration = Duration::from_secs(370);
-
         let are_forwarded = |backend: &Self| {
             backend.nemesis.external.as_ref().is_none_or(|external| !external.broker.has_pending_dead_letters())
         };

@@ -16,7 +16,7 @@ use ferret_record::InvariantVerdict;
 use ferret_sim::SimError;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
-use super::SimBackend;
+use super::{SimBackend, external::RESEND_TIMEOUT};
 use crate::faults::external::RemainingWork;
 
 /// The time between two questions to the nodes of another broker, and the time that they have to answer.
@@ -87,8 +87,10 @@ impl SimBackend<'_> {
         let end = Nanos(self.world.now().0.saturating_add(nanos(limit)));
         let time_left = |backend: &Self| Duration::from_nanos(end.since(backend.world.now()).0);
 
-        // A subscriber's queue must disappear within the bound, and the nodes' answer does not show that.
-        while self.scenario.subscribers.is_empty() && time_left(self) > QUESTION_INTERVAL * 2 {
+        // Two checks need the time itself, whatever the nodes answer. A subscriber's queue must disappear within the
+        // bound. And a refused dead letter counts as lost only after the time in which it would have been sent again.
+        let needs_whole_bound = !self.scenario.subscribers.is_empty() || self.scenario.run.liveness > RESEND_TIMEOUT;
+        while !needs_whole_bound && time_left(self) > QUESTION_INTERVAL * 2 {
             let is_at_rest = match self.ask_for_remaining_work(stop).await? {
                 RemainingWork::OnlyReadyMessages { queues } => !queues.iter().any(|it| self.has_late_receiver(it)),
                 RemainingWork::Any => false,
