@@ -66,6 +66,9 @@ fn copy(installation: &Installation, folder: &Path) -> io::Result<PathBuf> {
     let home = folder.canonicalize()?.join("rabbitmq");
     mirror(&installation.server.with_file_name(""), &home.join("sbin"), |from, to| fs::copy(from, to).map(drop))?;
     mirror(&installation.plugins, &home.join("plugins"), |from, to| symlink(from, to))?;
+
+    // Without RabbitMQ's tools, each runbook would fail, and seem to have found the bug.
+    symlink(installation.plugins.with_file_name("escript"), home.join("escript"))?;
     Ok(home)
 }
 
