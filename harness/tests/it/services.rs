@@ -233,7 +233,7 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
         shop.run(reproduce, 0);
     }
     shop.expect("ferret explore shop.toml", 0, "pass: 0 of");
-    shop.expect("ferret explore shop.toml --live --budget 1s", 5, "incomplete: 0 of");
+    shop.expect("ferret explore shop.toml --live --budget 1s", 5, "incomplete: no point was tested");
 }
 
 #[test]
