@@ -27,7 +27,10 @@ fn write_script(path: &Path, body: &str) {
 #[ignore = "second tier: real processes"]
 fn a_missing_optional_feature_gets_a_remedy_and_is_no_failure() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-    let output = command.arg("doctor").env("PATH", "/missing").output().expect("it runs");
+    // Without `dirname` in its PATH, the script `erl` of an installed RabbitMQ would loop for ever.
+    command.env("PATH", "/missing").env_remove("RABBITMQ_HOME");
+
+    let output = command.arg("doctor").output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}");
     for part in ["ok           simulation", "ok           live", "unavailable  python", "remedy: install Python 3"] {
