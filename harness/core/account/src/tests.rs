@@ -226,6 +226,45 @@ fn each_round_of_a_retry_loop_must_reach_the_other_targets() {
     assert_eq!(audited(&[2]), 1);
 }
 
+/// Each reject makes two copies: one returns at once, and the other after it has expired in a second queue.
+///
+/// The bits of `rejects` select the deliveries that the client rejects.
+fn loop_that_multiplies(mut rejects: u8) -> Run {
+    let mut run = Run::new();
+    run.routes = vec![(WORK, PARKED), (WORK, WORK), (PARKED, WORK)];
+    run.rules(PARKED).ttl = Some(Duration::from_secs(4));
+    let message = run.publish(1);
+
+    // Each copy has the second of its delivery, its numbers of rejects and expiries, and its latest death.
+    let mut copies = vec![(2, 0, 0, None)];
+    while let Some((second, rejected, expired, death)) = copies.pop() {
+        let kind = if rejects & 1 == 1 { ReleaseKind::Rejected } else { ReleaseKind::Acked };
+        run.deliver(message, WORK, second, kind).deaths.extend(death);
+        rejects >>= 1;
+
+        if kind == ReleaseKind::Rejected {
+            let at_once = Death { queue: Some(WORK), reason: Discard::Rejected, count: rejected + 1 };
+            let later = Death { queue: Some(PARKED), reason: Discard::Expired, count: expired + 1 };
+            copies.push((second + 2, rejected + 1, expired, Some(at_once)));
+            copies.push((second + 5, rejected + 1, expired + 1, Some(later)));
+            copies.sort_unstable_by(|one, other| other.cmp(one));
+        }
+    }
+    run
+}
+
+#[test]
+fn the_counts_of_one_copy_in_a_loop_are_not_expected_of_another() {
+    for rejects in 0..=u8::MAX {
+        let outcomes = loop_that_multiplies(rejects).outcomes(0);
+        assert!(!outcomes.contains(&LOST), "rejects {rejects:#b}: {outcomes:?}");
+    }
+
+    let mut without_last_letter = loop_that_multiplies(0b101);
+    without_last_letter.traffic.messages[0].deliveries.pop();
+    assert!(without_last_letter.outcomes(0).contains(&LOST));
+}
+
 struct Names;
 
 impl AccountNames for Names {

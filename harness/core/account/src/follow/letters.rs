@@ -1,10 +1,10 @@
 //! Follows a discarded message into the queues that get its dead letters.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, iter, time::Duration};
 
 use ferret_events::{Nanos, QueueId};
 
-use super::{Arrival, Origin, Tracer};
+use super::{Arrival, Origin, Tracer, header::ExpectedHeader};
 use crate::{
     Discard, Forwarding, LATENCY_MAX, Outcome, OverflowMode, Proof, RouteTarget, SeenDelivery, TimeRange, later_by,
 };
@@ -90,7 +90,7 @@ impl<'a> Tracer<'a> {
                 header: header.clone(),
             };
             let is_seen = self.unmatched.iter().any(|stay| letter.fits(stay)) || self.next_witness(&letter).is_some();
-            if !is_seen && self.has_arrived_otherwise(source, &letter) {
+            if !is_seen && self.has_arrived_otherwise(source, entry, &letter) {
                 has_arrived_otherwise = true;
                 continue;
             }
@@ -112,18 +112,39 @@ impl<'a> Tracer<'a> {
         later.find_map(|delivery| Some((delivery, arrival.header.further_death(delivery, arrival.queue)?.reason)))
     }
 
-    /// Returns whether another copy of the message has taken the route of `letter`.
+    /// Returns whether another copy of the message has taken the route of `letter`, which leaves `source` at `entry`.
     ///
     /// Copies that take the same route get the same `x-death` header, so one arrival stands for all of them.
-    fn has_arrived_otherwise(&self, source: QueueId, letter: &Arrival) -> bool {
+    fn has_arrived_otherwise(&self, source: QueueId, entry: usize, letter: &Arrival) -> bool {
+        if self.followed.contains(&(source, letter.queue)) {
+            return true;
+        }
+
+        // Where copies meet, a path can consist of the deliveries of several of them. Its counts then prove nothing.
+        let header = if self.meets_other_copy(entry) { &ExpectedHeader::default() } else { &letter.header };
         let since = letter.entered.from;
         let recent = self.message.deliveries.iter().rev().take_while(|delivery| delivery.received >= since);
-        let arrivals = recent.filter(|it| it.queue == letter.queue && !letter.header.is_before(it, source));
+        let arrivals = recent.filter(|it| it.queue == letter.queue && !header.is_before(it, source));
 
         // The header also lists the queues of earlier rounds, so only its latest entry names the route.
         let mut latest = arrivals.filter_map(|delivery| delivery.deaths.first());
-        let was_delivered = latest.any(|death| death.queue == Some(source) && !letter.header.is_after(death));
-        was_delivered || self.followed.contains(&(source, letter.queue))
+        latest.any(|death| death.queue == Some(source) && !header.is_after(death))
+    }
+
+    /// Returns whether another copy of the message has entered one of the queues on the path to `entry`.
+    fn meets_other_copy(&self, entry: usize) -> bool {
+        let mut queues = BTreeSet::new();
+        let mut own_visits = 0;
+        for index in iter::successors(Some(entry), |index| self.entries[*index].source) {
+            queues.insert(self.entries[index].queue);
+            own_visits += 1;
+        }
+
+        // Later entries, and the arrivals that come from them, continue this path.
+        let decided = self.entries[..=entry].iter().map(|it| it.queue);
+        let open = self.matched.iter().filter(|(arrival, _)| arrival.source_entry().is_none_or(|from| from < entry));
+        let visits = decided.chain(open.map(|(arrival, _)| Some(arrival.queue)));
+        visits.filter(|queue| queues.contains(queue)).count() > own_visits
     }
 
     fn transfer(

@@ -66,6 +66,11 @@ impl Arrival {
         self.origin.as_ref().map(|origin| origin.queue)
     }
 
+    /// Returns the index of the entry in the queue that the copy comes from.
+    fn source_entry(&self) -> Option<usize> {
+        self.origin.as_ref().and_then(|origin| origin.entry).or(self.moved.as_ref().map(Move::entry))
+    }
+
     /// Returns whether the stay can be that of this copy.
     fn fits(&self, stay: &Stay<'_>) -> bool {
         // A shovel leaves no header.
@@ -216,7 +221,7 @@ impl<'a> Tracer<'a> {
         self.entries.push(Entry {
             queue: Some(arrival.queue),
             is_dead_letter: arrival.origin.is_some(),
-            source: arrival.origin.as_ref().and_then(|origin| origin.entry).or(arrival.moved.as_ref().map(Move::entry)),
+            source: arrival.source_entry(),
             entered: arrival.entered,
             deliveries: deliveries.iter().filter(|delivery| !delivery.is_drained).count(),
             last_delivery: last.map(|last| last.id),
