@@ -9,8 +9,8 @@ use ferret_record::{Fate, MessageLedger};
 
 use self::run::{Run, at};
 use crate::{
-    AccountNames, BlindSpot, Death, Discard, Loss, Outcome, PublishAnswer, QueueRemoval, ReleaseKind, RemovalCause,
-    ShovelRoute, SizeLimit, TimeRange, add_to_ledger,
+    AccountNames, BlindSpot, Certainty, Death, Discard, Loss, Outcome, PublishAnswer, QueueRemoval, ReleaseKind,
+    RemovalCause, RouteTarget, ShovelRoute, SizeLimit, TimeRange, add_to_ledger, fate_of_publish,
 };
 
 const WORK: QueueId = QueueId(0);
@@ -257,12 +257,67 @@ fn loop_that_multiplies(mut rejects: u8) -> Run {
 fn the_counts_of_one_copy_in_a_loop_are_not_expected_of_another() {
     for rejects in 0..=u8::MAX {
         let outcomes = loop_that_multiplies(rejects).outcomes(0);
-        assert!(!outcomes.contains(&LOST), "rejects {rejects:#b}: {outcomes:?}");
+        assert!(outcomes.iter().all(|outcome| outcome.fate() < Fate::Unchecked), "rejects {rejects:#b}: {outcomes:?}");
     }
+}
 
-    let mut without_last_letter = loop_that_multiplies(0b101);
-    without_last_letter.traffic.messages[0].deliveries.pop();
-    assert!(without_last_letter.outcomes(0).contains(&LOST));
+#[test]
+fn the_arrival_of_one_copy_in_a_loop_hides_no_loss_of_another() {
+    for rejects in 0..=u8::MAX {
+        for lost in 1..loop_that_multiplies(rejects).traffic.messages[0].deliveries.len() {
+            let mut run = loop_that_multiplies(rejects);
+            if run.traffic.messages[0].deliveries.remove(lost).is_rejected() {
+                continue;
+            }
+
+            let outcomes = run.outcomes(0);
+            let losses = outcomes.iter().filter(|outcome| **outcome == LOST).count();
+            assert_eq!(losses, 1, "rejects {rejects:#b}, delivery {lost}: {outcomes:?}");
+        }
+    }
+}
+
+/// One copy is published to the second queue. The other follows it there, after it has expired in the first.
+fn routes_that_meet() -> Run {
+    let mut run = Run::new();
+    run.routes = vec![(WORK, PARKED), (PARKED, AUDIT)];
+    run.rules(WORK).ttl = Some(Duration::from_secs(4));
+    run.rules(PARKED).ttl = Some(Duration::from_secs(4));
+
+    let message = run.publish(1);
+    run.traffic.messages[message].targets.push(RouteTarget { queue: PARKED, certainty: Certainty::Certain });
+    run
+}
+
+fn worst_fate(run: &Run) -> Fate {
+    fate_of_publish(&run.account(0).entries)
+}
+
+#[test]
+fn copies_with_the_same_header_must_all_arrive() {
+    let mut run = routes_that_meet();
+    run.deliver_letter(0, AUDIT, 6, (PARKED, Discard::Expired));
+    assert_eq!(worst_fate(&run), Fate::Lost);
+
+    run.deliver_letter(0, AUDIT, 10, (PARKED, Discard::Expired));
+    assert_eq!(worst_fate(&run), Fate::DeadLettered);
+}
+
+#[test]
+fn a_delivery_that_can_be_of_either_copy_leaves_the_other_unchecked() {
+    let with_first_release = |kind| {
+        let mut run = routes_that_meet();
+        let death = Death { queue: Some(PARKED), reason: Discard::Expired, count: 1 };
+        run.deliver(0, AUDIT, 6, kind).deaths.push(death);
+
+        let second = run.deliver(0, AUDIT, 10, ReleaseKind::Acked);
+        second.deaths.push(death);
+        second.is_redelivered = true;
+        worst_fate(&run)
+    };
+
+    assert_eq!(with_first_release(ReleaseKind::Requeued), Fate::Unchecked);
+    assert_eq!(with_first_release(ReleaseKind::Acked), Fate::DeadLettered);
 }
 
 struct Names;

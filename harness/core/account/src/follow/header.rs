@@ -37,14 +37,18 @@ impl ExpectedHeader {
         }
     }
 
-    /// Returns the delivery's entry for `queue`, if it shows a dead-lettering that is not on the copy's path yet.
-    pub(super) fn further_death<'d>(&self, delivery: &'d SeenDelivery, queue: QueueId) -> Option<&'d Death> {
-        delivery.deaths.iter().find(|death| death.queue == Some(queue) && death.count > self.count(death))
+    /// Returns the delivery's entries for `queue` that show a dead-lettering which is not on the copy's path yet.
+    pub(super) fn further_deaths(&self, delivery: &SeenDelivery, queue: QueueId) -> impl Iterator<Item = Death> {
+        delivery
+            .deaths
+            .iter()
+            .copied()
+            .filter(move |death| death.queue == Some(queue) && death.count > self.count(death))
     }
 
     /// Returns whether the delivery is certainly that of a later round through `source`.
     pub(super) fn is_before(&self, delivery: &SeenDelivery, source: QueueId) -> bool {
-        self.is_exact && self.further_death(delivery, source).is_some()
+        self.is_exact && self.further_deaths(delivery, source).next().is_some()
     }
 
     /// Returns whether the entry is certainly that of an earlier round.

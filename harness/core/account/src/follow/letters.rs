@@ -4,9 +4,15 @@ use std::{collections::BTreeSet, iter, time::Duration};
 
 use ferret_events::{Nanos, QueueId};
 
-use super::{Arrival, Origin, Tracer, header::ExpectedHeader};
+use super::{
+    Arrival, Origin, Tracer,
+    copies::{Existence, Letter, LetterState},
+    header::ExpectedHeader,
+    missing::has_ack,
+};
 use crate::{
-    Discard, Forwarding, LATENCY_MAX, Outcome, OverflowMode, Proof, RouteTarget, SeenDelivery, TimeRange, later_by,
+    Certainty, Death, Discard, Forwarding, LATENCY_MAX, Outcome, OverflowMode, Proof, RouteTarget, SeenDelivery,
+    TimeRange, later_by,
 };
 
 /// How a copy has left its queue, other than by an ack.
@@ -22,12 +28,9 @@ pub(super) struct Departure {
 impl<'a> Tracer<'a> {
     /// Records that the queue has discarded the copy, and follows its dead letters.
     pub(super) fn discard(&mut self, arrival: &Arrival, deliveries: &[&SeenDelivery], departure: Departure) {
-        let was_seen_later = self.next_witness(arrival).is_some();
+        let was_seen_later = self.next_witness(arrival, deliveries).is_some();
         let entry = self.add_entry(arrival, deliveries, Outcome::DeadLettered(departure.reason), departure.proof);
-
-        // A reject that no client has sent starts no new round, or a loop would never end.
-        let is_new_round = departure.reason == Discard::Rejected && !deliveries.is_empty();
-        let dead_end = self.forward(arrival, entry, departure, is_new_round);
+        let dead_end = self.forward(arrival, deliveries, entry, departure);
 
         if let Some(outcome) = dead_end
             && !was_seen_later
@@ -40,9 +43,9 @@ impl<'a> Tracer<'a> {
     pub(super) fn forward(
         &mut self,
         arrival: &Arrival,
+        deliveries: &[&SeenDelivery],
         entry: usize,
         departure: Departure,
-        is_new_round: bool,
     ) -> Option<Outcome> {
         let source = arrival.queue;
         let broker = self.keeper.broker;
@@ -52,8 +55,7 @@ impl<'a> Tracer<'a> {
             return Some(Outcome::Discarded(departure.reason));
         }
 
-        let mut origin =
-            Origin { queue: source, entry: Some(entry), key_from: None, passed: vec![], may_be_held: false };
+        let mut origin = Origin::of(source, Some(entry));
         if let Some(earlier) = &arrival.origin {
             origin.key_from = earlier.key_from;
             origin.passed.clone_from(&earlier.passed);
@@ -62,7 +64,9 @@ impl<'a> Tracer<'a> {
             origin.key_from = Some(source);
         }
         origin.passed.push(source);
-        if is_new_round {
+
+        // A reject that no client has sent starts no new round, or a loop would never end.
+        if departure.reason == Discard::Rejected && !deliveries.is_empty() {
             origin.passed.clear();
         }
 
@@ -75,28 +79,42 @@ impl<'a> Tracer<'a> {
         let transfer = self.transfer(source, rules[0].forwarding, &route.targets, departure);
         origin.may_be_held = transfer.may_be_held;
 
+        let existence = self.existence(arrival, deliveries, departure);
         let entries_before = self.entries.len();
         let stays_before = self.unmatched.len();
         let mut has_arrived_otherwise = false;
         for RouteTarget { queue, certainty } in route.targets {
+            let existence = if certainty == Certainty::Certain { existence } else { Existence::Optional };
+
+            // A copy that seems undelivered can be one whose delivery was matched with another copy.
+            let has_deliveries = self.deliveries_by((source, queue)).next().is_some();
+            let undelivered = if has_deliveries { existence.min(Existence::Likely) } else { existence };
+
             let letter = Arrival {
                 queue,
                 certainty: certainty.min(arrival.certainty),
                 has_alternative: arrival.has_alternative,
                 entered: transfer.entered,
                 due: transfer.due,
-                origin: Some(origin.clone()),
+                origin: Some(Origin { undelivered, ..origin.clone() }),
                 moved: None,
                 header: header.clone(),
             };
-            let is_seen = self.unmatched.iter().any(|stay| letter.fits(stay)) || self.next_witness(&letter).is_some();
-            if !is_seen && self.has_arrived_otherwise(source, entry, &letter) {
+            let is_seen =
+                self.unmatched.iter().any(|stay| letter.fits(stay)) || self.next_witness(&letter, &[]).is_some();
+            let state = if !is_seen && self.has_arrived_otherwise(source, entry, &letter) {
                 has_arrived_otherwise = true;
-                continue;
-            }
+                LetterState::Uncounted
+            } else if self.match_stay(&letter) {
+                LetterState::Arrived
+            } else {
+                LetterState::Missing
+            };
 
-            self.followed.push((source, queue));
-            self.enter(letter);
+            self.letters.push(Letter { arrival: letter.clone(), existence, state });
+            if state == LetterState::Missing {
+                self.explain(&letter, &[]);
+            }
         }
 
         let has_arrived = self.entries.len() > entries_before || self.unmatched.len() < stays_before;
@@ -106,22 +124,76 @@ impl<'a> Tracer<'a> {
         Some(route.doubt.unwrap_or(Outcome::Discarded(departure.reason)))
     }
 
+    /// Returns how well it is known that the departure has made separate copies.
+    fn existence(&self, arrival: &Arrival, deliveries: &[&SeenDelivery], departure: Departure) -> Existence {
+        if arrival.certainty != Certainty::Certain || arrival.has_alternative {
+            return Existence::Optional;
+        }
+        if matches!(departure.proof, Proof::Delivery(_)) {
+            return Existence::Certain;
+        }
+
+        // A discard can have come before the reject. In a loop, the broker then drops the message.
+        let is_reject_in_doubt = departure.reason == Discard::Rejected && self.may_discard_in(arrival.queue);
+
+        // Only returns that no client saw can bring an undelivered copy to its delivery limit.
+        let needs_unseen_returns = departure.reason == Discard::DeliveryLimit && deliveries.is_empty();
+        if has_ack(deliveries) || is_reject_in_doubt || needs_unseen_returns {
+            return Existence::Optional;
+        }
+
+        if !deliveries.is_empty() || arrival.moved.is_some() {
+            return Existence::Likely;
+        }
+        arrival.origin.as_ref().map_or(Existence::Certain, |origin| origin.undelivered)
+    }
+
     /// Returns the first unmatched delivery whose header shows that the copy's queue has dead-lettered it, and why.
-    pub(super) fn next_witness(&self, arrival: &Arrival) -> Option<(&'a SeenDelivery, Discard)> {
+    pub(super) fn next_witness(
+        &self,
+        arrival: &Arrival,
+        deliveries: &[&SeenDelivery],
+    ) -> Option<(&'a SeenDelivery, Discard)> {
         let mut later = self.unmatched.iter().map(|stay| stay.first());
-        later.find_map(|delivery| Some((delivery, arrival.header.further_death(delivery, arrival.queue)?.reason)))
+        later.find_map(|delivery| Some((delivery, self.witnessed(arrival, deliveries, delivery)?)))
+    }
+
+    /// Returns why the queue has dead-lettered the copy with these `deliveries`, if the header of `later` shows that.
+    pub(super) fn witnessed(
+        &self,
+        arrival: &Arrival,
+        deliveries: &[&SeenDelivery],
+        later: &SeenDelivery,
+    ) -> Option<Discard> {
+        // If the rejects of other copies explain the count, it does not show a reject of this one.
+        let is_of_other_copy = |death: &Death| {
+            death.reason == Discard::Rejected
+                && !deliveries.iter().any(|delivery| delivery.is_rejected())
+                && death.count <= self.rejects_until(arrival.queue, later.received)
+        };
+
+        let own = arrival.header.further_deaths(later, arrival.queue).find(|death| !is_of_other_copy(death));
+        own.map(|death| death.reason)
+    }
+
+    /// Returns how many of the deliveries from `queue` up to this time were rejected.
+    fn rejects_until(&self, queue: QueueId, until: Nanos) -> u64 {
+        let first = self.rejects.partition_point(|(other, _)| *other < queue);
+        self.rejects[first..].partition_point(|reject| *reject <= (queue, until)) as u64
     }
 
     /// Returns whether another copy of the message has taken the route of `letter`, which leaves `source` at `entry`.
     ///
-    /// Copies that take the same route get the same `x-death` header, so one arrival stands for all of them.
-    fn has_arrived_otherwise(&self, source: QueueId, entry: usize, letter: &Arrival) -> bool {
-        if self.followed.contains(&(source, letter.queue)) {
+    /// Copies that take the same route get the same `x-death` header, so [`Self::count_copies`] decides about them.
+    fn has_arrived_otherwise(&mut self, source: QueueId, entry: usize, letter: &Arrival) -> bool {
+        let mut followed = self.letters[self.letters_since_stay..].iter();
+        if followed.any(|other| other.route() == (source, letter.queue)) {
             return true;
         }
 
         // Where copies meet, a path can consist of the deliveries of several of them. Its counts then prove nothing.
-        let header = if self.meets_other_copy(entry) { &ExpectedHeader::default() } else { &letter.header };
+        self.have_copies_met = self.have_copies_met || self.meets_other_copy(entry);
+        let header = if self.have_copies_met { &ExpectedHeader::default() } else { &letter.header };
         let since = letter.entered.from;
         let recent = self.message.deliveries.iter().rev().take_while(|delivery| delivery.received >= since);
         let arrivals = recent.filter(|it| it.queue == letter.queue && !header.is_before(it, source));

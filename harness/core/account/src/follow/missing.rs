@@ -67,7 +67,7 @@ impl Tracer<'_> {
 
     /// Follows the copy if a later delivery names its queue in `x-death`.
     fn follow_death(&mut self, arrival: &Arrival, deliveries: &[&SeenDelivery]) -> bool {
-        let Some((witness, reason)) = self.next_witness(arrival) else { return false };
+        let Some((witness, reason)) = self.next_witness(arrival, deliveries) else { return false };
 
         let earliest = if reason == Discard::Rejected { first_reject(deliveries) } else { None };
         let from = earliest.unwrap_or(arrival.entered.from).min(witness.received);
@@ -87,7 +87,9 @@ impl Tracer<'_> {
         let broker = self.keeper.broker;
         let has_no_letter =
             broker.letter_route(self.index, arrival.queue, Some(arrival.queue), range).targets.is_empty();
-        let is_certain = reject.is_certain && !has_ack(deliveries);
+        // A dead letter without the `redelivered` flag is another copy than the one that was acked.
+        let is_other_copy = !last.is_redelivered && !last.deaths.is_empty();
+        let is_certain = reject.is_certain && (is_other_copy || !has_ack(deliveries));
         if !is_certain && !has_no_letter {
             return false;
         }
@@ -124,7 +126,7 @@ impl Tracer<'_> {
 
         let due = arrival.entered.to.unwrap_or(arrival.due);
         let departure = Departure { reason: Discard::LengthLimit, range: since, due, proof: Proof::Answer };
-        self.forward(arrival, entry, departure, false);
+        self.forward(arrival, &[], entry, departure);
     }
 
     fn search<'s>(&self, arrival: &Arrival, deliveries: &'s [&'s SeenDelivery]) -> Search<'s> {
@@ -167,7 +169,7 @@ impl Tracer<'_> {
         };
 
         let entries_before = self.entries.len();
-        let followed_before = self.followed.len();
+        let letters_before = self.letters.len();
         let stays_before = self.unmatched.len();
         self.follow_discard(search, discards);
         if self.unmatched.len() < stays_before {
@@ -179,7 +181,7 @@ impl Tracer<'_> {
         if is_lost && first.reason == Discard::Rejected && discards.len() > 1 {
             // In a loop, the broker drops a message that comes round without a reject.
             self.entries.truncate(entries_before);
-            self.followed.truncate(followed_before);
+            self.letters.truncate(letters_before);
             return self.infer(search, &discards[1..]);
         }
 
@@ -200,7 +202,7 @@ impl Tracer<'_> {
         };
 
         self.entries.truncate(entries_before);
-        self.followed.truncate(followed_before);
+        self.letters.truncate(letters_before);
         self.add_inferred(search, outcome);
     }
 
@@ -325,6 +327,10 @@ impl Tracer<'_> {
         rules.any(|rules| !rules.is_replicated) && broker.node_faults(stay) > 0
     }
 
+    pub(super) fn add_unchecked(&mut self, arrival: &Arrival, why: &str) {
+        self.add_inferred(&self.search(arrival, &[]), Outcome::Unchecked(why.to_owned()));
+    }
+
     fn add_inferred(&mut self, search: &Search<'_>, outcome: Outcome) {
         let is_confirmed_by_log =
             matches!(outcome, Outcome::Acked | Outcome::Removed(_) | Outcome::Lost(Loss::AutoAck));
@@ -341,6 +347,6 @@ fn first_reject(deliveries: &[&SeenDelivery]) -> Option<Nanos> {
     deliveries.iter().filter_map(|delivery| delivery.release_of_kind(ReleaseKind::Rejected)).map(|it| it.at).min()
 }
 
-fn has_ack(deliveries: &[&SeenDelivery]) -> bool {
+pub(super) fn has_ack(deliveries: &[&SeenDelivery]) -> bool {
     deliveries.iter().any(|delivery| delivery.release_of_kind(ReleaseKind::Acked).is_some())
 }

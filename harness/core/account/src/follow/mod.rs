@@ -1,5 +1,6 @@
 //! Follows one publish through its queues and their dead-letter exchanges, and matches its deliveries to that path.
 
+mod copies;
 mod header;
 mod letters;
 mod missing;
@@ -9,7 +10,11 @@ use std::collections::VecDeque;
 
 use ferret_events::{Nanos, QueueId};
 
-use self::{header::ExpectedHeader, moves::Move};
+use self::{
+    copies::{Existence, Letter},
+    header::ExpectedHeader,
+    moves::Move,
+};
 use crate::{
     Bookkeeper, Certainty, Entry, LATENCY_MAX, MessageAccount, Outcome, Proof, PublishAnswer, ReleaseKind,
     SeenDelivery, SentMessage, TimeRange, later_by,
@@ -59,6 +64,14 @@ struct Origin {
     passed: Vec<QueueId>,
     /// Whether the source may still keep it, because a full target has refused it.
     may_be_held: bool,
+    /// How well it is known that there is such a copy which no client has received.
+    undelivered: Existence,
+}
+
+impl Origin {
+    fn of(queue: QueueId, entry: Option<usize>) -> Self {
+        Self { queue, entry, key_from: None, passed: Vec::new(), may_be_held: false, undelivered: Existence::Likely }
+    }
 }
 
 impl Arrival {
@@ -97,8 +110,13 @@ struct Tracer<'a> {
     unmatched: VecDeque<Stay<'a>>,
     /// Matched stays whose outcome is still open. A list keeps long retry loops off the stack.
     matched: VecDeque<(Arrival, Stay<'a>)>,
-    /// The dead-letter routes that were followed since the last stay. Several paths can lead to one of them.
-    followed: Vec<(QueueId, QueueId)>,
+    /// The deliveries that a client has rejected, as their queues and times, in sorted order.
+    rejects: Vec<(QueueId, Nanos)>,
+    letters: Vec<Letter>,
+    /// The index of the first letter that was followed since the last stay.
+    letters_since_stay: usize,
+    /// Whether several copies are known to have entered one queue.
+    have_copies_met: bool,
     entries: Vec<Entry>,
 }
 
@@ -106,6 +124,10 @@ impl<'a> Tracer<'a> {
     fn follow(keeper: Bookkeeper<'a>, allowances: &'a mut Allowances, index: usize) -> MessageAccount {
         let message = &keeper.traffic.messages[index];
         let Stays { all, duplicate } = Stays::of(message);
+        let rejected = message.deliveries.iter().filter(|delivery| delivery.is_rejected());
+        let mut rejects: Vec<_> = rejected.map(|delivery| (delivery.queue, delivery.received)).collect();
+        rejects.sort_unstable();
+
         let mut tracer = Self {
             keeper,
             allowances,
@@ -113,7 +135,10 @@ impl<'a> Tracer<'a> {
             message,
             unmatched: all,
             matched: VecDeque::new(),
-            followed: Vec::new(),
+            rejects,
+            letters: Vec::new(),
+            letters_since_stay: 0,
+            have_copies_met: false,
             entries: Vec::with_capacity(message.targets.len()),
         };
 
@@ -121,6 +146,7 @@ impl<'a> Tracer<'a> {
             tracer.enter(tracer.routed_arrival(target.queue, target.certainty));
         }
         tracer.settle_all();
+        tracer.count_copies();
 
         if tracer.entries.is_empty() {
             tracer.add_entry_without_queue();
@@ -141,7 +167,7 @@ impl<'a> Tracer<'a> {
     fn settle_all(&mut self) {
         loop {
             while let Some((arrival, stay)) = self.matched.pop_front() {
-                self.followed.clear();
+                self.letters_since_stay = self.letters.len();
                 self.settle(&arrival, &stay.deliveries);
             }
 
@@ -152,8 +178,7 @@ impl<'a> Tracer<'a> {
             if let Some(death) = first.deaths.first() {
                 let queue = death.queue.unwrap_or(first.queue);
                 arrival.entered = TimeRange::between(self.message.sent, first.received);
-                arrival.origin =
-                    Some(Origin { queue, entry: None, key_from: None, passed: Vec::new(), may_be_held: false });
+                arrival.origin = Some(Origin::of(queue, None));
             }
             arrival.header.observe(first);
             self.matched.push_back((arrival, stay));
@@ -162,27 +187,31 @@ impl<'a> Tracer<'a> {
 
     /// Matches the copy with its deliveries, or explains why it has none.
     fn enter(&mut self, arrival: Arrival) {
+        if !self.match_stay(&arrival) {
+            self.explain(&arrival, &[]);
+        }
+    }
+
+    /// Returns whether the copy has deliveries.
+    fn match_stay(&mut self, arrival: &Arrival) -> bool {
         // In a retry loop, a delivery from another queue can show that the message passed this queue undelivered.
         let is_next = |stay: &Stay<'_>| {
-            let has_passed =
-                arrival.origin.is_some() && arrival.header.further_death(stay.first(), arrival.queue).is_some();
+            let has_passed = arrival.origin.is_some() && self.witnessed(arrival, &[], stay.first()).is_some();
             has_passed || arrival.fits(stay)
         };
         let next = self.unmatched.iter().position(is_next);
         let own = next.filter(|position| {
             let stay = &self.unmatched[*position];
-            arrival.fits(stay) && !self.is_moved_before(&arrival, stay)
+            arrival.fits(stay) && !self.is_moved_before(arrival, stay)
         });
 
-        match own.and_then(|position| self.unmatched.remove(position)) {
-            Some(stay) => {
-                let mut arrival = arrival.proven();
-                arrival.entered.to = earlier(arrival.entered.to, Some(stay.first().received));
-                arrival.header.observe(stay.first());
-                self.matched.push_back((arrival, stay));
-            }
-            None => self.explain(&arrival, &[]),
-        }
+        let Some(stay) = own.and_then(|position| self.unmatched.remove(position)) else { return false };
+
+        let mut arrival = arrival.proven();
+        arrival.entered.to = earlier(arrival.entered.to, Some(stay.first().received));
+        arrival.header.observe(stay.first());
+        self.matched.push_back((arrival, stay));
+        true
     }
 
     /// Decides the outcome of a copy that was delivered.

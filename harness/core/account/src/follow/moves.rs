@@ -119,7 +119,7 @@ impl<'a> Tracer<'a> {
         seen.or_else(|| further.find_map(|next| self.delivery_behind(*next, since, visited)))
     }
 
-    fn may_discard_in(&self, queue: QueueId) -> bool {
+    pub(super) fn may_discard_in(&self, queue: QueueId) -> bool {
         let rules = self.keeper.broker.rules(queue, TimeRange::ALWAYS);
         rules.iter().any(|rules| rules.ttl.is_some() || rules.limit.is_set())
     }
