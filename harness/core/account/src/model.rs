@@ -135,6 +135,8 @@ pub struct LoggedEnds {
     pub was_taken: bool,
     /// A copy has not left.
     pub is_present: bool,
+    /// How many copies the queue has sent to clients.
+    pub dispatched: usize,
 }
 
 /// A copy of a message that no client has settled, and that the drain did not find.

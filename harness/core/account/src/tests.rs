@@ -301,23 +301,92 @@ fn copies_with_the_same_header_must_all_arrive() {
 
     run.deliver_letter(0, AUDIT, 10, (PARKED, Discard::Expired));
     assert_eq!(worst_fate(&run), Fate::DeadLettered);
+    assert_eq!(run.outcomes(0).into_iter().filter(|outcome| *outcome == Outcome::Acked).count(), 2);
+}
+
+#[test]
+fn each_copy_on_one_route_counts_towards_the_limit_of_its_target() {
+    let with_limit = |messages| {
+        let mut run = routes_that_meet();
+        run.rules(AUDIT).limit = SizeLimit { messages: Some(messages), bytes: None };
+        run.deliver_letter(0, AUDIT, 50, (PARKED, Discard::Expired));
+        worst_fate(&run)
+    };
+
+    assert_eq!(with_limit(1), Fate::DeadLettered);
+    assert_eq!(with_limit(2), Fate::Lost);
+}
+
+#[test]
+fn each_round_of_a_retry_loop_counts_towards_the_limit_of_the_other_targets() {
+    let with_limit = |messages| {
+        let mut run = Run::new();
+        run.routes = vec![(WORK, WORK), (WORK, AUDIT)];
+        run.rules(AUDIT).limit = SizeLimit { messages: Some(messages), bytes: None };
+        let message = run.publish(1);
+        run.deliver(message, WORK, 2, ReleaseKind::Rejected);
+
+        let mut deliver = |queue, second, kind, count| {
+            let death = Death { queue: Some(WORK), reason: Discard::Rejected, count };
+            run.deliver(message, queue, second, kind).deaths.push(death);
+        };
+        deliver(WORK, 3, ReleaseKind::Rejected, 1);
+        deliver(WORK, 4, ReleaseKind::Rejected, 2);
+        deliver(WORK, 5, ReleaseKind::Acked, 3);
+        deliver(AUDIT, 50, ReleaseKind::Acked, 2);
+        deliver(AUDIT, 50, ReleaseKind::Acked, 3);
+        worst_fate(&run)
+    };
+
+    assert_eq!(with_limit(2), Fate::DeadLettered);
+    assert_eq!(with_limit(4), Fate::Lost);
 }
 
 #[test]
 fn a_delivery_that_can_be_of_either_copy_leaves_the_other_unchecked() {
-    let with_first_release = |kind| {
+    let with_first_release = |kind, released| {
         let mut run = routes_that_meet();
         let death = Death { queue: Some(PARKED), reason: Discard::Expired, count: 1 };
-        run.deliver(0, AUDIT, 6, kind).deaths.push(death);
+        let first = run.deliver(0, AUDIT, 6, kind);
+        first.deaths.push(death);
+        first.release.as_mut().expect("it was released").at = at(released);
 
         let second = run.deliver(0, AUDIT, 10, ReleaseKind::Acked);
         second.deaths.push(death);
         second.is_redelivered = true;
+        second.returns = Some(1);
         worst_fate(&run)
     };
 
-    assert_eq!(with_first_release(ReleaseKind::Requeued), Fate::Unchecked);
-    assert_eq!(with_first_release(ReleaseKind::Acked), Fate::DeadLettered);
+    assert_eq!(with_first_release(ReleaseKind::Requeued, 6), Fate::Unchecked);
+    assert_eq!(with_first_release(ReleaseKind::Acked, 6), Fate::DeadLettered);
+    assert_eq!(with_first_release(ReleaseKind::Requeued, 11), Fate::DeadLettered);
+}
+
+#[test]
+fn a_duplicate_in_a_retry_loop_is_not_a_further_round() {
+    let audited = |rounds: &[u64]| {
+        let mut run = Run::new();
+        run.routes = vec![(WORK, WORK), (WORK, AUDIT)];
+        let message = run.publish(1);
+        run.deliver(message, WORK, 2, ReleaseKind::Rejected);
+
+        let mut deliver = |queue, second, kind, count| {
+            let death = Death { queue: Some(WORK), reason: Discard::Rejected, count };
+            run.deliver(message, queue, second, kind).deaths.push(death);
+        };
+        deliver(WORK, 3, ReleaseKind::Rejected, 1);
+        deliver(WORK, 4, ReleaseKind::Rejected, 1);
+        deliver(WORK, 5, ReleaseKind::Acked, 2);
+        deliver(WORK, 6, ReleaseKind::Acked, 2);
+        for round in rounds {
+            deliver(AUDIT, 7, ReleaseKind::Acked, *round);
+        }
+        worst_fate(&run)
+    };
+
+    assert_eq!(audited(&[1, 2, 2]), Fate::DeadLettered);
+    assert_eq!(audited(&[1, 2]), Fate::Lost);
 }
 
 struct Names;

@@ -128,11 +128,6 @@ impl SeenDelivery {
         self.release_of_kind(ReleaseKind::Rejected).is_some()
     }
 
-    /// Returns whether the message can have gone back to its queue after this delivery.
-    pub(crate) fn may_have_returned(&self) -> bool {
-        self.release.is_some_and(|release| release.kind == ReleaseKind::Requeued || !release.is_certain)
-    }
-
     /// Returns why `queue` had dead-lettered the message, according to the broker.
     pub(crate) fn death_in(&self, queue: QueueId) -> Option<Discard> {
         self.deaths.iter().find(|death| death.queue == Some(queue)).map(|death| death.reason)

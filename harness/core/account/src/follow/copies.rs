@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use ferret_events::{Nanos, QueueId};
 
 use super::{Arrival, Origin, Tracer};
-use crate::{Outcome, SeenDelivery, TimeRange};
+use crate::{Outcome, Proof, ReleaseKind, SeenDelivery, TimeRange};
 
 /// Routes that fork and meet can multiply the undelivered copies with each queue. This bound keeps the work in
 /// proportion to the traffic. A topology of a few queues makes far fewer.
@@ -85,7 +85,19 @@ impl RouteBounds {
     }
 }
 
-impl Tracer<'_> {
+impl<'a> Tracer<'a> {
+    /// Keeps those acked or drained deliveries of a stay that have not decided its `entry`.
+    pub(super) fn keep_spare_deliveries(&mut self, entry: usize, deliveries: &[&'a SeenDelivery]) {
+        let Some(decided) = self.entries.get(entry) else { return };
+        let decisive = if let Proof::Delivery(id) = decided.proof { Some(id) } else { decided.last_delivery };
+
+        for delivery in deliveries.iter().filter(|delivery| Some(delivery.id) != decisive) {
+            if delivery.is_drained || delivery.release_of_kind(ReleaseKind::Acked).is_some() {
+                self.spare.push((entry, delivery));
+            }
+        }
+    }
+
     /// Explains each uncounted letter for which its route has too few arrivals.
     pub(super) fn count_copies(&mut self) {
         let mut budget = self.letters.len() * ABSENT_COPIES_PER_LETTER_MAX;
@@ -109,7 +121,7 @@ impl Tracer<'_> {
 
         // Even a redelivery can be the first delivery of its copy that reached a client.
         let arrivals_max = self.deliveries_by(route).count();
-        let arrivals = copies_among(self.deliveries_by(route));
+        let arrivals = self.copies_delivered_by(route).max(self.logged_arrivals(route, arrivals_max));
         let mut certainly_absent = departures(Existence::Certain).saturating_sub(arrivals_max + missing);
         let mut absent = departures(Existence::Likely).saturating_sub(arrivals + missing);
 
@@ -121,6 +133,9 @@ impl Tracer<'_> {
             }
             if absent == 0 {
                 letter.state = LetterState::Arrived;
+                if letter.existence >= Existence::Likely {
+                    self.add_arrived(index);
+                }
                 continue;
             }
 
@@ -138,6 +153,21 @@ impl Tracer<'_> {
                 self.add_unchecked(&arrival, COPIES_ARE_ALIKE);
             }
         }
+    }
+
+    /// Gives the letter at `index` an entry, if its delivery has gone into the entry of another copy.
+    fn add_arrived(&mut self, index: usize) {
+        let (source, target) = self.letters[index].route();
+        let has_route = |delivery: &SeenDelivery| {
+            delivery.queue == target && delivery.deaths.first().is_some_and(|latest| latest.queue == Some(source))
+        };
+        let Some(place) = self.spare.iter().rposition(|(_, delivery)| has_route(delivery)) else { return };
+        let (shared, delivery) = self.spare.remove(place);
+        self.entries[shared].deliveries -= usize::from(!delivery.is_drained);
+
+        let mut arrival = self.letters[index].arrival.proven();
+        arrival.entered = TimeRange::between(arrival.entered.from.min(delivery.received), delivery.received);
+        self.settle(&arrival, &[delivery]);
     }
 
     fn explain_absent(&mut self, arrival: &Arrival, existence: Existence) {
@@ -167,21 +197,45 @@ impl Tracer<'_> {
             None => !reads_header || !is_routed,
         })
     }
-}
 
-/// Returns the number of copies, if each redelivery repeats an earlier delivery that can have returned.
-fn copies_among<'a>(deliveries: impl Iterator<Item = &'a SeenDelivery>) -> usize {
-    let mut copies = 0;
-    let mut returned = 0;
-    for delivery in deliveries {
-        if delivery.is_redelivered && returned > 0 {
-            returned -= 1;
-        } else {
-            copies += 1;
+    /// Returns the number of copies that were delivered, if each redelivery repeats an earlier delivery where it can.
+    fn copies_delivered_by(&self, route: (QueueId, QueueId)) -> usize {
+        let mut latest_of_each: Vec<&SeenDelivery> = Vec::new();
+        for delivery in self.deliveries_by(route) {
+            let mut repeated = None;
+            if delivery.is_redelivered {
+                repeated = latest_of_each.iter().rposition(|earlier| self.may_repeat(delivery, earlier));
+            }
+
+            match repeated {
+                Some(place) => latest_of_each[place] = delivery,
+                None => latest_of_each.push(delivery),
+            }
         }
-        if delivery.may_have_returned() {
-            returned += 1;
-        }
+        latest_of_each.len()
     }
-    copies
+
+    /// Returns how many of the `deliveries` by this route are of different copies, as far as the target's log shows.
+    fn logged_arrivals(&self, (_, target): (QueueId, QueueId), deliveries: usize) -> usize {
+        let Some(log) = self.keeper.broker.logged_ends(self.index, target) else { return 0 };
+        let by_other_routes = self.message.deliveries.iter().filter(|it| it.queue == target).count() - deliveries;
+        log.dispatched.saturating_sub(by_other_routes).min(deliveries)
+    }
+
+    /// Returns whether the redelivery `later` can be of the same copy as `earlier`.
+    ///
+    /// The flag alone does not show that. RabbitMQ also sets it on the first delivery of a rejected dead letter.
+    fn may_repeat(&self, later: &SeenDelivery, earlier: &SeenDelivery) -> bool {
+        let Some(release) = earlier.release else { return false };
+        if later.returns.zip(earlier.returns).is_some_and(|(later, earlier)| later <= earlier) {
+            return false;
+        }
+        if release.kind == ReleaseKind::Requeued && release.at <= later.received {
+            return true;
+        }
+
+        // A fault can undo an ack, or make the queue take a delivery back.
+        let between = TimeRange::between(earlier.received, later.received);
+        !release.is_certain && self.keeper.broker.node_faults(between) > 0
+    }
 }

@@ -142,10 +142,16 @@ impl<'a> Tracer<'a> {
             return Existence::Optional;
         }
 
-        if !deliveries.is_empty() || arrival.moved.is_some() {
-            return Existence::Likely;
+        let Some(origin) = &arrival.origin else {
+            return if arrival.moved.is_some() { Existence::Likely } else { Existence::Certain };
+        };
+        if deliveries.is_empty() {
+            return origin.undelivered;
         }
-        arrival.origin.as_ref().map_or(Existence::Certain, |origin| origin.undelivered)
+
+        // If its route has further deliveries, one of them can show that the copy has stayed.
+        let has_further = self.deliveries_by((origin.queue, arrival.queue)).nth(deliveries.len()).is_some();
+        if has_further { Existence::Likely } else { Existence::Certain }
     }
 
     /// Returns the first unmatched delivery whose header shows that the copy's queue has dead-lettered it, and why.

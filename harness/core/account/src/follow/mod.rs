@@ -115,6 +115,8 @@ struct Tracer<'a> {
     letters: Vec<Letter>,
     /// The index of the first letter that was followed since the last stay.
     letters_since_stay: usize,
+    /// The deliveries that can have ended a further copy of a stay, each with the index of that stay's entry.
+    spare: Vec<(usize, &'a SeenDelivery)>,
     /// Whether several copies are known to have entered one queue.
     have_copies_met: bool,
     entries: Vec<Entry>,
@@ -138,6 +140,7 @@ impl<'a> Tracer<'a> {
             rejects,
             letters: Vec::new(),
             letters_since_stay: 0,
+            spare: Vec::new(),
             have_copies_met: false,
             entries: Vec::with_capacity(message.targets.len()),
         };
@@ -168,7 +171,9 @@ impl<'a> Tracer<'a> {
         loop {
             while let Some((arrival, stay)) = self.matched.pop_front() {
                 self.letters_since_stay = self.letters.len();
+                let entry = self.entries.len();
                 self.settle(&arrival, &stay.deliveries);
+                self.keep_spare_deliveries(entry, &stay.deliveries);
             }
 
             // An unmatched stay is a duplicate, or has come through a route that Ferret does not know.
@@ -206,6 +211,9 @@ impl<'a> Tracer<'a> {
         });
 
         let Some(stay) = own.and_then(|position| self.unmatched.remove(position)) else { return false };
+
+        // A count that is too low for this path is that of another copy, such as a duplicate after a fault.
+        self.have_copies_met |= stay.first().deaths.iter().any(|death| arrival.header.is_after(death));
 
         let mut arrival = arrival.proven();
         arrival.entered.to = earlier(arrival.entered.to, Some(stay.first().received));

@@ -198,6 +198,8 @@ impl<'a, 'h> GroupLog<'a, 'h> {
     }
 
     fn add_end(&self, slot: Slot, ends: &mut LoggedEnds) {
+        ends.dispatched += usize::from(self.reports.assigned.contains(&slot.number));
+
         let settled = self.reports.settled.get(&slot);
         match (self.reports.given_up.get(&slot), settled) {
             (Some(&(reason, at)), _) => {

@@ -1,23 +1,21 @@
-//! Upper bounds on the contents of the queues that have a length limit.
-//!
-//! The bounds cannot depend on the fates, because a fate depends on them. So each copy that can exist counts, and it
-//! counts until a client has certainly taken it.
+//! Finds every copy of a message that can have been in a queue with a limit.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::{cell::RefCell, collections::BTreeMap};
 
 use ferret_events::{ChannelId, Nanos, QueueId};
 use warren_collections::CollectTree;
 
+use super::Occupancy;
 use crate::{
     BrokerModel, Forwarding, ObservedTraffic, OverflowMode, PublishAnswer, ReleaseKind, RemovalRules, SeenDelivery,
-    SentMessage, SizeLimit, TimeRange,
+    SentMessage, TimeRange,
     discards::{earliest_expiry, may_exhaust_unseen},
-    time::{WeightedRanges, add, subtract},
+    time::{WeightedRanges, add},
 };
+
+/// The number of paths can grow exponentially with the number of queues. Beyond so many copies of one message on one
+/// route, their number counts as unknown.
+const COPIES_ON_ROUTE_MAX: usize = 16;
 
 /// Stands for an unknown number or size. It exceeds each limit of real use, and sums of it fit into a `u128`.
 const UNBOUNDED: u128 = 1 << 48;
@@ -34,70 +32,6 @@ struct Occupant {
     size: [u128; 2],
 }
 
-#[derive(Default)]
-pub(crate) struct Occupancy {
-    stays: WeightedRanges<2>,
-    arrivals: WeightedRanges<2>,
-    arrivals_by_channel: BTreeMap<ChannelId, WeightedRanges<2>>,
-    /// For each message that was routed here: the size of those that its channel had sent here before it.
-    sent_before: BTreeMap<usize, [u128; 2]>,
-    /// The arrivals at which the queue can have exceeded a limit. Computed on first use.
-    overflows: RefCell<BTreeMap<SizeLimit, Rc<[Nanos]>>>,
-    /// Whether only the messages that arrived later can be behind a message.
-    pub(crate) is_in_arrival_order: bool,
-}
-
-impl Occupancy {
-    /// Returns the bounds of each queue, by [`QueueId`]. Those of a queue without a limit are empty.
-    pub(crate) fn of_all_queues(traffic: &ObservedTraffic, broker: &dyn BrokerModel) -> Vec<Self> {
-        let ids = (0..).map(QueueId).take(traffic.queues.len());
-        let rules = ids.clone().map(|queue| broker.rules(queue, TimeRange::ALWAYS)).collect();
-        let mut census = Census { traffic, broker, rules, occupants: BTreeMap::new() };
-        for index in 0..traffic.messages.len() {
-            census.add_message(index);
-        }
-        ids.map(|queue| census.occupancy(queue)).collect()
-    }
-
-    /// Returns whether the messages that can have been in the queue within `range` exceed the limit together.
-    pub(crate) fn may_exceed_in_total(&self, limit: SizeLimit, range: TimeRange) -> bool {
-        limit.is_exceeded_by(self.stays.overlapping(range))
-    }
-
-    /// Returns the first time within `range` at which an arrival can have taken the queue beyond the limit.
-    pub(crate) fn first_overflow(&self, limit: SizeLimit, range: TimeRange) -> Option<Nanos> {
-        if self.may_exceed_in_total(limit, TimeRange::between(range.from, range.from)) {
-            return Some(range.from);
-        }
-
-        let mut overflows = self.overflows.borrow_mut();
-        let times = overflows.entry(limit).or_insert_with(|| {
-            let arrivals = self.stays.starts().iter().map(|(at, _)| *at);
-            arrivals.filter(|at| self.may_exceed_in_total(limit, TimeRange::between(*at, *at))).collect()
-        });
-        let first = *times.get(times.partition_point(|at| *at < range.from))?;
-        (!range.ends_before(first)).then_some(first)
-    }
-
-    /// Returns the first time at which a message and those behind it can have exceeded the limit alone. A queue drops
-    /// its first message, so the ones before it do not count.
-    pub(crate) fn pushed_out(&self, limit: SizeLimit, index: usize, message: &SentMessage) -> Option<Nanos> {
-        let entered = message.entered.from;
-        let mut ahead = self.arrivals.ended_before(entered);
-
-        // The earlier messages of its own channel are ahead of it, even if they were not confirmed yet.
-        if let Some(sent_before) = self.sent_before.get(&index) {
-            let counted = self.arrivals_by_channel[&message.channel].ended_before(entered);
-            ahead = add(ahead, subtract(*sent_before, counted));
-        }
-
-        let starts = self.arrivals.starts();
-        let (at, _) =
-            starts.get(starts.partition_point(|(_, total)| !limit.is_exceeded_by(subtract(*total, ahead))))?;
-        Some(entered.max(*at))
-    }
-}
-
 /// A copy whose further path is still to be explored.
 struct PossibleCopy {
     queue: QueueId,
@@ -106,10 +40,20 @@ struct PossibleCopy {
     arrival: TimeRange,
     /// How many times it can be in the queue at once.
     count: u128,
+    /// The dead-letter routes that it has taken, each as its source and its target.
+    path: Vec<(QueueId, QueueId)>,
+    /// Whether `count` includes the copies from each round of a loop.
+    covers_all_rounds: bool,
 }
 
-/// Finds every copy that can have been in a queue with a limit.
-struct Census<'a> {
+/// The copies of one message that have been counted on one route.
+struct RouteUse {
+    copies: usize,
+    first_arrival: Nanos,
+    is_unbounded: bool,
+}
+
+pub(super) struct Census<'a> {
     traffic: &'a ObservedTraffic,
     broker: &'a dyn BrokerModel,
     /// All rules that each queue has had, by [`QueueId`].
@@ -117,7 +61,18 @@ struct Census<'a> {
     occupants: BTreeMap<QueueId, Vec<Occupant>>,
 }
 
-impl Census<'_> {
+impl<'a> Census<'a> {
+    pub(super) fn of(traffic: &'a ObservedTraffic, broker: &'a dyn BrokerModel) -> Self {
+        let ids = (0..).map(QueueId).take(traffic.queues.len());
+        let rules = ids.map(|queue| broker.rules(queue, TimeRange::ALWAYS)).collect();
+
+        let mut census = Self { traffic, broker, rules, occupants: BTreeMap::new() };
+        for index in 0..traffic.messages.len() {
+            census.add_message(index);
+        }
+        census
+    }
+
     fn rules(&self, queue: QueueId) -> &[RemovalRules] {
         &self.rules[queue.0 as usize]
     }
@@ -132,29 +87,66 @@ impl Census<'_> {
         let mut open: Vec<PossibleCopy> = Vec::new();
         for target in &message.targets {
             let arrival = message.entered;
-            open.push(PossibleCopy { queue: target.queue, source: None, key_from: None, arrival, count });
+            open.push(PossibleCopy {
+                queue: target.queue,
+                source: None,
+                key_from: None,
+                arrival,
+                count,
+                path: Vec::new(),
+                covers_all_rounds: false,
+            });
         }
 
-        // In a cycle, a message is in each queue only once at a time. So each edge counts once.
-        let mut edges = BTreeSet::new();
-        while let Some(copy) = open.pop() {
-            let own = |delivery: &&SeenDelivery| match copy.source {
-                Some(source) => delivery.queue == copy.queue && delivery.death_in(source).is_some(),
-                None => delivery.queue == copy.queue && delivery.deaths.is_empty(),
-            };
-            let deliveries: Vec<&SeenDelivery> = message.deliveries.iter().filter(own).collect();
+        let mut routes: BTreeMap<(Option<QueueId>, QueueId), RouteUse> = BTreeMap::new();
+        while let Some(first) = (0..open.len()).min_by_key(|place| open[*place].arrival.from) {
+            let mut copy = open.swap_remove(first);
+            let unused = RouteUse { copies: 0, first_arrival: copy.arrival.from, is_unbounded: false };
+            let route = routes.entry((copy.source, copy.queue)).or_insert(unused);
+            let rank = route.copies;
+            if route.is_unbounded {
+                continue;
+            }
 
-            let taken = deliveries.last().filter(|last| copy.count == 1 && is_certainly(last, ReleaseKind::Acked));
-            let left = match taken {
-                Some(delivery) => Some(delivery.received),
-                None => {
-                    let letters = self.letters_of(index, &copy, &deliveries);
-                    open.extend(letters.into_iter().filter(|letter| edges.insert((copy.queue, letter.queue))));
-                    self.left_without_ack(message, &copy, deliveries.last().copied())
-                }
-            };
-            self.add_occupant(index, &copy, left);
+            // Any copy on the route can be the one that a client has taken, so each can have come first.
+            copy.arrival.from = route.first_arrival;
+            route.copies += 1;
+            if rank == COPIES_ON_ROUTE_MAX || copy.count == UNBOUNDED {
+                // It stands for all further copies, whatever their paths.
+                route.is_unbounded = true;
+                copy.count = UNBOUNDED;
+                copy.path.clear();
+            }
+            open.extend(self.add_copy(index, &copy, rank));
         }
+    }
+
+    /// Adds a copy that `rank` others precede on its route. Returns the dead letters that it can become.
+    fn add_copy(&mut self, index: usize, copy: &PossibleCopy, rank: usize) -> Vec<PossibleCopy> {
+        let message = &self.traffic.messages[index];
+        let own = |delivery: &&SeenDelivery| match copy.source {
+            Some(source) => delivery.queue == copy.queue && delivery.death_in(source).is_some(),
+            None => delivery.queue == copy.queue && delivery.deaths.is_empty(),
+        };
+        let deliveries: Vec<&SeenDelivery> = message.deliveries.iter().filter(own).collect();
+        let last = deliveries.last().copied();
+
+        let ends_with_ack = copy.count == 1 && last.is_some_and(|last| is_certainly(last, ReleaseKind::Acked));
+        let mut acked = deliveries.iter().rev().filter(|delivery| is_certainly(delivery, ReleaseKind::Acked));
+        let taken = acked.nth(rank).filter(|_| ends_with_ack);
+
+        let left = match taken {
+            Some(delivery) => Some(delivery.received),
+            None => self.left_without_ack(message, copy, last),
+        };
+        self.add_occupant(index, copy, left);
+
+        // In a loop, the ack can have come in a later round than a reject.
+        let is_rejected_letter = |delivery: &&SeenDelivery| copy.source.is_some() && delivery.is_rejected();
+        if taken.is_some() && !deliveries.iter().any(is_rejected_letter) {
+            return Vec::new();
+        }
+        self.letters_of(index, copy, &deliveries)
     }
 
     fn add_occupant(&mut self, index: usize, copy: &PossibleCopy, left: Option<Nanos>) {
@@ -201,7 +193,7 @@ impl Census<'_> {
         let Some(from) = self.earliest_discard(index, copy, deliveries) else { return Vec::new() };
         let arrival = TimeRange::since(from);
         let rules = self.rules(copy.queue);
-        let key_from = if rules.iter().any(|rules| rules.replaces_key) { Some(copy.queue) } else { copy.key_from };
+        let key_from = self.key_from(copy.queue, copy.key_from);
         let targets = self.broker.letter_route(index, copy.queue, key_from, arrival).targets;
 
         // If one target refuses a dead letter, each further attempt can give the others another copy.
@@ -214,8 +206,69 @@ impl Census<'_> {
             (copy.count * self.copies_after_resends(from)).min(UNBOUNDED)
         };
 
-        let source = Some(copy.queue);
-        targets.iter().map(|target| PossibleCopy { queue: target.queue, source, key_from, arrival, count }).collect()
+        // At a fork in a loop, each round leaves another copy on the side. One copy that goes round stays one.
+        let message = &self.traffic.messages[index];
+        let rounds = 1 + message.deliveries.iter().filter(|it| it.is_rejected()).count() as u128;
+        let mut returning = Vec::new();
+        if targets.len() > 1 && !copy.covers_all_rounds && rounds > 1 {
+            returning.extend(
+                targets.iter().map(|it| it.queue).filter(|to| self.leads_to(index, (*to, key_from), copy.queue)),
+            );
+        }
+
+        let mut letters = Vec::new();
+        for queue in targets.iter().map(|target| target.queue) {
+            // One copy is in a queue only once at a time, so each route of its path counts once.
+            let route = (copy.queue, queue);
+            if copy.path.contains(&route) {
+                continue;
+            }
+
+            let is_multiplied = !returning.is_empty() && returning != [queue];
+            let mut path = copy.path.clone();
+            if returning == [queue] {
+                // The copies on the side already cover its later rounds.
+                path.extend(targets.iter().map(|target| (copy.queue, target.queue)));
+            } else {
+                path.push(route);
+            }
+
+            letters.push(PossibleCopy {
+                queue,
+                source: Some(copy.queue),
+                key_from,
+                arrival,
+                count: if is_multiplied { (count * rounds).min(UNBOUNDED) } else { count },
+                path,
+                covers_all_rounds: copy.covers_all_rounds || is_multiplied,
+            });
+        }
+        letters
+    }
+
+    /// Returns whether the queue in `from` is `to`, or dead-lettering can take the message there with that key.
+    fn leads_to(&self, index: usize, from: (QueueId, Option<QueueId>), to: QueueId) -> bool {
+        let mut reached = vec![from];
+        let mut next = 0;
+        while let Some(&(queue, earlier_key)) = reached.get(next) {
+            if queue == to {
+                return true;
+            }
+            next += 1;
+
+            let key_from = self.key_from(queue, earlier_key);
+            for target in self.broker.letter_route(index, queue, key_from, TimeRange::ALWAYS).targets {
+                if !reached.contains(&(target.queue, key_from)) {
+                    reached.push((target.queue, key_from));
+                }
+            }
+        }
+        false
+    }
+
+    /// Returns the queue whose routing key a dead letter of `queue` has.
+    fn key_from(&self, queue: QueueId, earlier: Option<QueueId>) -> Option<QueueId> {
+        if self.rules(queue).iter().any(|rules| rules.replaces_key) { Some(queue) } else { earlier }
     }
 
     /// Returns the earliest time at which the queue can have discarded the copy, without regard to other messages.
@@ -241,7 +294,7 @@ impl Census<'_> {
         1 + RESENDS_PER_FAULT * u128::from(self.broker.node_faults(TimeRange::since(since)))
     }
 
-    fn occupancy(&mut self, queue: QueueId) -> Occupancy {
+    pub(super) fn occupancy(&mut self, queue: QueueId) -> Occupancy {
         let occupants = self.occupants.remove(&queue).unwrap_or_default();
 
         let mut by_channel: BTreeMap<ChannelId, (Vec<&Occupant>, [u128; 2])> = BTreeMap::new();
