@@ -90,6 +90,43 @@ fn a_queue_with_one_replica_is_a_risk_if_the_cluster_has_more_nodes() {
     assert!(risks(1, 1).is_empty());
 }
 
+/// Each rejected message becomes two copies, which expire into `joined`, and from there into `parking`.
+fn routes_that_meet(parking: &str) -> String {
+    format!(
+        "version = 1
+        name = 'routes-that-meet'
+        cluster.nodes = 1
+        run.duration = '3s'
+        queues = [
+          {{ name = 'work', dead-letter-exchange = 'fork' }},
+          {{ name = 'fast', ttl = '100ms', dead-letters = 'joined' }},
+          {{ name = 'slow', ttl = '200ms', dead-letters = 'joined' }},
+          {{ name = 'joined', ttl = '100ms', dead-letters = 'parking' }},
+          {{ name = 'parking', {parking} }},
+        ]
+        exchanges = [{{ name = 'fork', type = 'fanout', queues = ['fast', 'slow'] }}]
+        publishers = [{{ name = 'shop', queue = 'work', rate = 10, messages = 10 }}]
+        consumers = [{{ name = 'picky', queue = 'work', reject = 1.0 }}]"
+    )
+}
+
+#[test]
+fn a_dead_letter_exchange_is_a_risk_only_if_a_queue_behind_it_drops_messages() {
+    let risks = |parking| Scenario::parse("s.toml", &routes_that_meet(parking)).unwrap().risks();
+
+    assert!(risks("type = 'quorum'").is_empty());
+    assert!(risks("max-length = 10")[0].explanation.contains("`parking` has no dead-letter queue"));
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn copies_from_routes_that_meet_can_fill_a_queue() {
+    for parking in ["max-length = 10", "max-length = 10, overflow = 'reject-publish'"] {
+        let record = simulate(&routes_that_meet(parking), None);
+        assert_eq!(record.verdict(), Verdict::Pass, "{parking}: {:?}", record.reason_texts());
+    }
+}
+
 #[test]
 #[ignore = "second tier: slow"]
 fn messages_that_are_processed_or_kept_are_no_finding() {

@@ -105,17 +105,11 @@ impl Scenario {
         lost.collect()
     }
 
-    /// Whether the dead-letter exchange of `queue` routes every dead letter, and only to queues that keep it. A
-    /// rejected message may also return to `queue` through a retry queue.
-    pub(super) fn retains_all_dead_letters(&self, queue: usize, is_rejected: bool) -> bool {
-        let keeps = |rules: &QueueRules| {
-            !rules.drop_unseen() || is_rejected && rules.dead_letters.is_some_and(|next| next.0 as usize == queue)
-        };
+    /// Returns the queues behind the dead-letter exchange of `queue`, if it routes every dead letter.
+    pub(super) fn targets_of_all_dead_letters(&self, queue: usize) -> Option<BTreeSet<QueueId>> {
         let exchanges = self.dead_letter_exchanges();
-        exchanges[queue].is_some_and(|exchange| {
-            let (to, lost) = self.route_dead_letters(queue, exchange, &self.incoming_keys(&exchanges)[queue]);
-            lost.is_none() && to.iter().all(|to| keeps(&self.queues[to.0 as usize].rules))
-        })
+        let (to, lost) = self.route_dead_letters(queue, exchanges[queue]?, &self.incoming_keys(&exchanges)[queue]);
+        lost.is_none().then_some(to)
     }
 
     /// Returns the routes of the dead letters of a group of publishers.

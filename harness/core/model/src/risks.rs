@@ -22,37 +22,53 @@ impl Scenario {
 
     /// Why a message that `queue` dead-letters may be discarded, with the remedy. `None` if another queue keeps it.
     pub fn dead_end(&self, queue: usize, is_rejected: bool) -> Option<String> {
-        let mut path = vec![queue];
-        loop {
-            let last = &self.queues[path[path.len() - 1]];
-            let name = &last.name;
-            let rules = &last.rules;
-            let Some(next) = rules.dead_letters.map(|next| next.0 as usize) else {
-                return match &rules.letter_exchange {
-                    None => Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
-                    Some(_) if self.retains_all_dead_letters(path[path.len() - 1], is_rejected) => None,
-                    Some(exchange) => Some(format!(
+        self.dead_end_after(&[queue], is_rejected, &mut BTreeSet::new())
+    }
+
+    /// Follows the dead letters of the last queue of `path`. No dead end lies behind the queues in `safe`.
+    fn dead_end_after(&self, path: &[usize], is_rejected: bool, safe: &mut BTreeSet<usize>) -> Option<String> {
+        let last = path[path.len() - 1];
+        let name = &self.queues[last].name;
+        let rules = &self.queues[last].rules;
+
+        let targets = match (rules.dead_letters, &rules.letter_exchange) {
+            (Some(next), _) => vec![next],
+            (None, None) => return Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
+            (None, Some(exchange)) => match self.targets_of_all_dead_letters(last) {
+                Some(targets) => Vec::from_iter(targets),
+                None => {
+                    return Some(format!(
                         "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
                          a queue"
-                    )),
-                };
-            };
-            if is_rejected && next == queue {
-                return None;
+                    ));
+                }
+            },
+        };
+
+        for next in targets.into_iter().map(|next| next.0 as usize) {
+            let is_retried = is_rejected && next == path[0];
+            if is_retried || safe.contains(&next) {
+                continue;
             }
+
+            let path_to_next = [path, &[next]].concat();
             if path.contains(&next) {
-                let names: Vec<&str> = path.iter().chain([&next]).map(|at| self.queues[*at].name.as_str()).collect();
+                let names: Vec<&str> = path_to_next.iter().map(|at| self.queues[*at].name.as_str()).collect();
                 return Some(format!(
                     "The broker drops a message that completes the dead-letter cycle {} without a reject. Send dead \
                      letters to a queue outside the cycle",
                     names.join(" -> ")
                 ));
             }
-            if !self.queues[next].rules.drop_unseen() {
-                return None;
+
+            if self.queues[next].rules.drop_unseen()
+                && let Some(why) = self.dead_end_after(&path_to_next, is_rejected, safe)
+            {
+                return Some(why);
             }
-            path.push(next);
+            safe.insert(next);
         }
+        None
     }
 
     fn fragile_queues(&self) -> Vec<Risk> {
