@@ -46,6 +46,25 @@ struct PossibleCopy {
     covers_all_rounds: bool,
 }
 
+/// The copies of one message that are still to be counted.
+#[derive(Default)]
+struct OpenCopies {
+    /// By their earliest arrivals, and then in the order in which they were added.
+    copies: BTreeMap<(Nanos, usize), PossibleCopy>,
+    added: usize,
+}
+
+impl OpenCopies {
+    fn push(&mut self, copy: PossibleCopy) {
+        self.copies.insert((copy.arrival.from, self.added), copy);
+        self.added += 1;
+    }
+
+    fn pop_earliest(&mut self) -> Option<PossibleCopy> {
+        self.copies.pop_first().map(|(_, copy)| copy)
+    }
+}
+
 /// The copies of one message that have been counted on one route.
 struct RouteUse {
     copies: usize,
@@ -84,7 +103,7 @@ impl<'a> Census<'a> {
         }
 
         let count = if message.delay.is_some() { self.copies_after_resends(message.sent) } else { 1 };
-        let mut open: Vec<PossibleCopy> = Vec::new();
+        let mut open = OpenCopies::default();
         for target in &message.targets {
             let arrival = message.entered;
             open.push(PossibleCopy {
@@ -99,8 +118,7 @@ impl<'a> Census<'a> {
         }
 
         let mut routes: BTreeMap<(Option<QueueId>, QueueId), RouteUse> = BTreeMap::new();
-        while let Some(first) = (0..open.len()).min_by_key(|place| open[*place].arrival.from) {
-            let mut copy = open.swap_remove(first);
+        while let Some(mut copy) = open.pop_earliest() {
             let unused = RouteUse { copies: 0, first_arrival: copy.arrival.from, is_unbounded: false };
             let route = routes.entry((copy.source, copy.queue)).or_insert(unused);
             let rank = route.copies;
@@ -117,7 +135,10 @@ impl<'a> Census<'a> {
                 copy.count = UNBOUNDED;
                 copy.path.clear();
             }
-            open.extend(self.add_copy(index, &copy, rank));
+
+            for letter in self.add_copy(index, &copy, rank) {
+                open.push(letter);
+            }
         }
     }
 
