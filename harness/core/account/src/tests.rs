@@ -201,24 +201,35 @@ fn a_loop_drops_a_message_that_may_have_expired_before_its_reject() {
     assert_eq!(rejected(true), [Outcome::DeadLettered(Discard::Rejected), LOST]);
 }
 
+/// A client rejects one message every ten seconds, and acks it in the end. Each reject sends a copy to `AUDIT` too.
+fn audited_retry_loop(rejects: u64) -> Run {
+    let mut run = Run::new();
+    run.routes = vec![(WORK, WORK), (WORK, AUDIT)];
+    run.publish(1);
+
+    run.deliver(0, WORK, 10, ReleaseKind::Rejected);
+    for round in 1..=rejects {
+        let kind = if round < rejects { ReleaseKind::Rejected } else { ReleaseKind::Acked };
+        deliver_round(&mut run, WORK, 10 * round + 10, kind, round);
+    }
+    run
+}
+
+/// Delivers the dead letter that the reject with the number `round` has made.
+fn deliver_round(run: &mut Run, queue: QueueId, second: u64, kind: ReleaseKind, round: u64) {
+    let death = Death { queue: Some(WORK), reason: Discard::Rejected, count: round };
+    run.deliver(0, queue, second, kind).deaths.push(death);
+    run.traffic.messages[0].deliveries.sort_by_key(|delivery| delivery.received);
+}
+
 #[test]
 fn each_round_of_a_retry_loop_must_reach_the_other_targets() {
     let audited = |rounds: &[u64]| {
-        let mut run = Run::new();
-        run.routes = vec![(WORK, WORK), (WORK, AUDIT)];
-        let message = run.publish(1);
-        run.deliver(message, WORK, 2, ReleaseKind::Rejected);
-
-        let mut deliver = |queue, second, kind, count| {
-            let death = Death { queue: Some(WORK), reason: Discard::Rejected, count };
-            run.deliver(message, queue, second, kind).deaths.push(death);
-        };
-        deliver(WORK, 3, ReleaseKind::Rejected, 1);
-        deliver(WORK, 4, ReleaseKind::Acked, 2);
+        let mut run = audited_retry_loop(2);
         for round in rounds {
-            deliver(AUDIT, 5, ReleaseKind::Acked, *round);
+            deliver_round(&mut run, AUDIT, 50, ReleaseKind::Acked, *round);
         }
-        run.outcomes(message).into_iter().filter(|outcome| *outcome == LOST).count()
+        run.outcomes(0).into_iter().filter(|outcome| *outcome == LOST).count()
     };
 
     assert_eq!(audited(&[1, 2]), 0);
@@ -320,26 +331,58 @@ fn each_copy_on_one_route_counts_towards_the_limit_of_its_target() {
 #[test]
 fn each_round_of_a_retry_loop_counts_towards_the_limit_of_the_other_targets() {
     let with_limit = |messages| {
+        let mut run = audited_retry_loop(3);
+        run.rules(AUDIT).limit = SizeLimit { messages: Some(messages), bytes: None };
+        deliver_round(&mut run, AUDIT, 50, ReleaseKind::Acked, 2);
+        deliver_round(&mut run, AUDIT, 50, ReleaseKind::Acked, 3);
+        worst_fate(&run)
+    };
+
+    assert_eq!(with_limit(2), Fate::DeadLettered);
+    assert_eq!(with_limit(3), Fate::Lost);
+}
+
+#[test]
+fn the_copy_of_a_round_counts_only_from_its_reject_until_its_ack() {
+    let with_delay = |seconds| {
+        let mut run = audited_retry_loop(6);
+        run.rules(AUDIT).limit = SizeLimit { messages: Some(2), bytes: None };
+        for round in [1, 2, 4, 5, 6] {
+            deliver_round(&mut run, AUDIT, 10 * round + seconds, ReleaseKind::Acked, round);
+        }
+        worst_fate(&run)
+    };
+
+    assert_eq!(with_delay(25), Fate::DeadLettered);
+    assert_eq!(with_delay(2), Fate::Lost);
+}
+
+#[test]
+fn either_queue_of_a_delayed_retry_loop_sends_one_copy_to_the_side_in_each_round() {
+    let with_limit = |(fork, reason), messages| {
         let mut run = Run::new();
-        run.routes = vec![(WORK, WORK), (WORK, AUDIT)];
+        run.routes = vec![(WORK, PARKED), (PARKED, WORK), (fork, AUDIT)];
+        run.rules(PARKED).ttl = Some(Duration::from_secs(4));
         run.rules(AUDIT).limit = SizeLimit { messages: Some(messages), bytes: None };
         let message = run.publish(1);
         run.deliver(message, WORK, 2, ReleaseKind::Rejected);
 
         let mut deliver = |queue, second, kind, count| {
-            let death = Death { queue: Some(WORK), reason: Discard::Rejected, count };
-            run.deliver(message, queue, second, kind).deaths.push(death);
+            let (source, reason) = if queue == AUDIT { (fork, reason) } else { (PARKED, Discard::Expired) };
+            run.deliver(message, queue, second, kind).deaths.push(Death { queue: Some(source), reason, count });
         };
-        deliver(WORK, 3, ReleaseKind::Rejected, 1);
-        deliver(WORK, 4, ReleaseKind::Rejected, 2);
-        deliver(WORK, 5, ReleaseKind::Acked, 3);
+        deliver(WORK, 7, ReleaseKind::Rejected, 1);
+        deliver(WORK, 12, ReleaseKind::Rejected, 2);
+        deliver(WORK, 17, ReleaseKind::Acked, 3);
         deliver(AUDIT, 50, ReleaseKind::Acked, 2);
         deliver(AUDIT, 50, ReleaseKind::Acked, 3);
         worst_fate(&run)
     };
 
-    assert_eq!(with_limit(2), Fate::DeadLettered);
-    assert_eq!(with_limit(4), Fate::Lost);
+    for fork in [(WORK, Discard::Rejected), (PARKED, Discard::Expired)] {
+        assert_eq!(with_limit(fork, 2), Fate::DeadLettered, "{fork:?}");
+        assert_eq!(with_limit(fork, 3), Fate::Lost, "{fork:?}");
+    }
 }
 
 #[test]

@@ -124,8 +124,17 @@ impl SeenDelivery {
         self.release.filter(|release| release.kind == kind)
     }
 
+    pub(crate) fn is_certainly(&self, kind: ReleaseKind) -> bool {
+        self.release_of_kind(kind).is_some_and(|release| release.is_certain)
+    }
+
     pub(crate) fn is_rejected(&self) -> bool {
         self.release_of_kind(ReleaseKind::Rejected).is_some()
+    }
+
+    /// Returns the queue that has dead-lettered the message last, according to the broker.
+    pub(crate) fn latest_source(&self) -> Option<QueueId> {
+        self.deaths.first()?.queue
     }
 
     /// Returns why `queue` had dead-lettered the message, according to the broker.

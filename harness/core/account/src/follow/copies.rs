@@ -158,9 +158,7 @@ impl<'a> Tracer<'a> {
     /// Gives the letter at `index` an entry, if its delivery has gone into the entry of another copy.
     fn add_arrived(&mut self, index: usize) {
         let (source, target) = self.letters[index].route();
-        let has_route = |delivery: &SeenDelivery| {
-            delivery.queue == target && delivery.deaths.first().is_some_and(|latest| latest.queue == Some(source))
-        };
+        let has_route = |delivery: &SeenDelivery| delivery.queue == target && delivery.latest_source() == Some(source);
         let Some(place) = self.spare.iter().rposition(|(_, delivery)| has_route(delivery)) else { return };
         let (shared, delivery) = self.spare.remove(place);
         self.entries[shared].deliveries -= usize::from(!delivery.is_drained);

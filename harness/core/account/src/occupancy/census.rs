@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeMap};
 use ferret_events::{ChannelId, Nanos, QueueId};
 use warren_collections::CollectTree;
 
-use super::Occupancy;
+use super::{Occupancy, loops::LetterRoutes};
 use crate::{
     BrokerModel, Forwarding, ObservedTraffic, OverflowMode, PublishAnswer, ReleaseKind, RemovalRules, SeenDelivery,
     SentMessage, TimeRange,
@@ -38,8 +38,10 @@ struct PossibleCopy {
     source: Option<QueueId>,
     key_from: Option<QueueId>,
     arrival: TimeRange,
-    /// How many times it can be in the queue at once.
+    /// How many copies it stands for.
     count: u128,
+    /// The earliest arrivals of those among them that a reject in a loop has sent, in ascending order.
+    later_arrivals: Vec<Nanos>,
     /// The dead-letter routes that it has taken, each as its source and its target.
     path: Vec<(QueueId, QueueId)>,
     /// Whether `count` includes the copies from each round of a loop.
@@ -68,6 +70,8 @@ impl OpenCopies {
 /// The copies of one message that have been counted on one route.
 struct RouteUse {
     copies: usize,
+    /// How many of them a client has certainly acked.
+    acked: usize,
     first_arrival: Nanos,
     is_unbounded: bool,
 }
@@ -112,6 +116,7 @@ impl<'a> Census<'a> {
                 key_from: None,
                 arrival,
                 count,
+                later_arrivals: Vec::new(),
                 path: Vec::new(),
                 covers_all_rounds: false,
             });
@@ -119,9 +124,8 @@ impl<'a> Census<'a> {
 
         let mut routes: BTreeMap<(Option<QueueId>, QueueId), RouteUse> = BTreeMap::new();
         while let Some(mut copy) = open.pop_earliest() {
-            let unused = RouteUse { copies: 0, first_arrival: copy.arrival.from, is_unbounded: false };
+            let unused = RouteUse { copies: 0, acked: 0, first_arrival: copy.arrival.from, is_unbounded: false };
             let route = routes.entry((copy.source, copy.queue)).or_insert(unused);
-            let rank = route.copies;
             if route.is_unbounded {
                 continue;
             }
@@ -129,59 +133,73 @@ impl<'a> Census<'a> {
             // Any copy on the route can be the one that a client has taken, so each can have come first.
             copy.arrival.from = route.first_arrival;
             route.copies += 1;
-            if rank == COPIES_ON_ROUTE_MAX || copy.count == UNBOUNDED {
+            if route.copies > COPIES_ON_ROUTE_MAX || copy.count == UNBOUNDED {
                 // It stands for all further copies, whatever their paths.
                 route.is_unbounded = true;
                 copy.count = UNBOUNDED;
                 copy.path.clear();
             }
 
-            for letter in self.add_copy(index, &copy, rank) {
+            for letter in self.add_copy(index, &copy, route) {
                 open.push(letter);
             }
         }
     }
 
-    /// Adds a copy that `rank` others precede on its route. Returns the dead letters that it can become.
-    fn add_copy(&mut self, index: usize, copy: &PossibleCopy, rank: usize) -> Vec<PossibleCopy> {
+    /// Adds a copy on `route`. Returns the dead letters that it can become.
+    fn add_copy(&mut self, index: usize, copy: &PossibleCopy, route: &mut RouteUse) -> Vec<PossibleCopy> {
         let message = &self.traffic.messages[index];
         let own = |delivery: &&SeenDelivery| match copy.source {
             Some(source) => delivery.queue == copy.queue && delivery.death_in(source).is_some(),
             None => delivery.queue == copy.queue && delivery.deaths.is_empty(),
         };
         let deliveries: Vec<&SeenDelivery> = message.deliveries.iter().filter(own).collect();
-        let last = deliveries.last().copied();
 
-        let ends_with_ack = copy.count == 1 && last.is_some_and(|last| is_certainly(last, ReleaseKind::Acked));
-        let mut acked = deliveries.iter().rev().filter(|delivery| is_certainly(delivery, ReleaseKind::Acked));
-        let taken = acked.nth(rank).filter(|_| ends_with_ack);
-
-        let left = match taken {
-            Some(delivery) => Some(delivery.received),
-            None => self.left_without_ack(message, copy, last),
-        };
-        self.add_occupant(index, copy, left);
+        let acks = certain_acks(copy, &deliveries, route.acked);
+        route.acked += acks.len();
+        if self.rules(copy.queue).iter().any(|rules| rules.limit.is_set()) {
+            let rest_left = self.left_without_ack(message, copy, deliveries.last().copied());
+            self.add_occupants(index, copy, &acks, rest_left);
+        }
 
         // In a loop, the ack can have come in a later round than a reject.
-        let is_rejected_letter = |delivery: &&SeenDelivery| copy.source.is_some() && delivery.is_rejected();
-        if taken.is_some() && !deliveries.iter().any(is_rejected_letter) {
+        let is_rejected_letter = copy.source.is_some() && deliveries.iter().any(|delivery| delivery.is_rejected());
+        let discarded =
+            if is_rejected_letter || copy.count == UNBOUNDED { copy.count } else { copy.count - acks.len() as u128 };
+        if discarded == 0 {
             return Vec::new();
         }
-        self.letters_of(index, copy, &deliveries)
+        self.letters_of(index, copy, discarded, &deliveries)
     }
 
-    fn add_occupant(&mut self, index: usize, copy: &PossibleCopy, left: Option<Nanos>) {
-        if !self.rules(copy.queue).iter().any(|rules| rules.limit.is_set()) {
-            return;
-        }
-
+    /// Each of `acks` ends the stay of the earliest copy that is left. The others stay until `rest_left`.
+    fn add_occupants(&mut self, index: usize, copy: &PossibleCopy, acks: &[Nanos], rest_left: Option<Nanos>) {
         let message = &self.traffic.messages[index];
         let is_direct = copy.source.is_none() && message.delay.is_none();
-        let bytes = self.broker.bytes_max(index, copy.queue).map_or(UNBOUNDED, u128::from);
-        let arrival = TimeRange { to: copy.arrival.to.or(left), ..copy.arrival };
-        let size = [copy.count, copy.count * bytes.min(UNBOUNDED)];
-        let occupant = Occupant { message: index, channel: is_direct.then_some(message.channel), arrival, left, size };
-        self.occupants.entry(copy.queue).or_default().push(occupant);
+        let channel = is_direct.then_some(message.channel);
+        let bytes = self.broker.bytes_max(index, copy.queue).map_or(UNBOUNDED, u128::from).min(UNBOUNDED);
+
+        let occupants = self.occupants.entry(copy.queue).or_default();
+        let mut add = |from: Nanos, count: u128, left: Option<Nanos>| {
+            let from = left.map_or(from, |left| from.min(left));
+            let arrival = TimeRange { from, to: copy.arrival.to.or(left) };
+            occupants.push(Occupant { message: index, channel, arrival, left, size: [count, count * bytes] });
+        };
+
+        let mut acks = acks.iter().copied();
+        let mut earliest = copy.count - copy.later_arrivals.len() as u128;
+        while earliest > 0 {
+            let Some(acked) = acks.next() else { break };
+            add(copy.arrival.from, 1, Some(acked));
+            earliest -= 1;
+        }
+        if earliest > 0 {
+            add(copy.arrival.from, earliest, rest_left);
+        }
+
+        for from in &copy.later_arrivals {
+            add(*from, 1, acks.next());
+        }
     }
 
     /// Returns the time by which a copy that no client has certainly acked had left its queue, if that is known.
@@ -198,7 +216,7 @@ impl<'a> Census<'a> {
         // A dead letter counts towards the limit of its source until the target has confirmed it.
         if let Some(last) = last {
             let keeps_letters = self.rules(copy.queue).iter().any(|rules| rules.forwarding.keeps_letters());
-            let is_gone = is_certainly(last, ReleaseKind::Rejected) && !keeps_letters;
+            let is_gone = last.is_certainly(ReleaseKind::Rejected) && !keeps_letters;
             return if is_gone { last.release?.applied_by } else { None };
         }
 
@@ -209,87 +227,71 @@ impl<'a> Census<'a> {
         if was_refused { message.entered.to } else { None }
     }
 
-    /// Returns the dead letters that the copy can become.
-    fn letters_of(&self, index: usize, copy: &PossibleCopy, deliveries: &[&SeenDelivery]) -> Vec<PossibleCopy> {
+    /// Returns the dead letters that the copy can become, if its queue discards `discarded` of those it stands for.
+    fn letters_of(
+        &self,
+        index: usize,
+        copy: &PossibleCopy,
+        discarded: u128,
+        deliveries: &[&SeenDelivery],
+    ) -> Vec<PossibleCopy> {
         let Some(from) = self.earliest_discard(index, copy, deliveries) else { return Vec::new() };
         let arrival = TimeRange::since(from);
-        let rules = self.rules(copy.queue);
-        let key_from = self.key_from(copy.queue, copy.key_from);
-        let targets = self.broker.letter_route(index, copy.queue, key_from, arrival).targets;
+        let routes = LetterRoutes { broker: self.broker, rules: &self.rules, message: index };
+        let position = (copy.queue, copy.key_from);
+        let key_from = routes.key_after(position);
+        let route = self.broker.letter_route(index, copy.queue, key_from, arrival);
+        let targets: Vec<QueueId> = route.targets.iter().map(|target| target.queue).collect();
 
         // If one target refuses a dead letter, each further attempt can give the others another copy.
-        let may_refuse = |queue| self.rules(queue).iter().any(|rules| rules.overflow != OverflowMode::DropHead);
-        let count = if rules.iter().all(|rules| rules.forwarding == Forwarding::AtMostOnce) {
-            copy.count
-        } else if targets.len() > 1 && targets.iter().any(|target| may_refuse(target.queue)) {
+        let may_refuse = |queue: &QueueId| self.rules(*queue).iter().any(|it| it.overflow != OverflowMode::DropHead);
+        let count = if self.rules(copy.queue).iter().all(|rules| rules.forwarding == Forwarding::AtMostOnce) {
+            discarded
+        } else if targets.len() > 1 && targets.iter().any(may_refuse) {
             UNBOUNDED
         } else {
-            (copy.count * self.copies_after_resends(from)).min(UNBOUNDED)
+            (discarded * self.copies_after_resends(from)).min(UNBOUNDED)
         };
 
-        // At a fork in a loop, each round leaves another copy on the side. One copy that goes round stays one.
-        let message = &self.traffic.messages[index];
-        let rounds = 1 + message.deliveries.iter().filter(|it| it.is_rejected()).count() as u128;
-        let mut returning = Vec::new();
-        if targets.len() > 1 && !copy.covers_all_rounds && rounds > 1 {
-            returning.extend(
-                targets.iter().map(|it| it.queue).filter(|to| self.leads_to(index, (*to, key_from), copy.queue)),
-            );
+        let mut rounds = None;
+        if targets.len() > 1 && !copy.covers_all_rounds {
+            rounds = routes.rounds(position, &targets, &self.traffic.messages[index].deliveries);
         }
 
         let mut letters = Vec::new();
-        for queue in targets.iter().map(|target| target.queue) {
+        for &queue in &targets {
             // One copy is in a queue only once at a time, so each route of its path counts once.
-            let route = (copy.queue, queue);
-            if copy.path.contains(&route) {
+            if copy.path.contains(&(copy.queue, queue)) {
                 continue;
             }
 
-            let is_multiplied = !returning.is_empty() && returning != [queue];
-            let mut path = copy.path.clone();
-            if returning == [queue] {
-                // The copies on the side already cover its later rounds.
-                path.extend(targets.iter().map(|target| (copy.queue, target.queue)));
-            } else {
-                path.push(route);
-            }
-
-            letters.push(PossibleCopy {
+            let mut letter = PossibleCopy {
                 queue,
                 source: Some(copy.queue),
                 key_from,
                 arrival,
-                count: if is_multiplied { (count * rounds).min(UNBOUNDED) } else { count },
-                path,
-                covers_all_rounds: copy.covers_all_rounds || is_multiplied,
-            });
+                count,
+                later_arrivals: Vec::new(),
+                path: copy.path.clone(),
+                covers_all_rounds: copy.covers_all_rounds,
+            };
+            letter.path.push((copy.queue, queue));
+
+            match &rounds {
+                // One copy that goes round stays one. The copies on the side already cover its later rounds.
+                Some(rounds) if rounds.returning == [queue] => {
+                    letter.path.extend(targets.iter().map(|side| (copy.queue, *side)));
+                }
+                Some(rounds) => {
+                    letter.count = (count * rounds.count).min(UNBOUNDED);
+                    letter.later_arrivals.clone_from(&rounds.rejects);
+                    letter.covers_all_rounds = true;
+                }
+                None => {}
+            }
+            letters.push(letter);
         }
         letters
-    }
-
-    /// Returns whether the queue in `from` is `to`, or dead-lettering can take the message there with that key.
-    fn leads_to(&self, index: usize, from: (QueueId, Option<QueueId>), to: QueueId) -> bool {
-        let mut reached = vec![from];
-        let mut next = 0;
-        while let Some(&(queue, earlier_key)) = reached.get(next) {
-            if queue == to {
-                return true;
-            }
-            next += 1;
-
-            let key_from = self.key_from(queue, earlier_key);
-            for target in self.broker.letter_route(index, queue, key_from, TimeRange::ALWAYS).targets {
-                if !reached.contains(&(target.queue, key_from)) {
-                    reached.push((target.queue, key_from));
-                }
-            }
-        }
-        false
-    }
-
-    /// Returns the queue whose routing key a dead letter of `queue` has.
-    fn key_from(&self, queue: QueueId, earlier: Option<QueueId>) -> Option<QueueId> {
-        if self.rules(queue).iter().any(|rules| rules.replaces_key) { Some(queue) } else { earlier }
     }
 
     /// Returns the earliest time at which the queue can have discarded the copy, without regard to other messages.
@@ -355,6 +357,22 @@ fn arrivals_of<'a>(occupants: impl IntoIterator<Item = &'a Occupant>) -> Weighte
     WeightedRanges::new(occupants.into_iter().map(|occupant| (occupant.arrival, occupant.size)))
 }
 
-fn is_certainly(delivery: &SeenDelivery, kind: ReleaseKind) -> bool {
-    delivery.release_of_kind(kind).is_some_and(|release| release.is_certain)
+/// Returns the times at which clients have received and certainly acked the copies that `copy` stands for, in
+/// ascending order. The last `taken` acks on the route belong to other copies.
+fn certain_acks(copy: &PossibleCopy, deliveries: &[&SeenDelivery], taken: usize) -> Vec<Nanos> {
+    let mut acked: Vec<&SeenDelivery> = deliveries.to_vec();
+    acked.retain(|delivery| delivery.is_certainly(ReleaseKind::Acked));
+
+    // A single copy stays until its last round. Of several, one that came by another route is counted there.
+    if copy.count > 1 {
+        acked.retain(|delivery| delivery.latest_source() == copy.source);
+    }
+
+    let ends_with_ack = deliveries.last().is_some_and(|last| last.is_certainly(ReleaseKind::Acked));
+    let acks_max = if ends_with_ack { copy.count } else { copy.count - 1 };
+    let acks_max = usize::try_from(acks_max).unwrap_or(usize::MAX);
+
+    let mut acks: Vec<Nanos> = acked.iter().rev().skip(taken).take(acks_max).map(|it| it.received).collect();
+    acks.reverse();
+    acks
 }

@@ -4,6 +4,7 @@
 //! counts until a client has certainly taken it.
 
 mod census;
+mod loops;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
