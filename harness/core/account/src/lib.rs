@@ -7,6 +7,7 @@
 //! 1. `absence` finds the time by which it had left its queue.
 //! 2. `discards` lists the TTLs and limits that it can have reached until then, and `removals` the purges and deletes.
 //! 3. `follow` chooses an explanation, and follows dead letters and shovels. Without one, the copy is lost.
+//! 4. `survivors` refutes the drops by a length limit that the other fates contradict. `follow` then chooses again.
 //!
 //! Only what clients saw can explain a missing message. A broker's log can refute an explanation.
 //!
@@ -21,6 +22,7 @@ mod occupancy;
 mod removals;
 mod stays;
 mod summary;
+mod survivors;
 #[cfg(test)]
 mod tests;
 mod time;

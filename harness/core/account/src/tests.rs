@@ -69,6 +69,58 @@ fn a_length_limit_explains_only_the_messages_that_later_ones_pushed_out() {
     assert_eq!(run.outcomes(messages[1]), [LOST]);
 }
 
+/// A client rejects six messages into a queue with a limit of three. Only the letters in `received` arrive.
+fn six_letters_for_three_places(received: &[(usize, u64)]) -> Run {
+    let mut run = Run::new();
+    run.routes = vec![(WORK, PARKED)];
+    run.rules(PARKED).limit = SizeLimit { messages: Some(3), bytes: None };
+    run.drain(PARKED);
+
+    for second in [10, 20, 30, 40, 50, 60] {
+        let message = run.publish(second);
+        run.deliver(message, WORK, second + 1, ReleaseKind::Rejected);
+    }
+    for &(message, second) in received {
+        run.deliver_letter(message, PARKED, second, (WORK, Discard::Rejected));
+    }
+    run
+}
+
+fn lost_messages(run: &Run) -> Vec<usize> {
+    (0..run.traffic.messages.len()).filter(|message| run.outcomes(*message).contains(&LOST)).collect()
+}
+
+#[test]
+fn a_length_limit_explains_a_dead_letter_only_if_it_has_left_a_full_queue() {
+    let lost_with = |received| lost_messages(&six_letters_for_three_places(received));
+
+    assert_eq!(lost_with(&[(3, 90), (4, 90), (5, 90)]), [0; 0]);
+    assert_eq!(lost_with(&[(4, 90), (5, 90)]), [3]);
+    assert_eq!(lost_with(&[]), [3, 4, 5]);
+}
+
+#[test]
+fn the_survivors_of_a_drop_must_have_been_in_the_queue_together() {
+    let lost_with = |received| lost_messages(&six_letters_for_three_places(received));
+
+    assert_eq!(lost_with(&[(3, 70), (4, 70), (5, 70)]), [0; 0]);
+    assert_eq!(lost_with(&[(3, 55), (4, 70), (5, 70)]), [2]);
+}
+
+#[test]
+fn a_duplicate_can_be_a_survivor_of_a_drop() {
+    let run = six_letters_for_three_places(&[(4, 90), (5, 90), (5, 91)]);
+    assert_eq!(lost_messages(&run), [0; 0]);
+}
+
+#[test]
+fn a_purge_can_have_removed_the_survivors_of_a_drop() {
+    let mut run = six_letters_for_three_places(&[]);
+    let range = TimeRange::between(at(70), at(71));
+    run.traffic.queues[1].removals.push(QueueRemoval { range, cause: RemovalCause::Purge, messages: Some(3) });
+    assert_eq!(lost_messages(&run), [0; 0]);
+}
+
 #[test]
 fn a_purge_explains_as_many_messages_as_it_has_counted() {
     let mut run = Run::new();

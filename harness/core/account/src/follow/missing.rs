@@ -208,6 +208,9 @@ impl Tracer<'_> {
 
     fn possible_discards(&self, search: &Search<'_>) -> Vec<PossibleDiscard> {
         let mut discards = self.keeper.possible_discards(&search.copy);
+        if self.refuted.includes(search.copy.queue, search.copy.entered) {
+            discards.retain(|discard| discard.reason != Discard::LengthLimit);
+        }
         if let Some(earliest) = first_reject(search.deliveries) {
             discards.insert(0, PossibleDiscard { earliest, reason: Discard::Rejected });
         }

@@ -20,16 +20,26 @@ use crate::{
     SeenDelivery, SentMessage, TimeRange, later_by,
     removals::Allowances,
     stays::{Stay, Stays, last_dispatched},
+    survivors::RefutedDrops,
     time::earlier,
 };
 
 impl Bookkeeper<'_> {
     /// Returns the account of each message, in the order of the traffic.
     pub fn accounts(&self) -> Vec<MessageAccount> {
+        let accounts = self.accounts_without(&RefutedDrops::default());
+        let refuted = RefutedDrops::of(self, &accounts);
+        if refuted.is_empty() {
+            return accounts;
+        }
+        self.accounts_without(&refuted)
+    }
+
+    fn accounts_without(&self, refuted: &RefutedDrops) -> Vec<MessageAccount> {
         let mut allowances = Allowances::default();
         let mut accounts = Vec::with_capacity(self.traffic.messages.len());
         for index in 0..self.traffic.messages.len() {
-            accounts.push(Tracer::follow(*self, &mut allowances, index));
+            accounts.push(Tracer::follow(*self, &mut allowances, refuted, index));
         }
         accounts
     }
@@ -104,6 +114,7 @@ impl Arrival {
 struct Tracer<'a> {
     keeper: Bookkeeper<'a>,
     allowances: &'a mut Allowances,
+    refuted: &'a RefutedDrops,
     index: usize,
     message: &'a SentMessage,
     /// The stays that no arrival has matched yet, oldest first.
@@ -123,7 +134,12 @@ struct Tracer<'a> {
 }
 
 impl<'a> Tracer<'a> {
-    fn follow(keeper: Bookkeeper<'a>, allowances: &'a mut Allowances, index: usize) -> MessageAccount {
+    fn follow(
+        keeper: Bookkeeper<'a>,
+        allowances: &'a mut Allowances,
+        refuted: &'a RefutedDrops,
+        index: usize,
+    ) -> MessageAccount {
         let message = &keeper.traffic.messages[index];
         let Stays { all, duplicate } = Stays::of(message);
         let rejected = message.deliveries.iter().filter(|delivery| delivery.is_rejected());
@@ -133,6 +149,7 @@ impl<'a> Tracer<'a> {
         let mut tracer = Self {
             keeper,
             allowances,
+            refuted,
             index,
             message,
             unmatched: all,

@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeMap};
 use ferret_events::{ChannelId, Nanos, QueueId};
 use warren_collections::CollectTree;
 
-use super::{Occupancy, loops::LetterRoutes};
+use super::{Occupancy, UNBOUNDED, loops::LetterRoutes};
 use crate::{
     BrokerModel, Forwarding, ObservedTraffic, OverflowMode, PublishAnswer, ReleaseKind, RemovalRules, SeenDelivery,
     SentMessage, TimeRange,
@@ -16,9 +16,6 @@ use crate::{
 /// The number of paths can grow exponentially with the number of queues. Beyond so many copies of one message on one
 /// route, their number counts as unknown.
 const COPIES_ON_ROUTE_MAX: usize = 16;
-
-/// Stands for an unknown number or size. It exceeds each limit of real use, and sums of it fit into a `u128`.
-const UNBOUNDED: u128 = 1 << 48;
 
 /// One copy of a message that can have been in a queue.
 struct Occupant {

@@ -16,6 +16,9 @@ use crate::{
     time::{WeightedRanges, add, subtract},
 };
 
+/// Stands for an unknown number or size. It exceeds each limit of real use, and sums of it fit into a `u128`.
+pub(crate) const UNBOUNDED: u128 = 1 << 48;
+
 #[derive(Default)]
 pub(crate) struct Occupancy {
     stays: WeightedRanges<2>,

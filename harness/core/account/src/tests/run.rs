@@ -5,9 +5,9 @@ use std::time::Duration;
 use ferret_events::{ChannelId, Nanos, QueueId};
 
 use crate::{
-    Bookkeeper, BrokerModel, Certainty, Death, Discard, LetterRoute, MessageAccount, MissingCopy, ObservedQueue,
-    ObservedTraffic, Outcome, PublishAnswer, QueueIndexes, Release, ReleaseKind, RemovalRules, RouteTarget,
-    SeenDelivery, SentMessage, Subscribers, TimeRange, later_by,
+    Bookkeeper, BrokerModel, Certainty, Death, Discard, DrainTimes, LetterRoute, MessageAccount, MissingCopy,
+    ObservedQueue, ObservedTraffic, Outcome, PublishAnswer, QueueIndexes, Release, ReleaseKind, RemovalRules,
+    RouteTarget, SeenDelivery, SentMessage, Subscribers, TimeRange, later_by,
 };
 
 pub(super) fn at(second: u64) -> Nanos {
@@ -76,6 +76,12 @@ impl Run {
         let (source, reason) = death;
         let delivery = self.deliver(message, queue, second, ReleaseKind::Acked);
         delivery.deaths.push(Death { queue: Some(source), reason, count: 1 });
+    }
+
+    /// Records that the final drain has emptied the queue.
+    pub(super) fn drain(&mut self, queue: QueueId) {
+        let drain = DrainTimes { emptied: at(98), last_look: at(99), ended: at(100) };
+        self.traffic.queues[queue.0 as usize].drain = Some(drain);
     }
 
     pub(super) fn account(&self, message: usize) -> MessageAccount {
