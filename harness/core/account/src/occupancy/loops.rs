@@ -41,7 +41,8 @@ impl LetterRoutes<'_> {
             return None;
         }
 
-        let (queue, key) = (fork.0, self.key_after(fork));
+        let queue = fork.0;
+        let key = self.key_after(fork);
         let returning: Vec<QueueId> = targets.iter().copied().filter(|to| self.leads_to((*to, key), queue)).collect();
         if returning.is_empty() {
             return None;

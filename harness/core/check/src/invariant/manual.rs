@@ -74,7 +74,7 @@ clients' events explain its absence. The rules are the same on every broker, and
 | explanation | evidence |
 |---|---|
 | It expired. | It can have been ready when it reached its TTL. Clock faults add the time by which they moved the clocks. |
-| It met a length limit. | Enough other messages can have been in the queue during its stay. |
+| It met a length limit. | Enough other messages can have been in the queue during its stay. With `drop-head`, a full queue must remain. |
 | It met a delivery limit. | Its consumers can have lost that many deliveries, for example with their connections. |
 | It was purged or deleted. | The request overlaps its stay in the queue. It explains no more messages than the broker has counted. |
 | It was not synced. | Its queue has `may-lose-unsynced`, and a node that stores the queue lost power later. |

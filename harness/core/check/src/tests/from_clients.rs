@@ -205,7 +205,7 @@ fn the_limit_of_a_dead_letter_queue_excuses_a_loss_only_if_the_run_can_reach_it(
     let missing = |length_max| {
         let mut story = rabbitmq_with(QueueRules { ttl_ms: Some(1_000), ..dead_lettering() });
         story.history.rules[1].length_max = Some(length_max);
-        story.put(m(1)).put(m(2)).parked(m(2), Reason::Expired).finished()
+        story.put(m(1)).put(m(2)).wait(2).parked(m(2), Reason::Expired).finished()
     };
     missing(1_000_000).rejected(NoConfirmedLoss, "pub-1/1");
     missing(1).accepted(NoConfirmedLoss);
@@ -277,7 +277,8 @@ fn several_dead_letter_queues_excuse_a_loss_only_if_each_can_drop_the_message() 
         for queue in limited {
             story.history.rules[*queue].length_max = Some(1);
         }
-        story.put(m(1)).put(m(2)).wait(2).parked(m(2), Reason::Expired).finished()
+        let story = story.put(m(1)).put(m(2)).wait(2);
+        story.parked(m(2), Reason::Expired).parked_in(AUDIT, m(2), Reason::Expired).finished()
     };
 
     missing_with_limits_on(&[1]).rejected(NoConfirmedLoss, "pub-1/1");
