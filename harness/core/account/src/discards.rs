@@ -147,10 +147,13 @@ impl<'a> Bookkeeper<'a> {
             }
         }
 
+        let needs_many_lost_deliveries = copy.deliveries < HIGH_DELIVERY_LIMIT && !rules.iter().any(may_exhaust_unseen);
+
         // The clocks are usually right, so an expiry is likely only once the whole TTL has passed.
         let clock_error = self.broker.clock_error(TimeRange::between(copy.entered.from, copy.gone));
         discards.shared_sort_by_key(|discard| match discard.reason {
             Discard::Expired => later_by(discard.earliest, clock_error),
+            Discard::DeliveryLimit if needs_many_lost_deliveries => Nanos(u64::MAX),
             Discard::Rejected | Discard::LengthLimit | Discard::DeliveryLimit => discard.earliest,
         });
         discards

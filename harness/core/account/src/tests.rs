@@ -122,6 +122,26 @@ fn a_purge_can_have_removed_the_survivors_of_a_drop() {
 }
 
 #[test]
+fn a_length_limit_is_a_likelier_reason_than_many_lost_deliveries() {
+    let with_limit = |messages| {
+        let mut run = Run::new();
+        run.rules(WORK).delivery_limit = Some(20);
+        run.rules(WORK).limit = SizeLimit { messages: Some(messages), bytes: None };
+        let missing = run.publish(1);
+        run.deliver(missing, WORK, 2, ReleaseKind::Requeued);
+        run.deliver(missing, WORK, 3, ReleaseKind::Requeued).is_redelivered = true;
+        run.publish(50);
+
+        let spots = (10..40).map(|second| TimeRange::between(at(second), at(second)));
+        run.traffic.queues[0].lost_deliveries.extend(spots.map(|range| BlindSpot { range, deliveries_max: None }));
+        run.outcomes(missing)
+    };
+
+    assert_eq!(with_limit(1), [Outcome::Discarded(Discard::LengthLimit)]);
+    assert_eq!(with_limit(2), [Outcome::Discarded(Discard::DeliveryLimit)]);
+}
+
+#[test]
 fn a_purge_explains_as_many_messages_as_it_has_counted() {
     let mut run = Run::new();
     let messages = [1, 2].map(|second| run.publish(second));

@@ -167,7 +167,7 @@ fn a_limit_in_bytes_counts_bodies_and_in_a_quorum_queue_also_properties() {
         script.repeat(2, |script, _| script.send("", "q", false, "ab").confirm()).drain([1]).fates()
     };
     assert_eq!([run("classic", 3), run("classic", 4)], [[Dropped, Queued], [Lost, Queued]]);
-    assert_eq!([run("quorum", 4), run("quorum", 4000)], [[Dropped, Queued], [Lost, Queued]]);
+    assert_eq!([run("quorum", 4), run("quorum", 200)], [[Dropped, Queued], [Lost, Queued]]);
 }
 
 #[test]

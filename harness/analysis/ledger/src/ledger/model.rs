@@ -20,9 +20,11 @@ const DEFINITIONS_HINT: &str = "Pass the broker's HTTP API with --api, or its ex
 /// Brokers round times to milliseconds, and their clocks differ slightly from the proxy's.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(20);
 
-/// Besides the properties, a quorum queue of RabbitMQ counts its own annotations towards a limit, such as the exchange
-/// and the routing key. Each of those two has at most 255 bytes.
-const ANNOTATIONS_BYTES_MAX: u64 = 1024;
+/// The id header that the proxy adds to the properties is smaller than this, together with a new table of headers.
+const MARK_BYTES_MAX: u64 = 64;
+
+/// RabbitMQ replaces this `reply-to` by a name of at most 255 bytes.
+const DIRECT_REPLY_TO: &[u8] = b"amq.rabbitmq.reply-to";
 
 pub(super) struct RecordingModel<'a> {
     evidence: &'a Evidence<'a>,
@@ -170,8 +172,13 @@ impl BrokerModel for RecordingModel<'_> {
     fn bytes_max(&self, message: usize, queue: QueueId) -> Option<u64> {
         let publish = self.routed[message].publish;
         let mut bytes = publish.body.bytes;
+
+        // Since RabbitMQ 4.3, a quorum queue also counts the encoded properties.
         if self.is_quorum_of_rabbitmq(self.evidence.topology.rules(queue, publish.at)) {
-            bytes += publish.properties.len() as u64 + ANNOTATIONS_BYTES_MAX;
+            bytes += publish.properties.len() as u64 + MARK_BYTES_MAX;
+            if publish.properties.windows(DIRECT_REPLY_TO.len()).any(|part| part == DIRECT_REPLY_TO) {
+                bytes += u64::from(u8::MAX);
+            }
         }
         Some(bytes)
     }

@@ -17,8 +17,7 @@ use crate::{
     clients::evidence::Evidence,
 };
 
-/// A quorum queue of RabbitMQ counts the properties of a message towards its limit. Those of the built-in clients are
-/// far below this size.
+/// The properties of a message of the built-in clients are far below this size.
 const PROPERTIES_BYTES_MAX: u64 = 1024;
 
 /// How far the clocks of the nodes may differ without a clock fault.
@@ -53,12 +52,13 @@ impl<'a, 'h> HistoryModel<'a, 'h> {
             (true, false) => OverflowMode::RejectPublish,
             (true, true) => OverflowMode::RejectPublishDlx,
         };
+        let default_limit = (!promises.has_no_default_limit).then_some(DEFAULT_DELIVERY_LIMIT);
         RemovalRules {
             ttl: rules.ttl_ms.map(Duration::from_millis),
             limit: SizeLimit { messages: rules.length_max, bytes: rules.bytes_max },
             overflow,
             refuses_late: !promises.refuses_at_once,
-            delivery_limit: Some(rules.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT).into()),
+            delivery_limit: rules.delivery_limit.or(default_limit).map(u64::from),
             requeues_to_back: !promises.requeues_to_front,
             // The routes in the history have already taken the keys into account.
             replaces_key: false,
@@ -143,7 +143,7 @@ impl BrokerModel for HistoryModel<'_, '_> {
 
     fn bytes_max(&self, _message: usize, queue: QueueId) -> Option<u64> {
         let [_, largest] = *self.ledger.history.bodies.get(queue.0 as usize)?;
-        let properties = if self.ledger.history.conditions.broker == Broker::Warren { 0 } else { PROPERTIES_BYTES_MAX };
+        let properties = if self.ledger.promises(queue).counts_only_bodies { 0 } else { PROPERTIES_BYTES_MAX };
         largest.checked_add(properties)
     }
 

@@ -31,6 +31,10 @@ pub(crate) struct Promises {
     pub(crate) dead_letters_at_least_once: bool,
     /// With `reject-publish`, the queue itself refuses. Otherwise it tells the channels to, and overshoots meanwhile.
     pub(crate) refuses_at_once: bool,
+    /// The properties of a message do not count towards `max-length-bytes`.
+    pub(crate) counts_only_bodies: bool,
+    /// The queue has a delivery limit only if its rules name one.
+    pub(crate) has_no_default_limit: bool,
     levels: Levels,
 }
 
@@ -71,6 +75,8 @@ impl Ledger<'_> {
                 frees_revoked_credit: false,
                 dead_letters_at_least_once: true,
                 refuses_at_once: true,
+                counts_only_bodies: true,
+                has_no_default_limit: false,
                 levels: if is_quorum { Levels::Two } else { Levels::One },
             },
             // It has only the promises that both of its types make.
@@ -87,6 +93,8 @@ impl Ledger<'_> {
                 frees_revoked_credit: true,
                 dead_letters_at_least_once,
                 refuses_at_once: false,
+                counts_only_bodies: version.is_some_and(|version| version < (4, 3)),
+                has_no_default_limit: false,
                 levels: match conditions.upgraded_from.map(|older| Levels::of_rabbitmq(Some(older))) {
                     Some(older) if older != Levels::of_rabbitmq(version) => Levels::Changing,
                     _ => Levels::of_rabbitmq(version),
@@ -96,6 +104,8 @@ impl Ledger<'_> {
                 requeues_to_front: true,
                 frees_revoked_credit: true,
                 refuses_at_once: true,
+                counts_only_bodies: true,
+                has_no_default_limit: true,
                 ..Promises::default()
             },
         }

@@ -167,7 +167,8 @@ impl<'a> MissingCopies<'a> {
         if !self.unroutable.is_empty() || !self.removed.is_empty() {
             let were = if ledger.has_logs() { "were" } else { "may have been" };
             remarks.push(format!(
-                "{} had no target queue, {} {were} purged, deleted, expired or dropped by a limit: allowed",
+                "{} had no target queue, {} {were} purged, deleted, expired or dropped by a limit before any delivery: \
+                 allowed",
                 self.unroutable.len(),
                 count_messages(&self.removed)
             ));
