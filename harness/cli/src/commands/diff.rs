@@ -98,7 +98,7 @@ fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> St
     };
     let mut text = line("first ", first) + &line("second", second);
     if difference.texts_differ {
-        text += "the two files differ\n";
+        text += "the scenarios of the two runs differ\n";
     }
     text
 }
