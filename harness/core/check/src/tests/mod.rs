@@ -17,6 +17,7 @@ mod lock;
 mod ownership;
 mod probation;
 mod queue;
+mod queue_types;
 mod quorum;
 mod raft_log;
 mod replicas;

@@ -1,10 +1,7 @@
 //! Tests for queue arguments: dead-lettering, TTL, length limits, priorities and single active consumer.
 
 use Invariant::*;
-use ferret_events::{
-    Change, Publishing, QueueRules,
-    conditions::{Broker, NumberedMessage, QueueTraits},
-};
+use ferret_events::{Change, Publishing, QueueRules, conditions::NumberedMessage};
 use ferret_record::InvariantVerdict;
 use warren_platform::{Observation, Reason};
 
@@ -231,41 +228,6 @@ fn without_logs_a_length_limit_excuses_a_loss_only_if_the_messages_exceed_it() {
     first_is_missing(Some(2), None).rejected(NoConfirmedLoss, "pub-1/1");
     first_is_missing(None, Some(3_999)).accepted(NoConfirmedLoss);
     first_is_missing(None, Some(4_000)).rejected(NoConfirmedLoss, "pub-1/1");
-}
-
-#[test]
-fn only_a_quorum_queue_of_rabbitmq_4_3_counts_properties_towards_a_limit() {
-    let first_is_missing = |version, is_quorum, bytes| {
-        let mut story = with_rules(QueueRules { bytes_max: Some(bytes), ..QueueRules::default() }, story());
-        story.history.conditions.broker = Broker::RabbitMq(Some(version));
-        story.history.conditions.queues = vec![QueueTraits { is_quorum, ..QueueTraits::default() }];
-        story.history.bodies = vec![[64, 64]];
-        story.put(m(1)).put(m(2)).deliver(CON, m(2)).drained()
-    };
-
-    for (version, is_quorum) in [((4, 2), false), ((4, 3), false), ((4, 2), true)] {
-        first_is_missing(version, is_quorum, 127).accepted(NoConfirmedLoss);
-        first_is_missing(version, is_quorum, 128).rejected(NoConfirmedLoss, "pub-1/1");
-    }
-    first_is_missing((4, 3), true, 128).accepted(NoConfirmedLoss);
-}
-
-#[test]
-fn a_classic_queue_of_rabbitmq_has_no_default_delivery_limit() {
-    let requeued_often = |is_quorum| {
-        let mut story = story();
-        story.history.conditions.broker = Broker::RabbitMq(Some((4, 2)));
-        story.history.conditions.queues = vec![QueueTraits { is_quorum, ..QueueTraits::default() }];
-
-        let mut story = story.put(m(1)).deliver(CON, m(1)).requeue(CON, 1);
-        for tag in 2..=21 {
-            story = story.redeliver(CON, m(1)).requeue(CON, tag);
-        }
-        story.wait(10).last_round().drained()
-    };
-
-    requeued_often(true).accepted(SettleApplied);
-    requeued_often(false).rejected(SettleApplied, "pub-1/1");
 }
 
 #[test]
