@@ -35,7 +35,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: ${{ matrix.part == 'arm64' && 150 || 45 }} # .ci/release gives the reason.
     # The script installs Debian packages as root. The client suites create network namespaces.
     container:
       image: rust:1.95.0-bookworm
