@@ -47,6 +47,12 @@ pub struct QueueFigures {
     pub queue: String,
     pub confirm: Option<Quantiles>,
     pub due_to_confirm: Option<Quantiles>,
+    /// Present if `confirm` has waits that had not ended with the load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unended_confirm: Option<UnendedPercentiles>,
+    /// Present if `due_to_confirm` has waits that had not ended with the load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unended_due_to_confirm: Option<UnendedPercentiles>,
     pub end_to_end: Option<Quantiles>,
     pub publish_outage: Option<LongestOutage>,
     pub delivery_outage: Option<LongestOutage>,
@@ -64,6 +70,16 @@ pub struct QueueFigures {
     pub dropped: u64,
     /// Confirmed messages whose fates are unknown, as after a failed final drain. They may be lost or dropped.
     pub unchecked: u64,
+}
+
+/// The percentiles of a latency if its unended waits count as the longest. A percentile is absent if it is such a wait.
+/// The maximum always is one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UnendedPercentiles {
+    pub p50_ns: Option<u64>,
+    pub p90_ns: Option<u64>,
+    pub p99_ns: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -139,6 +139,8 @@ pub(super) fn quantiles(run: &RunRecord) -> Markup {
     let latency = &run.latency;
     let due_to_confirm = run.figures.as_ref().and_then(|figures| figures.worst(|queue| queue.due_to_confirm));
     let has_several_queues = run.figures.as_ref().is_some_and(|figures| figures.queues.len() > 1);
+    let mut queues = run.figures.iter().flat_map(|figures| &figures.queues);
+    let has_unended_waits = queues.any(|queue| queue.unended_confirm.or(queue.unended_due_to_confirm).is_some());
     let recovery = match (latency.recovery_measured, latency.not_recovered) {
         (false, _) => "not measured".to_owned(),
         (true, false) => duration(latency.recovery_max_ns),
@@ -156,6 +158,9 @@ pub(super) fn quantiles(run: &RunRecord) -> Markup {
                 }
             } }
             p.caption {
+                @if has_unended_waits {
+                    "The times to confirm are lower bounds: the load ended while publishers were waiting. "
+                }
                 "Longest time without service: "
                 b { (duration(latency.unavailable_max_ns)) }
                 @if let Some(queue) = &latency.unavailable_max_queue { " (" (queue) ")" }

@@ -402,7 +402,7 @@ pub(super) struct PublishersTable {
     pub(super) channels: Field<u32>,
     /// Messages per virtual second, per client.
     pub(super) rate: Field<f64>,
-    /// The maximum number of messages that each client publishes. Default: no limit.
+    /// The maximum number of messages of each client, excluding retries. Default: no limit.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) messages: Field<u64>,
     /// Bytes per message, such as `"1KiB"` or `"64B..4KiB"`, from 64B to 16MiB. Default 128B.
@@ -410,7 +410,7 @@ pub(super) struct PublishersTable {
     /// The maximum number of unconfirmed publishes. Default 100.
     #[schemars(range(min = 1, max = 100_000))]
     pub(super) in_flight: Field<u32>,
-    /// Whether a publish of unknown outcome is tried again, as a new attempt. Default true.
+    /// Whether a publish is sent again after a nack or an unknown outcome. Default true.
     pub(super) retry: Field<bool>,
     /// When publishing starts, relative to the start of the load. Default: immediately.
     pub(super) start: Field<DurationText>,

@@ -284,7 +284,7 @@ pub struct Publishers {
     pub body: Spread<u64>,
     /// The maximum number of unconfirmed publishes. With 1, the client waits for each confirm.
     pub in_flight: u32,
-    /// Whether a publish of unknown outcome is tried again, as a new attempt.
+    /// Whether a publish is sent again after a nack or an unknown outcome.
     pub retry: bool,
     /// When publishing starts, relative to the start of the load.
     pub start: Option<Duration>,

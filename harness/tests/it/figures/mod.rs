@@ -9,6 +9,7 @@ mod error_rates;
 mod naive;
 mod reported;
 mod rows;
+mod unended;
 
 use std::{
     env, fs,

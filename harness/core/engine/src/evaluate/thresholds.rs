@@ -77,7 +77,14 @@ pub fn reading(metric: Metric, record: &RunRecord) -> Option<Measured> {
 pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     match unfinished(metric, record) {
         Some(waited) => Some(Measured { amount: u64::MAX, ..waited }),
-        None => reading(metric, record),
+        None => {
+            let value = reading(metric, record)?;
+            let raised = unended_latencies(metric, record).into_iter().filter_map(|(queue, it)| Some((it?, queue)));
+            match raised.max() {
+                Some((amount, queue)) if amount > value.amount => Some(time(amount, Some(queue))),
+                _ => Some(value),
+            }
+        }
     }
 }
 
@@ -88,10 +95,10 @@ pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
 pub fn measured_for_policy(threshold: &Threshold, record: &RunRecord) -> Option<Measured> {
     let Threshold { metric, comparison, limit, .. } = *threshold;
     let is_within = |measured: &Measured| measured.keeps_to(comparison, limit);
-    let value = match unfinished(metric, record).filter(is_within) {
-        None => measured(metric, record),
+    let value = match unfinished(metric, record) {
+        Some(waited) if !is_within(&waited) => measured(metric, record),
         Some(_) if metric == Metric::RecoveryMax => record.latency.recovered_max_ns.map(|length| time(length, None)),
-        Some(_) => reading(metric, record),
+        _ => reading(metric, record),
     };
 
     let is_sampled = metric.needs_node_state() && record.broker.is_some();
@@ -129,15 +136,20 @@ fn unfinished(metric: Metric, record: &RunRecord) -> Option<Measured> {
         let text = format!("unknown (queue {queue} had no service for {} when the load ended)", duration(length));
         Measured { amount: length, text }
     };
+    let at_least = || {
+        let Measured { amount, text } = reading(metric, record)?;
+        Some(Measured { amount, text: format!("at least {text}, unfinished when the load ended") })
+    };
     match metric {
         Metric::UnavailableMax => Some(outage((*unended_ns)?, unended_queue.as_deref().unwrap_or("?"))),
         Metric::PublishOutageMax | Metric::DeliveryOutageMax => {
             let (queue, longest) = outages(metric, record.figures.as_ref()?).max_by_key(|(_, it)| it.unended_ns)?;
             Some(outage(longest.unended_ns?, queue))
         }
-        Metric::RecoveryMax if *not_recovered => {
-            let Measured { amount, text } = reading(metric, record)?;
-            Some(Measured { amount, text: format!("at least {text}, unfinished when the load ended") })
+        Metric::RecoveryMax if *not_recovered => at_least(),
+        Metric::Confirm(_) | Metric::DueToConfirm(_) => {
+            let is_unknown = unended_latencies(metric, record).iter().any(|(_, value)| value.is_none());
+            if is_unknown { at_least() } else { None }
         }
         Metric::StandstillMax => {
             let standstill = record.figures.as_ref()?.standstill.as_ref().filter(|it| it.is_unended)?;
@@ -147,6 +159,26 @@ fn unfinished(metric: Metric, record: &RunRecord) -> Option<Measured> {
         }
         _ => None,
     }
+}
+
+/// Returns each queue in which waits for a confirm had not ended with the load. Its value counts these waits as the
+/// longest, and is `None` if it is one of them.
+fn unended_latencies(metric: Metric, record: &RunRecord) -> Vec<(&str, Option<u64>)> {
+    let value = |queue: &QueueFigures| {
+        let (percentiles, quantile) = match metric {
+            Metric::Confirm(quantile) => (queue.unended_confirm?, quantile),
+            Metric::DueToConfirm(quantile) => (queue.unended_due_to_confirm?, quantile),
+            _ => return None,
+        };
+        Some(match quantile {
+            Quantile::P50 => percentiles.p50_ns,
+            Quantile::P90 => percentiles.p90_ns,
+            Quantile::P99 => percentiles.p99_ns,
+            Quantile::Max => None,
+        })
+    };
+    let queues = record.figures.iter().flat_map(|figures| &figures.queues);
+    queues.filter_map(|it| Some((it.queue.as_str(), value(it)?))).collect()
 }
 
 /// Returns the longest outage of each queue. The first queue comes last, so that it wins a tie in `max_by_key`.

@@ -10,7 +10,7 @@ const EXACT_VALUES_MAX: usize = 1 << 16;
 
 /// A set of durations in nanoseconds. The maximum is always exact. So are the other quantiles, up to
 /// [`EXACT_VALUES_MAX`] different values, and then they are at most 0.1 % too high.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Distribution {
     counts: BTreeMap<u64, u64>,
     histogram: Option<Histogram<u64>>,
@@ -56,7 +56,24 @@ impl Distribution {
             return histogram.value_at_percentile(percent.into()).min(self.max);
         }
 
-        let rank = (self.count * u64::from(percent)).div_ceil(100);
+        self.at_rank(self.rank(percent))
+    }
+
+    /// Returns the position of a percentile among the sorted values, from 1.
+    pub(super) fn rank(&self, percent: u32) -> u64 {
+        (self.count * u64::from(percent)).div_ceil(100)
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Returns the smallest value that `rank` values do not exceed.
+    pub(super) fn at_rank(&self, rank: u64) -> u64 {
+        if let Some(histogram) = &self.histogram {
+            return histogram.value_at_quantile(rank as f64 / self.count as f64).min(self.max);
+        }
+
         let mut seen = 0;
         for (value, count) in &self.counts {
             seen += count;

@@ -87,11 +87,13 @@ pub(super) fn summarize(
 
 fn queue_figures(waits: &Waits, id: QueueId, queue: String) -> QueueFigures {
     let published = waits.publishes.queues.get(&id);
-    let has_schedule = !waits.demand.has_application;
+    let scheduled = published.filter(|_| !waits.demand.has_application);
     QueueFigures {
         queue,
         confirm: published.and_then(|it| it.confirm.quantiles()),
-        due_to_confirm: published.filter(|_| has_schedule).and_then(|it| it.due_to_confirm.quantiles()),
+        due_to_confirm: scheduled.and_then(|it| it.due_to_confirm.quantiles()),
+        unended_confirm: published.and_then(|it| it.confirm.unended_percentiles()),
+        unended_due_to_confirm: scheduled.and_then(|it| it.due_to_confirm.unended_percentiles()),
         end_to_end: waits.messages.end_to_end.get(&id).and_then(|latencies| latencies.quantiles()),
         publish_outage: waits.log.longest(id, Service::Confirms),
         delivery_outage: waits.log.longest(id, Service::Deliveries),

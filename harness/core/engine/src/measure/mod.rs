@@ -3,6 +3,7 @@
 mod arrivals;
 mod backlog;
 mod cause;
+mod confirm_waits;
 mod consumers;
 mod demand;
 mod distribution;

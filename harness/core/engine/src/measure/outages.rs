@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A wait of up to this length at the end of the load counts as normal latency, not as waiting for the heal.
-const HEAL_GRACE_NS: u64 = 1_000_000_000;
+pub(super) const HEAL_GRACE_NS: u64 = 1_000_000_000;
 
 #[derive(Default)]
 pub(super) struct OutageLog {

@@ -14,8 +14,8 @@ use ferret_events::{ChannelId, MessageId, PublishOutcome, QueueId, nanos};
 use ferret_record::Service;
 
 use super::{
+    confirm_waits::{ConfirmWaits, WaitEnd},
     demand::{Demand, Publishing, Schedule, Wants},
-    distribution::Distribution,
     outages::OutageLog,
     waiters::Waiters,
 };
@@ -38,8 +38,8 @@ pub(super) struct Publishes {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pub(super) confirm: Distribution,
-    pub(super) due_to_confirm: Distribution,
+    pub(super) confirm: ConfirmWaits,
+    pub(super) due_to_confirm: ConfirmWaits,
     /// Whether a client has published to the queue without confirms.
     pub(super) has_unconfirmed_use: bool,
     waiters: Waiters,
@@ -179,7 +179,7 @@ impl Publishes {
         if is_unanswered && publisher.schedule.is_some_and(has_timed_out) {
             publisher.timed_out.push(pending.sent);
         } else if has_waited {
-            queue.confirm.record(at - pending.sent);
+            queue.confirm.record(at - pending.sent, WaitEnd::Complete);
         }
         if self.unrouted.remove(&message) {
             return Some(pending);
@@ -198,11 +198,12 @@ impl Publishes {
                 queue.waiters.remove(since);
             }
             publisher.unconfirmed.push((pending.queue, pending.due));
-            publisher.end_waits(at, &mut self.queues);
+            publisher.end_waits(at, WaitEnd::Complete, &mut self.queues);
         } else if self.is_load_over || !publisher.may_publish_again() {
             log.record(pending.queue, Service::Confirms, queue.waiters.give_up(pending.due.first, at));
             publisher.unconfirmed.push((pending.queue, pending.due));
-            publisher.end_waits(at, &mut self.queues);
+            let end = if self.is_load_over { WaitEnd::EndOfLoad } else { WaitEnd::Complete };
+            publisher.end_waits(at, end, &mut self.queues);
         } else {
             queue.wait_for_next_confirm(client, pending.due.first);
             publisher.failed_queues.insert(pending.queue);
@@ -262,7 +263,7 @@ impl Publishes {
         }
         let Some(publisher) = self.publishers.get_mut(&client) else { return };
         publisher.is_stopped = true;
-        let has_more = publisher.schedule.is_some() && publisher.remaining() > 0;
+        let has_more = publisher.has_more_to_send();
         let waited_until = if has_more { at } else { publisher.tried_until.min(at) };
 
         for id in std::mem::take(&mut publisher.failed_queues) {
@@ -282,7 +283,9 @@ impl Publishes {
                 }
             }
         }
-        publisher.end_waits(waited_until, &mut self.queues);
+
+        let end = if self.is_load_over && has_more { WaitEnd::EndOfLoad } else { WaitEnd::Complete };
+        publisher.end_waits(waited_until, end, &mut self.queues);
     }
 
     pub(super) fn resume(&mut self, client: u32, at: u64) {
@@ -324,6 +327,11 @@ impl Publisher {
         self.schedule.and_then(|schedule| schedule.messages).map_or(u64::MAX, |limit| limit.saturating_sub(self.sent))
     }
 
+    /// Returns whether the schedule has new messages, or failed ones that the publisher sends again.
+    fn has_more_to_send(&self) -> bool {
+        self.schedule.is_some_and(|schedule| self.remaining() > 0 || schedule.retries && !self.unconfirmed.is_empty())
+    }
+
     fn may_publish_again(&self) -> bool {
         !self.is_stopped && (self.remaining() > 0 || self.schedule.is_some_and(|schedule| schedule.retries))
     }
@@ -363,14 +371,14 @@ impl Publisher {
     }
 
     /// Records a sample for each publish and each due time that waits for a confirm.
-    fn end_waits(&mut self, at: u64, queues: &mut BTreeMap<QueueId, Queue>) {
+    fn end_waits(&mut self, at: u64, end: WaitEnd, queues: &mut BTreeMap<QueueId, Queue>) {
         while let Some((sent, queue)) = self.timed_out.pop().zip(self.queue) {
-            queues.entry(queue).or_default().confirm.record(at.saturating_sub(sent));
+            queues.entry(queue).or_default().confirm.record(at.saturating_sub(sent), end);
         }
         while let Some((queue, due)) = self.unconfirmed.pop() {
             let samples = &mut queues.entry(queue).or_default().due_to_confirm;
             for due in self.times(due) {
-                samples.record(at.saturating_sub(due));
+                samples.record(at.saturating_sub(due), end);
             }
         }
     }
