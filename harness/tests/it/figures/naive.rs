@@ -193,6 +193,14 @@ impl Naive {
         opened.map_or(until, |event| event.at.0.min(until))
     }
 
+    /// Returns whether this or another publish of the client has timed out since the client's last confirm.
+    fn is_ended_by_timeout(&self, run: &Run, publish: &Publish, life: Span) -> bool {
+        let own = self.publishes.iter().filter(|it| it.id.publisher == publish.id.publisher);
+        own.filter(|it| it.outcome == PublishOutcome::Unknown && (life.from..=publish.answered).contains(&it.answered))
+            .filter(|it| it.answered + MS >= it.sent + nanos(run.scenario.run.publish_timeout))
+            .any(|it| self.next_confirm(it, publish.answered).is_none())
+    }
+
     fn unscheduled_wait(&self, run: &Run, publish: &Publish) -> u64 {
         if publish.outcome == PublishOutcome::Confirmed || publish.answered >= self.load_end {
             return publish.answered;
@@ -248,12 +256,12 @@ impl Naive {
             let to = if publish.outcome == PublishOutcome::Confirmed || publish.answered >= life.to || is_last_try {
                 publish.answered
             } else {
-                let stopped = if sent_all.is_some() { self.gave_up(run, client, life.to) } else { life.to };
+                let has_finished = sent_all.is_some() && !group.retry;
+                let stopped = if has_finished { self.gave_up(run, client, life.to) } else { life.to };
                 self.next_confirm(publish, life.to).unwrap_or(stopped)
             };
             if publish.outcome == PublishOutcome::Unknown {
-                let has_timed_out = publish.answered + MS >= publish.sent + nanos(run.scenario.run.publish_timeout);
-                let waited_until = if has_timed_out { to } else { publish.answered };
+                let waited_until = if self.is_ended_by_timeout(run, publish, life) { to } else { publish.answered };
                 unanswered.push((publish.queue, waited_until - publish.sent));
             }
             waits.extend(times.into_iter().map(|from| Span { from, to }));

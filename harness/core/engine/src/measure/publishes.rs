@@ -58,7 +58,7 @@ struct Publisher {
     is_stopped: bool,
     /// The due times that wait for the next confirm.
     unconfirmed: Vec<(QueueId, DueTimes)>,
-    /// When each publish was sent that has timed out. It also waits for the next confirm.
+    /// When each publish was sent that a timeout has left without an answer. It also waits for the next confirm.
     timed_out: Vec<u64>,
     /// Whether the publisher is known not to use confirms.
     is_without_confirms: bool,
@@ -176,7 +176,9 @@ impl Publishes {
         let has_waited =
             publisher.schedule.is_some() || !publisher.is_without_confirms && (!is_unanswered || at > pending.sent);
         let has_timed_out = |schedule: Schedule| at - pending.sent + TIMER_SLACK_NS >= schedule.timeout;
-        if is_unanswered && publisher.schedule.is_some_and(has_timed_out) {
+        // A timeout ends the connection, and with it the younger publishes in flight.
+        let follows_timeout = !publisher.timed_out.is_empty();
+        if is_unanswered && (follows_timeout || publisher.schedule.is_some_and(has_timed_out)) {
             publisher.timed_out.push(pending.sent);
         } else if has_waited {
             queue.confirm.record(at - pending.sent, WaitEnd::Complete);

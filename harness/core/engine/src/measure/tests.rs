@@ -193,6 +193,21 @@ fn a_publish_waits_until_its_connection_ends_or_after_a_timeout_until_the_next_c
 }
 
 #[test]
+fn a_timeout_does_not_shorten_the_waits_of_the_younger_publishes_in_flight() {
+    let median_ms = |given_up_ms| {
+        let mut script = Script::plain("rate = 1");
+        for sent_ms in [0, 7000, 8000] {
+            script.publish(sent_ms, 0, PublishOutcome::Unknown, given_up_ms);
+        }
+        script.open(14_000, PUBLISHER, 2);
+        script.confirmed(14_000, 2);
+        script.first_queue(14_500).confirm.unwrap().p50_ns / MS
+    };
+    assert_eq!(median_ms(10_000), 6010);
+    assert_eq!(median_ms(9000), 1000, "the connection ended before the timeout");
+}
+
+#[test]
 fn recovery_counts_from_the_end_of_the_fault_that_caused_the_outage() {
     let recovery_ms = |others: Vec<(u64, u64, Impact)>| {
         let mut script = interrupted();
