@@ -1,8 +1,8 @@
 //! Part of `liveness`: no message waits for the whole bound while a client asks for one.
 //!
 //! A delivery proves that its message was in the queue since its confirm, or since its last holder released it. The
-//! deliveries of the final drain therefore expose a starved consumer. What preceded the wait names the failed check: a
-//! confirm, a settle, or the end of a channel.
+//! deliveries of the final drain therefore expose a starved consumer. The last event that is known of the message names
+//! the failed check: its confirm, a settle, the end of a channel, or an assignment that reached no client.
 
 use std::collections::BTreeMap;
 
@@ -144,15 +144,30 @@ fn unmet_demands(ledger: &Ledger<'_>, evidence: &Evidence, patience: u64) -> BTr
     demands
 }
 
+/// Names the check that the wait between two deliveries of a message violates.
+fn failed_check(ledger: &Ledger<'_>, evidence: &Evidence, before: Option<Seen<'_>>, after: Seen<'_>) -> LivenessCheck {
+    let Some(before) = before else {
+        return if after.receipt.is_fresh() { LivenessCheck::StarvedConsumer } else { LivenessCheck::UnsentDelivery };
+    };
+
+    // A return adds at most 1 to the count. A larger step proves that the queue took the message back from its last
+    // known holder, and assigned it again.
+    let count = |seen: Seen<'_>| seen.receipt.delivery.delivery_count.unwrap_or(0);
+    if count(after).saturating_sub(count(before)) > 1 {
+        return LivenessCheck::UnsentDelivery;
+    }
+
+    // A settle may be lost if its channel ends soon after it.
+    match evidence.settle_applied_by(ledger, before.receipt.channel, before.hold) {
+        Some(_) => LivenessCheck::IgnoredSettle,
+        None => LivenessCheck::UnreleasedChannel,
+    }
+}
+
 fn report(ledger: &Ledger<'_>, evidence: &Evidence, wait: &Wait<'_>, demand: &Demand) -> Option<Witness> {
     let delivery = wait.delivery;
     let before = evidence.previous(ledger, delivery);
-    let check = match before {
-        None if delivery.receipt.is_fresh() => LivenessCheck::StarvedConsumer,
-        None => LivenessCheck::UnsentDelivery,
-        Some(before) if before.hold.settle.is_some() => LivenessCheck::IgnoredSettle,
-        Some(_) => LivenessCheck::UnreleasedChannel,
-    };
+    let check = failed_check(ledger, evidence, before, delivery);
 
     let start = match before {
         Some(before) => format!("{} and {}", before.describe(ledger), before.describe_release(ledger)),

@@ -335,6 +335,24 @@ fn a_partition_does_not_excuse_an_ack_that_never_takes_effect() {
 }
 
 #[test]
+fn a_stuck_consumer_gives_one_check_whatever_happened_to_its_first_message() {
+    let stuck = |story: Story, count| {
+        let waiting = story.subscribe(CON_2, 1).until_the_drain().subscribe(DRAIN, 1);
+        waiting.redeliver_with_count(DRAIN, m(1), count).drained()
+    };
+    let held = || rabbitmq().holding_one().lost(CON);
+    let acked = || rabbitmq().holding_one().ack(CON, 1).lost(CON);
+
+    stuck(rabbitmq().put(m(1)), 1).rejected(Liveness, "[liveness/unsent-delivery]");
+    stuck(held(), 2).rejected(Liveness, "[liveness/unsent-delivery]");
+    stuck(acked(), 2).rejected(Liveness, "[liveness/unsent-delivery]");
+
+    // With a count of 1, the queue has not assigned the message again. The ack was lost with its channel.
+    stuck(held(), 1).rejected(Liveness, "[liveness/unreleased-channel]");
+    stuck(acked(), 1).rejected(Liveness, "[liveness/unreleased-channel]");
+}
+
+#[test]
 fn a_consumer_is_passed_over_only_for_a_higher_priority() {
     let passed_over = |priority| {
         let mut story = rabbitmq().event(EventKind::ConsumerPriority { channel: CON_2, priority });
