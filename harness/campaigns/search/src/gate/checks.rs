@@ -256,7 +256,7 @@ fn check_threshold(
         if !is_of_sweep(record) {
             return record.replay.clone();
         }
-        format!("{} --threshold {}", record.replay, quoted(&format!("{} {text}", metric.name())))
+        replay_with_threshold(&record.replay, &threshold.what)
     });
     let mut finding = match exempt.len() {
         0 => finding,
@@ -268,6 +268,12 @@ fn check_threshold(
     }
     finding.extend(threshold.what.reversal().map(|warning| format!("; warning: {warning}")));
     GateCheck { name: format!("{} {text}", metric.name()), verdict, finding, line: threshold.line, replay }
+}
+
+/// Adds a policy's threshold to a `ferret run` command, which would pass without it.
+pub(super) fn replay_with_threshold(replay: &str, threshold: &Threshold) -> String {
+    let limit = format!("{} {}", threshold.metric.name(), threshold.text);
+    format!("{replay} --threshold {}", quoted(&limit))
 }
 
 fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord], lacks_runs: bool) -> GateCheck {

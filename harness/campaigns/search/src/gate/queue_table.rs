@@ -24,7 +24,7 @@ use ferret_reports::{
 };
 use warren_collections::{CollectTree, SharedSort};
 
-use super::comparison::pluralize;
+use super::{checks::replay_with_threshold, comparison::pluralize};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -199,7 +199,6 @@ impl CellReader<'_> {
             .result(Invariant::NoConfirmedLoss.name())
             .is_some_and(|loss| loss.verdict() == InvariantVerdict::NotRecoverable);
 
-        let worst_run = CellRun { scenario: run.scenario.name.clone(), seed: run.seed, replay: run.replay.clone() };
         let mut cell = QueueCell {
             verdict: Verdict::Pass,
             is_accepted: self.class.accepted.contains(&self.failure.name()),
@@ -215,8 +214,14 @@ impl CellReader<'_> {
             delivery_outage: delivery_outage.map(|it| self.downtime(run, Service::Deliveries, it)),
             problem: None,
             cause: None,
-            worst_run: Some(worst_run),
+            worst_run: None,
         };
+
+        let mut replay = run.replay.clone();
+        for (threshold, _) in self.crossed_thresholds(&cell) {
+            replay = replay_with_threshold(&replay, threshold);
+        }
+        cell.worst_run = Some(CellRun { scenario: run.scenario.name.clone(), seed: run.seed, replay });
 
         let mut outages = cell.publish_outage.into_iter().chain(cell.delivery_outage);
         cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * SECOND / 2);
@@ -254,23 +259,34 @@ impl CellReader<'_> {
             problems.push((Verdict::Vacuous, Some(problem)));
         }
 
+        for (Threshold { metric, text, .. }, time) in self.crossed_thresholds(cell) {
+            problems.push((Verdict::Threshold, Some(format!("{} is {time}, not {text}", metric.name()))));
+        }
+        problems
+    }
+
+    /// Returns each threshold that an outage of the cell crosses, with that outage.
+    fn crossed_thresholds(&self, cell: &QueueCell) -> Vec<(&Threshold, Downtime)> {
+        let mut crossed = Vec::new();
         if cell.is_accepted {
             // No threshold applies to an accepted cell.
-            return problems;
+            return crossed;
         }
-        for Threshold { metric, comparison, limit, text } in self.thresholds {
-            let times = match metric {
+
+        for threshold in self.thresholds {
+            let times = match threshold.metric {
                 Metric::PublishOutageMax => [cell.publish_outage, None],
                 Metric::DeliveryOutageMax => [cell.delivery_outage, None],
                 Metric::UnavailableMax => [cell.publish_outage, cell.delivery_outage],
                 _ => continue,
             };
             let Some(time) = times.into_iter().flatten().max_by_key(|time| time.length_ns) else { continue };
-            if !(Measured { amount: time.length_ns, text: String::new() }).keeps_to(*comparison, *limit) {
-                problems.push((Verdict::Threshold, Some(format!("{} is {time}, not {text}", metric.name()))));
+            let measured = Measured { amount: time.length_ns, text: String::new() };
+            if !measured.keeps_to(threshold.comparison, threshold.limit) {
+                crossed.push((threshold, time));
             }
         }
-        problems
+        crossed
     }
 
     /// A violation that names no tested queue counts for all of them.

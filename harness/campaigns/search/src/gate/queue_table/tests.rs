@@ -114,6 +114,22 @@ fn a_time_fails_only_against_a_limit() {
 }
 
 #[test]
+fn the_replay_of_a_cell_has_the_thresholds_that_it_crosses() {
+    let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
+    let threshold = Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() };
+    let mut record = killed(1);
+    record.replay = "ferret run kill.toml".to_owned();
+
+    let table = queue_table(&plan(), &[record], &[threshold]);
+    let replay = |queue: &str| {
+        let row = table.rows.iter().find(|row| row.queues == [queue]).unwrap();
+        row.cells[0].worst_run.clone().unwrap().replay
+    };
+    assert_eq!(replay("mail"), "ferret run kill.toml --threshold 'unavailable.max < 10s'");
+    assert_eq!(replay("orders"), "ferret run kill.toml");
+}
+
+#[test]
 fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
     let verdict = |record: RunRecord| verdict_of_kills(&queue_table(&plan(), &[record], &[]));
     let mut spread = killed(1);
