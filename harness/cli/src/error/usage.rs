@@ -41,7 +41,9 @@ pub(crate) enum UsageError {
     Against(String),
     #[error("no policy: name one, or write gate.toml (see `ferret gate --help`)")]
     NoPolicy,
-    #[error("--definitions goes with builtin:rabbitmq; a policy names the file under `[cluster]`")]
+    #[error(
+        "--definitions and --threshold go with builtin:rabbitmq; a policy has `[cluster]` and `[expect] thresholds`"
+    )]
     DefinitionsWithPolicy,
     #[error("--{option}: there is no file {}", file.shown())]
     NoSuchFile { option: &'static str, file: PathBuf },
