@@ -60,6 +60,7 @@ mod tests {
             ("findings = { app-poisen = 'warn' }", "`app-poison`"),
             ("findings = { app-poison = 'wran' }", "`warn`"),
             ("findings = { no-confirmed-loss = 'warn' }", ""),
+            ("thresholds = { unavailable.max = '< 5s' }", r#"write `"unavailable.max"`"#),
             ("thresholds = { 'standstill.max' = '5s' }", "< 5s"),
             ("thresholds = { 'standstill.max' = '< 5s' }", "unavailable.max"),
         ] {

@@ -3,7 +3,7 @@
 //! Editors use the same schema, so they agree with `ferret check`. Invalid values are reported and removed, so that the
 //! rest of the file can still be validated.
 
-use std::{borrow::Cow, ops::Range};
+use std::ops::Range;
 
 use ferret_text::problem::{NOT_TOML, Problems, suggestion};
 use serde::de::DeserializeOwned;
@@ -107,11 +107,15 @@ impl<'s> SchemaValidator<'s> {
                 );
             }
         }
-        let unknown =
-            |key: &&Spanned<Cow<'_, str>>| additional.is_none() && !properties.contains_key::<str>(key.get_ref());
-        for key in table.keys().filter(unknown) {
+        for (key, value) in table.iter() {
             let name: &str = key.get_ref();
-            let help = help_for_amqp_term(name).map_or_else(|| suggest(name, &known), str::to_owned);
+            if additional.is_some() || properties.contains_key(name) {
+                continue;
+            }
+
+            let help = help_for_unquoted_key(name, value.get_ref(), &known)
+                .or_else(|| help_for_amqp_term(name).map(str::to_owned))
+                .unwrap_or_else(|| suggest(name, &known));
             problems.add(&key.span(), format!("unknown key `{name}`"), format!("not a key of {what}"), Some(help));
         }
         let all = std::mem::take(table);
@@ -274,6 +278,14 @@ fn help_for_amqp_term(name: &str) -> Option<&'static str> {
         _ => return None,
     };
     Some(help)
+}
+
+/// TOML reads `confirm.p99` without quotes as a table `confirm` with the key `p99`.
+fn help_for_unquoted_key(name: &str, value: &DeValue<'_>, known: &[&str]) -> Option<String> {
+    let DeValue::Table(table) = value else { return None };
+    let mut dotted = table.keys().map(|inner| format!("{name}.{}", inner.get_ref()));
+    let key = dotted.find(|key| known.contains(&key.as_str()))?;
+    Some(format!("a key with a dot needs quotes: write `\"{key}\"`"))
 }
 
 fn type_name(schema: &Value) -> &str {
