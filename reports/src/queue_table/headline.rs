@@ -12,8 +12,8 @@ type Place<'a> = (&'a QueueRow, &'a QueueCell, &'a FailureColumn);
 impl QueueTable {
     /// Names the queue, the damage, the failure and the cause of the worst cell with this verdict.
     pub fn worst_damage(&self, verdict: Verdict) -> Vec<String> {
-        let failed: Vec<Place<'_>> = self.places().filter(|(_, cell, _)| cell.verdict == verdict).collect();
-        let Some((row, cell, failure)) = failed.iter().rev().max_by_key(|(_, cell, _)| cell.lost) else {
+        let candidates: Vec<Place<'_>> = self.places().filter(|(_, cell, _)| cell.verdict == verdict).collect();
+        let Some((row, cell, failure)) = candidates.iter().rev().max_by_key(|(_, cell, _)| cell.lost) else {
             return Vec::new();
         };
 
@@ -23,8 +23,10 @@ impl QueueTable {
             Some(problem) if cell.lost == 0 => format!("queue {queue}, when {clause}: {problem}"),
             _ => format!("queue {queue} loses {} when {clause}", plural(cell.lost as usize, "confirmed message")),
         };
-        if failed.len() > 1 {
-            text += &format!(" (and {})", plural(failed.len() - 1, "more failed cell"));
+        let has_failed = |(_, cell, _): &Place<'_>| matches!(cell.verdict, Verdict::Violated | Verdict::Threshold);
+        let failed = self.places().filter(has_failed).count();
+        if failed > 1 {
+            text += &format!(" (and {})", plural(failed - 1, "more failed cell"));
         }
 
         let cause = cell.cause.as_ref().map(|cause| format!("Cause: {cause}"));

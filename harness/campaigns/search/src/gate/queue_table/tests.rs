@@ -55,6 +55,11 @@ fn violate(record: &mut RunRecord, invariant: Invariant, change: impl FnOnce(&mu
     record.invariants.push(result);
 }
 
+fn ten_seconds() -> Threshold {
+    let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
+    Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() }
+}
+
 /// Returns the first cell of `mail` and of `orders`, each as its word and its figures.
 fn cells(records: &[RunRecord], thresholds: &[Threshold]) -> [String; 2] {
     let table = queue_table(&plan(), records, thresholds);
@@ -108,19 +113,24 @@ fn a_violation_without_a_queue_counts_for_all() {
 
 #[test]
 fn a_time_fails_only_against_a_limit() {
-    let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
-    let threshold = Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() };
-    assert_eq!(cells(&[killed(1)], &[threshold]), ["too slow: 0, 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 0, 1.0 s, ?"]);
+    assert_eq!(cells(&[killed(1)], &[ten_seconds()]), ["too slow: 0, 0, 0, 0, 17.0 s+, ?", "ok: 0, 0, 0, 0, 1.0 s, ?"]);
+}
+
+#[test]
+fn the_headline_of_a_loss_also_counts_the_slow_cells() {
+    let mut lossy = killed(12);
+    violate(&mut lossy, Invariant::NoConfirmedLoss, |it| it.finding.cases_by_queue = [("mail".into(), 4)].into());
+
+    let damage = queue_table(&plan(), &[lossy], &[ten_seconds()]).worst_damage(Verdict::Violated);
+    assert_eq!(damage, ["queue mail loses 4 confirmed messages when its node is killed (and 1 more failed cell)"]);
 }
 
 #[test]
 fn the_replay_of_a_cell_has_the_thresholds_that_it_crosses() {
-    let (comparison, limit) = ferret_model::limit(Metric::UnavailableMax, "< 10s").ok().unwrap();
-    let threshold = Threshold { metric: Metric::UnavailableMax, comparison, limit, text: "< 10s".into() };
     let mut record = killed(1);
     record.replay = "ferret run kill.toml".to_owned();
 
-    let table = queue_table(&plan(), &[record], &[threshold]);
+    let table = queue_table(&plan(), &[record], &[ten_seconds()]);
     let replay = |queue: &str| {
         let row = table.rows.iter().find(|row| row.queues == [queue]).unwrap();
         row.cells[0].worst_run.clone().unwrap().replay
