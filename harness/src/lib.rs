@@ -45,8 +45,7 @@
 //!
 //! # Stability
 //!
-//! The other public items in these modules keep working, but they get no new features. A module named `internal`, an
-//! item that this documentation hides, and a crate that `.ci/public-api.txt` does not list may change in any release.
+//! The items that this page shows keep their paths and signatures. Every other item may change in any release.
 
 #[doc(hidden)]
 pub use ferret_cli::internal;

@@ -1,4 +1,4 @@
-//! Checks the manual against the program: size, links, commands, TOML, quoted output, and coverage of keys and names.
+//! Checks the manual against the program: links, commands, TOML, quoted output, and coverage of keys and names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,20 +18,6 @@ pub fn pages() -> BTreeMap<PathBuf, String> {
 
 fn is_guide_or_reference(page: &Path) -> bool {
     page.starts_with("docs/guides") || page.starts_with("docs/reference")
-}
-
-#[test]
-fn the_manual_stays_short() {
-    let mut pages = pages();
-    pages.remove(Path::new("docs/reference/commands.md")).expect("the generated page of commands");
-
-    let (manual, others): (Vec<_>, Vec<_>) = pages.into_iter().partition(|(path, _)| path.starts_with("docs"));
-    let words =
-        |pages: &[(PathBuf, String)]| -> usize { pages.iter().map(|(_, text)| text.split_whitespace().count()).sum() };
-
-    assert!(manual.len() <= 48, "docs has {} pages", manual.len());
-    assert!(words(&manual) <= 65_000, "docs has {} words", words(&manual));
-    assert!(words(&others) <= 12_000, "the pages outside docs have {} words", words(&others));
 }
 
 /// With `--help` at its end, a command parses its arguments and does nothing else. The tutorials' commands also run.

@@ -1,8 +1,6 @@
 //! The scenario model: parsing, validation, the JSON schema and timeline generation.
 //!
-//! This crate is internal to Ferret, and any release may change it. `ferret-scenario` is the stable interface. That
-//! crate re-exports the types that have not changed since they were released, and `.ci/public-api` fails if one of
-//! them gains a field or a variant. Give such a type a frozen copy there first.
+//! This crate is internal to Ferret, and any release may change it. `ferret-scenario` is the stable interface.
 //!
 //! The files of [`extends`] and [`definitions`] are first merged into the text. That passes through these stages:
 //! 1. [`shape`] validates it against the JSON schema.
