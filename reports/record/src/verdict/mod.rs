@@ -101,6 +101,8 @@ pub enum Reason {
         verdict: Verdict,
         text: String,
     },
+    /// The run was stopped, because too little memory was left for it.
+    OutOfMemory,
 }
 
 impl Reason {
@@ -116,7 +118,7 @@ impl Reason {
             | Self::NotObservable { .. }
             | Self::BugNotDetected { .. } => Verdict::Vacuous,
             Self::Threshold { .. } | Self::HostStalled { .. } => Verdict::Threshold,
-            Self::Stopped => Verdict::Incomplete,
+            Self::Stopped | Self::OutOfMemory => Verdict::Incomplete,
             Self::Undecided { .. } | Self::StillBooting { .. } | Self::Abandoned { .. } => Verdict::Undecided,
             Self::Violated { .. } => Verdict::Violated,
             Self::RunsDiffer { .. } => Verdict::NotDeterministic,

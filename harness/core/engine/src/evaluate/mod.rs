@@ -17,6 +17,7 @@ use ferret_check::{
     internal::{AccountTotals, Discards},
 };
 use ferret_events::conditions::{Conditions, Reach};
+use ferret_events::simulation::SimError;
 use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::FindingName};
 use ferret_record::{
     CLUSTER_STATE, Circumstances, FaultKind, InvariantResult, REPLICATION_INVARIANTS, Reason, RecordedKind, RunRecord,
@@ -287,6 +288,7 @@ impl Evaluator<'_> {
         if let Some(failure) = &self.raw.failure {
             match panic::of_broker(self.scenario, &self.raw.history, failure) {
                 Some(violation) => results.push(violation),
+                None if *failure == SimError::OutOfMemory => problems.push(Reason::OutOfMemory),
                 None => problems.push(Reason::Internal { error: format!("the simulation failed: {failure}") }),
             }
         }

@@ -30,7 +30,7 @@ pub struct WorkCounts {
     pub packets: u64,
 }
 
-/// A fatal simulation error. It always indicates a bug in the simulated program or in the simulator.
+/// A fatal simulation error. Apart from a lack of memory, it indicates a bug in the simulated program or the simulator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SimError {
     /// A task panicked.
@@ -39,6 +39,9 @@ pub enum SimError {
     /// A tick did not finish within the real-time limit.
     #[error("virtual time has stood still for {waited:?} of real time, probably in an endless loop; {last} ran last")]
     Stuck { waited: Duration, last: String },
+    /// The process has no memory left for the simulation.
+    #[error("there is no memory left")]
+    OutOfMemory,
     /// The simulation engine failed.
     #[error("the simulation engine failed: {0}")]
     Engine(String),
