@@ -7,6 +7,7 @@ mod entries;
 mod existing_runs;
 mod invalid_input;
 mod real_processes;
+mod refusals;
 
 use std::{fs, path::Path};
 

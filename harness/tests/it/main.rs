@@ -52,6 +52,7 @@ mod swarm;
 mod sweep;
 mod triggers;
 mod tutorials;
+mod user_files;
 mod warnings;
 mod workspace;
 #[path = "../../simulation/sim/tests/it/worlds.rs"]

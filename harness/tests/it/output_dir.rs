@@ -235,8 +235,8 @@ fn only_files_written_by_ferret_are_overwritten() {
         let ran = script.ran.lock().expect("no run panicked").len();
         let output = run();
         let expected = format!(
-            "ferret: FOLDER/{file} would be replaced, but is not an earlier Ferret result: name another folder with \
-             --out, or remove it\n"
+            "ferret: FOLDER/{file} would be replaced, but is not an earlier Ferret result; name another folder with \
+             --out, or move it\n"
         );
         assert_eq!((output.code, output.err), (exit::USAGE, expected));
         assert_eq!((workspace.read(&file), script.ran.lock().expect("no run panicked").len()), ("mine".into(), ran));
@@ -289,10 +289,11 @@ fn a_write_failure_keeps_the_verdicts_so_far() {
         let output = workspace.ferret(&args, &script);
         assert_eq!(output.code, exit::USAGE, "{}{}", output.out, output.err);
         assert!(output.out.contains(known), "{}", output.out);
-        assert!(output.err.contains("cannot make the folder FOLDER/out/first/seed-2"), "{}", output.err);
+        assert!(output.err.contains("FOLDER/out/first/seed-2 is a file or a link"), "{}", output.err);
         assert_eq!(script.ran.into_inner().expect("no run panicked"), [1, 2], "no further run starts");
         let summary = workspace.read("out/summary.md");
-        assert!(summary.contains("7 runs skipped: cannot make the folder"), "{summary}");
+        assert!(summary.contains("7 runs skipped: "), "{summary}");
+        assert!(summary.contains("Ferret needs a folder of that name"), "{summary}");
         fs::remove_file(workspace.path("out/first/seed-2")).expect("it is there");
     }
     let output = workspace.ferret(&["run", "@a.toml", "--out", "@out"], &FakeSimulator::default());

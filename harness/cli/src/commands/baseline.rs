@@ -1,6 +1,6 @@
 //! `ferret baseline`: saves the metrics of a sweep, and compares later sweeps with them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
@@ -17,10 +17,10 @@ use crate::{
     error::{CommandError, CommandResult},
     exit_status::Exit,
     files::{
-        artifacts::check_overwrite,
+        reading::read_text,
         stored_runs,
         stored_runs::{StoredRuns, StoredRunsError},
-        writing::write_file,
+        writing::NamedFile,
     },
     terminal::{escape::Shown, invalid::pluralize, outcome::verdict_name, streams::Streams},
 };
@@ -107,9 +107,9 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> Comman
             if sweep.runs.len() < sweep.plan.len() {
                 return Err(StoredRunsError::StoppedEarly(run.clone()).into());
             }
-            check_overwrite(file, "baseline", Baseline::is_baseline)?;
+            let is_baseline = |file: &Path| read_text(file).is_ok_and(|text| Baseline::is_baseline(&text));
             let saved = results.to_baseline(&sweep.build);
-            write_file(file, saved.render())?;
+            NamedFile::reserve(file, "a baseline", is_baseline)?.write(saved.render())?;
             writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
             Ok(Exit::Pass)
         }

@@ -9,20 +9,18 @@ use ferret_app::internal::program_problems;
 use ferret_bridge::internal::{SupportError, left_out};
 use ferret_model::{Scenario, Setting, findings::Severity};
 use ferret_search::gate;
-use ferret_search::internal::ParsedPolicy;
 use ferret_text::visible;
 use warren_collections::set_of;
 use warren_types::text::quoted;
 
 use crate::{
     commands::gate::{
-        against::Against,
-        entries,
-        inputs::{ErrorOutput, apply_overrides, read_policy, select},
+        inputs::ErrorOutput,
+        validated::{GateInputs, GateOptions},
     },
     error::{CommandError, CommandResult},
     exit_status::Exit,
-    files::{builtin, paths::Selection, reading::read_text},
+    files::{paths::Selection, reading::read_text},
     runner::{
         broker::{self, BrokerOption, Refusal, UpgradeOption},
         simulate::Simulate,
@@ -43,7 +41,7 @@ Examples:
 Each error is shown with its line and how to fix it, up to 20 per file.
 Settings that can lose messages, such as classic queues and automatic acks, get a warning.
 So do steps that the load is too short for, and keys that a run changes or ignores. So does a
-missing program or RabbitMQ, but a policy's [[live]] and [[explore]] entries must be able to run here.
+missing program or RabbitMQ, except in a policy: it is refused whenever `ferret gate` would refuse it.
 Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
 100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
@@ -66,7 +64,7 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
     let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) = args.paths.iter().cloned().partition(|path| is_policy(path));
     let mut valid = true;
     for path in &policies {
-        valid &= check_policy(path, simulate, streams)?;
+        valid &= check_policy(path, args.broker, simulate, streams)?;
     }
     if paths.is_empty() {
         return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
@@ -158,9 +156,14 @@ fn is_policy(path: &Path) -> bool {
     path.is_file() && (gate::is_policy(path) || read_text(path).is_ok_and(has_policy_key))
 }
 
-/// Returns whether the policy is valid, and its live runs and explorations can start on this machine.
-fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<bool, CommandError> {
-    match validate_policy(path, simulate, streams) {
+/// Returns whether `ferret gate` would start the policy on this machine.
+fn check_policy(
+    path: &Path,
+    broker: BrokerOption,
+    simulate: &impl Simulate,
+    streams: &mut Streams<'_>,
+) -> Result<bool, CommandError> {
+    match validate_policy(path, broker, simulate, streams) {
         Ok(()) => {}
         Err(error @ CommandError::Io(_)) => return Err(error),
         Err(error) => {
@@ -172,36 +175,26 @@ fn check_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>
     Ok(true)
 }
 
-fn validate_policy(path: &Path, simulate: &impl Simulate, streams: &mut Streams<'_>) -> Result<(), CommandError> {
-    let mut parsed = read_policy(path, ErrorOutput::PLAIN, streams)?;
-    let against = Against::of(None, &mut parsed, simulate)?;
-    let plan = apply_overrides(&mut parsed, simulate, &AtomicBool::new(false), ErrorOutput::PLAIN, streams)?;
-    let ParsedPolicy { mut policy, entries, .. } = parsed;
+fn validate_policy(
+    path: &Path,
+    broker: BrokerOption,
+    simulate: &impl Simulate,
+    streams: &mut Streams<'_>,
+) -> Result<(), CommandError> {
+    let options = GateOptions::with_broker(broker);
+    let inputs = GateInputs::load(path, &options, simulate, &AtomicBool::new(false), ErrorOutput::PLAIN, streams)?;
 
-    let table = plan.map(|plan| ferret_search::internal::queue_table(&plan, &[], &[]));
+    let table = inputs.failure_plan.map(|plan| ferret_search::internal::queue_table(&plan, &[], &[]));
     for line in table.iter().flat_map(|table| &table.rows).flat_map(|row| row.note_lines()) {
         writeln!(streams.out, "note: {}", visible::escape_line(&line))?;
     }
 
-    // The parser has looked for the files, but it does not know the built-in scenarios.
-    if against.is_some() || policy.scenarios.iter().any(|path| builtin::is_builtin(path)) {
-        let selection = match against {
-            Some(mut against) => against.select(&mut policy, ErrorOutput::PLAIN, streams)?,
-            None => select(&policy, ErrorOutput::PLAIN, streams)?,
-        };
-        let mut notes = set_of(table.iter().flat_map(|table| table.omissions()));
-        for mut scenario in selection.scenarios {
-            BrokerOption::default().prepare(&mut scenario, simulate)?;
-            notes.extend(left_out(&scenario));
-        }
-        for note in notes {
-            writeln!(streams.out, "note: left out: {}", visible::escape_line(&note))?;
-        }
-    } else if let Some((_, filter)) = &policy.filter {
-        Selection::read(&policy.scenarios).apply_filter(filter, streams.err)?;
+    let mut notes = set_of(table.iter().flat_map(|table| table.omissions()));
+    notes.extend(inputs.selection.scenarios.iter().flat_map(left_out));
+    for note in notes {
+        writeln!(streams.out, "note: left out: {}", visible::escape_line(&note))?;
     }
-    let mut tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
-    entries::brokers(&policy, &mut tasks, simulate, ErrorOutput::PLAIN, streams).map(drop)
+    Ok(())
 }
 
 /// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.

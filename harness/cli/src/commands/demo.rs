@@ -27,10 +27,9 @@ use crate::{
     error::{CommandResult, usage::UsageError},
     exit_status::Exit,
     files::{
-        artifacts::Artifacts,
         layout::REPORT_FILE,
         run_folder::{LoadRunError, RunFolder},
-        writing::write_file,
+        writing::OutputFolder,
     },
     runner::interrupt::Interrupt,
     terminal::{escape::Shown, failure::failure, outcome::run_line, streams::Streams, style::wrapped},
@@ -99,19 +98,20 @@ pub(crate) fn demo(
     if args.application {
         application::check_support()?;
     }
-    // `artifacts` keeps the output folder locked until the demo ends.
-    let artifacts = Artifacts::create(args.out.as_deref())?;
-    let folder = artifacts.folder().to_owned();
-    let mut demo = Demo { folder, args, call, interrupt, streams, stage: 0 };
+    let output = OutputFolder::open(args.out.as_deref())?;
+    let mut demo = Demo { output, args, call, interrupt, streams, stage: 0 };
     let result = match args {
         DemoArgs { system: true, .. } => demo.run_system_stages(),
         DemoArgs { application: true, .. } => demo.run_application_stages(),
         _ => demo.run_stages(),
     };
+
+    // The scenario and its programs are for the user to change and to run again.
+    demo.output.hand_over()?;
     match result {
         Ok(()) => Ok(Exit::Pass),
         Err(DemoError::Interrupted) => {
-            writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.folder.shown())?;
+            writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.output.path().shown())?;
             Ok(Exit::Incomplete)
         }
         Err(DemoError::Stage(error)) => Err(error.into()),
@@ -152,7 +152,7 @@ enum Show {
 }
 
 struct Demo<'a, 'b> {
-    folder: PathBuf,
+    output: OutputFolder,
     args: &'a DemoArgs,
     call: RunCommand<'a>,
     interrupt: &'a Interrupt,
@@ -163,7 +163,7 @@ struct Demo<'a, 'b> {
 impl Demo<'_, '_> {
     fn run_stages(&mut self) -> Result<(), DemoError> {
         let scenario = self.output_path("power-cut.toml");
-        write_file(&scenario, SCENARIO)?;
+        self.output.write(&scenario, SCENARIO)?;
         let scenario = path_to_string(&scenario);
         let program = env::current_exe().map_or("ferret".to_owned(), |path| path.shown());
         let faint = self.streams.out_style.faint(&format!("(in the commands below, `ferret` is {program})"));
@@ -262,7 +262,7 @@ impl Demo<'_, '_> {
     }
 
     fn output_path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.output.path().join(name)
     }
 
     /// Prints the numbered introduction of the next stage.

@@ -36,6 +36,7 @@ use crate::{
         build_id,
         layout::REPORT_FILE,
         paths::Selection,
+        planned_output::PlannedOutput,
         sweep_options::SweepOptions,
     },
     runner::{
@@ -155,7 +156,9 @@ pub(crate) fn explore(
     };
     let live_broker = args.prepare(scenario, virtual_broker, simulate, streams)?;
     let scenario = &*scenario;
-    let artifacts = &Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)?;
+    let mut planned = PlannedOutput::of([scenario]);
+    planned.has_node_logs &= live_broker.is_none();
+    let artifacts = &Artifacts::create(args.out.as_deref(), &planned, streams)?;
     if args.partition.is_some() {
         artifacts.code().insert(&scenario.name, CodeVersion::of(scenario, &[]));
     }

@@ -3,7 +3,6 @@
 use std::{
     fs, io,
     io::{BufWriter, Write},
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -21,7 +20,7 @@ use crate::{
         artifacts::render_report,
         layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
         run_folder::RunFolder,
-        writing::{create_file, ensure_writable, io_context},
+        writing::{Excerpt, NamedFile},
     },
     runner::{
         broker::BrokerOption,
@@ -68,7 +67,7 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "FORMAT", value_enum)]
     format: Format,
 
-    /// The file to write, which must not be a run's result file; the default is standard output
+    /// The file to write, which may replace only an earlier export; the default is standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 
@@ -102,24 +101,53 @@ pub(crate) fn export<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
+    let mut file = None;
     if let Some(out) = &args.out {
         check_not_protected(out, &args.run)?;
-        check_not_hard_linked(out)?;
-        ensure_writable(out)?;
+        file = Some(NamedFile::reserve(out, "an export of Ferret", is_export)?);
     }
+
     let loader = Loader { simulate, interrupt, packets: args.format == Format::Pcap };
     let source = loader.load(&args.run, args.seed, args.broker, RunFolder::history, streams)?;
-    let what = match &args.out {
-        Some(path) => {
-            let mut out = BufWriter::new(create_file(path)?);
-            let what = write(args, &source, &mut out).and_then(|what| out.flush().map(|()| what));
-            let what = what.map_err(io_context("write", path))?;
-            format!("{what} to {}", path.shown())
-        }
-        None => write(args, &source, streams.out)?,
+    let Some(file) = file else {
+        let what = write(args, &source, streams.out)?;
+        writeln!(streams.err, "wrote {what}")?;
+        return Ok(Exit::Pass);
     };
-    writeln!(streams.err, "wrote {what}")?;
+
+    let replaced = if file.has_content() { ", in place of an earlier export" } else { "" };
+    let mut what = String::new();
+    file.write_with(&mut |out| {
+        let mut out = BufWriter::new(out);
+        what = write(args, &source, &mut out)?;
+        out.flush()
+    })?;
+    writeln!(streams.err, "wrote {what} to {}{replaced}", file.path().shown())?;
     Ok(Exit::Pass)
+}
+
+/// Returns whether a file begins and ends like an export in any format.
+fn is_export(file: &Path) -> bool {
+    let Ok(excerpt) = Excerpt::read(file) else { return false };
+    let Excerpt { start, end } = &excerpt;
+    let has_keys = |keys: &[&str]| {
+        [start.lines().next(), end.lines().last()].into_iter().all(|line| {
+            let object: serde_json::Value = serde_json::from_str(line.unwrap_or_default()).unwrap_or_default();
+            keys.iter().all(|key| object.get(key).is_some())
+        })
+    };
+
+    Format::value_variants().iter().any(|format| match format {
+        // The section header names the application, after the high byte of the name's length.
+        Format::Pcap => start.starts_with("\n\r\r\n") && start.contains("\0ferret "),
+        Format::Perfetto => start.starts_with(r#"{"displayTimeUnit":"ms","otherData":"#) && end.ends_with("\n]}\n"),
+        Format::Openmetrics => start.starts_with("# TYPE ferret_run ") && end.ends_with("# EOF\n"),
+        Format::History => {
+            has_keys(&["process", "kind", "key", "operation", "value", "start", "end", "outcome", "note"])
+        }
+        Format::Events => has_keys(&["at", "who", "what", "event"]),
+        Format::Report => excerpt.is_report(),
+    })
 }
 
 /// Fails if `out` is the export's input, or a result file that other commands read.
@@ -136,12 +164,6 @@ fn check_not_protected(out: &Path, run: &Path) -> Result<(), UsageError> {
     let is_input = fs::canonicalize(run).is_ok_and(|run| run == real);
     let is_result = stored(out) || stored(&real);
     if is_input || is_result { Err(UsageError::ReplacesResult(out.to_owned())) } else { Ok(()) }
-}
-
-/// Fails if `out` has several hard links. The other links cannot be listed, and one may be a result file.
-fn check_not_hard_linked(out: &Path) -> Result<(), UsageError> {
-    let links = fs::metadata(out).ok().filter(fs::Metadata::is_file).map_or(0, |file| file.nlink());
-    if links > 1 { Err(UsageError::ReplacesHardLink { file: out.to_owned(), links }) } else { Ok(()) }
 }
 
 /// Writes the run in the requested format, and returns a summary such as `120 events`.

@@ -13,12 +13,9 @@ mod queue_table;
 pub(crate) mod table;
 pub(crate) mod unit_files;
 mod unit_runner;
+pub(crate) mod validated;
 
-use std::{
-    borrow::Cow,
-    io,
-    path::{Path, PathBuf},
-};
+use std::{borrow::Cow, io, path::PathBuf};
 
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
@@ -35,7 +32,7 @@ use ferret_search::{
         judge::PlantedBugResult,
     },
     internal::{
-        Evidence, FailureComparison, ParsedPolicy, Results, Unit, check_queue_table, is_comparable, queue_table,
+        Evidence, FailureComparison, Results, Unit, check_queue_table, is_comparable, queue_table,
         remove_unselected_failures,
     },
     plan::Seeds,
@@ -46,18 +43,18 @@ pub(crate) use self::arguments::GateArgs;
 use crate::{
     commands::gate::{
         advice::Adviser,
-        against::{Against, Programs, Resources, verdict_without},
+        against::{Programs, Resources, verdict_without},
         existing::{import_runs, import_units, load_existing_runs},
-        inputs::{ErrorOutput, apply_overrides, read_baseline, read_policy, select, select_all, validate},
+        inputs::ErrorOutput,
         more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
         planted::HuntTarget,
         unit_runner::UnitRunner,
+        validated::{GateInputs, GateOptions},
     },
     error::{CommandError, CommandResult, usage::UsageError},
     files::{
         artifacts::{Artifacts, Summary},
-        build_id, overridden,
-        paths::Selection,
+        build_id,
     },
     runner::{
         broker,
@@ -68,7 +65,6 @@ use crate::{
         limits::Limits,
         pool,
         simulate::Simulate,
-        sweep,
         sweep::{Sweep, SweepResult},
     },
     terminal::streams::{MessageFormat, Streams},
@@ -83,7 +79,10 @@ pub(crate) fn gate<S: Simulate>(
     let result = run_gate(args, simulate, interrupt, streams);
     let is_refused = matches!(
         result,
-        Err(CommandError::InvalidInput | CommandError::InvalidBaseline { .. } | CommandError::StoredRuns(_))
+        Err(CommandError::InvalidInput
+            | CommandError::InvalidBaseline { .. }
+            | CommandError::PolicyTooLarge { .. }
+            | CommandError::StoredRuns(_))
     );
     if let Some(out) = args.out.as_deref().filter(|out| is_refused && out.is_dir()) {
         // An earlier pass would look like the result of this gate. The refusal is the error to report in any case.
@@ -113,65 +112,26 @@ fn run_gate<S: Simulate>(
         return Err(UsageError::AnnotateWithJson.into());
     }
     let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let mut parsed = read_policy(&path, error_output, streams)?;
-    if overridden::has_table(&parsed.policy.scenarios) && args.broker.broker == Some(broker::BrokerName::Warren) {
-        return Err(UsageError::TableOnWarren.into());
-    }
-    if args.against.is_some() || parsed.against.is_some() {
-        args.check_options_of_comparison()?;
-    }
-    let mut against = Against::of(args.against.as_ref(), &mut parsed, simulate)?;
-    let failure_plan = apply_overrides(&mut parsed, simulate, interrupt.flag(), error_output, streams)?;
-    let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
-    let has_overrides = args.sabotage.is_some() || args.seeds.is_some() || args.broker.broker.is_some();
-    if has_overrides && policy.scenarios.is_empty() {
-        return Err(UsageError::NoScenariosToOverride.into());
-    }
-    if args.sabotage.is_some() && !entries.is_empty() {
-        writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
-        entries.clear();
-    }
-    let mut policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
-    let mut selection = match &mut against {
-        Some(against) => against.select(&mut policy, error_output, streams)?,
-        None => select(&policy, error_output, streams)?,
-    };
-    if let Some(accepted) = &overrides.accepted {
-        selection.scenarios.iter_mut().for_each(|scenario| scenario.accept(accepted));
-    }
-    selection = prepare(selection, args, simulate, error_output, streams)?;
-    selection.scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, args.sabotage))?;
-    // Validate all inputs before starting any run.
-    let mut bug_selections = Vec::new();
-    for planted in &policy.planted {
-        let own =
-            planted.what.scenarios.as_deref().map(|paths| select_all(paths, error_output, streams)).transpose()?;
-        let own = own.map(|own| prepare(own, args, simulate, error_output, streams)).transpose()?;
-        let scenarios = &own.as_ref().unwrap_or(&selection).scenarios;
-        scenarios.iter().try_for_each(|scenario| broker::check_sabotage(scenario, Some(planted.what.bug)))?;
-        bug_selections.push(own);
-    }
-    let mut tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
-    // Judging existing runs needs neither the brokers nor the application.
-    let tasks_to_run = if args.stored_runs().is_some() { &mut [] } else { &mut tasks[..] };
-    let brokers = entries::brokers(&policy, tasks_to_run, simulate, error_output, streams)?;
-    let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
-    let mut baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
-    let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
-    let workers = pool::workers(broker::jobs(args.jobs, all.clone()));
-    let earlier = args.stored_runs().map(|from| load_existing_runs(from, &policy)).transpose()?;
-    let seeds: Vec<Seeds> =
-        selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
-    let may_stop_early = policy.budget.is_some() || policy.max_fail.is_some();
-    let plan = sweep::build_plan(&seeds, may_stop_early)
-        .map_err(|error| CommandError::PolicyTooLarge { policy: path.clone(), error })?;
-    let all = all.chain(tasks.iter().map(|task| &task.scenario));
-    let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
-    inputs.extend(args.stored_runs());
-    let cluster_files = overrides.definitions.iter().chain(&overrides.conf_file);
-    let cluster_files: Vec<PathBuf> = cluster_files.map(|file| path.with_file_name(file)).collect();
-    inputs.extend(cluster_files.iter().map(PathBuf::as_path));
-    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    let options = GateOptions::of(args);
+    let inputs = GateInputs::load(&path, &options, simulate, interrupt.flag(), error_output, streams)?;
+    let earlier = args.stored_runs().map(|from| load_existing_runs(from, &inputs.policy)).transpose()?;
+    let workers = pool::workers(broker::jobs(args.jobs, inputs.simulated()));
+    let artifacts = Artifacts::create(args.out.as_deref(), &inputs.planned_output(args.stored_runs()), streams)?;
+    let GateInputs {
+        policy,
+        overrides,
+        thresholds,
+        against,
+        failure_plan,
+        selection,
+        bug_selections,
+        tasks,
+        brokers,
+        mut baseline,
+        plan,
+        ..
+    } = inputs;
+
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
     let stopping = thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
@@ -359,23 +319,6 @@ fn run_gate<S: Simulate>(
     sweep_result.records.retain(|run| !failures.is_existing(run));
     output::print_verdict(args, &file, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
-}
-
-/// Applies `--broker`, and checks that the scenarios can be simulated here.
-fn prepare(
-    mut selection: Selection,
-    args: &GateArgs,
-    simulate: &impl Simulate,
-    error_output: ErrorOutput,
-    streams: &mut Streams<'_>,
-) -> Result<Selection, CommandError> {
-    if selection.is_empty() {
-        return Ok(selection);
-    }
-    args.broker.select(&mut selection);
-    let mut selection = validate(selection, error_output, streams)?;
-    selection.scenarios.iter_mut().try_for_each(|scenario| args.broker.prepare(scenario, simulate))?;
-    Ok(selection)
 }
 
 /// The simulated runs and the units of a gate, together.

@@ -12,9 +12,7 @@ use clap::{
 };
 use ferret_judge::{BUDGET, Format, History, Judgement, ModelKind, Options, Verdict};
 use ferret_model::Problem;
-use ferret_reports::{
-    HistoryOperation, HistoryRecord, InvariantVerdict, grouped, is_history_html, render_history_html,
-};
+use ferret_reports::{HistoryOperation, HistoryRecord, InvariantVerdict, grouped, render_history_html};
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
 use warren_collections::SharedSort;
@@ -22,7 +20,10 @@ use warren_collections::SharedSort;
 use crate::{
     error::{CommandResult, argument::ArgumentError, usage::UsageError},
     exit_status::Exit,
-    files::{artifacts::Artifacts, layout::REPORT_FILE, writing::write_file},
+    files::{
+        layout::REPORT_FILE,
+        writing::{Conflict, OutputFolder},
+    },
     runner::interrupt::Interrupt,
     terminal::{escape::Shown, invalid::problem_messages, problem::render_problem, streams::Streams, style::wrapped},
 };
@@ -171,9 +172,14 @@ fn json_value(text: &str) -> Result<Value, ArgumentError> {
 }
 
 pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> CommandResult {
-    if let Some(conflict) = args.out.as_deref().and_then(conflicting_report) {
-        return Err(UsageError::ReplacesOtherReport(conflict).into());
+    // Only a conflict is refused here. A folder that cannot be written must not cost the verdict.
+    if let Some(out) = args.out.as_deref().filter(|out| out.is_dir())
+        && let Err(error) = OutputFolder::open_for_report(Some(out), &[])
+        && Conflict::of(&error).is_some()
+    {
+        return Err(error.into());
     }
+
     let (path, bytes) = match args.history.to_string_lossy().into_owned() {
         path if path == "-" => {
             let mut bytes = Vec::new();
@@ -219,9 +225,9 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
             return Ok(Exit::InvalidInput);
         }
     };
-    let written = Artifacts::create(args.out.as_deref()).and_then(|artifacts| {
-        let report = artifacts.report();
-        write_file(&report, render_history_html(&report_record(&path, &history, &judgement)))?;
+    let written = OutputFolder::open_for_report(args.out.as_deref(), &[]).and_then(|output| {
+        let report = output.path().join(REPORT_FILE);
+        output.write(&report, render_history_html(&report_record(&path, &history, &judgement)))?;
         Ok(report.shown())
     });
     let report = written.as_deref().ok();
@@ -231,14 +237,6 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
     }
     written.map_err(UsageError::ReportNotWritten)?;
     Ok(judgement.verdict.into())
-}
-
-/// Returns the report's path in `out` if it is occupied by a file that `ferret judge` did not write.
-fn conflicting_report(out: &Path) -> Option<PathBuf> {
-    let place = out.join(REPORT_FILE);
-    let is_file = fs::symlink_metadata(&place).ok()?.is_file();
-    let ours = is_file && fs::read(&place).is_ok_and(|page| is_history_html(&page));
-    (!ours).then_some(place)
 }
 
 /// Why an input cannot be read as the text of a history.

@@ -8,7 +8,7 @@ mod node;
 mod repeated;
 mod reproduce;
 
-use std::{collections::BTreeSet, io, path::Path};
+use std::{collections::BTreeSet, io};
 
 use ferret_live::App;
 use ferret_model::Scenario;
@@ -37,6 +37,7 @@ use crate::{
         build_id,
         layout::folder_names,
         paths::Selection,
+        planned_output::PlannedOutput,
         sweep_options::SweepOptions,
     },
     runner::{
@@ -88,8 +89,9 @@ pub(crate) fn live(
     if trials.is_empty() {
         return Err(BrokerError::NoScenario.into());
     }
-    let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    let mut output = PlannedOutput { has_node_logs: false, ..PlannedOutput::of(&selection.scenarios) };
+    output.names.extend(trials.iter().map(|trial| trial.scenario.name.as_str()));
+    let artifacts = Artifacts::create(args.out.as_deref(), &output, streams)?;
     let app = App { command: &args.command, variables: &args.variables, lasts: args.lasts };
     let app = for_application.then_some(&app);
     let names: Vec<&str> = trials.iter().map(|trial| trial.scenario.name.as_str()).collect();

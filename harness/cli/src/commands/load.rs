@@ -19,7 +19,10 @@ use super::{
 use crate::{
     error::{CommandError, CommandResult, argument::ArgumentError},
     exit_status::Exit,
-    files::writing::{make_folder, write_file},
+    files::{
+        layout::{LOAD_FILE, REPORT_FILE},
+        writing::OutputFolder,
+    },
     runner::interrupt::Interrupt,
     terminal::{escape::Shown, streams::Streams},
 };
@@ -151,15 +154,19 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         },
         duration: args.lasts,
     };
-    make_folder(&args.out)?;
-    // The folder is new, so removing it cannot hit the user's files or the nodes of another invocation.
-    let nodes = tempfile::Builder::new().prefix("nodes-").tempdir_in(&args.out)?.keep();
+    let output = OutputFolder::open_for_report(Some(&args.out), &[LOAD_FILE])?;
+    let nodes = output.scratch_folder("nodes-")?;
 
     let width = subjects.iter().map(|it| it.name.len()).max().unwrap_or(0);
     let measured = thread::scope(|scope| {
         let (sender, turns) = std::sync::mpsc::channel();
-        let benchmark =
-            Benchmark { subjects: &subjects, load: &load, nodes: args.nodes, rounds: args.rounds, folder: &nodes };
+        let benchmark = Benchmark {
+            subjects: &subjects,
+            load: &load,
+            nodes: args.nodes,
+            rounds: args.rounds,
+            folder: nodes.path(),
+        };
         let measuring = scope.spawn(move || {
             run_benchmark(benchmark, interrupt.flag(), &mut |subject, round, turn| {
                 // The receiver normally outlives this thread.
@@ -172,17 +179,22 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         }
         Ok::<_, io::Error>(measuring.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })?;
-    let brokers = measured.map_err(|error| match interrupt.asked() {
-        true => CommandError::LoadInterrupted(error),
-        false => CommandError::Load(error),
-    })?;
-    // The nodes' data is no longer needed.
-    let _ = std::fs::remove_dir_all(&nodes);
+    let brokers = match measured {
+        Ok(brokers) => brokers,
+        Err(error) if interrupt.asked() => return Err(CommandError::LoadInterrupted(error)),
+        Err(error) => {
+            // The error may refer to the nodes' logs.
+            let _ = nodes.keep();
+            return Err(CommandError::Load(error));
+        }
+    };
+    drop(nodes);
+
     write!(streams.out, "\n{}", table(&brokers))?;
     let record = LoadRecord { version: LOAD_VERSION, load: format_options(args), brokers };
-    write_file(&args.out.join("load.json"), serde_json::to_vec_pretty(&record).map_err(io::Error::from)?)?;
-    let report = args.out.join("report.html");
-    write_file(&report, render_load_html(&record))?;
+    output.write(&args.out.join(LOAD_FILE), serde_json::to_vec_pretty(&record).map_err(io::Error::from)?)?;
+    let report = args.out.join(REPORT_FILE);
+    output.write(&report, render_load_html(&record))?;
     writeln!(streams.out, "report: {}", report.shown())?;
     Ok(Exit::Pass)
 }

@@ -11,7 +11,7 @@ use clap_mangen::Man;
 use crate::{
     error::CommandResult,
     exit_status::Exit,
-    files::writing::{make_folder, write_file},
+    files::writing::{Excerpt, NamedFile},
     terminal::{escape::Shown, streams::Streams},
 };
 
@@ -34,22 +34,31 @@ pub(crate) struct ManArgs {
 pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -> CommandResult {
     let mut command = command.disable_help_subcommand(true);
     command.build();
-    make_folder(&args.folder)?;
-    let written = write_pages(&command, "ferret", &args.folder)?;
-    writeln!(streams.out, "{written} pages written to {}", args.folder.shown())?;
+    let mut pages = Vec::new();
+    collect_pages(&command, "ferret", &args.folder, &mut pages)?;
+
+    pages.iter().try_for_each(|(file, page)| file.write(page))?;
+    writeln!(streams.out, "{} pages written to {}", pages.len(), args.folder.shown())?;
     Ok(Exit::Pass)
 }
 
-/// Writes the pages of `command` and its subcommands, and returns the page count. `name` is the command as typed, such
-/// as `ferret run`.
-fn write_pages(command: &Command, name: &str, folder: &Path) -> io::Result<usize> {
-    let file = name.replace(' ', "-");
-    write_file(&folder.join(format!("{file}.1")), render_page(command, name)?)?;
-    let mut written = 1;
+/// Adds the pages of `command` and its subcommands. `name` is the command as typed, such as `ferret run`.
+fn collect_pages(
+    command: &Command,
+    name: &str,
+    folder: &Path,
+    pages: &mut Vec<(NamedFile, Vec<u8>)>,
+) -> io::Result<()> {
+    let path = folder.join(format!("{}.1", name.replace(' ', "-")));
+    pages.push((NamedFile::reserve(&path, "a manual page of Ferret", is_page)?, render_page(command, name)?));
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
-        written += write_pages(subcommand, &format!("{name} {}", subcommand.get_name()), folder)?;
+        collect_pages(subcommand, &format!("{name} {}", subcommand.get_name()), folder, pages)?;
     }
-    Ok(written)
+    Ok(())
+}
+
+fn is_page(file: &Path) -> bool {
+    Excerpt::read(file).is_ok_and(|page| page.start.contains("\"Ferret Manual\""))
 }
 
 fn render_page(command: &Command, name: &str) -> io::Result<Vec<u8>> {

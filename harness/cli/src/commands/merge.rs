@@ -2,7 +2,10 @@
 
 mod exploration;
 
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
@@ -11,6 +14,7 @@ use ferret_search::{
     parts,
     parts::Part,
 };
+use warren_collections::CollectTree;
 
 use crate::{
     commands::gate::{against::verdict_without, table::format_checks, unit_files},
@@ -19,9 +23,10 @@ use crate::{
         artifacts::{Artifacts, Summary},
         code_versions::{CodeDiffers, CodeVersions},
         layout::folder_names,
+        planned_output::PlannedOutput,
         programs::FirstPass,
         stored_runs,
-        stored_runs::{StoredRuns, StoredRunsError, copy_run},
+        stored_runs::{StoredRuns, StoredRunsError},
     },
     runner::{detection::ExpectedDetection, sometimes, sweep},
     terminal::{
@@ -92,7 +97,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResul
         // The results of an earlier merge would pass `ferret gate --from`. The refusal is the error to report, even if
         // the folder is one of the parts and therefore stays.
         let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
-        let _ = Artifacts::create_clean(Some(out), &inputs, streams);
+        let _ = Artifacts::remove_results(out, &inputs, streams);
     }
     result
 }
@@ -104,6 +109,17 @@ fn merge_parts(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResult {
         return exploration::merge(args, &stored, streams);
     }
     merge_sweep(args, &stored, streams)
+}
+
+fn create_output(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_>) -> io::Result<Artifacts> {
+    let runs = stored.iter().flat_map(|part| part.records.iter().chain(unit_files::runs(&part.units)));
+    let planned = PlannedOutput {
+        inputs: args.runs.iter().map(PathBuf::as_path).collect(),
+        names: runs.map(|run| run.scenario.name.as_str()).collect_set(),
+        has_node_logs: true,
+        has_differences: false,
+    };
+    Artifacts::create(args.out.as_deref(), &planned, streams)
 }
 
 fn join_code(folders: &[PathBuf], stored: &[StoredRuns]) -> Result<CodeVersions, MergeFailure> {
@@ -127,8 +143,7 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
     let code = join_code(&args.runs, stored)?;
     let programs = FirstPass::join(&args.runs).map_err(MergeFailure::Read)?;
 
-    let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
-    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    let artifacts = create_output(args, stored, streams)?;
     *artifacts.code() = code;
     // `parts::join` has checked that all parts have the same options.
     let options = &stored[0].options;
@@ -141,7 +156,7 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
         let position = parts[*part].sweep.runs.iter().position(|run| run == *made).expect("it is one of the part's");
         records.push(stored[*part].records[position].clone());
         let to = artifacts.run_folder(&folders[made.scenario as usize], made.seed);
-        artifacts.record_write(copy_run(&args.runs[*part].join(&made.folder), &to));
+        artifacts.copy_run(&args.runs[*part].join(&made.folder), &to);
     }
     sometimes::judge_all(&first.plan, &mut records, &folders, &artifacts);
     let expected_detection = ExpectedDetection::of(options.sabotage.as_deref());
@@ -167,7 +182,7 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
     artifacts.write_summary(&records, &record, &skipped, Summary::Runs);
     let mut verdict = record.verdict;
     if let Some(programs) = &programs {
-        artifacts.record_write(programs.write(artifacts.folder()));
+        artifacts.record_write(programs.write(artifacts.output()));
         verdict = verdict_without(is_comparable, &records, &record, &skipped);
         writeln!(
             streams.err,

@@ -1,10 +1,6 @@
 //! `ferret new`: creates a scenario file, and its application if it has one, from a template.
 
-use std::{
-    fs::File,
-    io::Write,
-    path::{Component, Path, PathBuf, absolute},
-};
+use std::path::{Component, Path, PathBuf, absolute};
 
 use clap::{Args, ValueEnum};
 use ferret_model::Scenario;
@@ -17,7 +13,7 @@ use crate::{
     exit_status::Exit,
     files::{
         reading::read_text,
-        writing::{io_context, make_folder},
+        writing::{NamedFile, io_context},
     },
     terminal::{escape::Shown, streams::Streams},
 };
@@ -153,8 +149,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> CommandResult {
     }
     // The scenario comes last, so that it does not exist if its application cannot be written.
     for (file, text) in files.iter().rev() {
-        make_folder(file.parent().unwrap_or(Path::new("")))?;
-        File::create_new(file).and_then(|mut new| new.write_all(text.as_bytes())).map_err(io_context("write", file))?;
+        NamedFile::create_new(file, text)?;
     }
     for (file, _) in &files {
         writeln!(streams.out, "wrote {}", file.shown())?;

@@ -34,6 +34,7 @@ use crate::{
         artifacts::{Artifacts, Keep, Summary},
         builtin, failing_seeds,
         paths::{NoMatch, Selection},
+        planned_output::PlannedOutput,
     },
     runner::{
         broker::{self, BrokerOption, UpgradeOption},
@@ -344,8 +345,7 @@ pub(crate) fn run<S: Simulate>(
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| args.seeds_of(scenario, stored)).collect();
     let plan = sweep::build_plan(&seeds, may_stop_early).map_err(UsageError::TooManyRuns)?;
-    let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    let artifacts = Artifacts::create(args.out.as_deref(), &PlannedOutput::of(&selection.scenarios), streams)?;
     broker::announce_left_out(&selection.scenarios, streams)?;
     broker::announce_boot(&selection.scenarios, streams)?;
     let sweep = Sweep {
@@ -476,7 +476,8 @@ fn shrink_failures<S: Simulate>(
             workers: sweep.workers,
             found_by: &record.replay,
         };
-        let out = artifacts.folder_of(run).join(format!("{}-{}.repro.toml", scenario.name, run.seed));
+        let stem = format!("{}-{}", scenario.name, run.seed);
+        let out = shrink::ReproducerFile::in_output(artifacts.output(), &artifacts.folder_of(run), &stem)?;
         // In JSON mode, standard output must contain only one object per run.
         let mut nowhere = io::sink();
         let quiet = args.message_format == MessageFormat::Json;

@@ -1,13 +1,9 @@
 //! `ferret shrink` and `ferret run --shrink`: reduce a failing run to a small scenario that fails the same way.
 
+mod reproducer_file;
 mod timeline;
 
-use std::{
-    io,
-    num::NonZeroUsize,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{io, num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::Args;
 use ferret_app::internal::ASSERTION_PREFIX;
@@ -25,16 +21,12 @@ use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 use warren_collections::set_of;
 
+pub(crate) use self::reproducer_file::ReproducerFile;
 use crate::{
     commands::options::{budget_parser, check_client, client_parser, sabotage_parser},
     error::{CommandError, CommandResult, usage::UsageError},
     exit_status::Exit,
-    files::{
-        artifacts::check_overwrite,
-        build_id::build_id,
-        paths::Selection,
-        writing::{ensure_writable, write_file},
-    },
+    files::{build_id::build_id, paths::Selection},
     runner::{
         broker::{self, BrokerOption, UpgradeOption},
         cpu_meter::CpuMeter,
@@ -168,15 +160,14 @@ pub(crate) fn shrink<S: Simulate>(
         return Err(CommandError::NotOneScenario(args.path.clone()));
     };
     let seed = args.seed.unwrap_or(scenario.run.seeds.from);
-    let reproduces = |text: &str| Scenario::parse("", text).is_ok_and(|scenario| scenario.repro.is_some());
-    if let Some(out) = &args.out {
-        check_overwrite(out, "reproducer", reproduces)?;
-    }
     check_client(args.client, scenario, false)?;
     broker::check_sabotage(scenario, args.sabotage)?;
     if let Some(name) = &args.invariant {
         check_goal(name, scenario)?;
     }
+    let default = PathBuf::from(format!("{}-{seed}.repro.toml", scenario.name));
+    let out = &ReproducerFile::named(args.out.as_deref().unwrap_or(&default))?;
+
     let simulate = &CpuMeter::new(simulate);
     let mut changed = scenario.clone();
     if args.swarm {
@@ -205,8 +196,6 @@ pub(crate) fn shrink<S: Simulate>(
         workers: pool::workers(broker::jobs(args.jobs, [&changed])),
         found_by: &found_by,
     };
-    let default = PathBuf::from(format!("{}-{seed}.repro.toml", scenario.name));
-    let out = args.out.as_deref().unwrap_or(&default);
     match search.run(simulate, interrupt, streams, out)? {
         Shrunk::Written => Ok(Exit::Violated),
         Shrunk::NoFailure(_) if interrupt.asked() => Ok(Exit::Incomplete),
@@ -229,9 +218,8 @@ impl Search<'_> {
         simulate: &CpuMeter<'_, S>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
-        out: &Path,
+        out: &ReproducerFile<'_>,
     ) -> io::Result<Shrunk> {
-        ensure_writable(out)?;
         let _silence = PanicSilencer::install();
         let mut scenario = self.scenario.clone();
         // The search for an application keeps the file's text, so its file must set the severity.
@@ -279,7 +267,7 @@ impl Search<'_> {
         let runs = runner.runs;
         let spent = runner.elapsed();
         let removed = best.size().less_than(&before);
-        let repro = self.write(goal, &best, &removed, out)?;
+        self.write(goal, &best, &removed, out)?;
         let style = streams.out_style;
         writeln!(
             streams.out,
@@ -296,7 +284,7 @@ impl Search<'_> {
         if !exact {
             writeln!(streams.out, "  (the timing of the concrete timeline differs slightly from the original run)")?;
         }
-        writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&repro.shown()))?;
+        writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&out.path().shown()))?;
         Ok(Shrunk::Written)
     }
 
@@ -315,7 +303,7 @@ impl Search<'_> {
         }
     }
 
-    fn write(&self, goal: Goal, best: &Reproduction, removed: &str, out: &Path) -> io::Result<PathBuf> {
+    fn write(&self, goal: Goal, best: &Reproduction, removed: &str, out: &ReproducerFile<'_>) -> io::Result<()> {
         let mut scenario = best.scenario.clone();
         scenario.repro = Some(Repro {
             violates: goal.name().to_owned(),
@@ -328,7 +316,7 @@ impl Search<'_> {
         let faults = if size.faults == 1 { "fault" } else { "faults" };
         let messages = if size.messages == 1 { "message" } else { "messages" };
         let head = format!(
-            "# Violates {} with {} {faults} and {} {messages}.\n# Shrunk from {}: {removed}.\n\n",
+            "# Violates {} with {} {faults} and {} {messages}.\n# Shrunk from {}: {removed}.\n",
             goal.name(),
             size.faults,
             size.messages,
@@ -336,8 +324,7 @@ impl Search<'_> {
         );
         let hash = Repro::hash_of(&scenario.to_toml());
         scenario.repro.iter_mut().for_each(|repro| repro.text_hash.clone_from(&hash));
-        write_file(out, head + &scenario.to_toml())?;
-        Ok(out.to_owned())
+        out.write(&head, &scenario.to_toml())
     }
 }
 

@@ -112,21 +112,8 @@ pub(crate) enum UsageError {
     CannotListen { address: SocketAddr, error: io::Error },
 
     // Output that would replace other files, or cannot be written.
-    #[error("{} is still needed, and --out {} would replace it: name another folder", input.shown(), out.shown())]
-    ReplacesInput { input: PathBuf, out: PathBuf },
-    #[error(
-        "{} would be replaced, but is not an earlier Ferret result: name another folder with --out, or remove it",
-        .0.shown()
-    )]
-    ReplacesUnrelatedFile(PathBuf),
-    #[error("{} would be replaced, but was not written by `ferret judge`: name another folder with --out", .0.shown())]
-    ReplacesOtherReport(PathBuf),
-    #[error("{} exists and is not a {kind}: name another file, or remove it", file.shown())]
-    ReplacesOtherKind { file: PathBuf, kind: &'static str },
     #[error("{} is a result file or the scenario of a run: name another file", .0.shown())]
     ReplacesResult(PathBuf),
-    #[error("{} is one of {links} hard links to a file, all of which would change: name another file", file.shown())]
-    ReplacesHardLink { file: PathBuf, links: u64 },
     #[error("{} already exists; choose another name", .0.shown())]
     AlreadyExists(PathBuf),
     #[error("{} already exists, and nothing was written; remove it, or name another scenario with --out", .0.shown())]

@@ -1,6 +1,7 @@
 //! Writes the result files of runs and sweeps.
 //!
 //! ```text
+//! DIR/written-by-ferret.jsonl                 the files that Ferret has written
 //! DIR/sweep.json                              the plan, the finished runs and the build
 //! DIR/gate.json                               the results of the policy's checks
 //! DIR/advice/                                 the user's files with the changes that a gate has tested
@@ -25,9 +26,10 @@ use std::{
 };
 
 use clap::ValueEnum;
-use ferret_app::internal::Observations;
+use ferret_app::internal::{Observations, ResultFile, mask_copy};
 use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
+use ferret_model::Scenario;
 use ferret_record::{RunFile, RunRecord};
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
@@ -40,21 +42,24 @@ use ferret_reports::{
 
 use crate::{
     commands::gate::unit_files::{StoredUnits, SweepFile},
-    error::{CommandError, CommandResult, usage::UsageError},
+    error::{CommandError, CommandResult},
     files::{
         code_versions::CodeVersions,
-        layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
+        layout,
+        layout::{
+            DRAWN_FILE, EXPLORATION_FILE, GATE_FILE, HISTORY_FILE, JUNIT_FILE, MARKDOWN_FILE, NODES_FOLDER,
+            REPORT_FILE, REPRODUCER_EXTENSION, RUN_FILE, SWEEP_FILE, reproducer_stem,
+        },
         node_logs,
-        out_lock::OutLock,
-        previous_output::PreviousOutput,
-        reading::{read_text, read_verbatim},
-        run_id,
+        planned_output::PlannedOutput,
+        reading::read_verbatim,
         sweep_options::SweepOptions,
         writing,
-        writing::{io_context, make_folder, write_file},
+        writing::{OutputFolder, io_context},
     },
     terminal::{
         escape::Shown,
+        invalid::pluralize,
         streams::{MessageFormat, Streams},
     },
 };
@@ -75,9 +80,9 @@ pub(crate) struct RunFiles<'a> {
 /// A write error during a sweep, such as a full disk, does not lose the verdicts. The error is recorded, no more runs
 /// start, the results so far are printed, and [`Artifacts::finish`] reports the error.
 pub(crate) struct Artifacts {
-    /// The folder's path. It is leaked so that the run options, which are copied between threads, can refer to it.
-    folder: &'static Path,
-    lock: Option<OutLock>,
+    output: OutputFolder,
+    /// The folders in which the nodes of live runs may still write.
+    lent: Mutex<Vec<PathBuf>>,
     /// The first error from writing a result file.
     write_error: OnceLock<io::Error>,
     code: Mutex<CodeVersions>,
@@ -85,73 +90,45 @@ pub(crate) struct Artifacts {
 }
 
 impl Artifacts {
-    /// Creates and locks the folder `out`. Without `out`, creates a new folder in `target/ferret` and points
-    /// `target/ferret/latest` to it.
-    pub(crate) fn create(out: Option<&Path>) -> io::Result<Self> {
-        if let Some(out) = out {
-            return Self::create_and_lock(out.to_owned());
-        }
-        let parent = Path::new("target").join("ferret");
-        let id = run_id::generate();
-        let folder = parent.join(&id);
-        let artifacts = Self::create_and_lock(folder)?;
-        // A rename replaces the old link in one step, so that `latest` never dangles.
-        let link = parent.join(format!("latest-{id}"));
-        std::os::unix::fs::symlink(&id, &link).map_err(io_context("make the link", &link))?;
-        let latest = parent.join("latest");
-        fs::rename(&link, &latest).map_err(io_context("make the link", &latest))?;
-        Ok(artifacts)
-    }
-
-    fn create_and_lock(folder: PathBuf) -> io::Result<Self> {
-        make_folder(&folder)?;
-        let lock = OutLock::acquire(&folder)?;
+    /// Opens the output folder with [`OutputFolder::open`], and removes earlier results from it.
+    ///
+    /// # Errors
+    /// Also fails if an input or a file of the user would be replaced.
+    pub(crate) fn create(
+        out: Option<&Path>,
+        planned: &PlannedOutput<'_>,
+        streams: &mut Streams<'_>,
+    ) -> io::Result<Self> {
+        let output = OutputFolder::open(out)?;
+        clear(&output, &planned.inputs, &planned.paths_in(output.path()), streams)?;
         Ok(Self {
-            folder: folder.leak(),
-            lock,
+            output,
+            lent: Mutex::default(),
             write_error: OnceLock::new(),
             code: Mutex::default(),
             options: OnceLock::new(),
         })
     }
 
-    /// Creates the output folder like [`Self::create`], and removes earlier results from it. `inputs` are paths that
-    /// must be preserved.
-    ///
-    /// # Errors
-    /// Also fails if an input or an unrelated file would be overwritten.
-    pub(crate) fn create_clean(
-        out: Option<&Path>,
-        inputs: &[&Path],
-        streams: &mut Streams<'_>,
-    ) -> Result<Self, CommandError> {
-        // Take the lock first: existing files may belong to a process that is still running.
-        let artifacts = Self::create(out)?;
-        if let Some(out) = out {
-            let previous = PreviousOutput::find(out).map_err(io_context("list", out))?;
-            if let Some(needed) = previous.find_input(inputs) {
-                return Err(UsageError::ReplacesInput { input: needed.to_owned(), out: out.to_owned() }.into());
-            }
-            if let Some(conflict) = previous.conflict() {
-                return Err(UsageError::ReplacesUnrelatedFile(conflict.to_owned()).into());
-            }
-            let runs = previous.remove().map_err(io_context("clear", out))?;
-            if runs > 0 {
-                let runs = if runs == 1 { "1 run".to_owned() } else { format!("{runs} runs") };
-                writeln!(streams.err, "removed {runs} of an earlier invocation from {}", out.shown())?;
-            }
-        }
-        Ok(artifacts)
+    /// Removes the results of an earlier invocation from `out`, unless it is one of `inputs`.
+    pub(crate) fn remove_results(out: &Path, inputs: &[&Path], streams: &mut Streams<'_>) -> io::Result<()> {
+        clear(&OutputFolder::open(Some(out))?, inputs, &[], streams)
     }
 
-    /// Removes the summaries of an earlier invocation from `out`, unless it is one of `inputs`. Its runs stay.
+    /// Removes the summaries of an earlier invocation from `out`, unless it is one of `inputs`. `sweep.json` and the
+    /// runs stay, and can restore them.
     pub(crate) fn remove_reports(out: &Path, inputs: &[&Path]) -> io::Result<()> {
-        let _lock = OutLock::acquire(out)?;
-        let previous = PreviousOutput::find(out)?;
-        if previous.find_input(inputs).is_none() {
-            previous.remove_reports(out)?;
-        }
-        Ok(())
+        let is_report = |file: &Path| file.parent() == Some(out) && !file.ends_with(SWEEP_FILE);
+        OutputFolder::open(Some(out))?.clear(is_report, inputs, &[]).map(drop)
+    }
+
+    pub(crate) fn output(&self) -> &OutputFolder {
+        &self.output
+    }
+
+    /// Writes a file below [`Self::folder`].
+    pub(crate) fn write(&self, file: &Path, contents: impl AsRef<[u8]>) {
+        self.record_write(self.output.write(file, contents));
     }
 
     /// Records the error of a failed write, to be reported at the end.
@@ -172,9 +149,9 @@ impl Artifacts {
     /// # Errors
     /// Fails if a result file could not be written.
     pub(crate) fn finish(&self, verdict: Verdict, format: MessageFormat, streams: &mut Streams<'_>) -> CommandResult {
-        if self.lock.as_ref().is_some_and(|lock| !lock.file_exists()) {
+        if self.output.was_removed() {
             let why = io::Error::new(io::ErrorKind::NotFound, "the folder's contents were removed during the run");
-            self.record_write(Err(io_context("write results to", self.folder)(why)));
+            self.record_write(Err(io_context("write results to", self.folder())(why)));
         }
         let Some(error) = self.write_error() else {
             if format == MessageFormat::Human {
@@ -187,19 +164,19 @@ impl Artifacts {
     }
 
     pub(crate) fn folder(&self) -> &'static Path {
-        self.folder
+        self.output.path()
     }
 
     pub(crate) fn report(&self) -> PathBuf {
-        self.folder.join(REPORT_FILE)
+        self.folder().join(REPORT_FILE)
     }
 
     pub(crate) fn run_folder(&self, scenario: &str, seed: u64) -> PathBuf {
-        self.folder.join(scenario).join(seed_folder(seed))
+        self.folder().join(layout::run_folder(scenario, seed))
     }
 
     pub(crate) fn folder_of(&self, run: &SweptRun) -> PathBuf {
-        self.folder.join(&run.folder)
+        self.folder().join(&run.folder)
     }
 
     /// Returns the versions of the applications, which are written into `sweep.json`.
@@ -224,7 +201,7 @@ impl Artifacts {
             options: self.options.get().cloned(),
         };
         let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other);
-        self.record_write(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
+        self.record_write(json.and_then(|json| self.output.write(&self.folder().join(SWEEP_FILE), json)));
     }
 
     /// Writes the summary files of a sweep. `sweep` gives the folder of each run.
@@ -250,7 +227,7 @@ impl Artifacts {
             Summary::Runs => (render_junit(records, skipped), render_markdown(records, skipped, *verdict)),
             Summary::Exploration(exploration) => {
                 let json = serde_json::to_vec_pretty(exploration).map_err(io::Error::other)?;
-                write_file(&self.folder.join(EXPLORATION_FILE), json)?;
+                self.output.write(&self.folder().join(EXPLORATION_FILE), json)?;
                 (
                     render_exploration_junit(exploration, records, *verdict),
                     render_exploration_summary(exploration, records, *verdict),
@@ -258,7 +235,7 @@ impl Artifacts {
             }
             Summary::Gate(gate, explorations) => {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
-                write_file(&self.folder.join("gate.json"), json)?;
+                self.output.write(&self.folder().join(GATE_FILE), json)?;
                 (
                     render_gate_junit(records, skipped, gate.gate),
                     render_gate_summary(records, skipped, *verdict, gate, explorations),
@@ -266,18 +243,18 @@ impl Artifacts {
             }
         };
         // Write the small files first: they may fit on a disk that has no space for the report.
-        write_file(&self.folder.join("junit.xml"), junit)?;
-        write_file(&self.folder.join("summary.md"), markdown)?;
+        self.output.write(&self.folder().join(JUNIT_FILE), junit)?;
+        self.output.write(&self.folder().join(MARKDOWN_FILE), markdown)?;
         let pages: Vec<String> =
             runs.iter().map(|run| format!("{}/{}", run.folder, page_name(&self.folder_of(run)))).collect();
         let mut linked = records.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page });
         if let Summary::Exploration(exploration) = summary {
-            write_file(&self.report(), render_exploration_html(exploration, *verdict, linked.next(), "."))?;
+            self.output.write(&self.report(), render_exploration_html(exploration, *verdict, linked.next(), "."))?;
             return self.add_remedies(exploration, records);
         }
         if let Summary::Gate(gate, explorations) = summary {
             let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate, explorations);
-            return write_file(&self.report(), page);
+            return self.output.write(&self.report(), page);
         }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let [page] = &pages[..]
@@ -285,10 +262,9 @@ impl Artifacts {
             && record.verdict() == *verdict
             && page.ends_with(REPORT_FILE)
         {
-            let page = self.folder.join(page);
-            write_file(&self.report(), fs::read(&page).map_err(io_context("read", &page))?)?;
+            self.output.copy(&self.folder().join(page), &self.report())?;
         } else {
-            write_file(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), skipped, *verdict))?;
+            self.output.write(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), skipped, *verdict))?;
         }
         Ok(())
     }
@@ -298,11 +274,130 @@ impl Artifacts {
     pub(crate) fn add_remedies(&self, exploration: &ExplorationRecord, runs: &[RunRecord]) -> io::Result<()> {
         for cause in exploration.causes.iter().filter(|cause| !cause.remedy.is_empty()) {
             let point = cause.points[0];
-            let folder = self.folder.join(&exploration.points[point].folder);
-            update_report(&folder, |page| add_remedy_html(page, &runs[point + 1], &cause.remedy))?;
+            let folder = self.folder().join(&exploration.points[point].folder);
+            self.update_report(&folder, |page| add_remedy_html(page, &runs[point + 1], &cause.remedy))?;
         }
         Ok(())
     }
+
+    /// Writes the files of one run: all of them, or none.
+    pub(crate) fn write_run(&self, folder: &Path, run: RunFiles<'_>, keep: Keep) {
+        self.record_write(
+            self.try_write_run(folder, run, keep).inspect_err(|_| self.output.discard(folder, is_outdated)),
+        );
+    }
+
+    fn try_write_run(&self, folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
+        let RunFiles { record, observations, history, .. } = run;
+        self.write_record(folder, record, observations)?;
+        if keep == Keep::Minimal && record.verdict() == Verdict::Pass {
+            return Ok(());
+        }
+
+        self.output.write(&report_path(folder), render_report(record, observations, history, run.node_logs))?;
+        if keep == Keep::Failed && record.verdict() == Verdict::Pass {
+            return Ok(());
+        }
+
+        node_logs::write(&self.output, folder, run.node_logs)?;
+        self.output.write_with(&folder.join(HISTORY_FILE), &mut |file| write_history(file, run))
+    }
+
+    /// Updates a run's `run.json` and report after its verdict has changed.
+    pub(crate) fn update_record(&self, folder: &Path, record: &RunRecord) {
+        let written = self.write_record(folder, record, read_observations(folder).as_ref());
+        self.record_write(written.and_then(|()| self.update_report(folder, |page| rejudge_run_html(page, record))));
+    }
+
+    fn write_record(&self, folder: &Path, record: &RunRecord, observations: Option<&Observations>) -> io::Result<()> {
+        let file = RunFile::new(record, observations.map(|it| &it.ledger));
+        let json = serde_json::to_vec_pretty(&file.with_application(observations.map(|it| &it.application)))?;
+        self.output.write(&folder.join(RUN_FILE), json)
+    }
+
+    fn update_report(&self, folder: &Path, update: impl FnOnce(&str) -> Option<String>) -> io::Result<()> {
+        if page_name(folder) != REPORT_FILE {
+            return Ok(());
+        }
+        let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
+        let page = update(&page).ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
+        self.output.write(&report_path(folder), page)
+    }
+
+    /// Writes the scenario that repeats the run in `folder`, without its secrets. `head` has lines of comments.
+    pub(crate) fn write_drawn(&self, folder: &Path, head: &str, scenario: &Scenario) {
+        let text = mask_copy(&scenario.text_for_folder(folder), scenario, folder);
+        self.write(&folder.join(DRAWN_FILE), format!("{head}{text}"));
+    }
+
+    /// Writes a file that a process has left. Within the output folder, it is a result like any other.
+    pub(crate) fn write_result_file(&self, file: &ResultFile) {
+        let real_folder = fs::canonicalize(self.folder()).unwrap_or_else(|_| self.folder().to_owned());
+        self.record_write(match file.path.strip_prefix(real_folder) {
+            Ok(inner) => self.output.write_with_mode(&self.folder().join(inner), &file.contents, file.mode),
+            Err(_) => file.write(),
+        });
+    }
+
+    /// Returns a new folder for the nodes of the live run in `folder`.
+    pub(crate) fn lend_for_nodes(&self, folder: &Path) -> io::Result<PathBuf> {
+        let nodes = self.output.lend(&folder.join(NODES_FOLDER))?;
+        self.lent.lock().unwrap_or_else(PoisonError::into_inner).push(nodes.clone());
+        Ok(nodes)
+    }
+
+    /// Records the final logs of live runs. Call it when all nodes have ended.
+    pub(crate) fn take_back_from_nodes(&self) {
+        for nodes in self.lent.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+            self.record_write(self.output.take_back(&nodes));
+        }
+    }
+
+    /// Copies the results of a run from another output folder.
+    pub(crate) fn copy_run(&self, from: &Path, to: &Path) {
+        self.record_write(self.try_copy_run(from, to));
+    }
+
+    fn try_copy_run(&self, from: &Path, to: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(from).map_err(io_context("look into", from))? {
+            let entry = entry?;
+            let source = entry.path();
+            // Copy only regular files. Reading a named pipe could block forever.
+            if !source.is_file() {
+                continue;
+            }
+
+            if let Some(stem) = reproducer_stem(&source) {
+                self.output.copy(&source, &self.output.free_name(to, stem, REPRODUCER_EXTENSION)?)?;
+            } else if source.ends_with(HISTORY_FILE) {
+                // The history is large, and nobody edits it.
+                self.output.link_or_copy(&source, &to.join(HISTORY_FILE))?;
+            } else if layout::PER_RUN_FILES.iter().any(|name| source.ends_with(name)) {
+                self.output.copy(&source, &to.join(entry.file_name()))?;
+            }
+        }
+
+        for log in node_logs::files(from) {
+            self.output.copy(&log, &to.join(NODES_FOLDER).join(log.file_name().unwrap_or_default()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes earlier results, because their runs would look like a part of the new sweep.
+fn clear(output: &OutputFolder, inputs: &[&Path], needed: &[PathBuf], streams: &mut Streams<'_>) -> io::Result<()> {
+    let removed = output.clear(is_outdated, inputs, needed)?;
+    let runs = removed.iter().filter(|file| file.ends_with(RUN_FILE)).count();
+    if runs > 0 {
+        let runs = pluralize(runs as u64, "run");
+        writeln!(streams.err, "removed {runs} of an earlier invocation from {}", output.path().shown())?;
+    }
+    Ok(())
+}
+
+/// A reproducer has cost a search, and is useful without its run.
+fn is_outdated(file: &Path) -> bool {
+    reproducer_stem(file).is_none()
 }
 
 /// Selects the content of a sweep's summary files.
@@ -326,11 +421,6 @@ pub(crate) enum Keep {
     Minimal,
 }
 
-/// Writes the files of one run: all of them, or none.
-pub(crate) fn write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
-    try_write_run(folder, run, keep).inspect_err(|_| remove_run(folder))
-}
-
 /// Reads the ledger, the processes and the checks from the `run.json` of an application's run.
 pub(crate) fn read_observations(folder: &Path) -> Option<Observations> {
     #[derive(serde::Deserialize)]
@@ -342,45 +432,6 @@ pub(crate) fn read_observations(folder: &Path) -> Option<Observations> {
     let text = read_verbatim(&folder.join(RUN_FILE)).ok()?;
     let Stored { ledger, application } = serde_json::from_slice(text.as_bytes()).ok()?;
     Some(Observations { ledger, application, ..Observations::default() })
-}
-
-fn remove_run(folder: &Path) {
-    for file in PER_RUN_FILES {
-        // Ignore errors: most of the files do not exist, and a later invocation removes leftovers.
-        let _ = fs::remove_file(folder.join(file));
-    }
-    node_logs::files(folder).iter().for_each(|file| drop(fs::remove_file(file)));
-    let _ = fs::remove_dir(folder.join(node_logs::FOLDER));
-    let _ = fs::remove_dir(folder);
-}
-
-fn try_write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
-    let RunFiles { record, observations, history, .. } = run;
-    write_json(folder, record, observations)?;
-    if keep == Keep::Minimal && record.verdict() == Verdict::Pass {
-        return Ok(());
-    }
-    write_file(&report_path(folder), render_report(record, observations, history, run.node_logs))?;
-    if keep == Keep::Failed && record.verdict() == Verdict::Pass {
-        return Ok(());
-    }
-    node_logs::write(folder, run.node_logs)?;
-    write_history(&folder.join(HISTORY_FILE), run)
-}
-
-/// Updates a run's `run.json` and report after its verdict has changed.
-pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
-    write_json(folder, record, read_observations(folder).as_ref())?;
-    update_report(folder, |page| rejudge_run_html(page, record))
-}
-
-fn update_report(folder: &Path, update: impl FnOnce(&str) -> Option<String>) -> io::Result<()> {
-    if page_name(folder) != REPORT_FILE {
-        return Ok(());
-    }
-    let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
-    let page = update(&page).ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
-    write_file(&report_path(folder), page)
 }
 
 /// Returns the file to which links to a run lead: its report, or its record if [`Keep::Minimal`] has omitted that.
@@ -403,25 +454,9 @@ fn report_path(folder: &Path) -> PathBuf {
     folder.join(REPORT_FILE)
 }
 
-fn write_json(folder: &Path, record: &RunRecord, observations: Option<&Observations>) -> io::Result<()> {
-    make_folder(folder)?;
-    write_file(
-        &folder.join(RUN_FILE),
-        serde_json::to_vec_pretty(
-            &RunFile::new(record, observations.map(|it| &it.ledger))
-                .with_application(observations.map(|it| &it.application)),
-        )
-        .map_err(io::Error::other)?,
-    )
-}
-
 /// Writes a run's events. The header holds the trace hash and event count, so readers can detect a mismatched or
 /// truncated file.
-fn write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
-    try_write_history(path, run).map_err(io_context("write", path))
-}
-
-fn try_write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
+fn write_history(file: &File, run: RunFiles<'_>) -> io::Result<()> {
     let RunFiles { record, history, spool, .. } = run;
     let header = serde_json::json!({
         "clients": history.clients,
@@ -441,20 +476,10 @@ fn try_write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
         "trace_hash": record.trace_hash,
         "events": history.events.len() as u64 + history.forgotten.events,
     });
-    let mut lines = GzipJsonLines::new(File::create(path)?);
+    let mut lines = GzipJsonLines::new(file.try_clone()?);
     lines.write(&[header])?;
     match spool {
         Some(spool) => spool.copy_to(&mut lines.finish()?),
         None => lines.write_events(&Vec::from_iter(&history.events)).and_then(|()| lines.finish()).map(drop),
     }
-}
-
-/// Fails if `file` exists and `is_expected` rejects its content. `kind` names the expected type of file.
-pub(crate) fn check_overwrite(
-    file: &Path,
-    kind: &'static str,
-    is_expected: impl FnOnce(&str) -> bool,
-) -> Result<(), UsageError> {
-    let may_replace = !file.exists() || read_text(file).is_ok_and(|text| is_expected(&text));
-    if may_replace { Ok(()) } else { Err(UsageError::ReplacesOtherKind { file: file.to_owned(), kind }) }
 }

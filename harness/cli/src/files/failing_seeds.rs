@@ -10,12 +10,10 @@ use std::{
 use ferret_model::Scenario;
 use ferret_record::RunRecord;
 use ferret_search::{internal::seed_to_store, regressions, regressions::Entry};
+use toml_edit::{DocumentMut, Item};
 
 use crate::{
-    files::{
-        reading::read_text,
-        writing::{make_folder, write_file},
-    },
+    files::{reading::read_text, writing::rewrite},
     terminal::escape::Shown,
 };
 
@@ -35,18 +33,64 @@ pub(crate) fn save(records: &[RunRecord], scenarios: &[Scenario], err: &mut dyn 
     }
     for (path, fresh) in files {
         // An existing file was already validated when the scenarios were loaded.
-        let known = read_text(&path).ok();
-        let mut seeds = known.and_then(|text| regressions::parse_entries("", &text).ok()).unwrap_or_default();
+        let old = match read_text(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => regressions::render_entries(&[]),
+            old => old?,
+        };
+        let invalid = || io::Error::other(format!("{} has changed, and is no longer valid", path.shown()));
+        let mut seeds = regressions::parse_entries("", &old).map_err(|_| invalid())?;
         let known: Vec<u64> = seeds.iter().map(|one| one.seed).collect();
         let fresh: Vec<Entry> = fresh.into_iter().filter(|one| !known.contains(&one.seed)).collect();
         if fresh.is_empty() {
             continue;
         }
         let numbers: Vec<String> = fresh.iter().map(|one| one.seed.to_string()).collect();
-        seeds.extend(fresh);
-        make_folder(path.parent().unwrap_or(Path::new("")))?;
-        write_file(&path, regressions::render_entries(&seeds))?;
+        let text = if old == regressions::render_entries(&seeds) {
+            seeds.extend(fresh);
+            regressions::render_entries(&seeds)
+        } else {
+            append(&old, &fresh).ok_or_else(invalid)?
+        };
+        rewrite(&path, &text)?;
         writeln!(err, "kept in {}: seed {}", path.shown(), numbers.join(", "))?;
     }
     Ok(())
+}
+
+/// Adds seeds to a file that the user has edited, and keeps its comments.
+fn append(text: &str, fresh: &[Entry]) -> Option<String> {
+    let mut file: DocumentMut = text.parse().ok()?;
+    let added: DocumentMut = regressions::render_entries(fresh).parse().ok()?;
+    let added = added["seeds"].as_array()?;
+
+    match file.entry("seeds").or_insert(toml_edit::value(toml_edit::Array::new())) {
+        Item::ArrayOfTables(seeds) => {
+            seeds.extend(added.iter().filter_map(|seed| Some(seed.as_inline_table()?.clone().into_table())));
+        }
+        seeds => {
+            let seeds = seeds.as_array_mut()?;
+            added.iter().for_each(|seed| seeds.push_formatted(seed.clone()));
+        }
+    }
+    Some(file.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_seeds_keep_the_comments_of_the_user() {
+        let entry = |seed: u64| format!("{{ seed = {seed}, invariant = \"durability\", reason = \"lost\" }}");
+        let fresh = regressions::parse_entries("", &format!("version = 1\nseeds = [{}]", entry(9))).unwrap();
+        let list = format!("version = 1\nseeds = [\n  {}, # fixed in May\n]\n", entry(4));
+        let tables = "version = 1\n[[seeds]] # fixed in May\nseed = 4\ninvariant = 'durability'\nreason = 'lost'\n";
+
+        for old in [&list, tables] {
+            let text = append(old, &fresh).unwrap();
+            let seeds = regressions::parse_entries("", &text).unwrap();
+            assert_eq!(Vec::from_iter(seeds.iter().map(|entry| entry.seed)), [4, 9]);
+            assert!(text.contains("# fixed in May"), "{text}");
+        }
+    }
 }

@@ -14,12 +14,8 @@ use ferret_reports::internal::NodeLine;
 use ferret_sim::LogLine;
 use warren_collections::SharedSort;
 
-use crate::files::{
-    reading::read_verbatim,
-    writing::{make_folder, write_file},
-};
+use crate::files::{layout::NODES_FOLDER, reading::read_verbatim, writing::OutputFolder};
 
-pub(crate) const FOLDER: &str = "nodes";
 /// The largest cluster of a scenario.
 const NODES_MAX: u64 = 7;
 const ERROR: &str = "ERROR";
@@ -53,7 +49,7 @@ fn continues(entry: &NodeLine, line: &NodeLine) -> bool {
     has_same_origin && entry.level == ERROR && line.level == ERROR
 }
 
-pub(crate) fn write(run_folder: &Path, lines: &[NodeLine]) -> io::Result<()> {
+pub(crate) fn write(output: &OutputFolder, run_folder: &Path, lines: &[NodeLine]) -> io::Result<()> {
     let mut texts: BTreeMap<&str, String> = BTreeMap::new();
     for NodeLine { at_ns, node, level, text } in lines {
         let seconds = at_ns / NANOS_PER_SECOND;
@@ -61,10 +57,7 @@ pub(crate) fn write(run_folder: &Path, lines: &[NodeLine]) -> io::Result<()> {
         let text = text.trim_end().replace('\n', "\n\t");
         let _ = writeln!(texts.entry(node).or_default(), "{seconds}.{nanos:09} [{level}] {text}");
     }
-    texts.into_iter().try_for_each(|(node, text)| {
-        make_folder(&run_folder.join(FOLDER))?;
-        write_file(&path(run_folder, node), text)
-    })
+    texts.into_iter().try_for_each(|(node, text)| output.write(&path(run_folder, node), text))
 }
 
 /// Reads the files of [`write`]. A missing file has no lines.
@@ -80,11 +73,15 @@ pub(crate) fn read(run_folder: &Path, record: &RunRecord) -> Vec<NodeLine> {
 
 /// Lists the logs in a run's folder. Symlinks are not followed.
 pub(crate) fn files(run_folder: &Path) -> Vec<PathBuf> {
-    if !fs::symlink_metadata(run_folder.join(FOLDER)).is_ok_and(|folder| folder.is_dir()) {
+    if !fs::symlink_metadata(run_folder.join(NODES_FOLDER)).is_ok_and(|folder| folder.is_dir()) {
         return Vec::new();
     }
-    let paths = node_names().map(|node| path(run_folder, &node));
-    paths.filter(|path| fs::symlink_metadata(path).is_ok_and(|file| file.is_file())).collect()
+    paths(run_folder).filter(|path| fs::symlink_metadata(path).is_ok_and(|file| file.is_file())).collect()
+}
+
+/// Returns the path of each log that a run can have.
+pub(crate) fn paths(run_folder: &Path) -> impl Iterator<Item = PathBuf> {
+    node_names().map(|node| path(run_folder, &node))
 }
 
 fn parse(node: &str, text: &str) -> Vec<NodeLine> {
@@ -109,5 +106,5 @@ fn node_names() -> impl Iterator<Item = String> {
 }
 
 fn path(run_folder: &Path, node: &str) -> PathBuf {
-    run_folder.join(FOLDER).join(format!("{node}.log"))
+    run_folder.join(NODES_FOLDER).join(format!("{node}.log"))
 }

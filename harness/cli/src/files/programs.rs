@@ -15,7 +15,7 @@ use warren_types::text::quoted;
 use super::{
     layout::{DIFFERENCES_FOLDER, PROGRAMS_FILE},
     stored_runs::{StoredRunsError, read_json},
-    writing::{make_folder, write_file},
+    writing::OutputFolder,
 };
 
 /// A file name can have 255 bytes, and a long one is hard to type.
@@ -67,8 +67,8 @@ impl FirstPass {
         Err(StoredRunsError::OtherReleases { folder: folder.to_owned(), made, wanted: releases.to_owned() })
     }
 
-    pub(crate) fn write(&self, folder: &Path) -> io::Result<()> {
-        write_file(&folder.join(PROGRAMS_FILE), serde_json::to_vec(self).map_err(io::Error::other)?)
+    pub(crate) fn write(&self, output: &OutputFolder) -> io::Result<()> {
+        output.write(&output.path().join(PROGRAMS_FILE), serde_json::to_vec(self).map_err(io::Error::other)?)
     }
 }
 
@@ -110,24 +110,23 @@ pub(crate) fn write_difference(
     number: usize,
     comparison: &ReleaseComparison,
     against: &str,
-    out: &Path,
+    out: &OutputFolder,
 ) -> io::Result<()> {
     let ProgramFinding { difference, program, older_log, newer_log } = finding;
     let plain = difference.name.chars().map(|it| if it.is_ascii_alphanumeric() || it == '_' { it } else { '-' });
     let stem: String = plain.take(STEM_CHARACTERS_MAX).collect();
     difference.file = format!("{DIFFERENCES_FOLDER}/{number}-{}.toml", stem.trim_end_matches('-'));
-    let path = out.join(&difference.file);
+    let path = out.path().join(&difference.file);
     difference.replay = format!("ferret replay {}", quoted(&path.to_string_lossy()));
 
     // The outcomes are comments among the steps.
     let file =
         ProgramFile { against: against.to_owned(), cluster: program.setup, program: comparison.listing(difference) };
     let text = toml::to_string_pretty(&file).map_err(io::Error::other)?;
-    make_folder(&out.join(DIFFERENCES_FOLDER))?;
-    write_file(&path, format!("# {}\n{text}", difference.name))?;
+    out.write(&path, format!("# {}\n{text}", difference.name))?;
 
     let section = |name: &str, log: &[String]| format!("== {name}\n{}\n", log.join("\n"));
-    write_file(
+    out.write(
         &path.with_extension("log"),
         section(&comparison.older, older_log) + &section(&comparison.newer, newer_log),
     )

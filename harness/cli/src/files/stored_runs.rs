@@ -1,26 +1,19 @@
 //! Reads and validates the output folder of a sweep, for `ferret merge`, `gate --from` and `baseline`.
 
 use std::{
-    fs, io,
+    io,
     path::{Component, Path, PathBuf},
 };
 
 use ferret_record::RunRecord;
-use ferret_reports::{
-    SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict,
-    internal::{QueueTable, ReleaseComparison},
-};
+use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict, internal::QueueTable};
 use ferret_search::internal::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
 use crate::{
     commands::gate::unit_files::SweepFile,
     files::{
-        code_versions::CodeVersions,
-        compat, layout, node_logs, reading,
-        run_folder::check_history,
-        sweep_options::SweepOptions,
-        writing::{io_context, make_folder},
+        code_versions::CodeVersions, compat, layout, reading, run_folder::check_history, sweep_options::SweepOptions,
     },
     terminal::escape::Shown,
 };
@@ -100,21 +93,11 @@ pub(crate) fn read_queue_table(folder: &Path) -> Result<Option<QueueTable>, Stor
         queues: Option<QueueTable>,
     }
 
-    let file = folder.join("gate.json");
+    let file = folder.join(layout::GATE_FILE);
     if !file.exists() {
         return Ok(None);
     }
     Ok(read_json::<GateFile>(&file)?.queues)
-}
-
-/// Returns the comparison of two releases, if a gate has written one into `folder`.
-pub(crate) fn read_comparison(folder: &Path) -> Option<ReleaseComparison> {
-    #[derive(serde::Deserialize)]
-    struct GateFile {
-        against: Option<ReleaseComparison>,
-    }
-
-    read_json::<GateFile>(&folder.join("gate.json")).ok()?.against
 }
 
 /// Fails if the runs in `folder` used options that override their scenarios.
@@ -181,33 +164,4 @@ fn validate_references(sweep: &SweepRecord, path: &Path) -> Result<(), StoredRun
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoredRunsError> {
     let text = reading::read(path).map_err(|error| StoredRunsError::Unreadable { path: path.to_owned(), error })?;
     serde_json::from_slice(&text).map_err(|error| StoredRunsError::Malformed { path: path.to_owned(), error })
-}
-
-/// Copies a run's files. The history is large, so it is hard-linked if the file system allows it.
-pub(crate) fn copy_run(from: &Path, to: &Path) -> io::Result<()> {
-    make_folder(to)?;
-    for entry in fs::read_dir(from).map_err(io_context("look into", from))? {
-        let entry = entry?;
-        // Copy only regular files. Reading a named pipe could block forever.
-        if !fs::metadata(entry.path()).is_ok_and(|what| what.is_file()) {
-            continue;
-        }
-        let target = to.join(entry.file_name());
-        match fs::remove_file(&target) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_context("write", &target)(error)),
-            _ => {}
-        }
-        // Hard-link only the history. Other files may be rewritten later, which must not change the source folder.
-        let linked = entry.file_name() == "history.jsonl.gz" && fs::hard_link(entry.path(), &target).is_ok();
-        if !linked {
-            fs::copy(entry.path(), &target).map_err(io_context("write", &target))?;
-        }
-    }
-    for log in node_logs::files(from) {
-        let folder = to.join(node_logs::FOLDER);
-        make_folder(&folder)?;
-        let target = folder.join(log.file_name().unwrap_or_default());
-        fs::copy(&log, &target).map_err(io_context("write", &target))?;
-    }
-    Ok(())
 }

@@ -1,46 +1,90 @@
-//! Writes files and folders, with errors that name the operation and the path.
+//! The only code of this crate that writes or removes a file. It destroys no file of the user.
+//!
+//! - An [`OutputFolder`] records what Ferret writes into a folder, and replaces or removes only that.
+//! - A [`NamedFile`] is a single file, such as a baseline. It replaces only an earlier file of its kind.
+
+mod earlier_release;
+mod folder;
+mod lock;
+mod named_file;
+mod record;
 
 use std::{
-    error::Error,
-    fmt, fs,
-    fs::{File, OpenOptions},
+    fs,
+    fs::Permissions,
     io,
-    io::{ErrorKind, Write},
+    io::ErrorKind,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
-use ferret_app::internal::mask_copy;
-use ferret_model::Scenario;
+use tempfile::NamedTempFile;
 
+pub(crate) use self::{
+    folder::OutputFolder,
+    named_file::{Excerpt, NamedFile, rewrite},
+};
 use crate::terminal::escape::Shown;
 
+/// The permissions of a new file, before the umask.
+const FILE_MODE: u32 = 0o666;
+
+/// Ferret refuses to write, because a file would be lost.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Conflict {
+    #[error("{} would be replaced, but is not an earlier Ferret result", .0.shown())]
+    Unrelated(PathBuf),
+    #[error("{} would be replaced, but was changed after Ferret wrote it", .0.shown())]
+    Edited(PathBuf),
+    #[error("{} is a file or a link, and Ferret needs a folder of that name", .0.shown())]
+    NoFolder(PathBuf),
+    #[error("{} would be replaced, but is the report of another command", .0.shown())]
+    OtherReport(PathBuf),
+    #[error("{} is still needed, and --out {} would replace it", input.shown(), out.shown())]
+    Input { input: PathBuf, out: PathBuf },
+    #[error("{} exists and is not {kind}", file.shown())]
+    OtherKind { file: PathBuf, kind: &'static str },
+}
+
+impl Conflict {
+    pub(crate) fn of(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::Unrelated(_) | Self::Edited(_) | Self::NoFolder(_) => "name another folder with --out, or move it",
+            Self::OtherReport(_) | Self::Input { .. } => "name another folder with --out",
+            Self::OtherKind { .. } => "name another file, or remove it",
+        }
+    }
+}
+
+impl From<Conflict> for io::Error {
+    fn from(conflict: Conflict) -> Self {
+        Self::new(ErrorKind::AlreadyExists, conflict)
+    }
+}
+
 /// An I/O error with the operation and the path that caused it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {operation} {}: {source}", path.shown())]
 struct PathError {
     operation: &'static str,
     path: PathBuf,
-    error: io::Error,
-}
-
-impl fmt::Display for PathError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot {} {}: {}", self.operation, self.path.shown(), self.error)
-    }
-}
-
-impl Error for PathError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.error)
-    }
+    source: io::Error,
 }
 
 /// Returns a closure that adds the operation and the path to an I/O error.
 pub(crate) fn io_context(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), PathError { operation, path: path.to_owned(), error })
+    move |source| io::Error::new(source.kind(), PathError { operation, path: path.to_owned(), source })
 }
 
 /// Returns advice for a write error that the user can fix, or `None` for any other error.
 pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
+    if let Some(conflict) = Conflict::of(error) {
+        return Some(conflict.remedy());
+    }
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some("make room there, or name another place"),
         ErrorKind::ResourceBusy => Some("or name another place"),
@@ -49,52 +93,14 @@ pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
     }
 }
 
-/// Writes a file completely or not at all. If the disk is full, an existing file keeps its old content.
-pub(crate) fn write_file(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
-    let contents = contents.as_ref();
-    let written = match fs::symlink_metadata(path) {
-        Ok(old) if old.is_file() => replace(path, contents, &old),
-        // Write through symlinks and special files, because a rename would replace them.
-        Ok(_) => fs::write(path, contents),
-        Err(_) => fs::write(path, contents).inspect_err(|_| drop(fs::remove_file(path))),
-    };
-    written.map_err(io_context("write", path))
-}
-
-fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
-    let new = path.with_file_name(name);
-    // If no temporary file can be created in the folder, overwrite the file in place.
-    let Ok(mut file) = File::create_new(&new) else { return fs::write(path, contents) };
-    let written = file.write_all(contents).and_then(|()| file.set_permissions(old.permissions()));
-    written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
-}
-
-/// Returns the text for a copy of `scenario` in `folder`, without its secrets.
-pub(crate) fn copy_for_folder(scenario: &Scenario, folder: &Path) -> String {
-    mask_copy(&scenario.text_for_folder(folder), scenario, folder)
-}
-
-pub(crate) fn create_file(path: &Path) -> io::Result<File> {
-    File::create(path).map_err(io_context("write", path))
-}
-
 /// Creates `folder` and any missing parents.
 pub(crate) fn make_folder(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder).map_err(io_context("make the folder", folder))
 }
 
-/// Creates the parent folder of `path` and checks that the file is writable. Call this before slow work, to fail early.
-pub(crate) fn ensure_writable(path: &Path) -> io::Result<()> {
-    make_folder(path.parent().unwrap_or(Path::new("")))?;
-    let existing = fs::metadata(path);
-    // Do not test-open a pipe: closing it would signal end of file to its reader.
-    if existing.as_ref().is_ok_and(|what| !what.is_file() && !what.is_dir()) {
-        return Ok(());
-    }
-    OpenOptions::new().append(true).create(true).open(path).map_err(io_context("write", path))?;
-    if existing.is_ok() { Ok(()) } else { fs::remove_file(path).map_err(io_context("write", path)) }
+/// Creates a file that gets its real name when it is complete, so that a full disk leaves no partial file.
+fn temporary_file(folder: &Path, prefix: &str, mode: u32) -> io::Result<NamedTempFile> {
+    tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(mode)).tempfile_in(folder)
 }
 
 #[cfg(test)]
@@ -103,49 +109,15 @@ mod tests {
 
     #[test]
     fn write_errors_name_the_path_and_a_remedy() {
-        let folder = tempfile::tempdir().expect("a folder for the test");
-        let file = folder.path().join("file");
-        let below = file.join("below");
-        write_file(&file, "text").expect("it can be written");
-        for error in [
-            write_file(&below, "").expect_err("a file has nothing below it"),
-            make_folder(&below).expect_err("nor folders"),
-            ensure_writable(&below).expect_err("nor will it have"),
-            create_file(folder.path()).map(drop).expect_err("a folder is no file"),
-        ] {
-            assert_eq!(remedy(&error), Some("name another place"), "{error}");
-            assert!(error.to_string().contains(&*folder.path().to_string_lossy()), "{error}");
-        }
+        let file = NamedTempFile::new().expect("a file for the test");
+        let below = file.path().join("below");
+
+        let error = make_folder(&below).expect_err("a file has nothing below it");
+        assert_eq!(remedy(&error), Some("name another place"), "{error}");
+        assert!(error.to_string().contains(&*below.to_string_lossy()), "{error}");
+
         assert_eq!(remedy(&io::Error::from(ErrorKind::NotFound)), None, "the error has no path");
-        let full = io_context("write", &file)(io::Error::from(ErrorKind::StorageFull));
+        let full = io_context("write", &below)(io::Error::from(ErrorKind::StorageFull));
         assert_eq!(remedy(&full), Some("make room there, or name another place"), "{full}");
-    }
-
-    #[test]
-    fn overwriting_keeps_the_mode_and_leaves_no_temporary_file() {
-        use std::os::unix::fs::PermissionsExt;
-        let folder = tempfile::tempdir().expect("a folder for the test");
-        let file = folder.path().join("file");
-        let link = folder.path().join("link");
-        write_file(&file, "old").expect("it can be written");
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).expect("it is ours");
-        std::os::unix::fs::symlink(&file, &link).expect("a link is made");
-        for (path, text) in [(&file, "new"), (&link, "newer")] {
-            write_file(path, text).expect("it can be written");
-            assert_eq!(fs::read_to_string(&file).expect("it is there"), text);
-        }
-        assert_eq!(fs::metadata(&file).expect("it is there").permissions().mode() & 0o777, 0o640);
-        assert_eq!(fs::read_dir(folder.path()).expect("it is there").count(), 2);
-    }
-
-    #[test]
-    fn ensure_writable_neither_changes_nor_creates_the_file() {
-        let folder = tempfile::tempdir().expect("a folder for the test");
-        let old = folder.path().join("old");
-        let new = folder.path().join("deep/new");
-        write_file(&old, "text").expect("it can be written");
-        ensure_writable(&old).and_then(|()| ensure_writable(&new)).expect("both can be written");
-        assert_eq!(fs::read_to_string(&old).expect("it is there"), "text");
-        assert!(!new.exists() && new.parent().is_some_and(Path::exists));
     }
 }

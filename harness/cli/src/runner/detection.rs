@@ -5,7 +5,7 @@ use ferret_record::{Reason, RunRecord};
 use ferret_reports::Verdict;
 use warren::platform::Sabotage;
 
-use crate::files::{artifacts, artifacts::Artifacts};
+use crate::files::artifacts::Artifacts;
 
 /// The `--sabotage` value that plants the bug named by each scenario.
 pub(crate) const MATCHING: &str = "matching";
@@ -61,7 +61,7 @@ impl ExpectedDetection {
         if self.judge_all(records)
             && let Some(record) = records.last()
         {
-            artifacts.record_write(artifacts::update_record(&artifacts.run_folder(last, record.seed), record));
+            artifacts.update_record(&artifacts.run_folder(last, record.seed), record);
         }
     }
 

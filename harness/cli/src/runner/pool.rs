@@ -17,10 +17,9 @@ use warren::platform::Sabotage;
 
 use crate::{
     files::{
-        artifacts,
         artifacts::{Artifacts, Keep, RunFiles},
+        layout::DRAWN_FILE,
         node_logs,
-        writing::{copy_for_folder, write_file},
     },
     runner::{
         cutoff::{Cutoff, mark_interrupted},
@@ -199,7 +198,7 @@ impl<S: Simulate> Pool<'_, S> {
             changed |= self.expected_detection.judge_all(records);
         }
         if changed {
-            self.artifacts.record_write(artifacts::update_record(&jobs[last].folder, &records[last]));
+            self.artifacts.update_record(&jobs[last].folder, &records[last]);
         }
         records[last].verdict()
     }
@@ -233,7 +232,7 @@ impl<S: Simulate> Pool<'_, S> {
         let observations = first.observations.as_ref();
         let slowness = observations.and_then(|it| Slowness::of(job.scenario, &first.record, it, !it.has_reused));
         for file in first.observations.iter().flat_map(|observations| &observations.result_files) {
-            self.artifacts.record_write(file.write());
+            self.artifacts.write_result_file(file);
         }
 
         let run = RunFiles {
@@ -243,7 +242,7 @@ impl<S: Simulate> Pool<'_, S> {
             spool: first.spool.as_ref(),
             node_logs: &node_logs::of_run(&first.record, &first.log, &first.machines),
         };
-        self.artifacts.record_write(artifacts::write_run(&job.folder, run, self.keep));
+        self.artifacts.write_run(&job.folder, run, self.keep);
         if job.uses_swarm() {
             // The text in an application's record is masked, and cannot be run.
             let drawn = match first.observations.and_then(|observations| observations.drawn) {
@@ -252,8 +251,7 @@ impl<S: Simulate> Pool<'_, S> {
                 None => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
             };
             if drawn.text != job.scenario.text {
-                let copy = copy_for_folder(&drawn, &job.folder);
-                self.artifacts.record_write(write_file(&job.generated_scenario_path(), copy));
+                self.artifacts.write_drawn(&job.folder, "", &drawn);
             }
         }
         Some(JobResult { record: first.record, slowness })
@@ -281,7 +279,7 @@ impl Job<'_> {
 
     /// Returns the path for the scenario that the swarm generated.
     pub(crate) fn generated_scenario_path(&self) -> PathBuf {
-        self.folder.join("drawn.toml")
+        self.folder.join(DRAWN_FILE)
     }
 }
 

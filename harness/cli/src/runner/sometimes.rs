@@ -4,7 +4,7 @@ use ferret_model::Sometimes;
 use ferret_record::{Reason, RunRecord};
 use ferret_reports::{PlannedRun, Verdict};
 
-use crate::files::{artifacts, artifacts::Artifacts};
+use crate::files::artifacts::Artifacts;
 
 /// Checks the `sometimes` conditions of every scenario in a finished sweep, and rewrites changed records on disk.
 /// `records` is parallel to `plan`, and `folders` is indexed by scenario.
@@ -15,7 +15,7 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
         if judge(&mut seeds)
             && let Some(last) = seeds.last()
         {
-            artifacts.record_write(artifacts::update_record(&artifacts.run_folder(folder, last.seed), last));
+            artifacts.update_record(&artifacts.run_folder(folder, last.seed), last);
         }
     }
 }

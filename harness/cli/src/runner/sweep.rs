@@ -1,7 +1,7 @@
 //! Plans, partitions, runs and records a sweep: a set of scenarios, each run with a set of seeds. Used by `ferret run`
 //! and `ferret gate`.
 
-use std::{collections::BTreeSet, io, path::Path};
+use std::{collections::BTreeSet, io};
 
 use ferret_app::internal::CodeVersion;
 use ferret_engine::RunOptions;
@@ -24,7 +24,7 @@ use crate::{
     files::{
         artifacts::{Artifacts, Keep},
         build_id,
-        layout::{folder_names, seed_folder},
+        layout::{folder_names, run_folder},
         sweep_options::SweepOptions,
     },
     runner::{
@@ -339,7 +339,7 @@ pub(crate) fn run_entries(records: &[RunRecord], planned: &[PlannedRun], folders
     let run = |(record, run): (&RunRecord, &PlannedRun)| SweptRun {
         scenario: run.scenario,
         seed: run.seed,
-        folder: Path::new(&folders[run.scenario as usize]).join(seed_folder(run.seed)).display().to_string(),
+        folder: run_folder(&folders[run.scenario as usize], run.seed),
         verdict: record.verdict(),
         trace_hash: record.trace_hash.clone(),
     };
@@ -375,6 +375,11 @@ pub(crate) fn slice(text: &str) -> Result<Slice, ArgumentError> {
 )]
 pub(crate) struct TooManyRuns {
     runs: u64,
+}
+
+/// Fails if a command would make more than the maximum number of runs.
+pub(crate) fn check_run_count(runs: u64) -> Result<(), TooManyRuns> {
+    if runs > plan::RUNS_MAX as u64 { Err(TooManyRuns { runs }) } else { Ok(()) }
 }
 
 /// Plans the runs. If the sweep is `limited` and may stop early, interleaves the scenarios so that each gets some runs.

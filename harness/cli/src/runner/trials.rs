@@ -205,7 +205,11 @@ impl Trials<'_> {
         control: impl FnOnce(&mut Queue<J, R>),
     ) -> Result<(), LiveError> {
         let workers = Workers::new(self.workers.min(WORKERS_MAX), jobs).with_stack(STACK_BYTES);
-        workers.run_with_state(work, control).map_err(|source| LiveError::Io { what: "start a thread".into(), source })
+        let result = workers.run_with_state(work, control);
+
+        // A cluster that was kept for further runs has written to its logs until its worker ended.
+        self.artifacts.take_back_from_nodes();
+        result.map_err(|source| LiveError::Io { what: "start a thread".into(), source })
     }
 
     pub(crate) fn must_stop(&self) -> bool {
@@ -241,7 +245,7 @@ impl Trials<'_> {
 
         let files =
             RunFiles { record, observations: Some(&stored), history: &history, spool: None, node_logs: &node_logs };
-        self.artifacts.record_write(artifacts::write_run(&trial.folder, files, self.keep));
+        self.artifacts.write_run(&trial.folder, files, self.keep);
         Some(summarize_stacks(record, &stored.application.stacks))
     }
 
@@ -262,7 +266,8 @@ impl Trials<'_> {
                     None => kept.insert((broker, Runner::new(broker)?)),
                 };
                 let scenario = supported_scenario(trial.scenario, broker, self.app.is_some());
-                let nodes = trial.folder.join("nodes");
+                let nodes = self.artifacts.lend_for_nodes(&trial.folder);
+                let nodes = nodes.map_err(|source| LiveError::Io { what: "start the nodes".into(), source })?;
                 let run = LiveRun {
                     scenario: &scenario,
                     seed: trial.seed,
@@ -271,7 +276,9 @@ impl Trials<'_> {
                     stop: stop.flag(),
                     progress,
                 };
-                let LiveOutcome { mut record, history, mut observations, .. } = runner.execute_and_clean_up(run)?;
+                let outcome = runner.execute_and_clean_up(run);
+                self.artifacts.record_write(self.artifacts.output().take_back(&nodes));
+                let LiveOutcome { mut record, history, mut observations, .. } = outcome?;
                 if let Some(observations) = &mut observations {
                     let baseline = trial.reference.map(|flow| Baseline { flow, data: None });
                     compare_runs(&mut record, observations, &scenario, baseline);
@@ -296,7 +303,7 @@ impl Trials<'_> {
             spool: None,
             node_logs: &node_logs,
         };
-        self.artifacts.record_write(artifacts::write_run(&trial.folder, run, self.keep));
+        self.artifacts.write_run(&trial.folder, run, self.keep);
         Ok(FinishedRun { record, history, observations, node_logs })
     }
 }

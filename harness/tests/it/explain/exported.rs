@@ -18,7 +18,7 @@ fn an_export_never_overwrites_run_files() {
     fs::hard_link(path("run-1/told/seed-1/run.json"), path("second")).expect("a link is made");
     let before = fs::read(path("second")).expect("the run left it");
     let (code, output) = runs.call("export", &["run-1"], &["--format", "events", "--out", &path("second")]);
-    assert!(code == exit::USAGE && output.contains("DIR/second is one of 2 hard links to a file"), "{output}");
+    assert!(code == exit::USAGE && output.contains("DIR/second exists and is not an export"), "{output}");
     assert_eq!(fs::read(path("second")).expect("it is still there"), before);
     let (code, _) = runs.call("export", &["told.toml"], &["--format", "events", "--out", &path("told.toml")]);
     assert_eq!((code, fs::read_to_string(path("told.toml")).expect("it is there").as_str()), (exit::USAGE, SCENARIO));

@@ -4,10 +4,7 @@ use ferret_model::Scenario;
 use ferret_reports::Verdict;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::{
-    files::writing::write_file,
-    runner::{simulation, simulation::CannotSimulate},
-};
+use crate::runner::{simulation, simulation::CannotSimulate};
 
 const SCENARIO: &str = include_str!("../../../scenarios/services/demo/shop.toml");
 const SHOP: &str = include_str!("../../../scenarios/services/demo/shop.py");
@@ -22,9 +19,9 @@ impl Demo<'_, '_> {
     pub(super) fn run_application_stages(&mut self) -> Result<(), DemoError> {
         let [scenario, shop, minimal] = ["shop.toml", "shop.py", "shop.repro.toml"].map(|name| self.output_path(name));
         let with_mistake = |value| SHOP.replace("os.environ.get(\"MISTAKE\")", value);
-        write_file(&scenario, SCENARIO)?;
-        write_file(&self.output_path("amqp.py"), CLIENT)?;
-        write_file(&shop, with_mistake("\"ack-early\""))?;
+        self.output.write(&scenario, SCENARIO)?;
+        self.output.write(&self.output_path("amqp.py"), CLIENT)?;
+        self.output.write(&shop, with_mistake("\"ack-early\""))?;
         let [scenario, minimal] = [&scenario, &minimal].map(|path| path_to_string(path));
 
         self.announce_stage(
@@ -41,7 +38,7 @@ impl Demo<'_, '_> {
         self.announce_stage("Replay. The processes send the same bytes at the same virtual times.")?;
         self.run_command(&["replay", &minimal], Show::All, Verdict::Violated)?;
         self.announce_stage("Fix. We change shop.py, so that it acks after the work.")?;
-        write_file(&shop, with_mistake("None"))?;
+        self.output.write(&shop, with_mistake("None"))?;
         self.run_command(&["replay", &minimal], Show::All, Verdict::Pass)?;
         Ok(writeln!(self.streams.out, "\nfor your own application: ferret new shop --template services")?)
     }

@@ -3,7 +3,7 @@
 use ferret_reports::Verdict;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::files::{layout::REPORT_FILE, writing::write_file};
+use crate::files::layout::REPORT_FILE;
 
 const SCENARIO: &str = include_str!("../../../scenarios/services/demo/payments.toml");
 const WITH_KEY: &str = r#""--idempotency-key", "true""#;
@@ -16,14 +16,14 @@ impl Demo<'_, '_> {
         let found = path_to_string(&self.output_path("found"));
         let fixed = path_to_string(&self.output_path("fixed"));
 
-        write_file(&file, SCENARIO.replace(WITH_KEY, WITHOUT_KEY))?;
+        self.output.write(&file, SCENARIO.replace(WITH_KEY, WITHOUT_KEY))?;
         self.announce_stage(
             "Find. A worker takes orders from a queue, charges each one over HTTP, and then acks it. It retries after \
              every error, and passes its test without faults. Ferret breaks each message and each request in turn.",
         )?;
         self.run_command(&["explore", &scenario, "--out", &found], Show::All, Verdict::Violated)?;
 
-        write_file(&file, SCENARIO)?;
+        self.output.write(&file, SCENARIO)?;
         self.announce_stage(
             "Fix. The worker now sends an idempotency key, so a repeated request charges nothing. Ferret tries every \
              failure point again.",

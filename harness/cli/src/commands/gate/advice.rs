@@ -1,9 +1,6 @@
 //! Runs the failed cells of a table again with changed files, and writes the files that have helped.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use ferret_bridge::internal::SurveyError;
 use ferret_engine::RunOptions;
@@ -22,9 +19,8 @@ use ferret_search::{
 use super::more_seeds::MoreSeeds;
 use crate::{
     files::{
-        layout::{ADVICE_CONF, ADVICE_DEFINITIONS, ADVICE_FOLDER},
+        layout::{ADVICE_CONF, ADVICE_DEFINITIONS},
         paths::read_source,
-        writing::{make_folder, write_file},
     },
     runner::{
         broker::{BrokerOption, Refusal},
@@ -60,8 +56,6 @@ enum RoundError {
     Skipped,
     #[error("the budget was spent, or the gate was interrupted")]
     Stopped,
-    #[error("{} exists, and Ferret has not written it", .0.display())]
-    FileExists(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -153,15 +147,12 @@ impl<S: Simulate> Adviser<'_, S> {
 
     /// Returns the paths of the written files, relative to the output folder.
     fn write(&self, files: &ChangedFiles) -> Result<Vec<String>, RoundError> {
-        let out = self.runner.artifacts.folder();
-        if let Some((name, _)) = changed_files(files).find(|(name, _)| out.join(name).symlink_metadata().is_ok()) {
-            return Err(RoundError::FileExists(out.join(name)));
-        }
+        let output = self.runner.artifacts.output();
+        changed_files(files).try_for_each(|(name, _)| output.check(&output.path().join(name)))?;
 
         let mut written = Vec::new();
         for (name, text) in changed_files(files) {
-            make_folder(&out.join(ADVICE_FOLDER))?;
-            write_file(&out.join(name), text)?;
+            output.write(&output.path().join(name), text)?;
             written.push(name.to_owned());
         }
         Ok(written)

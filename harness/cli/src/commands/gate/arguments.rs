@@ -15,11 +15,7 @@ use crate::{
     commands::options::sabotage_parser,
     error::{argument::ArgumentError, usage::UsageError},
     files::{artifacts::Keep, cluster_options::ClusterOptions},
-    runner::{
-        broker::{BrokerName, BrokerOption},
-        hold::HoldArg,
-        sweep,
-    },
+    runner::{broker::BrokerOption, hold::HoldArg, sweep},
     terminal::streams::MessageFormat,
 };
 
@@ -193,16 +189,6 @@ impl GateArgs {
 
     pub(super) fn older_version(&self) -> Option<&Path> {
         self.upgrade_from.as_deref().or(self.from.as_deref().filter(|from| names_rabbitmq(from)))
-    }
-
-    pub(super) fn check_options_of_comparison(&self) -> Result<(), UsageError> {
-        if self.sabotage.is_some() {
-            return Err(UsageError::AgainstWith("--sabotage"));
-        }
-        if self.broker.broker == Some(BrokerName::Warren) {
-            return Err(UsageError::AgainstWith("--broker warren: write `--against warren`"));
-        }
-        Ok(())
     }
 
     pub(super) fn check_options_of_stored_runs(&self) -> Result<(), UsageError> {

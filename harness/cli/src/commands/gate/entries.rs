@@ -40,8 +40,8 @@ use crate::{
 };
 
 /// One scenario of an entry.
-pub(crate) struct Task<'a> {
-    pub(super) entry: &'a Entry,
+pub(crate) struct Task {
+    pub(super) entry: Entry,
     pub(super) scenario: Scenario,
     /// The name of its units, which is unique in the gate.
     pub(super) name: String,
@@ -53,12 +53,12 @@ pub(crate) struct Task<'a> {
 }
 
 /// Loads the entries' scenarios, and names them apart from the `simulated` ones. Fails if any is invalid.
-pub(crate) fn load<'a>(
-    entries: &'a [Entry],
+pub(super) fn load(
+    entries: &[Entry],
     simulated: &[Scenario],
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> Result<Vec<Task<'a>>, CommandError> {
+) -> Result<Vec<Task>, CommandError> {
     let mut tasks = Vec::new();
     for entry in entries {
         let mut selection = match &entry.mode {
@@ -78,7 +78,7 @@ pub(crate) fn load<'a>(
         };
         let command = if let Mode::Live { command, .. } = &entry.mode { &command[..] } else { &[] };
         let task = |scenario: Scenario| Task {
-            entry,
+            entry: entry.clone(),
             name: format!("{}.{}", scenario.name, suffix(&scenario)),
             input_hash: text_hash(&format!("{settings}{}", scenario.text)),
             code: CodeVersion::of(&scenario, command),
@@ -93,9 +93,9 @@ pub(crate) fn load<'a>(
 }
 
 /// Returns the broker of each task. If any task cannot run in full, reports why and fails.
-pub(crate) fn brokers(
+pub(super) fn brokers(
     policy: &Policy,
-    tasks: &mut [Task<'_>],
+    tasks: &mut [Task],
     simulate: &impl Simulate,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
@@ -103,13 +103,13 @@ pub(crate) fn brokers(
     let mut brokers = Vec::new();
     let mut errors = Vec::new();
     for task in tasks {
-        let broker = match broker_arg(task.entry, &task.scenario).broker(Commands::default(), None) {
+        let broker = match broker_arg(&task.entry, &task.scenario).broker(Commands::default(), None) {
             Err(BrokerError::Io(error)) => return Err(error.into()),
             broker => broker,
         };
         let mut obstacles = broker.as_ref().map_or_else(|why| vec![why.to_string()], |broker| task.obstacles(broker));
         if obstacles.is_empty() && task.needs_virtual_time() {
-            let prepared = virtual_broker(task.entry).prepare_for_exploration(&mut task.scenario, simulate);
+            let prepared = virtual_broker(&task.entry).prepare_for_exploration(&mut task.scenario, simulate);
             obstacles.extend(prepared.err().map(|why| why.to_string()));
         }
         errors.extend(obstacles.into_iter().map(|message| FileError {
@@ -147,11 +147,15 @@ fn broker_arg(entry: &Entry, scenario: &Scenario) -> BrokerArg {
     }
 }
 
-impl Task<'_> {
+impl Task {
+    /// Returns the number of its live runs, or 1 for an exploration.
+    pub(super) fn unit_count(&self) -> u64 {
+        if let Mode::Live { repeat, .. } = self.entry.mode { repeat.into() } else { 1 }
+    }
+
     /// Returns the task's units, without results.
     pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
-        let count = if let Mode::Live { repeat, .. } = self.entry.mode { repeat } else { 1 };
-        (1..=u64::from(count)).map(move |seed| Unit {
+        (1..=self.unit_count()).map(move |seed| Unit {
             name: self.name.clone(),
             seed,
             path: self.scenario.path.clone(),
@@ -165,7 +169,7 @@ impl Task<'_> {
 
     /// Returns the options of `ferret live` or `ferret run` that select the broker, after a space.
     pub(super) fn broker_options(&self) -> &'static str {
-        match broker_arg(self.entry, &self.scenario) {
+        match broker_arg(&self.entry, &self.scenario) {
             BrokerArg::RabbitMq => " --broker rabbitmq",
             _ if self.scenario.uses_rabbitmq() => " --broker warren",
             _ => "",

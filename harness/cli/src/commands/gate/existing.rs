@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io, iter,
+    iter,
     path::Path,
 };
 
@@ -19,12 +19,11 @@ use warren_types::text::quoted;
 use super::{entries::Task, unit_files};
 use crate::{
     files::{
-        artifacts::{Artifacts, update_record},
+        artifacts::Artifacts,
         build_id,
-        layout::folder_names,
+        layout::{DRAWN_FILE, folder_names},
         stored_runs,
         stored_runs::{StoredRuns, StoredRunsError},
-        writing::{copy_for_folder, write_file},
     },
     runner::{
         sometimes, sweep,
@@ -51,7 +50,7 @@ pub(super) fn unknown_code_note(
     stored: &StoredRuns,
     from: &Path,
     scenarios: &[Scenario],
-    tasks: &[Task<'_>],
+    tasks: &[Task],
 ) -> Option<String> {
     let has_code = scenarios.iter().any(Scenario::has_processes) || tasks.iter().any(|task| task.code.is_some());
     let is_older = stored.applications.is_empty() && stored.sweep.build != build_id::build_label();
@@ -113,7 +112,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
         };
         artifacts.code().insert(&folders[scenario], applications.get(folder_of(index)).cloned());
         let to = artifacts.run_folder(&folders[scenario], planned.seed);
-        artifacts.record_write(stored_runs::copy_run(&from.join(&earlier.runs[index].folder), &to));
+        artifacts.copy_run(&from.join(&earlier.runs[index].folder), &to);
         records.push(made[index].clone());
         present.push(*planned);
     }
@@ -139,7 +138,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
 /// Gives each of `units` its result from `earlier`, unless its input has changed, and copies its files. Returns a
 /// note for each application that has changed.
 pub(super) fn import_units(
-    tasks: &[Task<'_>],
+    tasks: &[Task],
     units: &mut [Unit],
     stored: &StoredRuns,
     from: &Path,
@@ -158,7 +157,7 @@ pub(super) fn import_units(
                     unit.state = made.state.clone();
                     unit.runs = made.runs.clone();
                     unit_files::copy(unit, from, to);
-                    to.record_write(relocate_reproducers(task, unit, to));
+                    relocate_reproducers(task, unit, to);
                 }
                 Some(_) => unit.state = UnitState::Edited,
                 None => {}
@@ -170,15 +169,15 @@ pub(super) fn import_units(
 
 /// Writes the scenario of each run of an exploration again. The copies refer to the application by a path from the
 /// shard's folder, which may be on another machine.
-fn relocate_reproducers(task: &Task<'_>, unit: &mut Unit, to: &Artifacts) -> io::Result<()> {
-    let UnitState::Explored { exploration, .. } = &mut unit.state else { return Ok(()) };
+fn relocate_reproducers(task: &Task, unit: &mut Unit, to: &Artifacts) {
+    let UnitState::Explored { exploration, .. } = &mut unit.state else { return };
     let timelines = iter::once(&[][..]).chain(exploration.points.iter().map(|point| &point.steps[..]));
     for (run, steps) in unit.runs.iter_mut().zip(timelines) {
         // Another build may have written steps that this one does not know.
         let Ok(scenario) = task.scenario.with_steps(steps, run.seed) else { continue };
         let folder = to.run_folder(&run.scenario.name, run.seed);
-        let file = folder.join("drawn.toml");
-        write_file(&file, copy_for_folder(&scenario, &folder))?;
+        let file = folder.join(DRAWN_FILE);
+        to.write_drawn(&folder, "", &scenario);
         let verb = if exploration.broker.is_some() { "live" } else { "run" };
         let command = format!("ferret {verb} {}{}", quoted(&file.to_string_lossy()), task.broker_options());
         for cause in exploration.causes.iter_mut().filter(|cause| cause.reproduce == run.replay) {
@@ -188,7 +187,6 @@ fn relocate_reproducers(task: &Task<'_>, unit: &mut Unit, to: &Artifacts) -> io:
             warning.reproduce.clone_from(&command);
         }
         run.replay = command;
-        update_record(&folder, run)?;
+        to.update_record(&folder, run);
     }
-    Ok(())
 }

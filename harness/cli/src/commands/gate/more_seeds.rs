@@ -20,8 +20,8 @@ use ferret_search::{
 
 use crate::{
     files::{
-        artifacts::{Artifacts, Keep, RunFiles, write_run},
-        layout::{folder_names, seed_folder},
+        artifacts::{Artifacts, Keep, RunFiles},
+        layout::{folder_names, run_folder},
         node_logs,
     },
     runner::{
@@ -155,11 +155,11 @@ impl<S: Simulate> MoreSeeds<'_, S> {
             let entry = SweptRun {
                 scenario: number,
                 seed,
-                folder: format!("{}/{}", folders[number as usize], seed_folder(seed)),
+                folder: run_folder(&folders[number as usize], seed),
                 verdict: run.record.verdict(),
                 trace_hash: run.record.trace_hash.clone(),
             };
-            self.artifacts.record_write(write_run(&self.artifacts.folder_of(&entry), files, self.keep));
+            self.artifacts.write_run(&self.artifacts.folder_of(&entry), files, self.keep);
             Some((entry, slim(run.record)))
         });
         made.into_iter().flatten().collect()

@@ -16,13 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{
-    files::{
-        artifacts::{Artifacts, update_record},
-        code_versions::CodeVersions,
-        layout::seed_folder,
-        stored_runs::copy_run,
-        sweep_options::SweepOptions,
-    },
+    files::{artifacts::Artifacts, code_versions::CodeVersions, layout::run_folder, sweep_options::SweepOptions},
     runner::sometimes,
 };
 
@@ -134,7 +128,7 @@ pub(crate) fn skipped(sweep: &SweepRecord, units: &[Unit]) -> Vec<SkippedRun> {
 /// Copies the files of a unit's runs from the output folder `from`.
 pub(crate) fn copy(unit: &Unit, from: &Path, to: &Artifacts) {
     for folder in unit.runs.iter().map(folder_of) {
-        to.record_write(copy_run(&from.join(&folder), &to.folder().join(&folder)));
+        to.copy_run(&from.join(&folder), &to.folder().join(&folder));
     }
 }
 
@@ -146,11 +140,11 @@ pub(crate) fn judge_sometimes(units: &mut [Unit], artifacts: &Artifacts) {
         if sometimes::judge(&mut runs)
             && let Some(last) = runs.last()
         {
-            artifacts.record_write(update_record(&artifacts.folder().join(folder_of(last)), last));
+            artifacts.update_record(&artifacts.folder().join(folder_of(last)), last);
         }
     }
 }
 
 fn folder_of(run: &RunRecord) -> String {
-    format!("{}/{}", run.scenario.name, seed_folder(run.seed))
+    run_folder(&run.scenario.name, run.seed)
 }

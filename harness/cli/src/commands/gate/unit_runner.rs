@@ -61,7 +61,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
     /// Runs the units of `task` that are in this partition, and stores their results in `units`.
     pub(super) fn run(
         &self,
-        task: &Task<'_>,
+        task: &Task,
         broker: &Broker,
         units: &mut [Unit],
         streams: &mut Streams<'_>,
@@ -86,7 +86,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
 
     fn run_live(
         &self,
-        task: &Task<'_>,
+        task: &Task,
         broker: &Broker,
         command: &[String],
         units: &mut [&mut Unit],
@@ -125,7 +125,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
 
     fn explore(
         &self,
-        task: &Task<'_>,
+        task: &Task,
         backend: Backend<'_>,
         depth: u8,
         budget: Option<Duration>,
@@ -215,7 +215,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
     }
 }
 
-fn rerun_command(task: &Task<'_>, command: &[String], seed: u64) -> String {
+fn rerun_command(task: &Task, command: &[String], seed: u64) -> String {
     let mut words = vec![format!("ferret live {} --seed {seed}{}", quoted(&task.scenario.path), task.broker_options())];
     words.extend(command.first().map(|_| "--".to_owned()));
     words.extend(command.iter().map(|word| quoted(word)));

@@ -6,7 +6,7 @@ use ferret_search::hunt::{ControlSummary, HuntResult};
 use warren::platform::Sabotage;
 use warren_collections::SharedSort;
 
-use crate::files::{reading::read_verbatim, writing::write_file};
+use crate::files::{reading::read_verbatim, writing::rewrite};
 
 /// The marker lines that enclose the table.
 const BEGIN: &str = "<!-- ferret hunt: begin -->";
@@ -100,7 +100,7 @@ pub(crate) fn check_markers(path: &Path) -> io::Result<()> {
 pub(crate) fn write(path: &Path, table: &str) -> io::Result<()> {
     let text = read_verbatim(path)?;
     match replace_table(&text, table) {
-        Some(text) => write_file(path, text),
+        Some(text) => rewrite(path, &text),
         None => check_markers(path),
     }
 }

@@ -20,15 +20,15 @@ use ferret_search::{
 };
 use warren_collections::SharedSort;
 
-use super::{MergeArgs, MergeFailure, join_code};
+use super::{MergeArgs, MergeFailure, create_output, join_code};
 use crate::{
     commands::explore::{print_result, sweep_record, write_result},
     error::CommandResult,
     files::{
-        artifacts::{Artifacts, update_record},
-        layout::{PART_FILE, seed_folder},
+        artifacts::Artifacts,
+        layout::{PART_FILE, run_folder},
         paths::Selection,
-        stored_runs::{StoredRuns, StoredRunsError, copy_run, read_json},
+        stored_runs::{StoredRuns, StoredRunsError, read_json},
     },
     runner::explorer::{
         self,
@@ -80,17 +80,16 @@ pub(super) fn merge(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Strea
         return Err(MergeFailure::from(PartsError::Scenario(args.runs[0].clone())).into());
     };
 
-    let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
-    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
+    let artifacts = create_output(args, stored, streams)?;
     *artifacts.code() = code;
     let with_faults = evidence.points.iter_mut().map(|planned| (Some(&planned.point), &mut planned.run));
     for (point, run) in iter::once((None, &mut evidence.without_faults)).chain(with_faults) {
         let Some(run) = run else { continue };
         let folder = artifacts.run_folder(&run.scenario.name, run.seed);
-        artifacts.record_write(copy_run(&sources[&run.scenario.name], &folder));
+        artifacts.copy_run(&sources[&run.scenario.name], &folder);
         if let Some(original) = &original {
             let base = explorer::base_of_run(original, evidence.plan.has_shortcuts && point.is_some());
-            artifacts.record_write(base.and_then(|base| relocate(run, point, &base, &folder)));
+            artifacts.record_write(base.and_then(|base| relocate(run, point, &base, &folder, &artifacts)));
         }
     }
 
@@ -164,7 +163,7 @@ fn read_evidence(folder: &Path, part: &StoredRuns) -> Result<Evidence, StoredRun
 
     // The names become folders of the output, and only the folders in `sweep.json` have been validated.
     let mut runs = part.records.iter().zip(&part.sweep.runs);
-    let has_valid_names = runs.all(|(run, it)| it.folder == format!("{}/{}", run.scenario.name, seed_folder(run.seed)));
+    let has_valid_names = runs.all(|(run, it)| it.folder == run_folder(&run.scenario.name, run.seed));
     if !has_valid_names || !evidence.attach(&part.records) {
         return Err(StoredRunsError::Modified(folder.to_owned()));
     }
@@ -185,8 +184,15 @@ fn find_original(run: &RunRecord, recorded: Option<&Scenario>) -> Option<Scenari
 }
 
 /// Makes a copied run repeatable from `folder`. Its saved scenario has paths that are relative to its old folder.
-fn relocate(run: &mut RunRecord, point: Option<&Point>, original: &Scenario, folder: &Path) -> io::Result<()> {
-    explorer::save(&explorer::derive(original, run.scenario.name.clone(), point, run.seed)?, folder)?;
+fn relocate(
+    run: &mut RunRecord,
+    point: Option<&Point>,
+    original: &Scenario,
+    folder: &Path,
+    artifacts: &Artifacts,
+) -> io::Result<()> {
+    explorer::save(&explorer::derive(original, run.scenario.name.clone(), point, run.seed)?, folder, artifacts);
     run.replay = format!("ferret run {}", explorer::quoted_scenario_file(folder));
-    update_record(folder, run)
+    artifacts.update_record(folder, run);
+    Ok(())
 }

@@ -16,9 +16,9 @@ use ferret_search::internal::{
 use ferret_text::internal::toml_writer;
 use warren_types::text::quoted;
 
-use super::{Search, Shrunk, prepare_reproducer, unshrinkable_reason};
+use super::{ReproducerFile, Search, Shrunk, prepare_reproducer, unshrinkable_reason};
 use crate::{
-    files::{build_id::build_id, writing::write_file},
+    files::build_id::build_id,
     runner::{
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
@@ -38,7 +38,7 @@ impl Search<'_> {
         simulate: &CpuMeter<'_, S>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
-        out: &Path,
+        out: &ReproducerFile<'_>,
     ) -> io::Result<Shrunk> {
         let name = &self.scenario.name;
         let seed = self.seed;
@@ -89,7 +89,7 @@ impl Search<'_> {
         let style = streams.out_style;
         writeln!(streams.out, "{}", style.bad(&wrapped("  still violated: ", &failure.reason, style.width)))?;
         steps.iter().try_for_each(|step| writeln!(streams.out, "  {step}"))?;
-        let file = quoted(&out.shown());
+        let file = quoted(&out.path().shown());
         if runner.has_stopped && !interrupt.asked() {
             writeln!(streams.out, "  the budget is spent; to continue: ferret shrink {file} --budget 10m")?;
         }
@@ -124,8 +124,14 @@ impl Search<'_> {
             .ok_or_else(|| io::Error::other("a shrunk timeline is not valid"))
     }
 
-    fn write_reproducer(&self, scenario: &Scenario, goal: &str, trace_hash: &str, out: &Path) -> io::Result<()> {
-        let folder = out.parent().unwrap_or(Path::new(""));
+    fn write_reproducer(
+        &self,
+        scenario: &Scenario,
+        goal: &str,
+        trace_hash: &str,
+        out: &ReproducerFile<'_>,
+    ) -> io::Result<()> {
+        let folder = out.path().parent().unwrap_or(Path::new(""));
         let mut text = scenario.text_for_folder(folder) + "\n[repro]\n";
         let programs = programs_hash(scenario);
         let values = [goal, trace_hash, build_id(), &programs, self.found_by];
@@ -142,9 +148,9 @@ impl Search<'_> {
         let faults = pluralize(scenario.steps.len() as u64, "fault");
         let text = mask_copy(&text, scenario, folder);
         // The hash is that of the text as it is loaded, with its secrets.
-        let loaded = unmask_copy(text.clone(), out, crate::files::paths::read_source);
+        let loaded = unmask_copy(text.clone(), out.path(), crate::files::paths::read_source);
         let hash = Repro::hash_of(loaded.as_deref().unwrap_or(&text));
-        write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
+        out.write(&format!("# Violates {goal} with {faults}.\n"), &format!("{text}text-hash = \"{hash}\"\n"))
     }
 }
 

@@ -113,7 +113,7 @@ fn work<'a>(explorer: &Explorer<'a>, runner: &mut KeptRunner<'a>, job: Job) -> R
 
     let trial = explorer.trial(&scenario, reference.as_deref());
     let run = trials.run_one(&trial, runner, &progress)?;
-    trials.artifacts.record_write(save(&scenario, &trial.folder));
+    save(&scenario, &trial.folder, trials.artifacts);
     Ok(match index {
         Some(index) => Done::Point { index, run },
         None => Done::WithoutFaults(run),

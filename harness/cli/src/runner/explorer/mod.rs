@@ -21,15 +21,12 @@ use warren_types::text::quoted;
 use self::{execution::Report, record::Scope};
 use crate::{
     files::{
-        layout::PART_FILE,
-        writing::{copy_for_folder, make_folder, write_file},
+        artifacts::Artifacts,
+        layout::{DRAWN_FILE, PART_FILE},
     },
     runner::trials::{Backend, Trial, Trials},
     terminal::streams::Streams,
 };
-
-/// The file in a run's folder that repeats the run.
-const SCENARIO_FILE: &str = "drawn.toml";
 
 pub(crate) struct Explorer<'a> {
     /// Its timeline is not used.
@@ -69,7 +66,7 @@ impl<'a> Explorer<'a> {
         if self.slice.is_some() {
             let artifacts = self.trials.artifacts;
             let file = artifacts.folder().join(PART_FILE);
-            artifacts.record_write(evidence.store().and_then(|json| write_file(&file, json)));
+            artifacts.record_write(evidence.store().and_then(|json| artifacts.output().write(&file, json)));
         }
 
         let mut exploration = evidence.into_exploration(self.scenario, self.slice.map_or(Scope::Whole, Scope::Part));
@@ -149,15 +146,13 @@ pub(crate) fn derive(scenario: &Scenario, name: String, point: Option<&Point>, s
 }
 
 /// Writes the scenario of a run into its folder.
-pub(crate) fn save(scenario: &Scenario, folder: &Path) -> io::Result<()> {
-    make_folder(folder)?;
+pub(crate) fn save(scenario: &Scenario, folder: &Path, artifacts: &Artifacts) {
     let point = ferret_text::visible::escape_line(&scenario.description);
-    let text = format!("# Written by `ferret explore`: {point}.\n\n{}", copy_for_folder(scenario, folder));
-    write_file(&folder.join(SCENARIO_FILE), text)
+    artifacts.write_drawn(folder, &format!("# Written by `ferret explore`: {point}.\n\n"), scenario);
 }
 
 pub(crate) fn quoted_scenario_file(folder: &Path) -> String {
-    quoted(&folder.join(SCENARIO_FILE).to_string_lossy())
+    quoted(&folder.join(DRAWN_FILE).to_string_lossy())
 }
 
 /// Replaces the timeline with a point's steps. A run passes if it does not reach them, but a saved copy does not.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use warren_collections::{CollectTree, SharedSort};
 
 use super::Exploration;
-use crate::{files::layout::seed_folder, terminal::assertions};
+use crate::{files::layout::run_folder, terminal::assertions};
 
 const NO_STACKS: &str = "no stack was taken: the command that reproduces the failure prints them";
 
@@ -262,7 +262,7 @@ fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
         fault: point.fault.alias().to_owned(),
         steps: point.timeline(),
         verdict: if is_unreached { Verdict::Vacuous } else { run.verdict() },
-        folder: format!("{}/{}", run.scenario.name, seed_folder(run.seed)),
+        folder: run_folder(&run.scenario.name, run.seed),
     }
 }
 

@@ -90,7 +90,7 @@ impl<'a> Programs<'a> {
 
     /// Writes the files of the programs, and returns their results.
     pub(crate) fn finish(&mut self, artifacts: &Artifacts) -> ReleaseComparison {
-        artifacts.record_write(self.first_pass.write(artifacts.folder()));
+        artifacts.record_write(self.first_pass.write(artifacts.output()));
 
         let releases = &self.against.releases;
         let mut comparison = releases.blank_comparison();
@@ -104,7 +104,7 @@ impl<'a> Programs<'a> {
             (difference.standing == DifferenceStanding::Accepted, difference.rank, difference.name.clone())
         });
         for (number, finding) in (1..).zip(&mut self.found.findings) {
-            let written = write_difference(finding, number, &comparison, releases.older_name(), artifacts.folder());
+            let written = write_difference(finding, number, &comparison, releases.older_name(), artifacts.output());
             artifacts.record_write(written);
             comparison.differences.push(finding.difference.clone());
         }

@@ -10,8 +10,8 @@ use std::{
     fs,
     fs::{File, OpenOptions, TryLockError},
     io,
-    io::{ErrorKind, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    io::{ErrorKind, Read},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process,
 };
@@ -19,38 +19,44 @@ use std::{
 use ferret_live::mask_passwords;
 use warren_types::text::quoted;
 
-use crate::files::writing::io_context;
+use super::{Conflict, io_context};
 
 const LOCK_FILE: &str = ".ferret.lock";
+/// How the text of a lock file begins.
+const HOLDER_START: &str = "`ferret";
 /// The maximum length of the lock holder's command line in error messages.
 const COMMAND_CHARACTERS_MAX: usize = 200;
 
 /// An exclusive lock on an output folder, released on drop.
 #[derive(Debug)]
-pub(crate) struct OutLock {
+pub(super) struct FolderLock {
     path: PathBuf,
     /// Closing this file releases the lock.
     _file: File,
 }
 
-impl OutLock {
+impl FolderLock {
     /// Returns whether the lock file still exists. If not, the folder was removed or emptied.
-    pub(crate) fn file_exists(&self) -> bool {
+    pub(super) fn file_exists(&self) -> bool {
         self.path.exists()
     }
 
-    /// Locks `folder`, which must exist. Returns `None` if the file system does not support locks.
+    /// Locks `folder`, which must exist. On a file system without locks, it excludes no other process.
     ///
     /// # Errors
     /// Fails if the folder is not writable, or if another process holds the lock. The error names the holder's command.
-    pub(crate) fn acquire(folder: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn acquire(folder: &Path) -> io::Result<Self> {
         let path = folder.join(LOCK_FILE);
+        if fs::symlink_metadata(&path).is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(Conflict::Unrelated(path).into());
+        }
+
         loop {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(false).custom_flags(libc::O_NOFOLLOW);
             let mut file = options.open(&path).map_err(io_context("write", &path))?;
             match file.try_lock() {
-                Ok(()) => {}
+                Ok(()) | Err(TryLockError::Error(_)) => {}
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
                     // The file is still empty if the holder has only just taken the lock.
@@ -59,22 +65,30 @@ impl OutLock {
                     let why = format!("{holder} is writing its results there: wait for it to finish");
                     return Err(io_context("write to", folder)(io::Error::new(ErrorKind::ResourceBusy, why)));
                 }
-                Err(TryLockError::Error(_)) => return Ok(None),
             }
+
             // The previous holder may have unlinked the file after it was opened here. A lock on an unlinked file
             // protects nothing, so retry.
             let same = |there: fs::Metadata, here: fs::Metadata| (there.dev(), there.ino()) == (here.dev(), here.ino());
             if !fs::metadata(&path).is_ok_and(|there| file.metadata().is_ok_and(|here| same(there, here))) {
                 continue;
             }
+
+            let mut earlier = Vec::new();
+            file.read_to_end(&mut earlier).map_err(io_context("read", &path))?;
+            if !earlier.is_empty() && !earlier.starts_with(HOLDER_START.as_bytes()) {
+                return Err(Conflict::Unrelated(path).into());
+            }
+
             // The holder's name is only informational. The lock works even if this write fails, as on a full disk.
-            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", describe_process(env::args_os().skip(1))));
-            return Ok(Some(Self { path, _file: file }));
+            let holder = describe_process(env::args_os().skip(1)) + "\n";
+            let _ = file.set_len(0).and_then(|()| file.write_all_at(holder.as_bytes(), 0));
+            return Ok(Self { path, _file: file });
         }
     }
 }
 
-impl Drop for OutLock {
+impl Drop for FolderLock {
     fn drop(&mut self) {
         // Ignore errors: the folder may have been deleted.
         let _ = fs::remove_file(&self.path);
@@ -87,7 +101,7 @@ fn describe_process(arguments: impl Iterator<Item = OsString>) -> String {
         let argument = argument.to_string_lossy();
         format!(" {}", quoted(&mask_passwords(&argument)))
     });
-    let command: String = format!("`ferret{}", ferret_app::mask_command(&arguments.collect::<String>()));
+    let command: String = format!("{HOLDER_START}{}", ferret_app::mask_command(&arguments.collect::<String>()));
     let shown: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
     let rest = if shown.len() < command.len() { "…" } else { "" };
     format!("{shown}{rest}` (process {})", process::id())
@@ -106,13 +120,13 @@ mod tests {
     #[test]
     fn lock_is_exclusive_and_released_when_the_holder_exits() {
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let first = OutLock::acquire(folder.path()).expect("it is free").expect("there are locks");
-        let refused = OutLock::acquire(folder.path()).expect_err("it is taken").to_string();
+        let first = FolderLock::acquire(folder.path()).expect("it is free");
+        let refused = FolderLock::acquire(folder.path()).expect_err("it is taken").to_string();
         assert!(refused.contains(&format!("(process {}) is writing its results there", process::id())), "{refused}");
         drop(first);
         assert_eq!(fs::read_dir(folder.path()).expect("it is there").count(), 0, "nothing is left");
         // Simulate the stale lock file of a killed process.
         fs::write(folder.path().join(LOCK_FILE), "`ferret run` (process 1)").expect("it can be written");
-        assert!(OutLock::acquire(folder.path()).expect("the lock is free").is_some());
+        FolderLock::acquire(folder.path()).expect("the lock is free");
     }
 }
