@@ -24,6 +24,7 @@ from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 
+from console_actions import check_actions
 from console_diagnostics import check_diagnostics, start_consumers
 from ports import free_ports
 from rabbitmq_home import admin_command
@@ -45,15 +46,15 @@ def until(what, found):
 
 
 class Cluster:
-    def __init__(self, warren, folder):
+    def __init__(self, warren, folder, nodes=NODES):
         ports = free_ports(9)
         self.warren, self.folder, self.meeting = warren, folder, f"127.0.0.1:{ports[3]}"
         for name in ("secret", "other-secret"):
             (folder / name).write_text(f"{uuid.uuid4()}\n")
-        self.http, self.amqp = dict(zip(NODES, ports)), dict(zip(NODES, ports[6:]))
-        self.peers = peers = ",".join(f"{node}=127.0.0.1:{port}" for node, port in zip(NODES, ports[3:]))
+        self.http, self.amqp = dict(zip(nodes, ports)), dict(zip(nodes, ports[6:]))
+        self.peers = peers = ",".join(f"{node}=127.0.0.1:{port}" for node, port in zip(nodes, ports[3:]))
         self.processes = {}
-        for node, amqp in zip(NODES, ports[6:]):
+        for node, amqp in zip(nodes, ports[6:]):
             arguments = ["serve", "--node", node, "--listen", f"127.0.0.1:{amqp}", "--http", f"127.0.0.1:{self.http[node]}"]
             log = open(folder / f"{node}.log", "wb")
             command = [warren, *arguments, "--peers", peers, "--data", str(folder / node), "--secret", str(folder / "secret")]
@@ -272,7 +273,7 @@ class Console:
         self.driver.get(f"http://{login}@127.0.0.1:{cluster.http['n1']}/")
 
     def text(self):
-        return self.driver.find_element(By.TAG_NAME, "body").text
+        return self.driver.execute_script("return document.body?.innerText ?? ''")
 
     def shows(self, text):
         until(f"'{text}' on the page", lambda: text in self.text())
@@ -295,9 +296,10 @@ class Console:
 
     def keeps_focus(self, text):
         """Who moves by keyboard stays on a button while the page is drawn anew."""
-        focus = "old = [...document.querySelectorAll('button')].find((it) => it.textContent === arguments[0]); old.focus()"
+        focus = "[...document.querySelectorAll('button')].find((it) => it.textContent === arguments[0]).focus()"
         self.driver.execute_script(focus, text)
-        until("the page to be drawn anew", lambda: self.driver.execute_script("return !old.isConnected"))
+        drawn = self.driver.find_element(By.ID, "live").text
+        until("the page to be drawn anew", lambda: self.driver.find_element(By.ID, "live").text != drawn)
         assert self.driver.switch_to.active_element.text == text
 
     def fact(self, name):
@@ -385,6 +387,18 @@ def check_console(cluster, screenshots):
         console.driver.quit()
 
 
+def check_console_actions(warren, nodes, screenshots):
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster(warren, pathlib.Path(folder), nodes)
+        try:
+            until("the nodes to be ready", lambda: all(cluster.is_ready(node) for node in nodes))
+            console = Console(cluster, screenshots)
+            with console.driver:
+                check_actions(cluster, console, until)
+        finally:
+            cluster.stop()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--warren", required=True)
@@ -416,6 +430,9 @@ def main():
             cluster.stop()
             if second:
                 second.stop()
+    for nodes in (NODES[:1], NODES):
+        check_console_actions(arguments.warren, nodes, arguments.screenshots)
+        print(f"ok  console's actions on {', '.join(nodes)}")
 
 
 if __name__ == "__main__":

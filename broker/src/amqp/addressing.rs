@@ -120,7 +120,7 @@ impl Addressing {
 }
 
 /// Returns stored properties without the headers that are hidden from consumers.
-pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
+pub(crate) fn without_hidden_headers(stored: Bytes) -> Bytes {
     // Search for the length-prefixed header names first. Most messages have neither header and need no parsing.
     let may_have_hidden_header = stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w");
     if may_have_hidden_header

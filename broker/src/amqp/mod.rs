@@ -58,6 +58,7 @@ use tokio::io::DuplexStream;
 
 pub(crate) use self::{
     access::GUEST_IS_LOCAL,
+    addressing::without_hidden_headers,
     counters::{ClientCounter, Counts},
 };
 use self::{counters::ClientCounters, intake::IntakeLimits, passwords::PasswordVerifier};

@@ -157,13 +157,13 @@ impl<P: Platform> Cluster<P> {
             && let Some(spot) = delivery.paged.take()
         {
             let _page = budget.charge(spot.page().place().total() as usize);
-            delivery.message = self.read(&spot).await;
+            delivery.message = self.read_paged(&spot).await;
         }
         Some(queued.event)
     }
 
     /// Reads a message from disk. A read error stops the node.
-    async fn read(&self, spot: &MessageLocation) -> Message {
+    pub(crate) async fn read_paged(&self, spot: &MessageLocation) -> Message {
         match self.pages().read(spot.page()).await {
             Ok(contents) => spot.message(&contents),
             Err(error) => {
@@ -177,7 +177,7 @@ impl<P: Platform> Cluster<P> {
     pub(crate) async fn load_dead_letters(&self, letters: &mut [DeadLetter]) {
         for letter in letters {
             if let Some(spot) = letter.paged.take() {
-                letter.message = self.read(&spot).await;
+                letter.message = self.read_paged(&spot).await;
             }
         }
     }

@@ -1,11 +1,11 @@
-//! Queue depths and message counters, as seen by this node.
+//! The depths, message counters and first messages of queues, as seen by this node.
 
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
 use crate::{
     platform::{GroupId, Platform},
-    queue::{Effect, QueueState},
+    queue::{Delivery, Effect, QueueState},
     routing::QueueSpec,
 };
 
@@ -104,6 +104,18 @@ impl<P: Platform> Cluster<P> {
     pub(crate) fn queue_status(&self, group: GroupId) -> Option<QueueStatus> {
         let queues = self.inner.queues.borrow();
         queues.get(&group).map(|queue| QueueStatus::of(&queue.state, queue.traffic))
+    }
+
+    /// Returns the first `count` ready messages of a local replica or a local transient queue, and the number of all
+    /// its ready messages. The queue does not change.
+    pub(crate) fn peek(&self, group: GroupId, count: usize) -> Option<(Vec<Delivery>, u64)> {
+        let replicas = self.inner.queues.borrow();
+        let transient = self.inner.transient.borrow();
+        let state = match replicas.get(&group) {
+            Some(replica) => &replica.state,
+            None => transient.local_state(group)?.1,
+        };
+        Some((state.peek(count), state.ready_count()))
     }
 
     /// Returns the transient queues hosted on this node.

@@ -63,6 +63,10 @@ impl<P: Platform> Management<P> {
             }
             ("PUT", ["cluster-name"]) => Err(ApiResponse::unsupported("way to rename the cluster")),
             ("PUT", ["users", name]) => self.put_user(request, name).await,
+            ("POST", ["users"]) => self.add_user(request).await,
+            ("DELETE", ["users", name]) if request.flag("keep-administrator") => {
+                self.delete_user_unless_last_administrator(name).await
+            }
             ("DELETE", ["users", name]) => self.delete_user(name).await,
             ("POST", ["users", "bulk-delete"]) => self.delete_users(request).await,
             ("PUT", ["permissions", vhost, user]) => self.set_permissions(request, vhost, user).await,
@@ -121,6 +125,7 @@ impl<P: Platform> Management<P> {
             ["queues", vhost, name, "bindings"] => list(self.bindings(Some(vhost), |binding| {
                 binding["destination_type"] == "queue" && binding["destination"] == name
             })),
+            ["queues", vhost, name, "messages"] => self.peek(request, vhost, name).await,
             ["exchanges"] => list(self.exchanges(None)),
             ["exchanges", vhost] => {
                 self.check_vhost(vhost)?;

@@ -376,7 +376,7 @@ fn node_id(name: &str) -> Option<NodeId> {
 }
 
 /// A message as JSON text. The memory for the text is reserved before it is built.
-fn message(
+pub(super) fn message(
     FetchedMessage { ok, properties, .. }: &FetchedMessage,
     body: &[u8],
     as_text: bool,

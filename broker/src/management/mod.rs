@@ -24,6 +24,7 @@ mod metrics;
 mod node_details;
 mod objects;
 mod overview;
+mod peek;
 mod policies;
 mod principal;
 mod probes;
@@ -33,6 +34,7 @@ mod rebalance;
 mod request;
 mod response;
 mod rights;
+mod sign_out;
 mod users;
 mod values;
 
@@ -40,7 +42,10 @@ use std::{cell::Cell, collections::BTreeMap, convert::Infallible, io, rc::Rc, ti
 
 use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::Mutex,
+};
 
 pub use self::definitions::{Definitions, DefinitionsError, Inventory};
 use self::{
@@ -86,6 +91,8 @@ pub(crate) struct Management<P: Platform> {
     connection_slots: ConnectionLimiter,
     budget: Budget,
     import: ImportStatus,
+    /// Held from a check of the existing users until the change that depends on it is applied.
+    user_changes: Mutex<()>,
 }
 
 impl<P: Platform> Management<P> {
@@ -104,6 +111,7 @@ impl<P: Platform> Management<P> {
             rates: Rates::default(),
             connection_slots,
             import: ImportStatus::default(),
+            user_changes: Mutex::default(),
         })
     }
 
@@ -181,6 +189,10 @@ impl<P: Platform> Management<P> {
     async fn respond(&self, request: Request<Incoming>, peer: &str) -> response::Response {
         let head = request.method() == hyper::Method::HEAD;
         let by_console = request.headers().contains_key(CONSOLE_HEADER);
+        if let Some(response) = sign_out::response(request.uri().path(), request.headers(), by_console) {
+            return response.into_http(head);
+        }
+
         let api_request = tokio::select! {
             biased;
             api_request = ApiRequest::read(request, &self.server, &self.budget, peer) => api_request,

@@ -187,10 +187,14 @@ impl<P: Platform> Management<P> {
 /// Returns whether a replicated queue would lose its majority if one more voter failed. `nodes` is the cluster size.
 /// False in a single-node cluster, where redundancy is impossible.
 pub(super) fn is_quorum_critical(queue: &Json, nodes: usize) -> bool {
+    let members = queue["members"].as_array().map_or(0, Vec::len);
+    (members > 1 || nodes > 1) && !has_spare_replica(queue)
+}
+
+/// Returns whether a queue stays available if any one more node fails.
+pub(super) fn has_spare_replica(queue: &Json) -> bool {
     let count = |field: &str| queue[field].as_array().map_or(0, Vec::len);
-    let members = count("members");
-    let online = count("online");
-    (members > 1 || nodes > 1) && 2 * online.saturating_sub(1) <= members
+    2 * count("online").saturating_sub(1) > count("members")
 }
 
 /// Sorts items by virtual host, then by name.

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, principal::Principal, problems, rates, values};
+use super::{Management, objects::has_spare_replica, principal::Principal, problems, rates, values};
 use crate::{
     RABBITMQ_VERSION,
     amqp::AmqpConfig,
@@ -51,6 +51,10 @@ impl<P: Platform> Management<P> {
             "message_stats": stats.as_ref().unwrap_or(&sum["message_stats"]),
             "message_stats_source": if stats.is_some() { "clients" } else { "queues" },
             "listeners": listeners.collect::<Vec<_>>(),
+            "redundancy": {
+                "nodes": view.members.len(),
+                "queues_without_spare_replica": queues.iter().filter(|queue| !has_spare_replica(queue)).count(),
+            },
             "attention": problems::find(&view, &queues, &self.server.config),
         })
     }

@@ -18,7 +18,7 @@ use super::{
     budget::{Budget, JsonCost, Reservation},
     principal::{ADMINISTRATOR, Principal},
     response::ApiResponse,
-    rights,
+    rights, sign_out,
 };
 use crate::{
     amqp::{GUEST_IS_LOCAL, Server},
@@ -62,7 +62,7 @@ impl ApiRequest {
             query.entry("reason".to_owned()).or_insert_with(|| reason.to_owned());
         }
         let open = rights::is_public(&path);
-        let principal = match credentials(request.headers()) {
+        let principal = match credentials(request.headers()).filter(|login| !sign_out::is_placeholder(login)) {
             Some((name, _)) if !server.allows_login_from(&name, peer) => {
                 tracing::warn!("{peer}: login as '{name}' by HTTP refused: {GUEST_IS_LOCAL}");
                 return Err(ApiResponse::unauthorized());
@@ -179,7 +179,7 @@ fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), ApiRes
 }
 
 /// Returns the user name and password from an HTTP Basic `Authorization` header.
-fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let encoded = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = encoded.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;

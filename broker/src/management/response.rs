@@ -56,6 +56,10 @@ impl ApiResponse {
         Self::error(StatusCode::NOT_FOUND, "Object Not Found", "Not Found")
     }
 
+    pub(super) fn conflict(reason: &str) -> Self {
+        Self::error(StatusCode::CONFLICT, "conflict", reason)
+    }
+
     pub(super) fn unsupported(feature: &str) -> Self {
         Self::bad_request(format!("Warren has no {feature} yet"))
     }

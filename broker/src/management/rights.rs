@@ -30,7 +30,8 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("GET", Anyone, "metrics metrics/per-object health/live health/ready"),
     ("GET", Anyone, "api/health/checks/is-in-service api/health/checks/ready-to-serve-clients"),
     ("GET", Anyone, "api/health/checks/below-node-connection-limit api/health/checks/reached-target-cluster-size"),
-    ("GET", Login, "/ console.css console.js chart.js diagnostics.js elements.js"),
+    ("GET", Anyone, "signed-out console.css"),
+    ("GET", Login, "/ console.js api.js chart.js diagnostics.js dialog.js elements.js patch.js"),
     ("GET", Management, "api/overview api/whoami api/cluster-name api/extensions api/feature-flags api/vhosts"),
     ("GET", Management, "api/health/checks/.. api/healthchecks/node api/aliveness-test/<permitted>"),
     ("GET", Management, "api/queues/detailed api/vhosts/<visible>/channels"),
@@ -46,6 +47,7 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("GET", Management, "api/vhost-limits api/vhost-limits/<visible> api/user-limits api/user-limits/*"),
     ("PUT DELETE", Management, "api/queues/<permitted>/* api/exchanges/<permitted>/*"),
     ("POST", Management, "api/queues/<permitted>/*/get api/exchanges/<permitted>/*/publish"),
+    ("GET", Management, "api/queues/<permitted>/*/messages"),
     ("POST DELETE", Management, "api/bindings/<permitted>/e/.."),
     ("DELETE", Management, "api/queues/<permitted>/*/contents api/connections/*"),
     ("GET PUT DELETE", Policymaker, "api/policies/<visible>/* api/parameters/*/<visible>/* api/global-parameters/*"),
@@ -61,7 +63,7 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("DELETE", Administrator, "api/topic-permissions/*/*/*"),
     ("PUT DELETE", Administrator, "api/vhost-limits/*/* api/user-limits/*/*"),
     ("PUT", Administrator, "api/cluster-name"),
-    ("POST", Administrator, "api/users/bulk-delete api/users/*/authenticate api/rebalance/queues"),
+    ("POST", Administrator, "api/users api/users/bulk-delete api/users/*/authenticate api/rebalance/queues"),
     ("POST", Administrator, "api/nodes/*/drain api/nodes/*/revive api/queues/*/*/leader"),
 ];
 

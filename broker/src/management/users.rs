@@ -7,6 +7,7 @@ use serde_json::{Value as Json, json};
 use super::{
     Management,
     changes::{created, no_content, short_string},
+    join::join_all,
     objects::sorted_by_name,
     principal::ADMINISTRATOR,
     request::ApiRequest,
@@ -111,6 +112,43 @@ impl<P: Platform> Management<P> {
         Ok(created(!known))
     }
 
+    /// Creates a user together with its permissions in one virtual host. Unlike `PUT /api/users/NAME`, it replaces no
+    /// user, and changes nothing unless the whole request is valid.
+    pub(super) async fn add_user(&self, request: &ApiRequest) -> Result<ApiResponse, ApiResponse> {
+        let body = request.json()?;
+        let name = required(&body, "name")?;
+        let vhost = required(&body, "vhost")?;
+        required(&body, "password")?;
+        short_string(name)?;
+        // Such a user could not be deleted, because a path cannot have that name.
+        if name.contains('\0') || name == "." || name == ".." {
+            return Err(ApiResponse::bad_request("the name of a user cannot be '.' or '..', or contain a zero byte"));
+        }
+        let permission = permission(&body)?;
+        // Hashing is slow, so it comes before the checks of the cluster's state.
+        let user = user(&body)?.into_user(&self.cluster).await;
+
+        let _only_change = self.user_changes.lock().await;
+        self.cluster.catch_up().await;
+        if self.server.has_user(name) {
+            return Err(ApiResponse::conflict(&format!("the user '{name}' exists already: choose another name")));
+        }
+        if !self.cluster.meta().has_vhost(vhost) {
+            return Err(ApiResponse::bad_request(format!("there is no virtual host '{vhost}': add it first")));
+        }
+
+        let create = MetaOperation::Access(AccessChange::User { name: name.to_owned(), user: Some(user) });
+        self.cluster.check_level(&create).map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
+        let grant =
+            AccessChange::Permission { user: name.to_owned(), vhost: vhost.to_owned(), permission: Some(permission) };
+        // Submit both at once, so that a timeout or a closed connection cannot come between them.
+        let changes = [create, MetaOperation::Access(grant)].map(|operation| self.cluster.change(operation));
+        for result in join_all(changes.into_iter()).await {
+            result.map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
+        }
+        Ok(created(true))
+    }
+
     /// Stores full permissions for a user from the node's configuration, so that the user keeps them when the API
     /// changes the password or tags.
     pub(super) async fn preserve_permissions(&self, user: &str) -> Result<(), ApiResponse> {
@@ -136,6 +174,30 @@ impl<P: Platform> Management<P> {
             self.close_connection(connection["name"].as_str().unwrap_or_default(), &reason).await.ok();
         }
         Ok(no_content())
+    }
+
+    pub(super) async fn delete_user_unless_last_administrator(&self, name: &str) -> Result<ApiResponse, ApiResponse> {
+        let _only_change = self.user_changes.lock().await;
+        // Another administrator may just have been deleted through another node.
+        self.cluster.catch_up().await;
+        if self.administrators() == [name] {
+            let reason = format!("'{name}' is the last administrator with a password: add another one first");
+            return Err(ApiResponse::conflict(&reason));
+        }
+        self.delete_user(name).await
+    }
+
+    /// Returns the administrators who have a password, and so can log in to the console.
+    fn administrators(&self) -> Vec<String> {
+        let meta = self.cluster.meta();
+        let mut names = Vec::new();
+        for (name, user) in meta.access().users() {
+            if !user.password.is_empty() && user.tags.iter().any(|tag| tag == ADMINISTRATOR) {
+                names.push(name.to_owned());
+            }
+        }
+        names.extend(self.server.config.users.keys().filter(|name| meta.access().user(name).is_none()).cloned());
+        names
     }
 
     pub(super) async fn delete_users(&self, request: &ApiRequest) -> Result<ApiResponse, ApiResponse> {
@@ -245,10 +307,12 @@ pub(super) fn user(body: &Json) -> Result<UserDefinition, ApiResponse> {
         Json::Array(tags) => tags.iter().filter_map(Json::as_str).map(str::to_owned).collect(),
         other => return Err(ApiResponse::bad_request(format!("tags must be a string or a list, not {other}"))),
     };
-    if let Some(password) = body["password"].as_str() {
-        return Ok(UserDefinition::Plaintext { password: password.to_owned(), tags });
-    }
-    let hash = body["password_hash"].as_str();
+    let hash = match body["password"].as_str() {
+        // As in RabbitMQ, nobody logs in with an empty password. An empty hash disables the login.
+        Some("") => Some(body["password_hash"].as_str().unwrap_or_default()),
+        Some(password) => return Ok(UserDefinition::Plaintext { password: password.to_owned(), tags }),
+        None => body["password_hash"].as_str(),
+    };
     let hash = hash.ok_or_else(|| ApiResponse::bad_request("either password or password_hash is required"))?;
     let password = BASE64_STANDARD.decode(hash).map_err(|_| ApiResponse::bad_request("password_hash is not base64"))?;
     let hashing = match body["hashing_algorithm"].as_str() {
@@ -275,6 +339,14 @@ pub(super) fn permission(body: &Json) -> Result<Permission, ApiResponse> {
 
 pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, ApiResponse> {
     Ok(TopicPermission { write: pattern(body, "write")?, read: pattern(body, "read")? })
+}
+
+/// Reads a text field that must not be empty.
+fn required<'a>(body: &'a Json, name: &str) -> Result<&'a str, ApiResponse> {
+    match body[name].as_str() {
+        None | Some("") => Err(ApiResponse::bad_request(format!("{name} is missing or empty"))),
+        Some(text) => Ok(text),
+    }
 }
 
 /// Reads a permission pattern from the field `name`.

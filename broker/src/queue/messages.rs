@@ -4,6 +4,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    ops::RangeBounds,
 };
 
 use super::{
@@ -20,6 +21,9 @@ use crate::session::Session;
 /// The sort key of a ready message: highest priority first, then earliest due time (in delay queues only), then lowest
 /// message number.
 pub(super) type SortKey = (Reverse<u8>, u64, MessageNumber);
+
+/// The lowest sort key of a message with priority 0.
+const NORMAL: SortKey = (Reverse(0), 0, MessageNumber(0));
 
 /// Every message of the queue.
 #[derive(Clone, Debug, Default)]
@@ -208,7 +212,6 @@ impl Messages {
 
     /// Returns the sort key of the ready message that `turn` selects, and whether it is in a paged run.
     fn next_in(&self, turn: Turn) -> Option<(SortKey, bool)> {
-        const NORMAL: SortKey = (Reverse(0), 0, MessageNumber(0));
         let first = self.next()?;
         if turn == Turn::Strict || first.0 >= NORMAL {
             return Some(first);
@@ -228,6 +231,42 @@ impl Messages {
             false => self.ready.get(&key)?.terms,
         };
         Some((key.2, terms))
+    }
+
+    /// Copies the first `count` ready messages with a raised priority, and the first `count` others. These include the
+    /// next `count` deliveries under every [`Turn`].
+    pub(super) fn copy_of_head(&self, count: usize) -> Self {
+        let mut head = Self { by_time: self.by_time, ..Self::default() };
+        for ((.., number), item) in self.first_ready(..NORMAL, count).chain(self.first_ready(NORMAL.., count)) {
+            head.add_ready(number, item);
+        }
+        head
+    }
+
+    /// Copies the first `count` ready messages among `keys`, which must not divide a priority.
+    fn first_ready(
+        &self,
+        keys: impl RangeBounds<SortKey> + Clone,
+        count: usize,
+    ) -> impl Iterator<Item = (SortKey, Item)> {
+        let mut first = BTreeMap::new();
+        for (key, item) in self.ready.range(keys.clone()).take(count) {
+            first.insert(*key, item.clone());
+        }
+
+        // Paged runs can lie before, between and after those messages.
+        for (start, run) in self.runs.range(keys) {
+            if first.len() == count && first.last_key_value().is_none_or(|(last, _)| last < start) {
+                break;
+            }
+            for (number, item) in run.iter().take(count) {
+                first.insert(item.sort_key(number, self.by_time), item);
+                if first.len() > count {
+                    first.pop_last();
+                }
+            }
+        }
+        first.into_iter()
     }
 
     pub(super) fn add_ready(&mut self, number: MessageNumber, item: Item) {

@@ -15,6 +15,7 @@ mod consumers;
 mod hash;
 mod messages;
 mod paging;
+mod peek;
 #[cfg(feature = "planted-bugs")]
 mod planted_bugs;
 mod reconcile;

@@ -49,10 +49,15 @@ impl QueueState {
     }
 
     pub(super) fn turn(&self) -> Turn {
+        self.turn_after(0)
+    }
+
+    /// Returns the rule that applies once `deliveries` more messages have been taken.
+    pub(super) fn turn_after(&self, deliveries: u64) -> Turn {
         if self.is_strict() {
             return Turn::Strict;
         }
-        let taken = self.number_last.wrapping_sub(self.ready_count());
+        let taken = self.number_last.wrapping_sub(self.ready_count()).wrapping_add(deliveries);
         if taken % (HIGH_TURNS + 1) < HIGH_TURNS { Turn::High } else { Turn::Oldest }
     }
 

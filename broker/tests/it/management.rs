@@ -1,6 +1,7 @@
 //! Tests of the HTTP API on three in-memory nodes. Any node must answer for the whole cluster.
 
 mod commit_check;
+mod console;
 mod diagnostics;
 mod import;
 mod limits;

@@ -198,6 +198,8 @@ proptest! {
             }
             prop_assert_eq!(effects, in_memory.apply(command));
             prop_assert_eq!(paged.state_hash(), in_memory.state_hash());
+            let first_numbers = |state: &QueueState| state.peek(3).iter().map(|it| it.number).collect::<Vec<_>>();
+            prop_assert_eq!(first_numbers(&paged), first_numbers(&in_memory));
             prop_assert_eq!((paged.ready_count(), paged.due_at()), (in_memory.ready_count(), in_memory.due_at()));
         }
     }

@@ -1,28 +1,24 @@
 // What the node knows, drawn anew every two seconds. All of it comes from the HTTP API; text from outside only ever
 // becomes text nodes.
 
+import { api, create, get, part, signOut } from "./api.js";
 import { chart, remember } from "./chart.js";
 import { ackWait, consumerState, deadLetters, limits, warnings } from "./diagnostics.js";
-import { facts, make, number, queueLinks, queuePath } from "./elements.js";
+import { ask, closeDialog, tell } from "./dialog.js";
+import { count, facts, make, number, queueLinks } from "./elements.js";
+import { patch } from "./patch.js";
 
 const INTERVAL = 2000;
 
 const rate = (details) => `${(details?.rate ?? 0).toLocaleString("en")}/s`;
-const part = encodeURIComponent;
+const queuePath = ({ vhost, name }) => `queues/${part(vhost)}/${part(name)}`;
+const clock = () => new Date().toLocaleTimeString("en-GB");
 
-const api = async (method, path, body) => {
-  // With its origin, or a name and a password in the page's address would spoil it.
-  const response = await fetch(`${location.origin}/api/${path}`, { method, body: body && JSON.stringify(body), headers: { "X-Warren-Console": "1" } });
-  const text = await response.text();
-  const answer = text ? JSON.parse(text) : null;
-  if (!response.ok) throw new Error(answer?.reason ?? response.statusText);
-  return answer;
-};
-const get = (path) => api("GET", path);
+/** The user who is signed in. It is loaded before each page, because another tab can change the browser's login. */
+let me = null;
 
 /** What needs one of these tags, or null without one. */
-const tags = get("whoami").then((me) => me.tags, () => []);
-const getAs = async (path, ...needed) => (await tags).some((tag) => ["administrator", ...needed].includes(tag)) ? get(path) : null;
+const getAs = (path, ...needed) => me.tags.some((tag) => ["administrator", ...needed].includes(tag)) ? get(path) : null;
 
 const figures = (pairs) => make("div", { class: "figures" },
   pairs.map(([value, name]) => make("div", {}, make("b", {}, value), make("span", {}, name))));
@@ -47,7 +43,7 @@ const table = (id, rows, columns) => {
     make("td", { class: numeric ? "r" : index ? null : "name" }, shown ? shown(row) : numeric ? number(of(row)) : String(of(row) ?? ""));
   if (!rows.length) return make("p", { class: "faint" }, "None.");
   return make("div", { class: "scroll", tabindex: "0", id: `table-${id}` }, make("table", {}, make("thead", {}, make("tr", {}, head)),
-    make("tbody", {}, sorted.map((row) => make("tr", {}, columns.map(cell(row)))))));
+    make("tbody", {}, sorted.map((row) => make("tr", { "data-key": JSON.stringify([row.vhost, columns[0][1](row)]) }, columns.map(cell(row)))))));
 };
 
 const search = (what) => make("input", {
@@ -55,40 +51,6 @@ const search = (what) => make("input", {
   oninput: (event) => { filter = event.target.value; draw(); },
 });
 const found = (rows) => rows.filter((row) => row.name.toLowerCase().includes(filter.toLowerCase()));
-
-// --- Dialogs ----------------------------------------------------------------------------------------------------
-
-const dialog = document.getElementById("dialog");
-
-/** Fields: [name, title, kind or options, value]. */
-const ask = (title, fields, action, submit) => {
-  const inputs = fields.map(([name, label, kind, value]) => {
-    const field = Array.isArray(kind) ? make("select", { name }, kind.map((option) => make("option", {}, option)))
-      : kind === "area" ? make("textarea", { name }, value ?? "")
-      : make("input", { name, type: kind === "line" ? "text" : kind, checked: kind === "checkbox" && value, value: kind === "checkbox" ? null : value ?? "" });
-    return make("label", {}, kind === "checkbox" ? [field, ` ${label}`] : [make("span", {}, label), field]);
-  });
-  const answer = make("div", { role: "status" });
-  const form = make("form", { onsubmit: async (event) => {
-    event.preventDefault();
-    const values = Object.fromEntries(fields.map(([name, , kind]) => [name, kind === "checkbox" ? form[name].checked : form[name].value]));
-    try {
-      const shown = await submit(values);
-      if (shown) answer.replaceChildren(...[shown].flat());
-      else dialog.close();
-      refresh();
-    } catch (error) {
-      answer.replaceChildren(make("p", { class: "note bad" }, error.message));
-    }
-  } }, make("h1", {}, title), inputs, answer,
-    make("div", { class: "tools" }, make("button", { type: "button", onclick: () => dialog.close() }, "Close"), make("button", {}, action)));
-  dialog.replaceChildren(form);
-  dialog.showModal();
-};
-
-const object = (text) => {
-  try { return text.trim() ? JSON.parse(text) : {}; } catch (error) { throw new Error(`Arguments are no JSON object: ${error.message}`); }
-};
 
 // --- Pages ------------------------------------------------------------------------------------------------------
 
@@ -100,7 +62,8 @@ const overview = {
     return { all, nodes };
   },
   draw: ({ all, nodes }) => [
-    ...(all.attention.length ? all.attention : [{ severity: "good", text: "Nothing needs you", remedy: "Every node answers, and every queue has a leader and a member to spare." }])
+    ...(all.attention.length ? all.attention : [{ severity: "good", text: "Nothing needs you", remedy: "Every node answers, and every queue has a leader." }])
+      .concat(redundancy(all.redundancy, all.attention))
       .map(({ severity, text, remedy, stalled_queues: stalled }) => make("div", { class: `note ${stalled ? "warn" : severity}` },
         make("b", {}, text), make("p", {}, remedy), stalled?.length ? make("p", {}, "Open ", queueLinks(stalled)) : null)),
     figures([
@@ -123,13 +86,25 @@ const overview = {
   ],
 };
 
+/** What the next failure of a node would stop, in a cluster that was set up that way. `attention` has the failures. */
+const redundancy = ({ nodes, queues_without_spare_replica: unsafe }, attention) => {
+  if (attention.some((it) => it.severity !== "note")) return [];
+  if (nodes < 3) {
+    const remedy = `If ${nodes === 1 ? "it" : "either"} fails, the cluster is unavailable until that node is back. Three nodes survive the failure of one.`;
+    return [{ severity: "note", text: `${nodes === 1 ? "A single node has" : "Two nodes have"} no replica to spare`, remedy }];
+  }
+  if (!unsafe) return [];
+  const remedy = "A transient queue is lost with its node. A durable one needs three members to stay available when one fails.";
+  return [{ severity: "note", text: `${count(unsafe, "queue")} ${unsafe === 1 ? "has" : "have"} no replica to spare`, remedy }];
+};
+
 /** While the cluster has an older node, the overview counts a message once for each of its queues. */
 const publishLabel = (all) => all.message_stats_source === "clients" ? "published" : "copies enqueued";
 
 const serve = (node) => node.being_drained
   ? ask(`Take ${node.name} back?`, [], "Take back", async () => { await api("POST", `nodes/${part(node.name)}/revive`); })
-  : ask(`Take ${node.name} out of service? Others lead its queues, and its clients have to connect elsewhere, until you take it back or it starts anew.`, [], "Drain",
-    async () => { await api("POST", `nodes/${part(node.name)}/drain`); });
+  : ask(`Take ${node.name} out of service?`, [], "Drain", async () => { await api("POST", `nodes/${part(node.name)}/drain`); },
+    { text: "Others lead its queues, and its clients have to connect elsewhere, until you take it back or it starts anew." });
 
 const duration = (ms) => {
   const minutes = Math.floor(ms / 60000);
@@ -165,11 +140,9 @@ const queues = {
 };
 
 const declareQueue = () => ask("Declare a queue", [
-  ["name", "Name", "line"], ["vhost", "Virtual host", "line", "/"], ["durable", "Durable: it has replicas, and outlives its node", "checkbox", true],
-  ["arguments", 'Arguments as JSON, such as {"x-message-ttl": 60000}', "area"],
-], "Declare", async ({ name, vhost, durable, arguments: given }) => {
-  await api("PUT", `queues/${part(vhost)}/${part(name)}`, { durable, arguments: object(given) });
-});
+  ["name", "Name", "name"], ["vhost", "Virtual host", "name", "/"], ["durable", "Durable: it has replicas, and outlives its node", "checkbox", true],
+  ["arguments", 'Arguments, as JSON such as {"x-message-ttl": 60000}', "json"],
+], "Declare", ({ name, vhost, durable, arguments: given }) => create(`queue '${name}'`, queuePath({ vhost, name }), { durable, arguments: given }));
 
 const queue = {
   load: async (vhost, name) => {
@@ -183,10 +156,11 @@ const queue = {
     warnings(it),
     make("div", { class: "tools" },
       make("button", { onclick: () => publish("amq.default", it.vhost, it.name) }, "Publish a message"),
-      make("button", { onclick: () => look(it) }, "Look at messages"),
-      it.members.length > 1 ? make("button", { onclick: () => lead(it) }, "Move the leader") : null,
-      make("button", { class: "danger", onclick: () => remove(it, "contents") }, "Purge"),
-      make("button", { class: "danger", onclick: () => remove(it) }, "Delete")),
+      it.exclusive ? make("span", { class: "faint" }, "This queue is exclusive: only its connection can read, purge or delete it.") : [
+        make("button", { onclick: () => look(it) }, "Look at messages"),
+        otherMembers(it).length ? make("button", { onclick: () => lead(it) }, "Move the leader") : null,
+        make("button", { class: "danger", onclick: () => purge(it) }, "Purge"),
+        make("button", { class: "danger", onclick: () => deleteQueue(it) }, "Delete")]),
     figures([
       [number(it.messages_ready), "messages ready"], [number(it.messages_unacknowledged), "not acked yet"], [number(it.consumers), "consumers"],
       [rate(it.message_stats.publish_details), "published"], [rate(it.message_stats.deliver_get_details), "delivered"], [rate(it.message_stats.ack_details), "acked or dropped"],
@@ -219,31 +193,61 @@ const queue = {
 const unbind = (it) => ask(`Unbind ${it.destination} from ${it.source}?`, [], "Unbind", async () => {
   const kind = it.destination_type === "queue" ? "q" : "e";
   await api("DELETE", `bindings/${part(it.vhost)}/e/${part(it.source)}/${kind}/${part(it.destination)}/${part(it.properties_key)}`);
-});
+}, { text: `This removes the binding with the routing key '${it.routing_key}'.`, danger: true });
 
 const lag = (entries) => entries ? ` (${number(entries)} behind)` : "";
 
-const publish = (exchange, vhost, key) => ask(`Publish to ${exchange === "amq.default" ? key : exchange}`, [
-  ["key", "Routing key", "line", key], ["payload", "Message", "area"], ["headers", 'Headers as JSON, such as {"kind": "new"}', "line"],
+/** With a `queue`, the message goes to that queue through the default exchange. */
+const publish = (exchange, vhost, queue) => ask(`Publish to ${queue ?? exchange}`, [
+  ...(queue ? [] : [["key", "Routing key", "line"]]), ["payload", "Message", "area"], ["headers", 'Headers, as JSON such as {"kind": "new"}', "json"],
   ["durable", "Persistent", "checkbox", true],
 ], "Publish", async ({ key, payload, headers, durable }) => {
-  const body = { routing_key: key, payload, payload_encoding: "string", properties: { delivery_mode: durable ? 2 : 1, headers: object(headers) } };
+  const body = { routing_key: queue ?? key, payload, payload_encoding: "string", properties: { delivery_mode: durable ? 2 : 1, headers } };
   const { routed } = await api("POST", `exchanges/${part(vhost)}/${part(exchange)}/publish`, body);
-  return make("p", { class: routed ? "note good" : "note warn" }, routed ? "A queue has it." : "No queue is bound for it: it was dropped.");
-});
+  if (routed) return make("p", { class: "note good" }, `Published at ${clock()}. A queue has it.`);
+  return make("p", { class: "note warn" }, `${queue ? "The queue no longer exists" : "No queue is bound for it"}: the message was dropped.`);
+}, { again: "Publish it again" });
 
-const look = (it) => ask(`Messages of ${it.name}`, [["count", "How many", "number", "5"]], "Look", async ({ count }) => {
-  const messages = await api("POST", `${queuePath(it)}/get`, { count: Number(count), ackmode: "ack_requeue_true", encoding: "auto", truncate: 50000 });
+const look = (it) => ask(`Messages of ${it.name}`, [["count", "How many", "number", "5"]], "Look", async ({ count: wanted }) => {
+  const messages = await get(`${queuePath(it)}/messages?count=${wanted}`);
   if (!messages.length) return make("p", { class: "note" }, "It has none that are ready.");
-  return [make("p", { class: "faint" }, "They stay in the queue, and count as delivered before."), ...messages.map((message) =>
-    make("pre", {}, `${message.exchange || "(default exchange)"} → ${message.routing_key}\n${JSON.stringify(message.properties)}\n\n${message.payload}`))];
-});
+  const ready = count(messages[0].message_count + 1, "ready message");
+  return [make("p", { class: "faint" }, `${number(messages.length)} of ${ready} at ${clock()}, next delivery first.`), ...messages.map(showMessage)];
+}, { text: "They stay in the queue as they are. Looking does not count as a delivery." });
 
-const lead = (it) => ask(`Move the leader of ${it.name}`, [["node", `Now it is ${it.node}. Nothing is lost meanwhile.`, it.online.filter((node) => node !== it.node)]], "Move",
+const showMessage = (message) => {
+  const isText = message.payload_encoding === "string";
+  const shownBytes = isText ? new TextEncoder().encode(message.payload).length : atob(message.payload).length;
+  const remarks = [
+    shownBytes < message.payload_bytes ? `the first ${number(shownBytes)} of ${count(message.payload_bytes, "byte")}` : count(shownBytes, "byte"),
+    isText ? null : "shown as base64", message.redelivered ? "delivered before" : null,
+  ];
+  const route = `${message.exchange || "(default exchange)"} → ${message.routing_key}`;
+  return make("pre", {}, `${route} (${remarks.filter(Boolean).join(", ")})\n${JSON.stringify(message.properties)}\n\n${message.payload}`);
+};
+
+const otherMembers = (it) => it.online.filter((node) => node !== it.node);
+
+const lead = (it) => ask(`Move the leader of ${it.name}`, [["node", `Now it is ${it.node ?? "missing"}. Nothing is lost meanwhile.`, otherMembers(it)]], "Move",
   async ({ node }) => { await api("POST", `${queuePath(it)}/leader`, { node }); });
 
-const remove = (it, contents) => ask(contents ? `Purge ${it.name}?` : `Delete ${it.name}?`, [], contents ? `Drop ${number(it.messages_ready)} messages` : `Delete it with ${number(it.messages)} messages`,
-  async () => { await api("DELETE", contents ? `${queuePath(it)}/contents` : queuePath(it)); if (!contents) location.hash = "#/queues"; });
+// Messages can arrive until the very moment of a purge or a deletion. So these buttons name no count.
+
+const purge = (it) => ask(`Purge ${it.name}?`, [], "Drop all ready messages", async () => { await api("DELETE", `${queuePath(it)}/contents`); }, {
+  text: "This drops every message that is ready when you confirm, also those that arrive until then. Messages that consumers hold stay.",
+  watch: () => contents(it), danger: true,
+});
+
+const deleteQueue = (it) => ask(`Delete ${it.name}?`, [], "Delete it with all its messages", async () => {
+  await api("DELETE", queuePath(it));
+  location.hash = "#/queues";
+}, { text: "This drops every message that it has when you confirm, and cancels its consumers.", watch: () => contents(it), danger: true });
+
+const contents = async (queue) => {
+  const it = await get(queuePath(queue));
+  if (it.state !== "running") return "The queue has no leader, so its number of messages is not known.";
+  return `At ${clock()} it had ${count(it.messages_ready, "ready message")}, ${number(it.messages_unacknowledged)} not acked yet, and ${count(it.consumers, "consumer")}.`;
+};
 
 const exchanges = {
   load: async () => {
@@ -256,24 +260,23 @@ const exchanges = {
       ["exchange", (it) => it.name, (it) => it.name || "(default)"], ["virtual host", (it) => it.vhost], ["type", (it) => it.type], ["bindings", (it) => it.bindings.length, null, true],
       ["leads to", (it) => it.bindings.length, (it) => it.bindings.slice(0, 4).map((binding) => binding.destination).join(", ") + (it.bindings.length > 4 ? ", …" : "")],
       ["", () => "", (it) => [
-        make("button", { onclick: () => publish(it.name || "amq.default", it.vhost, "") }, "Publish"), " ",
+        make("button", { onclick: () => publish(it.name || "amq.default", it.vhost) }, "Publish"), " ",
         it.name ? make("button", { onclick: () => bind(it) }, "Bind") : null, " ",
-        it.name && !it.name.startsWith("amq.") ? forget(`the exchange ${it.name}`, `exchanges/${part(it.vhost)}/${part(it.name)}`) : null]],
+        it.name && !it.name.startsWith("amq.") ? forget(`the exchange ${it.name}`, () => `exchanges/${part(it.vhost)}/${part(it.name)}`, `This also removes its bindings in the virtual host ${it.vhost}.`) : null]],
     ]),
   ],
 };
 
 const declareExchange = () => ask("Declare an exchange", [
-  ["name", "Name", "line"], ["vhost", "Virtual host", "line", "/"], ["type", "Type", ["direct", "topic", "fanout", "headers"]],
-  ["arguments", 'Arguments as JSON, such as {"alternate-exchange": "unrouted"}', "area"],
-], "Declare", async ({ name, vhost, type, arguments: given }) => {
-  await api("PUT", `exchanges/${part(vhost)}/${part(name)}`, { type, durable: true, arguments: object(given) });
-});
+  ["name", "Name", "name"], ["vhost", "Virtual host", "name", "/"], ["type", "Type", ["direct", "topic", "fanout", "headers"]],
+  ["arguments", 'Arguments, as JSON such as {"alternate-exchange": "unrouted"}', "json"],
+], "Declare", ({ name, vhost, type, arguments: given }) =>
+  create(`exchange '${name}'`, `exchanges/${part(vhost)}/${part(name)}`, { type, durable: true, arguments: given }));
 
 const bind = (it) => ask(`Bind a queue to ${it.name}`, [
-  ["queue", "Queue", "line"], ["routing_key", "Routing key", "line"], ["arguments", "Arguments as JSON, for headers exchanges", "area"],
+  ["queue", "Queue", "name"], ["routing_key", "Routing key", "line"], ["arguments", "Arguments, as JSON, for headers exchanges", "json"],
 ], "Bind", async ({ queue: name, routing_key, arguments: given }) => {
-  await api("POST", `bindings/${part(it.vhost)}/e/${part(it.name)}/q/${part(name)}`, { routing_key, arguments: object(given) });
+  await api("POST", `bindings/${part(it.vhost)}/e/${part(it.name)}/q/${part(name)}`, { routing_key, arguments: given });
 });
 
 const connections = {
@@ -293,7 +296,8 @@ const connections = {
       ["state", (it) => it.state, (it) => make("span", { class: it.state === "running" ? "state" : "state bad" }, it.state === "running" ? "running" : "asked to hold back")],
       ["channels", (it) => it.channels, null, true], ["consumers", (it) => it.consumers, null, true],
       ["not acked", (it) => it.unacked, null, true], ["not confirmed", (it) => it.unconfirmed, null, true],
-      ["", () => "", (it) => make("button", { class: "danger", onclick: () => ask(`Close ${it.name}?`, [], "Close the connection", async () => { await api("DELETE", `connections/${part(it.name)}`); }) }, "Close")],
+      ["", () => "", (it) => make("button", { class: "danger", onclick: () => ask(`Close ${it.name}?`, [], "Close the connection", async () => { await api("DELETE", `connections/${part(it.name)}`); },
+        { text: "Its messages that are not acked yet are requeued, and its exclusive queues are deleted.", danger: true }) }, "Close")],
     ]),
   ],
 };
@@ -318,7 +322,7 @@ const admin = {
         ["policy", (it) => it.name], ["virtual host", (it) => it.vhost], ["for", (it) => it["apply-to"]], ["whose names fit", (it) => it.pattern],
         ["says", (it) => JSON.stringify(it.definition)], ["priority", (it) => it.priority, null, true],
         ["by", (it) => it.path === "policies" ? "policymakers" : "operators"],
-        ["", () => "", (it) => forget(`the policy ${it.name}`, `${it.path}/${part(it.vhost)}/${part(it.name)}`)],
+        ["", () => "", (it) => forget(`the policy ${it.name}`, () => `${it.path}/${part(it.vhost)}/${part(it.name)}`, `It applies in the virtual host ${it.vhost}.`)],
       ]),
     ] : [make("p", { class: "faint" }, "For users with the tag policymaker or administrator.")]),
     make("h2", {}, "Users"),
@@ -328,38 +332,51 @@ const admin = {
         ["user", (it) => it.name], ["tags", (it) => it.tags.join(", ")],
         ["may configure, write to, read from", (it) => it.permissions.length, (it) => it.permissions.length
           ? it.permissions.map((to) => make("div", {}, `${to.vhost}: ${[to.configure, to.write, to.read].map((names) => names || "nothing").join(", ")}`)) : "nothing"],
-        ["", () => "", (it) => forget(`the user ${it.name}`, `users/${part(it.name)}`)],
+        ["", () => "", forgetUser],
       ]),
     ] : [make("p", { class: "faint" }, "For users with the tag administrator.")]),
     make("h2", {}, "Virtual hosts"),
     users ? make("div", { class: "tools" }, make("button", { onclick: addVhost }, "Add a virtual host")) : null,
     table("vhosts", vhosts, [
       ["virtual host", (it) => it.name], ["messages", (it) => it.messages, null, true],
-      ["", () => "", (it) => users && it.name !== "/" ? forget(`the virtual host ${it.name} with all its queues`, `vhosts/${part(it.name)}`) : ""],
+      ["", () => "", (it) => users && it.name !== "/" ? forget(`the virtual host ${it.name}`, () => `vhosts/${part(it.name)}`, "This deletes all its queues with their messages, and closes its connections.") : ""],
     ]),
   ],
 };
 
-const addVhost = () => ask("Add a virtual host", [["name", "Name", "line"]], "Add", async ({ name }) => { await api("PUT", `vhosts/${part(name)}`); });
+const addVhost = () => ask("Add a virtual host", [["name", "Name", "name"]], "Add", ({ name }) => create(`virtual host '${name}'`, `vhosts/${part(name)}`));
 
-const forget = (what, path) => make("button", { class: "danger", onclick: () => ask(`Delete ${what}?`, [], "Delete", async () => { await api("DELETE", path); }) }, "Delete");
+/** `path` is a function, so that a name that no path can have fails in the dialog. */
+const forget = (what, path, text) => make("button", { class: "danger", onclick: () =>
+  ask(`Delete ${what}?`, [], "Delete", async () => { await api("DELETE", path()); }, { text, danger: true }) }, "Delete");
+
+/** Only another administrator can delete a user. That proves that someone can still sign in afterwards. */
+const forgetUser = ({ name }) => name !== me.name
+  ? forget(`the user ${name}`, () => `users/${part(name)}?keep-administrator=true`, "This also closes the user's connections.")
+  : make("button", { class: "danger", onclick: () => tell("You cannot delete your own user",
+    `That could leave the cluster without an administrator. To delete ${name}, sign in as another administrator.`) }, "Delete");
 
 const setPolicy = () => ask("Set a policy", [
-  ["name", "Name", "line"], ["vhost", "Virtual host", "line", "/"], ["kind", "For", ["queues", "exchanges", "all"]],
-  ["pattern", "Whose names fit this regular expression", "line", "^"], ["definition", "It says, as JSON", "area", '{"max-length": 100000}'],
+  ["name", "Name", "name"], ["vhost", "Virtual host", "name", "/"], ["kind", "For", ["queues", "exchanges", "all"]],
+  ["pattern", "Whose names fit this regular expression", "line", "^"], ["definition", "It says, as JSON", "json", '{"max-length": 100000}'],
   ["priority", "Priority: of several that fit, the highest counts", "number", "0"],
   ["operator", "Limits by an operator, which count beside any other policy", "checkbox", false],
-], "Set", async ({ name, vhost, kind, pattern, definition, priority, operator }) => {
-  const body = { pattern, "apply-to": kind, definition: object(definition), priority: Number(priority) };
-  await api("PUT", `${operator ? "operator-policies" : "policies"}/${part(vhost)}/${part(name)}`, body);
+  ["replace", "Replace a policy of the same name", "checkbox", false],
+], "Set", async ({ name, vhost, kind, pattern, definition, priority, operator, replace }) => {
+  const kinds = operator ? "operator-policies" : "policies";
+  if (!replace && (await get(kinds)).some((it) => it.vhost === vhost && it.name === name)) {
+    throw new Error(`The policy '${name}' exists already. Choose another name, or tick “Replace a policy of the same name”.`);
+  }
+  await api("PUT", `${kinds}/${part(vhost)}/${part(name)}`, { pattern, "apply-to": kind, definition, priority });
 });
 
 const addUser = () => ask("Add a user", [
-  ["name", "Name", "line"], ["password", "Password", "password"], ["tags", "May use this console and the HTTP API as", ["", "management", "monitoring", "policymaker", "administrator"]],
-  ["vhost", "Virtual host", "line", "/"], ["configure", "May configure what fits", "line", ".*"], ["write", "May write to", "line", ".*"], ["read", "May read from", "line", ".*"],
-], "Add", async ({ name, password, tags, vhost, configure, write, read }) => {
-  await api("PUT", `users/${part(name)}`, { password, tags });
-  await api("PUT", `permissions/${part(vhost)}/${part(name)}`, { configure, write, read });
+  ["name", "Name", "name"], ["password", "Password", "password"], ["tags", "May use this console and the HTTP API as", ["", "management", "monitoring", "policymaker", "administrator"]],
+  ["vhost", "Virtual host", "name", "/"], ["configure", "May configure what fits", "line", ".*"], ["write", "May write to", "line", ".*"], ["read", "May read from", "line", ".*"],
+], "Add", async (user) => {
+  // In an HTTP login, a colon ends the name.
+  if (user.tags && user.name.includes(":")) throw new Error("A user with a colon in the name cannot sign in to the console. Choose another name.");
+  await api("POST", "users", user);
 });
 
 // --- The page that is open --------------------------------------------------------------------------------------
@@ -369,49 +386,83 @@ const page = document.getElementById("page");
 const live = document.getElementById("live");
 let shown = null;
 
-const where = () => location.hash.slice(2).split("/").filter(Boolean).map(decodeURIComponent);
+/** Counts the loads, so that a slow answer replaces neither a newer one nor another page. */
+let lastLoad = 0;
+let isLoading = false;
 
-/** What a person would call the same element after the page was drawn anew. */
-const known = (element) => element.id || `${element.closest("tr")?.cells[0].firstChild?.textContent}\n${element.textContent}`;
+/** The browser would ask for a password again at every poll. */
+let isLoginRefused = false;
 
-const draw = () => {
-  if (!shown) return;
-  const focused = page.contains(document.activeElement) ? document.activeElement : null;
-  const cursor = focused?.id === "filter" ? focused.selectionStart : null;
-  const scrolled = [...page.querySelectorAll(".scroll")].map((it) => it.scrollLeft);
-  page.replaceChildren(...shown.page.draw(shown.data).flat().filter(Boolean));
-  page.querySelectorAll(".scroll").forEach((it, index) => { it.scrollLeft = scrolled[index] ?? 0; });
-  const again = focused && [...page.querySelectorAll("a, button, input, [tabindex]")].find((it) => known(it) === known(focused));
-  again?.focus({ preventScroll: true });
-  if (cursor !== null) again?.setSelectionRange(cursor, cursor);
+/** The page that the address names, and the arguments for loading it. */
+const where = () => {
+  const [name = "", ...rest] = location.hash.slice(2).split("/").filter(Boolean);
+  try {
+    if (name === "queues" && rest.length === 2) return [queue, ...rest.map(decodeURIComponent)];
+  } catch {
+    // A stray percent sign.
+    return [null];
+  }
+  return [Object.hasOwn(pages, name) && !rest.length ? pages[name] : null];
 };
 
-const refresh = async () => {
-  const [name = "", ...rest] = where();
-  const current = rest.length === 2 && name === "queues" ? queue : pages[name] ?? overview;
+const problem = {
+  draw: ({ title, text }) => [
+    make("div", { class: "note bad", role: "alert" }, make("b", {}, title), make("p", {}, text)),
+    make("p", {}, make("a", { href: "#/queues" }, "All queues")),
+  ],
+};
+
+const draw = () => patch(page, shown ? shown.page.draw(shown.data).flat().filter(Boolean) : [make("p", { class: "faint" }, "Loading…")]);
+
+const load = async () => {
+  const [current, ...rest] = where();
   try {
-    const data = await current.load(...rest);
-    if (where().join("/") !== [name, ...rest].filter(Boolean).join("/")) return;
-    shown = { page: current, data };
-    live.textContent = `as of ${new Date().toLocaleTimeString("en-GB")}`;
-    live.className = "";
-    // Who is about to press a button or reads a selection is not disturbed.
-    if (!dialog.open && !page.matches(":active") && getSelection().isCollapsed) draw();
+    me = await get("whoami");
+    isLoginRefused = false;
+    patch(document.getElementById("user"), [new Text("Signed in as "), make("b", {}, me.name)]);
+    if (!current) return { page: problem, data: { title: "No such page", text: "Check the address, or choose a page above." } };
+    return { page: current, data: await current.load(...rest) };
   } catch (error) {
-    live.textContent = error.message === "Not Found" ? "this is gone" : `no answer: ${error.message}`;
-    live.className = "bad";
+    isLoginRefused = error.status === 401;
+    if (isLoginRefused) document.getElementById("user").replaceChildren();
+    const title = current === queue && error.status === 404 ? "No such queue" : "This page cannot be shown";
+    return { page: problem, data: { title, text: error.message } };
   }
+};
+
+/** After a failure, nothing stays of the page: its figures would be old, and its buttons may act on something else. */
+const refresh = async () => {
+  const own = ++lastLoad;
+  isLoading = true;
+  const loaded = await load();
+  if (own !== lastLoad) return;
+  isLoading = false;
+  shown = loaded;
+  draw();
+  live.textContent = `as of ${clock()}`;
+};
+
+const go = () => {
+  shown = null;
+  filter = "";
+  closeDialog();
+  draw();
   for (const link of document.querySelectorAll("nav a")) {
-    if (link.getAttribute("href") === `#/${name}`) link.setAttribute("aria-current", "page");
+    if (link.getAttribute("href") === `#/${location.hash.split("/")[1] ?? ""}`) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
+  refresh();
 };
 
-const go = () => { shown = null; filter = ""; refresh().then(draw); };
+const poll = () => { if (!document.hidden && !isLoading && !isLoginRefused) refresh(); };
+
 addEventListener("hashchange", go);
 addEventListener("keydown", (event) => {
   if (event.key === "/" && !event.target.matches("input, textarea, select")) { event.preventDefault(); document.getElementById("filter")?.focus(); }
 });
+document.addEventListener("visibilitychange", poll);
+document.getElementById("dialog").addEventListener("done", refresh);
+document.getElementById("sign-out").addEventListener("click", () => signOut().catch((error) => tell("Not signed out", error.message)));
 get("cluster-name").then(({ name }) => { document.getElementById("cluster").textContent = name; }, () => {});
-setInterval(() => { if (!document.hidden) refresh(); }, INTERVAL);
+setInterval(poll, INTERVAL);
 go();

@@ -1,6 +1,6 @@
 // The parts of a queue's page that come from `?diagnostics=true`: limits, dead letters and stalled consumers.
 
-import { facts, make, number, queueLinks } from "./elements.js";
+import { count, facts, make, number, queueLinks } from "./elements.js";
 
 /**
  * @typedef {object} Consumer
@@ -135,9 +135,6 @@ const setting = (queue, key, format = String) => {
 
 /** @type {(text: string, source: string) => (string | Element)[]} */
 const withSource = (text, source) => [text, make("span", { class: "faint" }, ` (${source})`)];
-
-/** @type {(amount: number, noun: string) => string} */
-const count = (amount, noun) => `${number(amount)} ${noun}${amount === 1 ? "" : "s"}`;
 
 /**
  * Formats a size in the largest unit that shows it exactly.

@@ -6,7 +6,7 @@
 const SVG_TAGS = new Set(["svg", "polyline", "line", "text"]);
 
 /**
- * Creates an element. An attribute whose value is a function, such as `onclick`, becomes an event listener.
+ * Creates an element. An attribute whose value is a function, such as `onclick`, becomes an event handler.
  * @param {string} tag
  * @param {Record<string, string | number | boolean | null | EventListener>} attributes
  * @param {(Content | Content[])[]} children
@@ -17,7 +17,7 @@ export const make = (tag, attributes = {}, ...children) => {
     ? document.createElementNS("http://www.w3.org/2000/svg", tag)
     : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
-    if (typeof value === "function") made.addEventListener(name.slice(2), value);
+    if (typeof value === "function") Object.assign(made, { [name]: value });
     else if (value !== null && value !== false) made.setAttribute(name, value === true ? "" : String(value));
   }
   made.append(...children.flat(2).filter((child) => child !== null && child !== undefined));
@@ -27,6 +27,9 @@ export const make = (tag, attributes = {}, ...children) => {
 /** @param {number | null | undefined} value */
 export const number = (value) => (value ?? 0).toLocaleString("en");
 
+/** @type {(amount: number, noun: string) => string} */
+export const count = (amount, noun) => `${number(amount)} ${noun}${amount === 1 ? "" : "s"}`;
+
 /**
  * A list of named values. Rows without a value are left out.
  * @param {[string, Content][]} rows
@@ -35,8 +38,8 @@ export const facts = (rows) => make("dl", {},
   rows.filter(([, value]) => value).map(([name, value]) => [make("dt", {}, name), make("dd", {}, value)]));
 
 /** @param {{vhost: string, name: string}} queue */
-export const queuePath = ({ vhost, name }) => `queues/${encodeURIComponent(vhost)}/${encodeURIComponent(name)}`;
+const queuePage = ({ vhost, name }) => `#/queues/${encodeURIComponent(vhost)}/${encodeURIComponent(name)}`;
 
 /** @param {{vhost: string, name: string}[]} queues */
 export const queueLinks = (queues) => queues.flatMap((queue, index) =>
-  [index ? ", " : null, make("a", { href: `#/${queuePath(queue)}` }, queue.name)]);
+  [index ? ", " : null, make("a", { href: queuePage(queue) }, queue.name)]);
