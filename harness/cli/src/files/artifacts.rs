@@ -370,7 +370,7 @@ impl Artifacts {
             if let Some(stem) = reproducer_stem(&source) {
                 self.output.copy(&source, &self.output.free_name(to, stem, REPRODUCER_EXTENSION)?)?;
             } else if source.ends_with(HISTORY_FILE) {
-                // The history is large, and nobody edits it.
+                // The history is large. Ferret never changes a file in place, so the source stays intact.
                 self.output.link_or_copy(&source, &to.join(HISTORY_FILE))?;
             } else if layout::PER_RUN_FILES.iter().any(|name| source.ends_with(name)) {
                 self.output.copy(&source, &to.join(entry.file_name()))?;

@@ -14,7 +14,7 @@ use crate::files::{
     node_logs,
 };
 
-/// What a command reads, and what it will write.
+/// The inputs of a command, and the results that it will write.
 #[derive(Default)]
 pub(crate) struct PlannedOutput<'a> {
     /// Files and folders that must not be removed as earlier results.

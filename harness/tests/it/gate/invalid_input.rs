@@ -49,7 +49,7 @@ fn every_gate_startup_error_is_reported_as_json() {
         object["explanation"].as_str().expect("it is a sentence").to_owned()
     };
     let long = json_error(("seeds = \"1..3\"", "seeds = \"1..900000\""), &[], exit::INVALID_SCENARIO);
-    assert!(long.contains("900,000"), "{long}");
+    assert!(long.contains("900,004"), "the planted bug has four seeds: {long}");
     let nowhere = json_error(("", ""), &["--from", "@nowhere"], exit::INCOMPLETE);
     assert!(nowhere.contains("nowhere"), "{nowhere}");
     let nothing = json_error(("!name(soak)", "name(soak)"), &[], exit::NOTHING_SELECTED);

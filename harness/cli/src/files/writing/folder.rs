@@ -213,7 +213,7 @@ impl OutputFolder {
     /// Creates a folder for the nodes of a live run, which write there themselves. It is `wanted`, or `wanted-2` and so
     /// on if that exists. Call [`Self::take_back`] afterwards.
     ///
-    /// What a killed command has left in such a folder stays, because it cannot be told from the user's files.
+    /// If the command is killed, the folder stays: its files are unrecorded, and may be the user's.
     pub(crate) fn lend(&self, wanted: &Path) -> io::Result<PathBuf> {
         let mut folder = wanted.to_owned();
         let mut number = 1;

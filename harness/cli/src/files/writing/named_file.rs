@@ -18,7 +18,7 @@ const TEMPORARY_PREFIX: &str = ".ferret-";
 /// A file that a command will write.
 pub(crate) struct NamedFile {
     path: PathBuf,
-    /// What the file may replace, such as "a baseline".
+    /// The kind of file that it may replace, such as "a baseline".
     kind: &'static str,
     is_of_kind: fn(&Path) -> bool,
 }
