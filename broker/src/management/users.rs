@@ -308,7 +308,7 @@ pub(super) fn user(body: &Json) -> Result<UserDefinition, ApiResponse> {
         other => return Err(ApiResponse::bad_request(format!("tags must be a string or a list, not {other}"))),
     };
     let hash = match body["password"].as_str() {
-        // As in RabbitMQ, nobody logs in with an empty password. An empty hash disables the login.
+        // As in RabbitMQ, an empty password is not valid for a login. An empty hash disables the login.
         Some("") => Some(body["password_hash"].as_str().unwrap_or_default()),
         Some(password) => return Ok(UserDefinition::Plaintext { password: password.to_owned(), tags }),
         None => body["password_hash"].as_str(),
