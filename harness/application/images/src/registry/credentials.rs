@@ -1,6 +1,6 @@
 //! Reads the logins that `docker login` and `podman login` have stored. No type here implements `Debug`.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Deserialize;
@@ -15,6 +15,10 @@ use crate::{
 
 /// A helper may ask the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// After a login in the browser, Docker stores the OAuth tokens of the user's account under the registry's URL with
+/// these endings. They are not meant for the registry. See `cli/internal/oauth/manager/manager.go` in `docker/cli`.
+const ACCOUNT_TOKENS: [&str; 2] = ["/access-token", "/refresh-token"];
 
 pub(super) enum Credential {
     /// `USER:PASSWORD` in Base64.
@@ -77,22 +81,31 @@ pub(super) fn read(
     }
 }
 
-/// A key is a host, a URL whose path is ignored, or a host with a namespace. The longest namespace wins.
+/// A key is a host, a host with a namespace, or a URL, whose path is no namespace.
+///
+/// The longest namespace wins. Among equal ones, the key that `docker login` writes wins, and then the shortest one.
 fn best_match<T>(entries: BTreeMap<String, T>, image: &Reference) -> Option<T> {
     let matching = entries.into_iter().filter_map(|(key, value)| {
         let (host, namespace) = match key.split_once("://") {
+            Some(_) if ACCOUNT_TOKENS.iter().any(|token| key.ends_with(token)) => return None,
             Some((_, address)) => (address.split('/').next()?, ""),
             None => key.split_once('/').unwrap_or((&key, "")),
         };
         let is_match =
             canonical_registry(host) == image.registry && Path::new(&image.repository).starts_with(namespace);
-        is_match.then_some((namespace.len(), value))
+        let rank = (namespace.len(), key == server_address(image), Reverse(key.len()));
+        is_match.then_some((rank, value))
     });
-    matching.max_by_key(|(length, _)| *length).map(|(_, value)| value)
+    matching.max_by_key(|(rank, _)| *rank).map(|(_, value)| value)
+}
+
+/// Returns the name under which Docker stores the login of the image's registry.
+fn server_address(image: &Reference) -> &str {
+    if image.registry == DOCKER_HUB { "https://index.docker.io/v1/" } else { &image.registry }
 }
 
 fn ask_helper(name: &str, settings: &Settings, image: &Reference, observer: Observer) -> Result<Option<Credential>> {
-    let server = if image.registry == DOCKER_HUB { "https://index.docker.io/v1/" } else { &image.registry };
+    let server = server_address(image);
     let failed = Problem::CredentialHelper(name.to_owned());
     let Some(path) = settings.find_program(name) else { return Err(failed) };
     let Ok(output) = program::run(Command::new(path).arg("get"), server, HELPER_TIMEOUT, observer) else {
@@ -122,7 +135,11 @@ mod tests {
 
     fn key_for(image: &str) -> Option<&'static str> {
         let keys = ["https://index.docker.io/v1/", "a.invalid", "a.invalid/shop", "b.invalid:5000"];
-        best_match(keys.map(|key| (key.to_owned(), key)).into(), &Reference::parse(image).unwrap())
+        key_among(&keys, image)
+    }
+
+    fn key_among(keys: &[&'static str], image: &str) -> Option<&'static str> {
+        best_match(keys.iter().map(|key| (key.to_string(), *key)).collect(), &Reference::parse(image).unwrap())
     }
 
     #[test]
@@ -132,5 +149,23 @@ mod tests {
         assert_eq!(key_for("a.invalid/shopping/api"), Some("a.invalid"));
         assert_eq!(key_for("b.invalid/api"), None);
         assert_eq!(key_for("a.invalid.invalid/api"), None);
+    }
+
+    #[test]
+    fn the_tokens_of_a_docker_account_are_no_login_of_the_registry() {
+        let tokens = ["https://index.docker.io/v1/access-token", "https://index.docker.io/v1/refresh-token"];
+        let with_login = ["https://index.docker.io/v1/", tokens[0], tokens[1]];
+        assert_eq!(key_among(&with_login, "postgres"), Some("https://index.docker.io/v1/"));
+        assert_eq!(key_among(&tokens, "postgres"), None);
+    }
+
+    #[test]
+    fn the_key_that_docker_writes_wins_over_other_spellings() {
+        let hub = ["docker.io", "https://index.docker.io/v1/", "registry-1.docker.io"];
+        assert_eq!(key_among(&hub, "postgres"), Some("https://index.docker.io/v1/"));
+
+        let urls = ["https://a.invalid/v2/", "https://a.invalid/v2/team"];
+        assert_eq!(key_among(&["a.invalid", urls[0]], "a.invalid/api"), Some("a.invalid"));
+        assert_eq!(key_among(&urls, "a.invalid/api"), Some("https://a.invalid/v2/"));
     }
 }

@@ -149,6 +149,20 @@ fn a_password_logs_in_and_a_wrong_one_is_not_shown() {
 }
 
 #[test]
+fn the_tokens_beside_a_login_are_not_sent() {
+    let host = serve(basic_registry);
+    let machine = online();
+    let url = format!("https://{host}/v1/");
+    let auths = json!({
+        url.clone(): { "auth": LOGIN },
+        url.clone() + "access-token": { "auth": "bWU6YWNjZXNz" },
+        url + "refresh-token": { "auth": "bWU6cmVmcmVzaA==" },
+    });
+    machine.write(".docker/config.json", json!({ "auths": auths }).to_string());
+    machine.load(&format!("{host}/api")).unwrap();
+}
+
+#[test]
 fn podman_logins_and_identity_tokens_are_used() {
     let host = token_registry(|request| request.body.contains("grant_type=refresh_token&refresh_token=hunter2"));
     let machine = logged_in(&host, &json!({}));
