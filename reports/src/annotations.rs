@@ -7,7 +7,11 @@ use std::fmt::Write;
 
 use ferret_record::{Passage, RunRecord, ScenarioWarning, compat::parse_passage};
 
-use crate::{GateRecord, Verdict, escape::clip, finding};
+use crate::{
+    GateRecord, Verdict,
+    escape::{clip, show_controls},
+    finding,
+};
 
 /// GitHub shows ten errors per step and silently drops the rest.
 const ANNOTATIONS_MAX: usize = 10;
@@ -134,7 +138,7 @@ fn annotation(level: &str, file: &str, line: u32, title: &str, message: &str) ->
 }
 
 fn escape_message(text: &str) -> String {
-    text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
+    show_controls(text).replace('%', "%25").replace('\n', "%0A")
 }
 
 fn escape_property(text: &str) -> String {

@@ -180,7 +180,7 @@ fn all_mistakes_of_a_file_are_reported_in_its_order() {
 #[test]
 fn errors_escape_terminal_control_characters() {
     let escapes = "ev\\u001b[31mil\\u001b]0;pwn\\u0007\\u009b2J\\u202E\\nnext";
-    let shown = r"ev\u{1b}[31mil\u{1b}]0;pwn\u{7}\u{9b}2J\u{202e}\nnext";
+    let shown = r"ev\u{1b}[31mil\u{1b}]0;pwn\u{7}\u{9b}2J<U+202E RIGHT-TO-LEFT OVERRIDE>\nnext";
     for (good, bad) in [
         ("name = \"sample\"", format!("name = \"{escapes}\"")),
         ("name = \"orders\"", format!("name = \"{escapes}\"")),

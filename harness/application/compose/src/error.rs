@@ -7,9 +7,12 @@ use std::{
 
 use ferret_text::{
     internal::variables::{EnvFileErrorKind, TemplateError},
-    visible::escape_line,
+    invisible::Invisible,
+    visible::error_line,
 };
 use warren_types::text::NotText;
+
+use crate::files::read_text;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.message())]
@@ -18,6 +21,8 @@ pub struct InitError {
     /// The 1-based line, if the error has one.
     pub line: Option<usize>,
     pub kind: ErrorKind,
+    /// A character in that line, which may be the cause.
+    pub invisible: Option<Invisible>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -67,19 +72,29 @@ pub enum ErrorKind {
 
 impl InitError {
     pub(crate) fn new(path: &Path, kind: ErrorKind) -> Self {
-        Self { path: path.to_owned(), line: None, kind }
+        Self { path: path.to_owned(), line: None, kind, invisible: None }
     }
 
     pub(crate) fn at(path: &Path, line: usize, kind: ErrorKind) -> Self {
-        Self { path: path.to_owned(), line: Some(line), kind }
+        Self { path: path.to_owned(), line: Some(line), kind, invisible: None }
+    }
+
+    /// Looks for an invisible character in the error's line.
+    pub(crate) fn find_invisible(&self) -> Option<Invisible> {
+        // The error of an environment file names it already.
+        if matches!(self.kind, ErrorKind::EnvFile(_)) {
+            return None;
+        }
+        let line = self.line?;
+        Invisible::in_line(&read_text(&self.path).ok()?, line)
     }
 
     fn message(&self) -> String {
         let line = self.line.map(|line| format!(":{line}")).unwrap_or_default();
         let help = match self.kind {
             ErrorKind::NotText(error) => format!("; {}", error.help(Some(&self.path))),
-            _ => String::new(),
+            _ => Invisible::clause(self.invisible),
         };
-        escape_line(&format!("{}{line}: {}{help}", self.path.display(), self.kind))
+        error_line(&format!("{}{line}: {}{help}", self.path.display(), self.kind))
     }
 }

@@ -47,9 +47,11 @@ pub struct Request {
 /// # Errors
 /// If no file is found, or if one is not valid.
 pub fn read(request: &Request, find_image: FindImage<'_>) -> Result<Draft, InitError> {
-    request
-        .draft(find_image)
-        .map_err(|error| InitError { path: relative(&request.working_folder, &error.path).into(), ..error })
+    request.draft(find_image).map_err(|error| InitError {
+        path: relative(&request.working_folder, &error.path).into(),
+        invisible: error.find_invisible(),
+        ..error
+    })
 }
 
 impl Request {

@@ -21,6 +21,9 @@ pub use crate::compat::filter::*;
 /// Maximum nesting depth of a filter. The limit prevents a stack overflow in the parser.
 const DEPTH_MAX: usize = 64;
 
+/// The most conditions in a filter. A chain of `|` or `&` is a tree as deep as it is long, and matching it recurses.
+const CONDITIONS_MAX: usize = 1000;
+
 /// A parsed expression that selects scenarios.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
@@ -55,7 +58,7 @@ impl Filter {
     /// # Errors
     /// Returns the first syntax error.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
-        let mut parser = Parser { text, at: 0, depth: 0 };
+        let mut parser = Parser { text, at: 0, depth: 0, conditions: 0 };
         let filter = parser.filter()?;
         match parser.peek() {
             None => Ok(filter),
@@ -135,6 +138,7 @@ struct Parser<'t> {
     text: &'t str,
     at: usize,
     depth: usize,
+    conditions: usize,
 }
 
 impl Parser<'_> {
@@ -157,7 +161,7 @@ impl Parser<'_> {
     fn one(&mut self) -> Result<Filter, FilterError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(self.error_here("nested too deeply", None));
+            return Err(self.error_here("nested too deeply", Some(&format!("use at most {DEPTH_MAX} levels"))));
         }
         let filter = match self.peek() {
             Some('!') => {
@@ -178,6 +182,12 @@ impl Parser<'_> {
     }
 
     fn condition(&mut self) -> Result<Filter, FilterError> {
+        self.conditions += 1;
+        if self.conditions > CONDITIONS_MAX {
+            let help = "select the scenarios by a common tag, or by a pattern such as name(leader-*)";
+            return Err(self.error_here(&format!("a filter has at most {CONDITIONS_MAX} conditions"), Some(help)));
+        }
+
         let start = self.at;
         let rest = &self.text[start..];
         let length = rest.find(|c: char| !(c.is_alphanumeric() || c == '-' || c == '_')).unwrap_or(rest.len());
@@ -339,5 +349,18 @@ mod tests {
     fn deep_nesting_does_not_overflow_the_stack() {
         assert!(Filter::parse(&"!".repeat(100_000)).is_err());
         assert!(Filter::parse(&"(".repeat(100_000)).is_err());
+    }
+
+    #[test]
+    fn a_chain_works_up_to_its_limit_and_is_refused_beyond() {
+        let scenarios = [scenario("s", &["a"])];
+        for link in ["tag(a) | ", "tag(a) & "] {
+            let longest = Filter::parse(&(link.repeat(CONDITIONS_MAX - 1) + "name(s)")).unwrap();
+            assert!(longest.matches(&scenarios[0]));
+            assert_eq!(longest.clone().unmatched(&scenarios), [""; 0]);
+
+            let error = Filter::parse(&(link.repeat(100_000) + "name(s)")).unwrap_err();
+            assert_eq!(error.what, "a filter has at most 1000 conditions");
+        }
     }
 }

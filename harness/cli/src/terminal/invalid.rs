@@ -7,6 +7,7 @@ use std::{
 
 use ferret_model::{Problem, is_unrelated_file};
 use ferret_search::{gate, regressions};
+use ferret_text::problem::PROBLEMS_MAX;
 use serde_json::{Value, json};
 use warren_types::text::quoted;
 
@@ -60,7 +61,9 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
             writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;
         }
         let mut mistakes = pluralize(problems.len() as u64, "mistake");
-        if problems.len() > shown {
+        if problems.len() >= PROBLEMS_MAX {
+            mistakes = format!("at least {mistakes}, of which {shown} are shown");
+        } else if problems.len() > shown {
             mistakes += &format!(", of which {} more are not shown", problems.len() - shown);
         }
         if not_a_scenario {

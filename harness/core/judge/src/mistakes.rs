@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use ferret_text::problem::{Problem, Problems};
-use warren_collections::SharedSort;
 
-use super::truncate::{Excerpt, excerpt, shortened};
+use super::truncate::shortened;
 
 /// Parsing stops after this many errors, because further errors are probably similar.
 const MISTAKES_MAX: usize = 10;
@@ -41,17 +40,10 @@ impl Mistakes {
 
     /// Converts the errors to diagnostics for the file at `path`, sorted by position.
     pub fn into_problems(self, path: &str, text: &str) -> Vec<Problem> {
-        let mut found = self.found;
-        found.shared_sort_by_key(|mistake| (mistake.span.start, mistake.span.len()));
-        let to_problems = |Mistake { span, mut message, label, help }| {
-            let Excerpt { text, span, column } = excerpt(text, &span);
-            if let Some(column) = column {
-                message += &format!(" (at column {column} of its line)");
-            }
-            let mut problems = Problems::new(path, &text);
+        let mut problems = Problems::new(path, text);
+        for Mistake { span, message, label, help } in self.found {
             problems.add(&span, message, label, help);
-            problems.into_sorted()
-        };
-        found.into_iter().flat_map(to_problems).collect()
+        }
+        problems.into_sorted()
     }
 }

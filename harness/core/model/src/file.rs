@@ -650,7 +650,7 @@ pub(super) struct ExpectTable {
     #[schemars(schema_with = "crate::fates::schema")]
     pub(super) fates: BTreeMap<String, Vec<At<String>>>,
     /// The minimum number of faults that must have an effect, regardless of `may-miss`. Default 0.
-    #[schemars(range(min = 0))]
+    #[schemars(range(min = 0, max = 1_000_000))]
     pub(super) effective_faults: Field<u64>,
 }
 

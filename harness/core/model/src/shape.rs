@@ -15,6 +15,13 @@ use toml::{
 
 use crate::{application::aliases::step_key, toml_reader};
 
+/// The most tables in one list, unless its schema has `maxItems`. Checking such a list takes quadratic time, and no run
+/// could simulate that many queues, groups of clients or steps.
+const TABLES_MAX: usize = 10_000;
+
+/// The most values in one list, and keys in one table. An import lists each definition that it leaves out.
+const VALUES_MAX: usize = 100_000;
+
 /// Validates `text` against `schema` and deserializes it. `what` names the file type in messages, such as "scenario".
 ///
 /// Adds all errors to `problems`, and returns `None` if the text cannot be deserialized. Only TOML syntax errors
@@ -87,6 +94,11 @@ impl<'s> SchemaValidator<'s> {
         what: &str,
         problems: &mut Problems,
     ) {
+        if !check_length(table.len(), VALUES_MAX, span, what, problems) {
+            table.clear();
+            return;
+        }
+
         let empty = serde_json::Map::new();
         let properties = schema.get("properties").and_then(Value::as_object).unwrap_or(&empty);
         let known: Vec<&str> = properties.keys().map(String::as_str).collect();
@@ -182,10 +194,18 @@ impl<'s> SchemaValidator<'s> {
         if items.is_empty() && schema.get("minItems").is_some() {
             problems.add(span, format!("`{name}` is empty"), "at least one is needed", None);
         }
-        let Some(schema) = schema.get("items") else { return };
+        let Some(item_schema) = schema.get("items") else { return };
         let all = std::mem::replace(items, std::iter::empty().collect());
-        let valid =
-            all.into_iter().filter_map(|mut item| self.check_value(schema, &mut item, name, problems).then_some(item));
+
+        let usual = if type_name(self.resolve(item_schema)) == "table" { TABLES_MAX } else { VALUES_MAX };
+        let most = schema.get("maxItems").and_then(Value::as_u64).map_or(usual, |most| most as usize);
+        if !check_length(all.len(), most, span, &format!("`{name}`"), problems) {
+            return;
+        }
+
+        let valid = all
+            .into_iter()
+            .filter_map(|mut item| self.check_value(item_schema, &mut item, name, problems).then_some(item));
         *items = valid.collect();
     }
 
@@ -325,6 +345,14 @@ fn check_enum(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Pr
     let help = suggest(text, &names);
     problems.add(span, format!("unknown {what} `{text}`"), format!("not {}", article(what)), Some(help));
     false
+}
+
+fn check_length(length: usize, most: usize, span: &Range<usize>, what: &str, problems: &mut Problems) -> bool {
+    if length > most {
+        let help = "remove some, or divide them among several files".to_owned();
+        problems.add(span, format!("{what} has {length} entries"), format!("at most {most} are allowed"), Some(help));
+    }
+    length <= most
 }
 
 fn check_range(schema: &Value, number: Option<f64>, span: &Range<usize>, name: &str, problems: &mut Problems) -> bool {

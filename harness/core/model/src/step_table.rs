@@ -247,25 +247,25 @@ impl StepTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct AfterTable {
     /// The number of publishes written to a socket.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) published: Field<u64>,
     /// The number of confirmed publishes.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) confirmed: Field<u64>,
     /// The number of messages that clients received, including redeliveries.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) delivered: Field<u64>,
     /// The number of acks that clients sent.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) acked: Field<u64>,
     /// The number of requests from one of `[[processes]]` to another, such as SQL statements or HTTP calls.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) request: Field<u64>,
     /// The number of replies to such requests.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) reply: Field<u64>,
     /// The number of set-up frames that the application got from the broker, such as `channel.open-ok`.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) frame: Field<u64>,
     /// Count only the requests to this process.
     pub(super) to: Field<String>,

@@ -38,7 +38,7 @@ pub(super) struct SubscribersTable {
     pub(super) name: Field<String>,
     /// How many clients. Default 1.
     #[schemars(range(min = 1, max = 1000))]
-    count: Field<u32>,
+    pub(crate) count: Field<u32>,
     /// The kinds of temporary queue. One is chosen at random for each new queue. Default: all.
     kinds: Vec<At<Name<names::TemporaryName>>>,
     /// For how long messages are published to each queue: a duration or a range. Default 500ms..4s.

@@ -1,5 +1,7 @@
 //! Text for users: errors that point into a file, safe display of untrusted text, and variables.
 
+mod excerpt;
+pub mod invisible;
 pub mod problem;
 mod secret_names;
 mod secrets;

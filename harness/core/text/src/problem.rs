@@ -1,11 +1,11 @@
 //! Diagnostics for scenario files, each with a location, a cause and a suggested fix.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use miette::{Diagnostic, NamedSource, SourceSpan};
 use warren_collections::SharedSort;
 
-use crate::visible;
+use crate::{excerpt::Excerpt, invisible::Invisible, visible};
 
 /// One mistake in a scenario file.
 #[derive(Clone, Debug, thiserror::Error, Diagnostic)]
@@ -55,7 +55,31 @@ impl Problem {
         let before = self.source_code.inner().bytes().take(self.span().start);
         before.filter(|byte| *byte == b'\n').count() + 1
     }
+
+    /// Returns the problem for display, with only a short part of the file. `mask` hides the secrets of a line that
+    /// has to be cut.
+    pub fn abridged(&self, mask: &dyn Fn(&str) -> String) -> impl Diagnostic + use<> {
+        let excerpt = Excerpt::new(self.path(), self.source_text(), &self.span(), mask);
+        let Self { message, label, help, .. } = self.clone();
+        Abridged { message, span: excerpt.span.clone().into(), excerpt, label, help }
+    }
 }
+
+#[derive(Debug, thiserror::Error, Diagnostic)]
+#[error("{message}")]
+struct Abridged {
+    message: String,
+    #[source_code]
+    excerpt: Excerpt,
+    #[label("{label}")]
+    span: SourceSpan,
+    label: String,
+    #[help]
+    help: Option<String>,
+}
+
+/// Only the first problems of a file are kept. A file in another format can have one for each byte.
+pub const PROBLEMS_MAX: usize = 100;
 
 /// The message for a TOML syntax error.
 pub const NOT_TOML: &str = "this is not TOML";
@@ -83,17 +107,21 @@ pub fn is_unrelated_file(problems: &[Problem]) -> bool {
 /// Collects the problems of one file.
 pub struct Problems {
     source: Arc<NamedSource<String>>,
+    /// The text with its control characters. `source` has placeholders for them, at the same offsets.
+    text: String,
     found: Vec<Problem>,
+    /// The start of each problem, also of those that were not kept.
+    starts: BTreeSet<usize>,
 }
 
 impl Problems {
     pub fn new(path: &str, text: &str) -> Self {
         let source = NamedSource::new(visible::escape_line(path), visible::mask_controls(text));
-        Self { source: Arc::new(source), found: Vec::new() }
+        Self { source: Arc::new(source), text: text.to_owned(), found: Vec::new(), starts: BTreeSet::new() }
     }
 
     /// Records a problem. `label` is shown under the source span, and `help` suggests a fix. The texts may quote the
-    /// file, so control characters are made visible.
+    /// file, so they pass through [`visible::error_line`].
     pub fn add(
         &mut self,
         span: &Range<usize>,
@@ -101,18 +129,40 @@ impl Problems {
         label: impl Into<String>,
         help: Option<String>,
     ) {
-        self.found.push(Problem {
-            message: visible::escape_line(&message.into()),
-            source_code: self.source.clone(),
-            span: (span.start, span.len()).into(),
-            label: visible::escape_line(&label.into()),
-            help: help.map(|help| help.split('\n').map(visible::escape_line).collect::<Vec<_>>().join("\n")),
-        });
+        self.record(span, &message.into(), &label.into(), help.as_deref());
+    }
+
+    fn record(&mut self, span: &Range<usize>, message: &str, label: &str, help: Option<&str>) {
+        self.starts.insert(span.start);
+        if self.found.len() == PROBLEMS_MAX {
+            return;
+        }
+
+        let message = visible::error_line(message);
+        let label = visible::error_line(label);
+        let mut help = help.map(visible::error_lines);
+
+        // The texts have the name already if they quote the character, or if the problem has moved between files.
+        let is_named = |name: &str| [&message, &label].into_iter().chain(&help).any(|text| text.contains(name));
+        if let Some(invisible) = self.invisible_near(span.start)
+            && !is_named(&invisible.name())
+        {
+            help = Some(help.map_or(invisible.to_string(), |help| format!("{invisible}\n{help}")));
+        }
+
+        let span = (span.start, span.len()).into();
+        self.found.push(Problem { message, source_code: self.source.clone(), span, label, help });
+    }
+
+    fn invisible_near(&self, offset: usize) -> Option<Invisible> {
+        let offset = self.text.floor_char_boundary(offset);
+        let line_start = self.text[..offset].rfind('\n').map_or(0, |newline| newline + 1);
+        Invisible::nearest(self.text[line_start..].lines().next()?, offset - line_start)
     }
 
     /// Returns whether a problem was already reported inside `span`. Callers use this to suppress follow-on errors.
     pub fn any_within(&self, span: &Range<usize>) -> bool {
-        self.found.iter().any(|problem| span.contains(&problem.span.offset()))
+        self.starts.range(span.start..).next().is_some_and(|start| span.contains(start))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -130,8 +180,11 @@ impl Problems {
 pub fn closest<'a>(input: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let normalize = |text: &str| text.to_lowercase().replace('_', "-");
     let input = normalize(input);
+    let length = input.chars().count();
     known
         .into_iter()
+        // The distance is at least the difference of the lengths, and is slow to compute for a long input.
+        .filter(|name| length <= 2 * name.len() + 1)
         .map(|name| (strsim::damerau_levenshtein(&input, &normalize(name)), name))
         .filter(|(distance, name)| *distance <= 1 + name.len() / 4)
         .min_by_key(|(distance, _)| *distance)

@@ -32,7 +32,7 @@ pub(super) struct File {
     /// the gate is incomplete.
     pub(super) budget: Field<String>,
     /// The number of failed runs after which no more runs start.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1_000_000))]
     pub(super) max_fail: Field<u64>,
     /// The older release to compare the installed RabbitMQ with: its folder, relative to the policy's folder, or an
     /// image, or `warren`. Each difference in behaviour then fails the gate. Under faults, only a new failure does.
@@ -90,7 +90,7 @@ pub(super) struct LiveTable {
     #[schemars(extend("minItems" = 1))]
     pub(super) command: Field<Vec<String>>,
     /// The number of parallel runs. Default: 1.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1024))]
     pub(super) jobs: Field<usize>,
 }
 
@@ -113,7 +113,7 @@ pub(super) struct ExploreTable {
     /// The broker. Default: the scenario's `broker`, or warren.
     pub(super) broker: Field<EntryBroker>,
     /// The number of parallel runs. Use 1 if the runs share a port, a file or a database.
-    #[schemars(range(min = 1))]
+    #[schemars(range(min = 1, max = 1024))]
     pub(super) jobs: Field<usize>,
 }
 

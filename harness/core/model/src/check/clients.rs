@@ -10,6 +10,9 @@ use crate::{
     values::{Field, Name},
 };
 
+/// The most built-in clients of a scenario. Each one is a simulated machine, which every tick visits.
+const CLIENTS_MAX: u32 = 20_000;
+
 impl Checker<'_> {
     pub(super) fn publishers(
         &mut self,
@@ -101,6 +104,8 @@ impl Checker<'_> {
 
     /// Returns the names of all client groups. Reports duplicates, and a scenario that needs clients but has none.
     pub(super) fn client_names(&mut self, file: &File) -> Vec<String> {
+        self.check_client_total(file);
+
         let publishers = file.publishers.iter().map(|table| &table.value.name);
         let consumers = file.consumers.iter().map(|table| &table.value.name);
         let getters = file.getters.iter().map(|table| &table.value.name);
@@ -130,6 +135,27 @@ impl Checker<'_> {
             self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
         }
         names
+    }
+
+    /// Reports the `count` with which the groups exceed [`CLIENTS_MAX`].
+    fn check_client_total(&mut self, file: &File) {
+        let mut counts: Vec<&Field<u32>> = Vec::new();
+        counts.extend(file.publishers.iter().map(|table| &table.value.count));
+        counts.extend(file.consumers.iter().map(|table| &table.value.count));
+        counts.extend(file.getters.iter().map(|table| &table.value.count));
+        counts.extend(file.lockers.iter().map(|table| &table.value.count));
+        counts.extend(file.subscribers.iter().map(|table| &table.value.count));
+        counts.extend(file.admins.iter().map(|table| &table.value.count));
+
+        let mut total = 0;
+        for count in counts.into_iter().filter_map(|count| count.0.as_ref()) {
+            total += count.value;
+            if total > CLIENTS_MAX {
+                let label = format!("all groups together may have {CLIENTS_MAX}");
+                let help = "lower `count`, and raise `rate` for the same load".to_owned();
+                return self.problems.add(&count.span, "there are too many clients", label, Some(help));
+            }
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, io, path::Path};
 
+use ferret_text::invisible::Invisible;
 use serde_json::{Value as Json, json};
 use toml::de::DeTable;
 use warren_collections::CollectTree;
@@ -38,8 +39,8 @@ pub struct DefinitionsSource {
 /// Why a text is not a definitions file.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    #[error("it is not JSON: {0}")]
-    NotJson(#[from] serde_json::Error),
+    #[error("it is not JSON: {error}{}", Invisible::clause(*invisible))]
+    NotJson { error: serde_json::Error, invisible: Option<Invisible> },
     #[error("it is not a JSON object")]
     NotAnObject,
     #[error("entry {number} of `{list}` has no `name`")]
@@ -118,7 +119,10 @@ impl Scenario {
 
 /// Parses definitions, so that every entry names its virtual host and `vhosts` lists all of them.
 pub(super) fn cluster_export(text: &str, default_vhost: &str) -> Result<Json, ExportError> {
-    let json = serde_json::from_str(text)?;
+    let json = serde_json::from_str(text).map_err(|error| {
+        let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+        ExportError::NotJson { invisible: Invisible::nearest(line, error.column()), error }
+    })?;
     let Json::Object(mut file) = json else { return Err(ExportError::NotAnObject) };
     for list in ["queues", "exchanges"] {
         let mut entries = file.get(list).and_then(Json::as_array).into_iter().flatten();

@@ -1,6 +1,7 @@
 //! The format of `rabbitmq.conf`: one `key = value` on each line, and comments that begin with `#`.
 
 use ferret_text::internal::secret_names::surely_takes_secret;
+use ferret_text::invisible::Invisible;
 
 /// Replaces the value of a secret.
 const MASKED: &str = "<masked>";
@@ -15,9 +16,10 @@ pub struct Setting<'a> {
 
 /// The line is not quoted, because it may hold a password.
 #[derive(Debug, thiserror::Error)]
-#[error("its line {number} is not of the form `key = value`")]
+#[error("its line {number} is not of the form `key = value`{}", Invisible::clause(*invisible))]
 pub(super) struct InvalidLine {
     number: usize,
+    invisible: Option<Invisible>,
 }
 
 impl<'a> Setting<'a> {
@@ -65,7 +67,7 @@ pub fn find<'a>(text: &'a str, key: &str) -> Option<Setting<'a>> {
 pub(super) fn check(text: &str) -> Result<(), InvalidLine> {
     for (index, line) in text.lines().map(str::trim).enumerate() {
         if !line.is_empty() && !line.starts_with('#') && Setting::parse(line).is_none() {
-            return Err(InvalidLine { number: index + 1 });
+            return Err(InvalidLine { number: index + 1, invisible: Invisible::in_line(text, index + 1) });
         }
     }
     Ok(())

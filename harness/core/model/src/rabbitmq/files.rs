@@ -5,6 +5,7 @@
 use std::{io, ops::Range, path::Path};
 
 use ferret_text::internal::toml_writer;
+use ferret_text::invisible::Invisible;
 use toml::de::DeTable;
 use toml_edit::{DocumentMut, InlineTable};
 use warren_collections::SharedSort;
@@ -31,8 +32,8 @@ enum FileError {
     Unreadable(#[from] io::Error),
     #[error(transparent)]
     NotSettings(#[from] InvalidLine),
-    #[error("it is not a list of plugins")]
-    NotPlugins,
+    #[error("it is not a list of plugins{}", Invisible::clause(*.0))]
+    NotPlugins(Option<Invisible>),
     #[error("the scenario also has `{0}`")]
     Conflict(&'static str),
 }
@@ -42,7 +43,7 @@ impl FileError {
         match self {
             Self::Unreadable(_) => "the path is relative to the scenario's folder",
             Self::NotSettings(_) => "write each setting on one line; files of Erlang terms are not supported",
-            Self::NotPlugins => "write it as `[rabbitmq_management,rabbitmq_prometheus].`",
+            Self::NotPlugins(_) => "write it as `[rabbitmq_management,rabbitmq_prometheus].`",
             Self::Conflict(_) => "leave one of the two keys out",
         }
     }
@@ -125,7 +126,8 @@ fn copy_of_settings(contents: &str) -> Result<String, FileError> {
 
 /// Converts an Erlang list of atoms to a TOML array.
 fn copy_of_plugins(contents: &str) -> Result<String, FileError> {
-    Ok(list(&parse_plugins(contents).ok_or(FileError::NotPlugins)?))
+    let invisible = || contents.lines().find_map(|line| Invisible::nearest(line, 0));
+    Ok(list(&parse_plugins(contents).ok_or_else(|| FileError::NotPlugins(invisible()))?))
 }
 
 /// Returns the names in a file `enabled_plugins`, if it is valid.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Lookup, Template, TemplateError};
+use crate::invisible::Invisible;
 
 /// The limit of all expanded values of one file. Linux passes about 2 MiB to a program.
 const TOTAL_BYTES_MAX: usize = 16 << 20;
@@ -40,6 +41,8 @@ pub struct EnvFileError {
 pub enum EnvFileErrorKind {
     #[error("expected `NAME=value`, where the name has only letters, digits, `_`, `.` and `-`")]
     BadName,
+    #[error("{0}")]
+    Invisible(Invisible),
     #[error("the value has no closing quote")]
     UnclosedQuote,
     #[error("text follows the closing quote; write `\\` before a quote inside a value")]
@@ -65,7 +68,8 @@ impl EnvFile {
         let mut rest = text.as_str();
         while !rest.is_empty() {
             let start = rest;
-            let entry = read_entry(&mut rest, line).map_err(|kind| EnvFileError { line, kind })?;
+            let entry =
+                read_entry(&mut rest, line).map_err(|kind| EnvFileError { line, kind: likely_cause(kind, start) })?;
             entries.extend(entry);
             line += start[..start.len() - rest.len()].matches(LINE_ENDS).count();
         }
@@ -108,6 +112,14 @@ impl EnvFile {
             variables.insert(name.clone(), value);
         }
         Ok(())
+    }
+}
+
+/// Blames an invisible character in the first line of `entry` for an error that one can cause.
+fn likely_cause(kind: EnvFileErrorKind, entry: &str) -> EnvFileErrorKind {
+    match (&kind, Invisible::in_line(entry, 1)) {
+        (EnvFileErrorKind::BadName | EnvFileErrorKind::TextAfterQuote, Some(it)) => EnvFileErrorKind::Invisible(it),
+        _ => kind,
     }
 }
 

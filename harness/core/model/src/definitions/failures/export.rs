@@ -73,7 +73,7 @@ impl Export {
     pub(super) fn read(text: &str) -> Result<Self, PlanError> {
         let file = match cluster_export(text, ROOT) {
             Ok(file) => file,
-            Err(ExportError::NotJson(_)) if has_deployment_line(text) => return Err(PlanError::Deployment),
+            Err(ExportError::NotJson { .. }) if has_deployment_line(text) => return Err(PlanError::Deployment),
             Err(error) => return Err(error.into()),
         };
 
