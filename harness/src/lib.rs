@@ -80,7 +80,7 @@ pub mod cli {
     pub use ferret_cli::bring_scenarios;
     pub use ferret_cli::{
         Interrupt, Printable, Request, Simulate, Simulated, Simulation, Streams, Style, UntilClosed, exit, help, main,
-        program, register_builtin_scenarios, render_problem, run_program, verbs,
+        program, register_builtin_scenarios, register_memory_release, render_problem, run_program, verbs,
     };
 }
 

@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use ferret::cli;
-use ferret_allocator as _;
 use include_dir::{Dir, DirEntry, include_dir};
 
 /// The built-in scenarios. They are embedded here so that editing a scenario does not recompile the library.
@@ -24,6 +23,7 @@ static FOLDERS: [&[DirEntry<'_>]; SCENARIOS.entries().len()] = {
 };
 
 fn main() -> ExitCode {
+    cli::register_memory_release(ferret_allocator::release_free_memory);
     cli::run_program(FOLDERS.into_iter().flatten().flat_map(text_files).collect())
 }
 

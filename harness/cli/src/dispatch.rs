@@ -3,7 +3,7 @@
 use std::{ffi::OsString, io::Write, path::Path};
 
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
-use ferret_text::internal::WithoutCommands;
+use ferret_text::{internal::WithoutCommands, visible::error_lines};
 
 use crate::{
     commands::{
@@ -12,6 +12,7 @@ use crate::{
     },
     exit_status::Exit,
     files::{build_id, paths::DEFAULT_SCENARIO},
+    memory, option_limits,
     overview::with_overview,
     runner::{interrupt::Interrupt, simulate::Simulate},
     terminal::{
@@ -87,11 +88,11 @@ pub fn execute<S: Simulate>(
         Err(error) => {
             let (target, style): (&mut dyn Write, Style) =
                 if error.use_stderr() { (streams.err, streams.err_style) } else { (streams.out, streams.out_style) };
-            let text = if style.colour { error.render().ansi().to_string() } else { error.render().to_string() };
-            // An error quotes the argument, which can be a URL.
-            let text = if error.use_stderr() { ferret_live::mask_urls_in(&text) } else { text };
+            let render = || if style.colour { error.render().ansi().to_string() } else { error.render().to_string() };
+            // An error quotes the argument, which can be a URL, or any other text.
+            let text = if error.use_stderr() { safe_usage_error(&error, render) } else { render() };
             // Ignore errors: if the stream is closed, they cannot be reported.
-            let _ = write!(target, "{text}");
+            let _ = write!(WithoutCommands::text(target), "{text}");
             return if error.use_stderr() { Exit::Usage } else { Exit::Pass };
         }
     };
@@ -104,36 +105,23 @@ pub fn execute<S: Simulate>(
     let printable =
         |stream| if err_style.colour || progress { Printable::new(stream) } else { Printable::plain(stream) };
     let mut err = WithoutCommands::text(printable(&mut **err));
-    let human_readable = match &cli.verb {
-        CliCommand::Explain(_)
-        | CliCommand::Doctor(_)
-        | CliCommand::Diff(_)
-        | CliCommand::Merge(_)
-        | CliCommand::Gate(_)
-        | CliCommand::Images(_)
-        | CliCommand::Baseline(_) => true,
-        CliCommand::Judge(args) => args.is_human_readable(),
-        _ => false,
-    };
-    let mut escaped_out;
-    let out: &mut dyn Write = if human_readable {
-        escaped_out = if out_style.colour { Printable::new(&mut **out) } else { Printable::plain(&mut **out) };
-        &mut escaped_out
-    } else {
-        &mut **out
-    };
     let format = match &cli.verb {
         CliCommand::Run(args) => args.format(),
         CliCommand::Gate(args) => args.format(),
         CliCommand::Hunt(args) => args.format(),
         CliCommand::Explore(args) => args.message_format,
+        CliCommand::Judge(args) if !args.is_human_readable() => MessageFormat::Json,
         _ => MessageFormat::Human,
     };
-    // These commands print file formats, which must not be altered, and none of an application's text.
-    let prints_file = matches!(
-        cli.verb,
-        CliCommand::Export(_) | CliCommand::Schema(_) | CliCommand::Completions(_) | CliCommand::Judge(_)
-    );
+    // These commands print file formats, which must not be altered.
+    let prints_file = matches!(cli.verb, CliCommand::Export(_) | CliCommand::Schema(_) | CliCommand::Completions(_));
+    let mut escaped_out;
+    let out: &mut dyn Write = if prints_file || format == MessageFormat::Json {
+        &mut **out
+    } else {
+        escaped_out = if out_style.colour { Printable::new(&mut **out) } else { Printable::plain(&mut **out) };
+        &mut escaped_out
+    };
     let mut filtered_out;
     let out: &mut dyn Write = if prints_file {
         out
@@ -143,6 +131,9 @@ pub fn execute<S: Simulate>(
         &mut filtered_out
     };
     let streams = &mut Streams { out, err: &mut err, out_style, err_style, progress };
+    if matches!(cli.verb, CliCommand::Judge(_) | CliCommand::Live(_) | CliCommand::Load(_)) {
+        memory::interrupt_at_shortage(interrupt);
+    }
     let result = match cli.verb {
         CliCommand::Demo(args) => {
             let call = |line, streams: &mut Streams<'_>| execute(line, simulate, interrupt, streams);
@@ -183,7 +174,18 @@ pub fn execute<S: Simulate>(
         // Ignore errors: if the stream is closed, they cannot be reported.
         let _ = writeln!(streams.err, "note: {note}");
     }
-    result.unwrap_or_else(|error| error.report(format, streams))
+    match result.unwrap_or_else(|error| error.report(format, streams)) {
+        // Some commands ignore a run without a result, such as a control run of a hunt.
+        Exit::Pass if memory::runs::has_unfinished() => Exit::Incomplete,
+        exit => exit,
+    }
+}
+
+/// Returns the text of an error in the arguments. It has no colours if an argument must be escaped or shortened.
+fn safe_usage_error(error: &clap::Error, styled: impl Fn() -> String) -> String {
+    let plain = ferret_live::mask_urls_in(&error.render().to_string());
+    let safe = error_lines(&plain);
+    if safe == plain { ferret_live::mask_urls_in(&styled()) } else { safe }
 }
 
 /// Parses the command line. If the current folder has the default scenario, the commands that take one need no path.
@@ -200,5 +202,6 @@ fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
             command.mut_subcommands(|verb| if takes_scenario(&verb) { verb.mut_args(with_default) } else { verb });
     }
     let matches = command.try_get_matches_from_mut(args)?;
+    option_limits::check(&mut command, &matches)?;
     Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }

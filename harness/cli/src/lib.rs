@@ -9,6 +9,8 @@ mod dispatch;
 mod error;
 mod exit_status;
 mod files;
+pub mod memory;
+mod option_limits;
 mod overview;
 #[cfg(test)]
 mod reference_page;
@@ -26,6 +28,7 @@ use exit_status::Exit;
 /// The old name of `RunOptions`, kept for compatibility.
 pub use ferret_engine::RunOptions as Request;
 pub use files::builtin::register_builtin_scenarios;
+pub use memory::register_memory_release;
 use runner::simulation::Simulator;
 pub use runner::{interrupt::Interrupt, simulation::Simulation};
 pub use terminal::{
@@ -60,6 +63,10 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
             return Exit::Internal.into();
         }
     };
+    if let Err(error) = memory::watch(print_warning) {
+        eprintln!("ferret: cannot watch the memory: {error}");
+        return Exit::Internal.into();
+    }
     let mut out = UntilClosed::new(stdout());
     let mut err = stderr();
     let mut out_terminal = Printable::new(UntilClosed::new(stdout()));

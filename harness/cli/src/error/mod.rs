@@ -11,6 +11,7 @@ use ferret_live::{
     internal::{LoadError, NodeError},
 };
 use ferret_reports::Verdict;
+use ferret_text::visible::error_lines;
 use serde_json::json;
 
 use self::usage::UsageError;
@@ -70,6 +71,8 @@ pub(crate) enum CommandError {
     NotMerged(#[from] MergeFailure),
     #[error("interrupted; nothing was written")]
     Interrupted,
+    #[error("the run ran out of memory, and nothing was written: give it more, or lower its load")]
+    OutOfMemory,
     #[error(transparent)]
     LoadInterrupted(LoadError),
 
@@ -96,6 +99,7 @@ impl CommandError {
             Self::InvalidProject(_) | Self::NotConvertible { .. } | Self::InvalidProgram { .. } => Exit::InvalidInput,
             Self::NothingFound | Self::NoMatch(_) | Self::NotOneScenario(_) => Exit::NothingSelected,
             Self::StoredRuns(_) | Self::NotMerged(_) | Self::Interrupted | Self::LoadInterrupted(_) => Exit::Incomplete,
+            Self::OutOfMemory => Exit::Incomplete,
             Self::Image(error) if matches!(error.problem(), ferret_images::Problem::Interrupted) => Exit::Incomplete,
             Self::Image(_) => Exit::Usage,
             Self::FailedBaselineRun { verdict, .. } => Exit::from(*verdict),
@@ -149,8 +153,9 @@ fn format_remedy(error: &io::Error) -> String {
 
 /// Prints `message` on standard error and, in JSON mode, as an object on standard output.
 pub(crate) fn print_error(message: &str, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<()> {
+    let message = error_lines(message);
     writeln!(streams.err, "ferret: {message}")?;
-    print_json_error(message, format, streams)
+    print_json_error(&message, format, streams)
 }
 
 /// Prints only the JSON error object, if in JSON mode. The caller prints the human-readable message.

@@ -3,7 +3,7 @@
 //! The broker and RabbitMQ's version are written into the scenario's text before any run. Records, generated scenarios
 //! and reproducers therefore have both.
 
-use std::{fs, io, num::NonZeroUsize, path::Path};
+use std::{io, num::NonZeroUsize, path::Path};
 
 use clap::{Args, ValueEnum};
 use ferret_bridge::internal::{PlantError, SupportError};
@@ -15,6 +15,7 @@ use warren::platform::Sabotage;
 
 use crate::{
     files::paths::{Selection, place_of_step},
+    memory::supply::Supply,
     runner::{
         pool,
         simulate::Simulate,
@@ -210,15 +211,6 @@ pub(crate) fn jobs<'a>(
     if requested.is_some() || !scenarios.into_iter().any(Scenario::uses_rabbitmq) {
         return requested;
     }
-    let fitting = usize::try_from(available_memory()? / RABBITMQ_RUN_BYTES).ok()?;
+    let fitting = usize::try_from(Supply::of_this_process().bytes_without_swapping()? / RABBITMQ_RUN_BYTES).ok()?;
     NonZeroUsize::new(fitting.clamp(1, pool::workers(None)))
-}
-
-/// Returns the machine's available memory in bytes, or the limit of the container if that is lower.
-fn available_memory() -> Option<u64> {
-    let meminfo = fs::read_to_string("/proc/meminfo").ok()?;
-    let kibibytes = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.split_whitespace().next())?;
-    let of_machine = kibibytes.parse::<u64>().ok()?.saturating_mul(1024);
-    let of_container = fs::read_to_string("/sys/fs/cgroup/memory.max").ok().and_then(|text| text.trim().parse().ok());
-    Some(of_machine.min(of_container.unwrap_or(u64::MAX)))
 }

@@ -51,13 +51,18 @@ impl Cutoff {
 /// Makes a run incomplete that was in progress at a stop. The stop kills processes and skips comparisons, so it can
 /// cause a violation and hide one. A run that had already ended with a failure keeps it.
 pub(crate) fn mark_interrupted(record: &mut RunRecord) {
+    mark_stopped(record, Reason::Stopped);
+}
+
+/// Like [`mark_interrupted`], with the reason for the stop.
+pub(crate) fn mark_stopped(record: &mut RunRecord, reason: Reason) {
     let has_failed = matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::NotDeterministic);
     if has_failed && !record.reasons().contains(&Reason::Stopped) {
         return;
     }
 
     record.thresholds.clear();
-    record.set_aside(&ExcuseKind::Interrupted.because("the run was in progress at the stop"), vec![Reason::Stopped]);
+    record.set_aside(&ExcuseKind::Interrupted.because("the run was in progress at the stop"), vec![reason]);
 }
 
 #[cfg(test)]

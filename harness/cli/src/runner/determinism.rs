@@ -9,10 +9,13 @@ use ferret_record::Reason;
 use ferret_reports::Verdict;
 use ferret_search::{hunt, internal::Run};
 
-use crate::runner::{
-    interrupt::Interrupt,
-    run_thread::{Timed, simulate_and_time},
-    simulate::{RunRequest, Simulate, Simulated},
+use crate::{
+    memory::runs::is_out_of_memory,
+    runner::{
+        interrupt::Interrupt,
+        run_thread::{Timed, simulate_and_time},
+        simulate::{RunRequest, Simulate, Simulated},
+    },
 };
 
 /// Events shown before the first difference.
@@ -24,11 +27,13 @@ pub(crate) fn simulate_with_bug<S: Simulate>(simulate: &S, mut request: RunReque
     request.options.record_trace = twice;
     let run = |request| simulate_and_time(simulate, request, interrupt, &Progress::default());
     let Timed { simulated: mut first, mut cpu } = run(request);
-    if twice && !interrupt.asked() {
+    if twice && !interrupt.asked() && !is_out_of_memory(&first.record) {
         let second = run(RunRequest { reuse: Reuse::Nothing, ..request });
         cpu += second.cpu;
         // An interrupted run cannot be compared with a complete run.
-        if !interrupt.asked() {
+        if is_out_of_memory(&second.simulated.record) {
+            first.record.add_problem(Reason::OutOfMemory);
+        } else if !interrupt.asked() {
             compare::<S>(request, &mut first, &second.simulated);
         }
     }
@@ -58,6 +63,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     let run = |request| simulate_and_time(simulate, request, interrupt, progress).simulated;
     let mut first = run(request.with_options(options));
     let is_repeated = match &first.observations {
+        _ if is_out_of_memory(&first.record) => false,
         _ if verify == Verify::Strictly => true,
         Some(it) if it.application.replayable == Some(false) => false,
         Some(it) if it.is_known_failure || it.application.replayable == Some(true) => verify == Verify::Sample,
@@ -72,6 +78,10 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     let second = (is_repeated && !interrupt.asked()).then(|| run(again));
     // An interrupted run cannot be compared with a complete run.
     let Some(second) = second.filter(|_| !interrupt.asked()) else { return first };
+    if is_out_of_memory(&second.record) {
+        first.record.add_problem(Reason::OutOfMemory);
+        return first;
+    }
     if verify == Verify::Strictly || first.observations.is_none() {
         compare::<S>(request, &mut first, &second);
     }

@@ -19,6 +19,7 @@ use crate::{
         paths::Selection,
         run_folder::{LoadRunError, RunFolder},
     },
+    memory::runs::is_out_of_memory,
     runner::{
         broker::{self, BrokerOption},
         interrupt::Interrupt,
@@ -130,6 +131,9 @@ impl<S: Simulate> Loader<'_, S> {
         );
         if self.interrupt.asked() {
             return Err(CommandError::Interrupted);
+        }
+        if is_out_of_memory(&record) {
+            return Err(CommandError::OutOfMemory);
         }
         let node_logs = node_logs::of_run(&record, &log, &machines);
         Ok(LoadedRun { record, observations, history, packets, machines, node_logs })

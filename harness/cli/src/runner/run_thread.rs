@@ -1,17 +1,26 @@
 //! Runs each simulation on a new thread, because the entropy and time overrides that make it deterministic are
 //! thread-local. A panic in the harness becomes a run record with an internal error.
 
-use std::{any::Any, thread, time::Duration};
+use std::{
+    any::Any,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
 
 use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_model::Scenario;
 use ferret_record::{Reason, RunRecord};
 use ferret_search::thread_cpu;
+use ferret_sim::SimError;
 
-use crate::runner::{
-    interrupt::Interrupt,
-    simulate::{RunRequest, Simulate, Simulated},
+use crate::{
+    memory::runs::{Stop, UPDATE_INTERVAL, run_within_memory},
+    runner::{
+        interrupt::Interrupt,
+        simulate::{RunRequest, Simulate, Simulated},
+    },
 };
 
 /// The stack size of a simulation thread. Its futures are large, and the checkers recurse deeply.
@@ -59,15 +68,32 @@ pub(crate) fn simulate_and_time<S: Simulate>(
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> Timed<S::Event> {
+    run_within_memory(interrupt, |stop| simulate_once(simulate, request, stop, progress))
+}
+
+fn simulate_once<S: Simulate>(
+    simulate: &S,
+    request: RunRequest<'_>,
+    stop: &Stop<'_>,
+    progress: &Progress,
+) -> Timed<S::Event> {
     let result = thread::scope(|scope| {
-        let run = || {
-            let simulated = simulate.simulate(request, interrupt.flag(), progress);
+        // Nothing is sent: the channel closes when the run returns or panics.
+        let (running, ended) = mpsc::channel::<()>();
+        let run = move || {
+            let _running = running;
+            let simulated = simulate.simulate(request, stop.own.flag(), progress);
             let spent = thread_cpu().map(|judging| judging + simulated.cpu.unwrap_or_default());
             (simulated, spent)
         };
         let name = format!("{} {}", request.scenario.name, request.seed);
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn_scoped(scope, run);
-        thread.map_err(ThreadError::Spawn)?.join().map_err(|panic| ThreadError::Panic(panic_message(&*panic)))
+        let thread = thread.map_err(|error| ThreadError::Spawn(ferret_sim::spawn_error(error)))?;
+
+        while ended.recv_timeout(UPDATE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            stop.update();
+        }
+        thread.join().map_err(|panic| ThreadError::Panic(panic_message(&*panic)))
     });
     let (simulated, spent) = result
         .unwrap_or_else(|error| (Simulated::of(internal_error_record(request, &error), History::default()), None));
@@ -77,8 +103,8 @@ pub(crate) fn simulate_and_time<S: Simulate>(
 
 #[derive(Debug, thiserror::Error)]
 enum ThreadError {
-    #[error("cannot start the simulation thread: {0}")]
-    Spawn(std::io::Error),
+    #[error(transparent)]
+    Spawn(SimError),
     #[error("the simulation panicked: {0}")]
     Panic(String),
 }
@@ -88,11 +114,14 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
     message.unwrap_or("(no message)").to_owned()
 }
 
-/// Builds the record of a run that failed because of an error in the harness.
+/// Builds the record of a run that failed because of an error in the harness, or had no thread.
 fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRecord {
     let RunRequest { scenario, seed, options, .. } = request;
     let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
     let mut record = RunRecord { trace_hash: "0".repeat(16), ..ferret_engine::blank_record(&scenario, seed, &options) };
-    record.add_problem(Reason::Internal { error: error.to_string() });
+    record.add_problem(match error {
+        ThreadError::Spawn(SimError::OutOfMemory) => Reason::OutOfMemory,
+        error => Reason::Internal { error: error.to_string() },
+    });
     record
 }

@@ -89,7 +89,7 @@ impl Workers {
     /// Like [`Self::run`]. Each worker keeps a value `S` between its jobs, and drops it on its own thread.
     ///
     /// # Errors
-    /// If a thread cannot start. No job has run then.
+    /// If no thread can start. No job has run then.
     pub(crate) fn run_with_state<S: Default, J: Send, R: Send, T>(
         self,
         work: impl Fn(&mut S, J) -> R + Sync,
@@ -103,12 +103,20 @@ impl Workers {
             // Dropping the queue ends the workers.
             let mut queue =
                 Queue { workers: self, jobs, results, ticker: Ticker::every(self.tick), started: 0, running: 0 };
-            for _ in 0..self.threads {
+            for started in 0..self.threads {
                 let mut builder = thread::Builder::new().name("worker".to_owned());
                 if let Some(bytes) = self.stack_bytes {
                     builder = builder.stack_size(bytes);
                 }
-                builder.spawn_scoped(scope, || serve(&waiting, &finished, &work))?;
+                match builder.spawn_scoped(scope, || serve(&waiting, &finished, &work)) {
+                    Ok(_) => {}
+                    Err(error) if started == 0 => return Err(error),
+                    // Fewer workers give the same results.
+                    Err(_) => {
+                        queue.workers.threads = started;
+                        break;
+                    }
+                }
             }
             Ok(control(&mut queue))
         })

@@ -60,9 +60,9 @@ fn run_once(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicB
         release_of(&scenario).map_err(|error| SimError::Release(error.to_string()))?;
         let scenario = scenario.clone();
         let options = *options;
-        on_simulation_thread(seed, stop, progress, move |stop, progress| Simulated {
-            raw: backend::execute(&scenario, seed, &options, handover, stop, progress),
-            cpu: thread_cpu(),
+        on_simulation_thread(seed, stop, progress, move |stop, progress| {
+            ferret_sim::skip_tasks_after(Arc::clone(stop));
+            Simulated { raw: backend::execute(&scenario, seed, &options, handover, stop, progress), cpu: thread_cpu() }
         })
     };
     let (simulated, consumed) = match options.hold {

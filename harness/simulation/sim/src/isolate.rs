@@ -2,6 +2,8 @@
 
 use std::{any::Any, io, thread};
 
+use rustix::process::{Resource, getrlimit};
+
 use super::{SimError, entropy};
 
 /// The stack size of a simulation thread. It is large because a node's futures nest deeply in debug builds.
@@ -22,6 +24,10 @@ pub(super) fn builder(seed: u64) -> thread::Builder {
 }
 
 pub fn spawn_error(error: io::Error) -> SimError {
+    // The error does not say which resource is lacking. Under these limits, it is the room for the thread's stack.
+    if [Resource::As, Resource::Data].into_iter().any(|resource| getrlimit(resource).current.is_some()) {
+        return SimError::OutOfMemory;
+    }
     SimError::Engine(format!("cannot start a thread: {error}"))
 }
 

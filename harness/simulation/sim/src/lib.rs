@@ -53,7 +53,7 @@ pub use platform::SimPlatform;
 pub use processor::ProcessorCounters;
 pub use stable_hash::stable_hash;
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
-pub use watchdog::{run_watched, without_watchdog};
+pub use watchdog::{abandon_for_lack_of_memory, is_watched_thread, run_watched, skip_tasks_after, without_watchdog};
 pub use world::{ObservationSink, World, WorldConfig};
 
 #[doc(hidden)]

@@ -5,9 +5,10 @@
 //! state and does not affect the run.
 //!
 //! A thread cannot be killed, so an abandoned simulation keeps running at the lowest priority until the process exits.
+//! One that is abandoned for lack of memory sleeps, and keeps the memory that it has.
 
 use std::{
-    cell::{OnceCell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
     fs,
     sync::{
@@ -15,6 +16,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
+    thread,
     time::Duration,
 };
 
@@ -33,7 +35,8 @@ const PRIORITY_LOWEST: i32 = 19;
 /// current thread many times per second.
 ///
 /// # Errors
-/// The errors of [`super::run_isolated`], or [`SimError::Stuck`] with the task that ran last.
+/// The errors of [`super::run_isolated`], [`SimError::OutOfMemory`], or [`SimError::Stuck`] with the task that ran
+/// last.
 pub fn run_watched<R: Send + 'static>(
     seed: u64,
     timeout: Duration,
@@ -48,13 +51,20 @@ pub fn run_watched<R: Send + 'static>(
         let _working = working;
         watched.thread.get_or_init(current_thread_id);
         WATCHED.with(|slot| drop(slot.set(watched)));
-        isolate::run_seeded(seed, f)
+        IS_WATCHED.set(true);
+        let result = isolate::run_seeded(seed, f);
+        IS_WATCHED.set(false);
+        result
     };
     let thread = isolate::builder(seed).spawn(body).map_err(isolate::spawn_error)?;
     let mut ticks_seen = 0;
     let mut waited = Duration::ZERO;
     while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         on_check();
+        if status.is_out_of_memory.load(Ordering::Relaxed) {
+            return Err(SimError::OutOfMemory);
+        }
+
         let ticks = status.ticks.load(Ordering::Relaxed);
         let is_stalled = ticks == ticks_seen && !status.is_waiting.load(Ordering::Relaxed);
         waited = if is_stalled { waited + CHECK_INTERVAL } else { Duration::ZERO };
@@ -103,6 +113,29 @@ pub fn without_watchdog<R>(wait: impl FnOnce() -> R) -> R {
     result
 }
 
+/// Ends the tick in progress early once `stop` is set: no task of this thread's simulation is polled again. One tick of
+/// a heavy load can allocate gigabytes. The simulation cannot continue afterwards.
+pub fn skip_tasks_after(stop: Arc<AtomicBool>) {
+    STOP.with(|slot| drop(slot.set(stop)));
+}
+
+pub(super) fn must_skip_tasks() -> bool {
+    STOP.with(|slot| slot.get().is_some_and(|stop| stop.load(Ordering::Relaxed)))
+}
+
+/// Returns whether [`run_watched`] has started the calling thread. An allocator may call this.
+pub fn is_watched_thread() -> bool {
+    IS_WATCHED.get()
+}
+
+/// Makes [`run_watched`] give up the calling thread. This is for an allocator, which must not unwind.
+pub fn abandon_for_lack_of_memory() -> ! {
+    update_status(|status| status.is_out_of_memory.store(true, Ordering::Relaxed));
+    loop {
+        thread::park();
+    }
+}
+
 /// The progress information that a simulation thread shares with the watchdog.
 #[derive(Default)]
 struct ThreadStatus {
@@ -110,6 +143,7 @@ struct ThreadStatus {
     ticks: AtomicU64,
     /// Whether the simulation is waiting for another thread between two ticks.
     is_waiting: AtomicBool,
+    is_out_of_memory: AtomicBool,
     /// The label of the task that was polled last in this tick, or 0.
     polled: AtomicUsize,
     /// The description of each task, indexed by its label minus one.
@@ -129,6 +163,9 @@ impl ThreadStatus {
 }
 
 thread_local! {
+    /// Unlike `WATCHED`, it has no destructor, whose registration could allocate.
+    static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
+    static STOP: OnceCell<Arc<AtomicBool>> = const { OnceCell::new() };
     static WATCHED: OnceCell<Arc<ThreadStatus>> = const { OnceCell::new() };
     static LABELS: RefCell<BTreeMap<(MachineId, &'static str), TaskLabel>> = const { RefCell::new(BTreeMap::new()) };
 }

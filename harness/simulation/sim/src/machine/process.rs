@@ -129,6 +129,9 @@ impl TaskWrapper {
         if !self.process.alive.get() {
             return Poll::Ready(());
         }
+        if crate::watchdog::must_skip_tasks() {
+            return Poll::Pending;
+        }
         let mut counters = machine.counters.get();
         if machine.paused.get() {
             counters.polls_held += 1;
