@@ -221,7 +221,8 @@ fn a_plain_command_has_checks_and_protocol_triggers() {
 #[ignore = "second tier: many runs"]
 fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
     let shop = Shop::with("");
-    for option in ["", "--live"] {
+    let live_shop = Shop::with("[application]\nkeep-data = true");
+    for (shop, option) in [(&shop, ""), (&live_shop, "--live")] {
         let sentence =
             "acks a message from orders, so that the ack is lost, billed-exactly-once fails: order-3 was billed";
         shop.expect(&format!("MISTAKE=twice ferret explore shop.toml --max-fail 1 {option}"), 100, sentence);
@@ -233,7 +234,7 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
         shop.run(reproduce, 0);
     }
     shop.expect("ferret explore shop.toml", 0, "pass: 0 of");
-    shop.expect("ferret explore shop.toml --live --budget 1s", 5, "incomplete: no point was tested");
+    live_shop.expect("ferret explore shop.toml --live --budget 1s", 5, "incomplete: no point was tested");
 }
 
 #[test]

@@ -112,7 +112,10 @@ fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced()
 #[test]
 #[ignore = "second tier: real processes"]
 fn an_exploration_that_exceeds_its_budget_never_passes() {
-    let here = &shop("budget = '100ms'\nlive = true");
+    let scenario =
+        format!("{CLIENTS}application.keep-data = true\nprocesses = [{{ name = 'a', command = ['sleep', '9'] }}]");
+    let policy = format!("{HEAD}[[explore]]\nscenarios = ['a.toml']\nbudget = '100ms'\nlive = true");
+    let here = &Workspace::new(&[("a.toml", &scenario), ("gate.toml", &policy)]);
     expect_exit(here, "gate --out out", 5);
     assert!(here.read("out/gate.json").contains("the run without faults was interrupted"));
     expect_exit(here, "merge out --out whole", 5);

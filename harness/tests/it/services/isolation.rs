@@ -78,12 +78,37 @@ fn a_refused_server_is_named_with_its_variable_and_the_line_for_a_stub() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn without_the_key_a_server_outside_is_named_at_once_and_in_every_report() {
+fn without_the_key_a_server_outside_gets_nothing_and_the_run_does_not_pass() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let line = format!(r#"outside = ["{}"]"#, server.local_addr().unwrap());
+    let shop = contacting(&server);
+    shop.expect("ferret run shop.toml", 102, &line);
+    shop.expect("ferret explore shop.toml", 102, &line);
+    assert!(server.set_nonblocking(true).and_then(|()| server.accept()).is_err());
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_exploration_without_private_files_needs_keep_data() {
+    let shop = with_own_files(Shop::with(""));
+    let without_namespaces = format!("{WITHOUT_NAMESPACES} ferret explore shop.toml");
+    shop.expect(&without_namespaces, 2, "sysctl -w user.max_pid_namespaces=");
+    shop.expect("ferret explore shop.toml --live", 2, "`keep-data = true`");
+    assert_eq!(shop.run("ls -A | grep -v target", 0), "amqp.py shop.py shop.toml");
+
+    let shop = Shop::with("[application]\nkeep-data = true");
+    shop.run(&format!("MISTAKE=ack-early TMPDIR=$PWD {without_namespaces} --max-fail 1"), 100);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_allowed_server_is_named_in_every_report() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap().to_string();
-    let shop = contacting(&server);
+    let allowing = format!("[application]\noutside = ['{address}']\n[[processes]]");
+    let shop = contacting(&server).replace("shop.toml", "[[processes]]", &allowing);
     for (verb, code) in [("run", 0), ("explore --max-fail 1", 100)] {
-        shop.expect(&format!("MISTAKE=ack-early ferret {verb} shop.toml >/dev/null"), code, &address);
+        shop.expect(&format!("MISTAKE=ack-early ferret {verb} shop.toml"), code, &address);
         for file in ["junit.xml", "summary.md", "report.html", "shop/seed-1/run.json"] {
             assert!(shop.result(file).contains(&address), "{verb}: {file}");
         }

@@ -5,10 +5,7 @@ use std::{
     io, mem,
     path::{Path, PathBuf},
     rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -37,7 +34,6 @@ use crate::{
     containers::Containers,
     data::{Advances, Loads},
     error::{Error, node_error, simulation_error},
-    isolation::Announcer,
     programs::{Ports, Programs, Route},
     shortcuts::Shortcuts,
     tls::Tls,
@@ -68,7 +64,6 @@ pub(crate) struct SimHost<'a> {
     admin: Rc<Machine>,
     data: PathBuf,
     setup: Setup,
-    announcer: Arc<Announcer>,
     /// When the cluster became ready.
     pub zero: Nanos,
     pub trace_at_rest: Option<u64>,
@@ -86,10 +81,8 @@ impl<'a> SimHost<'a> {
         rabbitmq: Option<Rc<Cluster>>,
         mut supervisor: Session,
         setup: Setup,
-        announcer: Arc<Announcer>,
     ) -> Result<Self, Error> {
         let data = supervisor.data_folder().map_err(|error| Error::Supervisor { reason: error.to_string() })?;
-        announcer.announce(&supervisor.isolation(), scenario);
 
         let declared =
             DeclaredDefinitions::of(scenario).map_err(|error| Error::Definitions { reason: error.to_string() })?;
@@ -116,7 +109,6 @@ impl<'a> SimHost<'a> {
             admin,
             data,
             setup,
-            announcer,
             zero: Nanos(0),
             trace_at_rest: None,
             compares_data: compares_data(scenario) && scenario.application.links != Some(false),
@@ -210,9 +202,6 @@ impl Host for SimHost<'_> {
     async fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<Error> {
         self.backend.advance_up_to(faults, limit).map_err(simulation_error)?;
         self.note_started_faults();
-        if !self.has_virtual_time() {
-            self.announcer.announce(&self.programs.call(|supervisor| supervisor.isolation()), self.scenario);
-        }
 
         match &*self.programs.failure.borrow() {
             _ if self.setup.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),

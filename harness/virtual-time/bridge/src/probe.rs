@@ -13,9 +13,7 @@ use std::{
 
 use ferret_supervisor::{
     Event, Supervisor,
-    internal::{
-        Allowed, Container, ContainerUser, NoLayer, PageStore, Setup, SnapshotError, Unsupported, check_support,
-    },
+    internal::{Container, ContainerUser, NoLayer, PageStore, Setup, SnapshotError, Unsupported, check_support},
 };
 
 /// The program needs a few steps. The limit keeps the probe short if something goes wrong.
@@ -148,7 +146,6 @@ fn try_to_reach_machine() -> Result<(), ProbeError> {
     // A machine without a loopback interface has no port to try.
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
     let mut supervisor = Supervisor::with_own_data(&setup())?;
-    supervisor.close_network(&Allowed::default());
     spawn_program(&mut supervisor, &file, listener.as_ref().and_then(|listener| listener.local_addr().ok()))?;
     if !run(&mut supervisor, Duration::ZERO..Duration::MAX)? {
         return Err(ProbeError::Unfinished);

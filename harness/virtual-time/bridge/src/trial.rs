@@ -153,8 +153,7 @@ pub(crate) struct Trial {
     containers: Containers,
     /// `None` if the nodes run Warren.
     pub rabbitmq: Option<Installation>,
-    /// `None` if the processes may reach any server.
-    allowed: Option<Allowed>,
+    allowed: Allowed,
     pub seeds: RunSeeds,
     pub options: RunOptions,
     pub sharing: Sharing,
@@ -187,13 +186,11 @@ impl Trial {
             supervisor.expect_no_branches();
         }
 
-        let mut host =
-            SimHost::new(backend, scenario, variant, cluster, supervisor, setup, Arc::clone(&sharing.announcer))?;
+        sharing.announcer.announce(&supervisor.isolation());
+        let mut host = SimHost::new(backend, scenario, variant, cluster, supervisor, setup)?;
         host.shortcuts = self.shortcuts;
         host.containers.clone_from(&self.containers);
-        if let Some(allowed) = self.allowed.clone() {
-            host.programs.call(|supervisor| supervisor.close_network(allowed));
-        }
+        host.programs.call(|supervisor| supervisor.allow_servers(self.allowed.clone()));
         Ok(host)
     }
 }

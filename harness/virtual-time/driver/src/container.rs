@@ -8,7 +8,7 @@ use warren_collections::{CollectTree, map_of};
 
 /// Nothing listens there, so a name that the hosts file lacks fails at once.
 const NO_NAME_SERVER: &str = "nameserver 127.0.0.11\n";
-pub const RESOLVER_FILE: &str = "/etc/resolv.conf";
+const RESOLVER_FILE: &str = "/etc/resolv.conf";
 
 /// Returns a container that runs as root, has no volume, and has the files that Docker adds to each.
 pub fn container_of(name: &str, image: &Image) -> Container {

@@ -28,7 +28,7 @@ use warren_platform::Platform;
 
 pub use self::{
     connection::Connection,
-    container::{RESOLVER_FILE, container_of},
+    container::container_of,
     idle::Idle,
     machine::Machine,
     relay::relay,

@@ -4,7 +4,7 @@
 
 use std::{env, fmt, fs};
 
-pub(super) struct Machine {
+pub(crate) struct Machine {
     /// The architecture of this build. Under an emulator, the kernel has another.
     architecture: &'static str,
     pub emulator: Option<Emulator>,
@@ -15,36 +15,36 @@ pub(super) struct Machine {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Emulator {
+pub(crate) enum Emulator {
     Rosetta,
     /// QEMU's user mode hides its name, so any other emulator also counts as QEMU.
     Qemu,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Container {
+pub(crate) enum Container {
     Docker,
     Podman,
     Kubernetes,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Wsl {
+pub(crate) enum Wsl {
     /// Translates system calls, and has no Linux kernel.
     One,
     Two,
 }
 
-/// A setting of the kernel that refuses user namespaces to ordinary users.
+/// A setting of the kernel that refuses namespaces to ordinary users.
 #[derive(Clone, Copy)]
-pub(super) struct NamespaceLimit {
+pub(crate) struct NamespaceLimit {
     pub description: &'static str,
     pub sysctl: &'static str,
     refusing_value: &'static str,
     pub allowing_value: &'static str,
 }
 
-const NAMESPACE_LIMITS: [NamespaceLimit; 3] = [
+const NAMESPACE_LIMITS: [NamespaceLimit; 5] = [
     NamespaceLimit {
         description: "Ubuntu's limit on user namespaces",
         sysctl: "kernel.apparmor_restrict_unprivileged_userns",
@@ -60,6 +60,18 @@ const NAMESPACE_LIMITS: [NamespaceLimit; 3] = [
     NamespaceLimit {
         description: "the limit of 0 user namespaces",
         sysctl: "user.max_user_namespaces",
+        refusing_value: "0",
+        allowing_value: "15000",
+    },
+    NamespaceLimit {
+        description: "the limit of 0 pid namespaces",
+        sysctl: "user.max_pid_namespaces",
+        refusing_value: "0",
+        allowing_value: "15000",
+    },
+    NamespaceLimit {
+        description: "the limit of 0 mount namespaces",
+        sysctl: "user.max_mnt_namespaces",
         refusing_value: "0",
         allowing_value: "15000",
     },

@@ -1,8 +1,8 @@
 //! `ferret doctor`: reports which features work on this machine, and the remedy for the others.
 
-mod machine;
+pub(crate) mod machine;
 mod probes;
-mod remedies;
+pub(crate) mod remedies;
 #[cfg(test)]
 mod tests;
 

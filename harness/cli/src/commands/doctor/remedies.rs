@@ -27,7 +27,7 @@ pub(super) fn for_tracing(machine: &Machine) -> String {
 }
 
 /// The remedy if namespaces or mounts are refused. Each line is one step.
-pub(super) fn for_namespaces(machine: &Machine) -> String {
+pub(crate) fn for_namespaces(machine: &Machine) -> String {
     let mut steps = Vec::from_iter(container_options(machine));
     let place = if machine.container.is_some() { " on the container's host" } else { "" };
     for NamespaceLimit { description, sysctl, allowing_value, .. } in &machine.namespace_limits {
@@ -46,7 +46,7 @@ pub(super) fn for_namespaces(machine: &Machine) -> String {
 }
 
 /// The remedy if namespaces work, and overlay mounts do not.
-pub(super) fn for_overlays(machine: &Machine) -> String {
+pub(crate) fn for_overlays(machine: &Machine) -> String {
     for_kernel(machine, ALLOW_OVERLAYS)
 }
 

@@ -76,7 +76,7 @@ pub struct Application {
     /// The key `shortcuts`. An exploration sets it for a large application.
     pub shortcuts: Option<bool>,
     pub data: DataRules,
-    /// The key `outside`. Without it, a run may reach any server.
+    /// The key `outside`. Without it, a run reaches no server, and is undecided if it tries to.
     pub outside: Option<Vec<OutsideServer>>,
     /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
     /// exploration. If it is true, it always does.

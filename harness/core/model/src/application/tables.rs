@@ -66,7 +66,8 @@ pub(crate) struct ApplicationTable {
     setup: Field<Vec<String>>,
     /// The checks run after this time without a publish, a confirm, a delivery or an ack. Default 1s.
     quiet: Field<DurationText>,
-    /// Whether a copy of `FERRET_DATA` and of the other changed files is kept after the run. Default false.
+    /// Whether a copy of `FERRET_DATA` and of the other changed files is kept after the run. It also lets an
+    /// exploration change your own files, in real time or on a machine without private files. Default false.
     keep_data: Field<bool>,
     /// Whether a run skips idle time after its faults, and a shutdown that changes no data. By default, only an
     /// exploration of a large application does. With false, no timer is ever late.
@@ -85,7 +86,7 @@ pub(crate) struct ApplicationTable {
     /// process with `image`, the command runs in its container.
     dumps: std::collections::BTreeMap<String, Field<Vec<String>>>,
     /// The only servers outside the scenario that a run in virtual time may reach: hosts with a port, and the paths of
-    /// Unix sockets. Without this key, it may reach all.
+    /// Unix sockets. Default: none. Without this key, a refused connection also makes the run undecided.
     #[schemars(extend("examples" = [["localhost:5432"]]))]
     outside: Field<Vec<At<String>>>,
     /// Whether Ferret relays the connections between processes, and aims faults at their requests. Default: it does,

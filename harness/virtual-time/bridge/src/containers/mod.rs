@@ -12,7 +12,7 @@ use ferret_app::{
     Launch, Variables,
     internal::{CONTAINER_VARIABLE, Environment, load_image},
 };
-use ferret_driver::{RESOLVER_FILE, container_of};
+use ferret_driver::container_of;
 use ferret_images::{Config, Image, User};
 use ferret_model::{
     Scenario,
@@ -152,9 +152,6 @@ impl Group {
             }
         }
 
-        if application.outside.is_none() {
-            container.files.extend(fs::read_to_string(RESOLVER_FILE).map(|text| (RESOLVER_FILE.into(), text)));
-        }
         container.files.insert(QUERY_SCRIPT.into(), include_str!("query.sh").to_owned());
         let mut values = Environment::of_checked(application).preview(&process.command).unwrap_or_default();
         for (path, variable) in &self.settings.files {

@@ -15,11 +15,10 @@ use crate::error::Error;
 /// Each name is resolved once, so that all runs get the same addresses.
 static RESOLVED: Mutex<BTreeMap<String, BTreeSet<IpAddr>>> = Mutex::new(BTreeMap::new());
 
-/// Returns `None` if the scenario has no `outside`. Call it on a thread whose clock is real.
-pub(crate) fn allowed_servers(application: &Application) -> Result<Option<Allowed>, Error> {
-    let Some(servers) = &application.outside else { return Ok(None) };
+/// Call it on a thread whose clock is real.
+pub(crate) fn allowed_servers(application: &Application) -> Result<Allowed, Error> {
     let mut allowed = Allowed::default();
-    for server in servers {
+    for server in application.outside.iter().flatten() {
         match server {
             OutsideServer::Address(address) => {
                 allowed.addresses.insert(SocketAddr::new(address.ip().to_canonical(), address.port()));
@@ -40,7 +39,7 @@ pub(crate) fn allowed_servers(application: &Application) -> Result<Option<Allowe
             }
         }
     }
-    Ok(Some(allowed))
+    Ok(allowed)
 }
 
 fn resolve(name: &str) -> Result<BTreeSet<IpAddr>, Error> {

@@ -1,14 +1,11 @@
-//! Warns during a run that it is not isolated, so that the user can stop the command before it does harm.
+//! Warns at the start of a run that its files are not isolated, so that the user can stop the command in time.
 
 use std::{
     collections::BTreeSet,
     sync::{Mutex, PoisonError},
 };
 
-use ferret_model::Scenario;
-use ferret_supervisor::internal::{Isolation, NoLayer, Target};
-
-use super::findings::describe;
+use ferret_supervisor::internal::{Isolation, NoLayer};
 
 const ALLOW_NAMESPACES: &str = "allow namespaces. `ferret doctor` prints the remedy for this machine";
 pub const ALLOW_OVERLAYS: &str = "use Linux 5.11 or later, and load its module with `modprobe overlay`";
@@ -25,24 +22,12 @@ impl Announcer {
         Self { print: Some(print), printed: Mutex::default() }
     }
 
-    pub(crate) fn announce(&self, isolation: &Isolation, scenario: &Scenario) {
+    pub(crate) fn announce(&self, isolation: &Isolation) {
         if let Some(reason) = &isolation.no_layer {
             self.print_once(format!(
                 "files are not isolated, because {reason}. Writes outside FERRET_DATA change your own files, source \
                  files keep their real times, and a run that sees a file of another run is undecided. To isolate them, {}",
                 remedy(reason)
-            ));
-        }
-        if scenario.application.outside.is_some() {
-            return;
-        }
-
-        // A name can be part of a secret, and only the result of a run is masked. A connection follows the lookup.
-        for contact in isolation.contacts.iter().filter(|contact| !matches!(contact.target, Target::Name(_))) {
-            self.print_once(format!(
-                "{}, which is outside the scenario. Every run reaches that server, and faults can repeat its requests. \
-                 To refuse such connections, write `outside = []` under `[application]`",
-                describe(contact)
             ));
         }
     }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ferret_app::internal::{Judged, Observations, ResultFile};
 use ferret_model::Scenario;
-use ferret_record::InvariantResult;
+use ferret_record::{InvariantResult, Reason, Verdict};
 use ferret_supervisor::internal::{Contact, Isolation, Target, WrittenFiles};
 
 use super::announcer::remedy;
@@ -44,9 +44,16 @@ pub(crate) fn add_isolation(
     }
 
     record.invariants.extend(refusal_warning(&isolation.refusals, scenario, mask));
+    // An application can catch the error and skip its work. With the key, the user has chosen the refusals.
+    if scenario.application.outside.is_none()
+        && record.verdict() == Verdict::Pass
+        && let Some(contact) = isolation.refusals.iter().find(|contact| may_carry_work(&contact.target))
+    {
+        record.add_problem(Reason::Abandoned { error: mask(&undecided_refusal(contact, scenario)) });
+    }
     if !isolation.contacts.is_empty() {
         observations.application.replayable = Some(false);
-        record.invariants.push(contact_warning(&isolation.contacts, scenario, mask));
+        record.invariants.push(contact_warning(&isolation.contacts, mask));
     }
 
     if isolation.compiled_modules >= COMPILED_MODULES_MIN {
@@ -81,7 +88,7 @@ pub(crate) fn add_written_files(
     }
 }
 
-pub(super) fn describe(contact: &Contact) -> String {
+fn describe(contact: &Contact) -> String {
     format!("{contact}{}", source_of(contact))
 }
 
@@ -101,7 +108,8 @@ fn refusal_warning(
 
     let impact = format!("{}, which is outside the scenario", attempts.first()?);
     let first = &refusals[0];
-    let mut explanation = if is_of_load(first, scenario) { LOAD_REMEDY.to_owned() } else { refusal_remedy(first) };
+    let mut explanation =
+        if is_of_load(first, scenario) { LOAD_REMEDY.to_owned() } else { refusal_remedy(first, scenario) };
     if attempts.len() > 1 {
         explanation += &format!(". Also, {}", attempts[1..].join("; "));
     }
@@ -122,7 +130,38 @@ fn is_of_load(contact: &Contact, scenario: &Scenario) -> bool {
     loads.any(|load| load.instances().contains(&contact.command))
 }
 
-fn refusal_remedy(contact: &Contact) -> String {
+/// A program must expect that a datagram is lost, and that an address has no name.
+fn may_carry_work(target: &Target) -> bool {
+    match target {
+        Target::Tcp(_) | Target::Unix(_) => true,
+        Target::Name(name) => !name.ends_with(".arpa"),
+        Target::Udp(_) => false,
+    }
+}
+
+fn undecided_refusal(contact: &Contact, scenario: &Scenario) -> String {
+    format!(
+        "{} could not reach {}{}, so it may have skipped a part of its work. Under `[application]`, write `{}` to \
+         allow that server, or `outside = []` to test without it",
+        contact.command,
+        contact.target,
+        source_of(contact),
+        allowing_line(&contact.target, scenario)
+    )
+}
+
+/// Returns the scenario's key `outside`, with `target` added.
+fn allowing_line(target: &Target, scenario: &Scenario) -> String {
+    let entry = match target {
+        Target::Name(name) => format!("{name}:PORT"),
+        Target::Unix(path) if !path.starts_with(['/', '@']) => format!("./{path}"),
+        Target::Tcp(_) | Target::Udp(_) | Target::Unix(_) => target.to_string(),
+    };
+    let listed = scenario.application.outside.iter().flatten().map(ToString::to_string);
+    format!("outside = {:?}", Vec::from_iter(listed.chain([entry])))
+}
+
+fn refusal_remedy(contact: &Contact, scenario: &Scenario) -> String {
     let target = &contact.target;
     let setting =
         contact.variable.as_ref().map_or("the application's setting".to_owned(), |name| format!("{name} in `env`"));
@@ -136,13 +175,10 @@ fn refusal_remedy(contact: &Contact) -> String {
             };
             format!("To replace {target}, write `{name} = {{ {line} }}` under `[services]`{host}")
         }
-        Target::Name(name) => {
-            return format!(
-                "To replace {name}, write `stub = {{ kind = \"http\" }}` under `[services]` and `\"{name}\" = [\"stub\"]` \
-                 under `[hosts]`. With `[]` there, it is refused without a warning. To reach the real server, add \
-                 \"{name}:PORT\" to `outside`"
-            );
-        }
+        Target::Name(name) => format!(
+            "To replace {name}, write `stub = {{ kind = \"http\" }}` under `[services]` and `\"{name}\" = [\"stub\"]` \
+             under `[hosts]`. With `[]` there, it is refused without a warning"
+        ),
         Target::Udp(_) => format!(
             "To drop the datagrams without a warning, write `unused = []` under `[hosts]`, and change the host of {setting} to `unused`"
         ),
@@ -150,9 +186,8 @@ fn refusal_remedy(contact: &Contact) -> String {
             format!("To use a server of the scenario, replace the socket in {setting} by the server's host name")
         }
     };
-    let is_relative = matches!(target, Target::Unix(path) if !path.starts_with(['/', '@']));
-    let prefix = if is_relative { "./" } else { "" };
-    format!("{replacement}. To reach the real server, add \"{prefix}{target}\" to `outside`")
+    let line = allowing_line(target, scenario);
+    format!("{replacement}. To reach the real server, write `{line}` under `[application]`")
 }
 
 /// Returns the name and the keys of the ready-made service that probably belongs on `port`.
@@ -166,15 +201,12 @@ fn service_for(port: u16) -> (&'static str, String) {
     (kind, format!("kind = \"{kind}\""))
 }
 
-fn contact_warning(contacts: &[Contact], scenario: &Scenario, mask: &dyn Fn(&str) -> String) -> InvariantResult {
+fn contact_warning(contacts: &[Contact], mask: &dyn Fn(&str) -> String) -> InvariantResult {
     let mut text = String::new();
     if contacts.iter().all(|contact| matches!(contact.target, Target::Name(_))) {
         text += "That is a lookup of a name outside the scenario. Correct the name, or add it under `[hosts]`";
     } else {
         text += "Start that server in `[services]`, or in `[[processes]]` with `role = \"helper\"`";
-    }
-    if scenario.application.outside.is_none() {
-        text += ". To refuse every server outside, write `outside = []` under `[application]`";
     }
 
     let contacts = mask(&Vec::from_iter(contacts.iter().map(describe)).join(", "));

@@ -1,8 +1,7 @@
 //! The machine that a container sees. It is the same on every host, so that a run can be replayed on another one.
 //!
 //! A trace can still depend on the build of Ferret and its C library, the processor's features, the kernel, the network
-//! interfaces, and a hard limit of fewer than 65,536 open files. It also depends on mounted files, and on the machine's
-//! `resolv.conf` unless the scenario has `outside`.
+//! interfaces, and a hard limit of fewer than 65,536 open files. It also depends on mounted files.
 
 use std::{io, path::Path};
 

@@ -188,8 +188,8 @@ impl Session {
         self.call(Request::SetHosts(Box::new(table)));
     }
 
-    pub fn close_network(&mut self, allowed: Allowed) {
-        self.call(Request::CloseNetwork(Box::new(allowed)));
+    pub fn allow_servers(&mut self, allowed: Allowed) {
+        self.call(Request::AllowServers(Box::new(allowed)));
     }
 
     pub fn written_files(&mut self) -> WrittenFiles {

@@ -1,4 +1,4 @@
-//! Decides which connections, datagrams and name lookups may leave the run.
+//! Decides which connections, datagrams and name lookups may leave the run. By default, none may.
 //!
 //! The supervisor sees each of them before the kernel does, so this needs no network namespace.
 
@@ -47,8 +47,7 @@ pub struct Allowed {
 
 #[derive(Clone, Default)]
 pub(super) struct Firewall {
-    /// `None` allows everything.
-    pub allowed: Option<Allowed>,
+    allowed: Allowed,
     refused: BTreeMap<(String, Target), Contact>,
 }
 
@@ -65,18 +64,17 @@ enum Peer {
 
 impl Firewall {
     pub fn allows_address(&self, address: SocketAddr) -> bool {
-        self.allowed.as_ref().is_none_or(|allowed| allowed.addresses.contains(&address))
+        self.allowed.addresses.contains(&address)
     }
 
     pub fn allows_socket(&self, socket: &UnixAddress) -> bool {
-        self.allowed.as_ref().is_none_or(|allowed| allowed.sockets.contains(&socket.resolved))
+        self.allowed.sockets.contains(&socket.resolved)
     }
 
     /// Returns false for a socket whose traffic the supervisor does not inspect, such as that of `AF_PACKET` or SCTP.
-    pub fn allows_kind(&self, family: i32, kind: i32) -> bool {
+    pub fn allows_kind(family: i32, kind: i32) -> bool {
         let kind = kind & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC);
         match family {
-            _ if self.allowed.is_none() => true,
             libc::AF_INET | libc::AF_INET6 => matches!(kind, libc::SOCK_STREAM | libc::SOCK_DGRAM),
             _ => matches!(family, libc::AF_UNIX | libc::AF_NETLINK | libc::AF_ALG),
         }
@@ -91,9 +89,9 @@ impl Firewall {
 }
 
 impl Sockets {
-    pub fn close_network(&mut self, allowed: &Allowed) {
+    pub fn allow_servers(&mut self, allowed: &Allowed) {
         self.hosts.outside_names.clone_from(&allowed.names);
-        self.firewall.allowed = Some(allowed.clone());
+        self.firewall.allowed.clone_from(allowed);
     }
 
     /// Lists the refused contacts. Those with a program that had not started yet, or was down, are left out.

@@ -299,7 +299,7 @@ impl Sockets {
     fn create(&mut self, context: &Context) -> io::Result<Outcome> {
         let caller = context.caller;
         let [family, kind, protocol, ..] = caller.args.map(|arg| arg as i32);
-        if !self.firewall.allows_kind(family, kind) {
+        if !Firewall::allows_kind(family, kind) {
             return Outcome::answer(caller, failure(libc::EPERM));
         }
         if !matches!(family, libc::AF_INET | libc::AF_INET6) {

@@ -45,10 +45,10 @@ impl Supervisor {
         self.files.note_new_hosts(self.clock.wall());
     }
 
-    /// From now on, refuses every connection, datagram and name lookup that leaves the run, except those `allowed`.
+    /// Lets the programs reach these servers. Every other connection, datagram and name lookup is refused.
     #[doc(hidden)]
-    pub fn close_network(&mut self, allowed: &crate::sockets::Allowed) {
-        self.sockets.close_network(allowed);
+    pub fn allow_servers(&mut self, allowed: &crate::sockets::Allowed) {
+        self.sockets.allow_servers(allowed);
     }
 
     /// Returns how many host names the commands with this name have looked up.

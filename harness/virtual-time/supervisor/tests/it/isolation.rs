@@ -202,12 +202,12 @@ fn contact_listeners(are_allowed: bool) -> (Driver, [bool; 5]) {
     let addresses = [tcp.local_addr().unwrap(), udp.local_addr().unwrap()];
 
     let mut driver = Driver::with_own_data(1);
-    let mut allowed = Allowed::default();
     if are_allowed {
+        let mut allowed = Allowed::default();
         allowed.addresses.extend(addresses);
         allowed.sockets.extend([&stream_path, &datagram_path, &format!("@{name}")].map(PathBuf::from));
+        driver.supervisor.allow_servers(&allowed);
     }
-    driver.supervisor.close_network(&allowed);
     let values = addresses.map(|it| it.port().to_string()).into_iter().chain([stream_path, datagram_path, name]);
     driver
         .env
@@ -256,12 +256,13 @@ fn a_name_server_gets_no_name_of_the_run_and_nothing_from_a_closed_network() {
 
     let server = UdpSocket::bind("127.0.0.1:53").unwrap();
     server.set_nonblocking(true).unwrap();
-    let look_up = |name: &str, is_closed| {
+    let look_up = |name: &str, is_closed: bool| {
         let mut driver = Driver::with_own_data(1);
         let names = [("api".to_owned(), vec![[127, 77, 1, 1].into()])].into();
         driver.supervisor.set_hosts(&HostTable { names, ..HostTable::default() });
-        if is_closed {
-            driver.supervisor.close_network(&Allowed::default());
+        if !is_closed {
+            let addresses = [server.local_addr().unwrap()].into();
+            driver.supervisor.allow_servers(&Allowed { addresses, ..Allowed::default() });
         }
         let process = driver.python(&format!("fails(OSError, socket.getaddrinfo, '{name}', 80, socket.AF_INET6)"));
         driver.finish(process);

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_supervisor::{Event, Signal};
+use ferret_supervisor::{Event, Signal, internal::Allowed};
 
 use crate::driver::Driver;
 
@@ -96,6 +96,7 @@ fn a_timeout_does_not_expire_while_an_outside_server_answers() {
             stream.write_all(b"x").unwrap();
         });
         let mut driver = Driver::new(1);
+        driver.supervisor.allow_servers(&Allowed { addresses: [address].into(), ..Allowed::default() });
         driver.env.insert("MOCK".into(), address.port().to_string());
         let connect = "s = socket.socket(); epoll = select.epoll(); epoll.register(s, 1); s.connect(address('MOCK'))";
         let process = driver.python(&format!("{connect}; {wait}; time.sleep(3600)"));
@@ -111,6 +112,8 @@ fn outside_unix_and_udp_servers_are_named() {
     let _unix = UnixListener::bind(driver.data.path().join("mock")).unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = udp.local_addr().unwrap();
+    let sockets = [driver.data.path().join("mock").canonicalize().unwrap()].into();
+    driver.supervisor.allow_servers(&Allowed { addresses: [address].into(), sockets, ..Allowed::default() });
     driver.env.insert("MOCK".into(), address.port().to_string());
     let process = driver.python(
         "socket.socket(socket.AF_UNIX).connect('mock')
