@@ -21,14 +21,13 @@ import pika
 
 from ports import free_ports
 
-QUEUE = "ferret-load-1"
 LOOK_SECONDS = 0.05
 START_SECONDS_MAX = 120
 
 
 @contextlib.contextmanager
-def running(command):
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+def running(command, stderr=subprocess.DEVNULL):
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=stderr, text=True)
     try:
         yield process
     finally:
@@ -54,20 +53,20 @@ def patiently(port, ask):
             time.sleep(LOOK_SECONDS)
 
 
-def length(channel):
-    return channel.queue_declare(QUEUE, passive=True).method.message_count
+def length(channel, queue):
+    return channel.queue_declare(queue, passive=True).method.message_count
 
 
-def rates(port, load, messages):
+def rates(port, load, queue, messages):
     """Messages a second, for each tenth of them."""
-    channel, count = patiently(port, length)
+    channel, count = patiently(port, lambda channel: length(channel, queue))
     for tenth in range(1, 11):
         began, before = time.monotonic(), count
         while count == before or count < messages * tenth // 10:
             if load.poll() is not None:
                 raise SystemExit(f"`ferret load` ended with {load.returncode} after {count:,} messages")
             time.sleep(LOOK_SECONDS)
-            count = length(channel)
+            count = length(channel, queue)
         yield (count - before) / (time.monotonic() - began)
 
 
@@ -78,19 +77,20 @@ def measure(warren, folder, messages):
     fill = [warren.with_name("ferret"), "load", f"amqp://127.0.0.1:{port}", "--consumers", "0", "--for", "1h"]
     with running(serve) as node:
         patiently(port, lambda channel: None)
-        with running([*fill, "--out", folder / "load"]) as load:
-            tenths = list(rates(port, load, messages))
+        with running([*fill, "--out", folder / "load"], stderr=subprocess.PIPE) as load:
+            queue = next(found[0] for line in load.stderr if (found := re.search(r"ferret-load-\S+", line)))
+            tenths = list(rates(port, load, queue, messages))
         print("messages a second, by tenths:", ", ".join(f"{rate:,.0f}" for rate in tenths))
         print(f"the last tenth to the first: {tenths[-1] / tenths[0]:.2f}; at most {peak_mb(node)} MB resident")
     began = time.monotonic()
     with running(serve) as node:
-        channel, (got, _, _) = patiently(port, lambda channel: channel.basic_get(QUEUE))
+        channel, (got, _, _) = patiently(port, lambda channel: channel.basic_get(queue))
         took = time.monotonic() - began
-        if got is None or length(channel) + 1 < messages:
-            raise SystemExit(f"only {length(channel):,} of {messages:,} messages are there after the kill")
+        if got is None or length(channel, queue) + 1 < messages:
+            raise SystemExit(f"only {length(channel, queue):,} of {messages:,} messages are there after the kill")
         print(f"from the start after a kill to the first delivery: {took:.2f} s; at most {peak_mb(node)} MB resident")
         began = time.monotonic()
-        channel.queue_purge(QUEUE)
+        channel.queue_purge(queue)
         print(f"a purge: {time.monotonic() - began:.2f} s; at most {peak_mb(node)} MB resident")
 
 

@@ -1,6 +1,7 @@
 //! Tests for `ferret live` with real processes, including the detection of real data loss.
 
 mod clusters;
+mod shared_cluster;
 
 use std::{
     collections::BTreeMap,

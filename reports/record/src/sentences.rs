@@ -129,6 +129,7 @@ impl RunRecord {
                 format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log")
             }
             Reason::Abandoned { error: text }
+            | Reason::SetupRefused { error: text }
             | Reason::Internal { error: text }
             | Reason::RunsDiffer { difference: text }
             | Reason::Untyped { text, .. } => text.clone(),

@@ -122,7 +122,7 @@ impl<'a> RawFrame<'a> {
 }
 
 /// Writes a content header frame. If `properties` is given, it replaces the frame's properties.
-fn put_header(out: &mut Vec<u8>, frame: &[u8], properties: Option<&[u8]>) {
+pub fn put_header(out: &mut Vec<u8>, frame: &[u8], properties: Option<&[u8]>) {
     let Some(properties) = properties else { return out.extend_from_slice(frame) };
     out.extend_from_slice(&frame[..3]);
     out.extend_from_slice(&((FIXED_BYTES + properties.len()) as u32).to_be_bytes());

@@ -33,6 +33,7 @@ impl BuiltinClients<'_> {
             prepared: Cell::new(false),
             load_began: Cell::new(None),
             records_changes: scenario.needs_setup(),
+            declarations: Default::default(),
         })
     }
 }

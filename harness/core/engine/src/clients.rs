@@ -1,10 +1,15 @@
 //! The state that the engine shares with the built-in clients, and the time limits of their final drain.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    time::Duration,
+};
 
 #[doc(hidden)]
 pub use ferret_check::internal::drain_wait;
-use ferret_events::{Nanos, recorder::Recorder};
+use ferret_events::{Nanos, QueueId, recorder::Recorder};
 use ferret_model::{DEFAULT_DRAIN, Scenario};
 
 /// The factor by which the drain may extend its time limit. It does so while messages still arrive (late, because a
@@ -51,9 +56,25 @@ pub struct WorkloadState {
     pub load_began: Cell<Option<Nanos>>,
     /// Whether declarations are recorded in the history. Set if any client depends on another client's declarations.
     pub records_changes: bool,
+    /// For each queue that a client has declared, the broker's refusal. `None` once it has accepted a declaration.
+    pub(crate) declarations: RefCell<BTreeMap<QueueId, Option<String>>>,
 }
 
 impl WorkloadState {
+    pub fn accept_declaration(&self, queue: QueueId) {
+        self.declarations.borrow_mut().insert(queue, None);
+    }
+
+    /// Only the first declarations belong to the set-up. Later, an operator may have replaced the queue.
+    pub fn refuse_declaration(&self, queue: QueueId, reason: String) {
+        self.declarations.borrow_mut().entry(queue).or_insert(Some(reason));
+    }
+
+    /// Returns the broker's reason, if it has refused every declaration of a queue.
+    pub fn refused_declaration(&self) -> Option<String> {
+        self.declarations.borrow().values().find_map(Clone::clone)
+    }
+
     /// Returns whether the load has been running for at least `until`. Returns `false` for `None`.
     #[doc(hidden)]
     pub fn is_past(&self, until: Option<Duration>) -> bool {

@@ -49,6 +49,8 @@ pub struct RawRun {
     pub operator: OperatorEffects<String>,
     /// Whether a process of the application could not start.
     pub has_failed_to_start: bool,
+    /// See [`WorkloadState::refused_declaration`](crate::WorkloadState::refused_declaration).
+    pub refused_declaration: Option<String>,
     /// Whether the run was interrupted.
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.

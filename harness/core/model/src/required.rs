@@ -110,6 +110,14 @@ fn fed_queues(scenario: &Scenario) -> BTreeSet<usize> {
 }
 
 impl Scenario {
+    /// Stops requiring the invariants of `["all"]` that the scenario no longer exercises. Call it after a change of
+    /// the queues.
+    pub fn require_only_exercised(&mut self) {
+        let exercised = exercised_invariants(self);
+        let expect = &mut self.expect;
+        expect.invariants.retain(|invariant| exercised.contains(invariant) || expect.named.contains(invariant));
+    }
+
     /// Returns the number of channels that read from the queue during the load.
     fn readers_of(&self, queue: usize) -> u32 {
         let consumers = self.consumers.iter().filter(|group| group.queue == queue || group.also.contains(&queue));

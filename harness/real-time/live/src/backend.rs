@@ -20,7 +20,7 @@ use warren_platform::NodeId;
 use super::{
     Broker, LiveError, READY_TIMEOUT, StartOptions, View,
     cluster::Cluster,
-    existing::{self, NodeEndpoint},
+    existing::{self, NodeEndpoint, SharedCluster},
     faults::FaultInjector,
     growth::UsageSampler,
     host_stalls::HostStalls,
@@ -58,18 +58,14 @@ pub struct LiveBackend {
     pub leaders: LeaderSpans,
     pub injector: FaultInjector,
     declared: DeclaredDefinitions,
+    /// Present if Ferret has not started the cluster.
+    pub shared: Option<SharedCluster>,
 }
 
 impl LiveBackend {
     /// Starts the scenario's nodes for an application, waits until they serve, and loads `[cluster] definitions`.
-    pub async fn prepare(
-        scenario: &Scenario,
-        seed: u64,
-        broker: &Broker,
-        folder: &Path,
-        history: History,
-    ) -> Result<Self, LiveError> {
-        let backend = Self::start(scenario, seed, broker, folder, history, true).await?;
+    pub async fn prepare(scenario: &Scenario, seed: u64, broker: &Broker, folder: &Path) -> Result<Self, LiveError> {
+        let backend = Self::start(scenario, seed, broker, folder, true).await?;
         if !matches!(broker, Broker::Existing(..)) {
             for skipped in backend.cluster.management.import(&backend.declared).await? {
                 note(&format!("not loaded from `[cluster] definitions`: {skipped}"));
@@ -116,9 +112,8 @@ impl LiveBackend {
         seed: u64,
         broker: &Broker,
         folder: &Path,
-        history: History,
     ) -> Result<Self, LiveError> {
-        let backend = Self::start(scenario, seed, broker, folder, history, false).await?;
+        let backend = Self::start(scenario, seed, broker, folder, false).await?;
         backend.await_writeback(broker).await;
         Ok(backend)
     }
@@ -137,10 +132,9 @@ impl LiveBackend {
         seed: u64,
         broker: &Broker,
         folder: &Path,
-        history: History,
         has_app: bool,
     ) -> Result<Self, LiveError> {
-        let scenario = Rc::new(scenario.clone());
+        let mut scenario = Rc::new(scenario.clone());
         let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
         let view = View::default();
         let serves_untouched = matches!(broker, Broker::Warren(_));
@@ -148,7 +142,7 @@ impl LiveBackend {
         let declared = declared.map_err(LiveError::io("read `[cluster] definitions`"))?.unwrap_or_default();
         let setup = policies::without_those_of(declared.file.as_ref(), &scenario);
         let options = StartOptions { view: &view, wires: NetworkProxy::default(), vhost: &declared.vhost, has_app };
-        let (mut cluster, broker, endpoints) = match broker {
+        let (mut cluster, broker, shared) = match broker {
             Broker::Warren(program) => {
                 let mut cluster = warren_nodes::start(program.initial_path(), folder, &setup, options).await?;
                 let version = format!("Warren {}", env!("CARGO_PKG_VERSION"));
@@ -166,12 +160,24 @@ impl LiveBackend {
             Broker::Existing(endpoints, commands) => {
                 let addresses: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.address.as_str()).collect();
                 let name = format!("a running cluster at {}", addresses.join(", "));
-                (existing::join(folder, endpoints, commands).await?, name, Some(endpoints.clone()))
+                let (cluster, shared) = existing::join(folder, endpoints, commands).await?;
+                (cluster, name, Some(shared))
             }
         };
         cluster.ready(&nodes, READY_TIMEOUT).await?;
         let endpoint = |address: &String| NodeEndpoint::with_login(address, &declared.login);
-        let endpoints = endpoints.unwrap_or_else(|| cluster.clients().iter().map(endpoint).collect());
+        let mut endpoints = cluster.clients().iter().map(endpoint).collect();
+
+        if let Some(shared) = &shared {
+            endpoints = shared.endpoints.clone();
+            shared.guard.learn(cluster.management.export().await.unwrap_or_default());
+            // A command replaces the scenario's clients, and may use other queues.
+            if !has_app || scenario.has_processes() {
+                scenario = Rc::new(shared.adopt(&scenario).await?);
+            }
+        }
+
+        let history = if has_app { History::default() } else { ferret_engine::empty_history(&scenario) };
         let began = now();
         let recorder = start_recording(history, began, &cluster);
         let standstills = HostStalls::watch(folder, &recorder)?;
@@ -191,7 +197,16 @@ impl LiveBackend {
             leaders: LeaderSpans::default(),
             injector,
             declared,
+            shared,
         })
+    }
+
+    /// Fails if the run has met another program's queue or message.
+    pub async fn check_guard(&self) -> Result<(), LiveError> {
+        match &self.shared {
+            Some(shared) => Ok(shared.guard.check().await?),
+            None => Ok(()),
+        }
     }
 
     /// Returns the address and credentials for clients of each node.
@@ -243,6 +258,7 @@ impl Backend for LiveBackend {
     }
 
     async fn advance(&mut self, faults: Faults) -> PhaseResult<LiveError> {
+        self.check_guard().await?;
         self.record_exits()?;
         self.growth.sample_if_due(&self.cluster, self.recorder.now());
         if faults == Faults::On {

@@ -7,7 +7,7 @@ use ferret_engine::{
     progress::Progress, run_phases,
 };
 use ferret_model::Scenario;
-use ferret_record::Reason;
+use ferret_record::{Reason, Verdict};
 use ferret_run::internal::{add_patient_clients, declare_quorum_queues};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
@@ -31,9 +31,11 @@ pub async fn execute(
     let scenario = &super::rabbitmq::for_broker(scenario, broker);
     scenario.rabbitmq.left_out.iter().for_each(|entry| note(&format!("left out: {entry}")));
 
-    let history = ferret_engine::empty_history(scenario);
-    let mut backend = LiveBackend::prepare_for_builtin_clients(scenario, seed, broker, folder, history).await?;
-    let complete = run_clients(&mut backend, broker, folder, stop).await?;
+    let mut backend = LiveBackend::prepare_for_builtin_clients(scenario, seed, broker, folder).await?;
+    let scenario = &*Rc::clone(&backend.scenario);
+    let (complete, refused_declaration) = run_clients(&mut backend, broker, folder, stop).await?;
+    backend.check_guard().await?;
+    let shared = backend.shared.take();
     let broker = backend.broker.clone();
     let standstills = backend.standstills.clone();
     let zero = backend.zero;
@@ -41,11 +43,25 @@ pub async fn execute(
     let sampled_leaders = backend.leaders.since(zero);
     let (history, faults) = backend.finish();
     let roles = client_roles(scenario);
-    let raw =
-        RawRun { history, faults, roles, sampled_leaders, stopped: !complete, from_outside: true, ..RawRun::default() };
+    let raw = RawRun {
+        history,
+        faults,
+        roles,
+        sampled_leaders,
+        refused_declaration,
+        stopped: !complete,
+        from_outside: true,
+        ..RawRun::default()
+    };
     let options = &RunOptions::default();
     let RunOutput { mut record, history, .. } =
         evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
+    if let Some(shared) = shared
+        && complete
+        && record.verdict() != Verdict::Pass
+    {
+        shared.require_no_consumers(scenario).await?;
+    }
     for (node, lasted) in booting {
         record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
     }
@@ -57,13 +73,13 @@ pub async fn execute(
     Ok(LiveOutcome { record, history, observations: None })
 }
 
-/// Runs all phases. Returns false if `stop` interrupted the run.
+/// Runs all phases. Returns false if `stop` interrupted the run, and the reason for a refused declaration.
 async fn run_clients(
     backend: &mut LiveBackend,
     broker: &Broker,
     folder: &Path,
     stop: &AtomicBool,
-) -> Result<bool, LiveError> {
+) -> Result<(bool, Option<String>), LiveError> {
     let scenario = Rc::clone(&backend.scenario);
     let recorder = Rc::clone(&backend.recorder);
     let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
@@ -76,7 +92,7 @@ async fn run_clients(
     let mut workload = BuiltinClients { scenario: &scenario, state: workload_state, stop };
     let complete = run_phases(backend, &mut workload, &Progress::default()).await?;
     backend.zero = workload.state.load_began.get().unwrap_or_default();
-    Ok(complete)
+    Ok((complete, workload.state.refused_declaration()))
 }
 
 pub(super) fn platform(folder: &Path) -> Result<RealPlatform, LiveError> {

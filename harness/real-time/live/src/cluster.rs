@@ -108,13 +108,15 @@ impl Cluster {
             machine = Some(Box::new(new));
         }
         self.hosts.insert(node, Host::Managed { launch, running: None, machine });
-        self.open_client_link(node, clients)
+        self.open_client_link(node, clients.clone(), clients)
     }
 
     /// Adds an external node that is already running.
-    pub fn add_running(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
+    ///
+    /// The run's clients reach it through the address `guard`.
+    pub fn add_running(&mut self, node: NodeId, clients: String, guard: String) -> Result<(), LiveError> {
         self.hosts.insert(node, Host::External { is_up: true, is_paused: false });
-        self.open_client_link(node, clients)
+        self.open_client_link(node, clients, guard)
     }
 
     /// Sets the executable for the nodes that are started from now on.
@@ -141,8 +143,8 @@ impl Cluster {
         self.commands = commands;
     }
 
-    fn open_client_link(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
-        let address = self.wires.open_link(CLIENTS, node, clients.clone()).map_err(LiveError::io("open a port"))?;
+    fn open_client_link(&mut self, node: NodeId, clients: String, link_end: String) -> Result<(), LiveError> {
+        let address = self.wires.open_link(CLIENTS, node, link_end).map_err(LiveError::io("open a port"))?;
         self.entrances.insert(node, address);
         self.listening.insert(node, Listening::new(clients.clone()));
         self.clients.insert(node, clients);

@@ -1,17 +1,30 @@
 //! Attaches to a cluster that is already running. Clients connect through the proxy, and the user's shell commands
-//! kill, start, pause and resume nodes.
+//! kill, start, pause and resume nodes. The `guard` protects the messages of the cluster's other users.
+
+mod adoption;
+mod conflict;
+mod definitions;
+mod filter;
+mod guard;
+mod inspection;
+mod relay;
 
 use std::{
     fmt,
     path::Path,
     process::{Command, Stdio},
+    rc::Rc,
 };
 
 use amq_protocol::uri::{AMQPScheme, AMQPUri};
 use ferret_app::internal::ClusterLogin;
+use ferret_ledger::{login::Login, recording::Name};
+use ferret_model::Scenario;
 use ferret_workload::native::url_host;
 use warren_platform::NodeId;
 
+use self::inspection::Inspector;
+pub use self::{conflict::Conflict, guard::Guard};
 use super::{
     LiveError, cluster::Cluster, http_api::HttpApi, management::Management, mask_passwords, proxy::NetworkProxy,
 };
@@ -148,16 +161,53 @@ impl NodeEndpoint {
     }
 }
 
-/// Builds a [`Cluster`] from nodes that are already running, and opens a proxy link to each.
-pub async fn join(folder: &Path, endpoints: &[NodeEndpoint], commands: &Commands) -> Result<Cluster, LiveError> {
+/// The run's access to a cluster that has other users.
+pub struct SharedCluster {
+    pub guard: Rc<Guard>,
+    /// The endpoints with the addresses of the guard.
+    pub endpoints: Vec<NodeEndpoint>,
+    /// Of the first node.
+    inspector: Inspector,
+}
+
+impl SharedCluster {
+    /// Refuses the scenario if it could harm another program. Otherwise returns it with the settings of the queues that
+    /// exist.
+    pub async fn adopt(&self, scenario: &Scenario) -> Result<Scenario, Conflict> {
+        adoption::adopt(&self.guard, &self.inspector, scenario).await
+    }
+
+    /// Fails if a queue of the scenario has a consumer. Call it when the run's own consumers have ended.
+    pub async fn require_no_consumers(&self, scenario: &Scenario) -> Result<(), Conflict> {
+        for queue in &scenario.queues {
+            let name = Name::new(&self.inspector.login.vhost, &queue.name);
+            self.guard.require_no_consumer(&self.inspector, &name).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Builds a [`Cluster`] from nodes that are already running, and opens a guarded proxy link to each.
+pub async fn join(
+    folder: &Path,
+    endpoints: &[NodeEndpoint],
+    commands: &Commands,
+) -> Result<(Cluster, SharedCluster), LiveError> {
     let mut cluster = Cluster::new(folder, NetworkProxy::default());
+    let guard = Rc::<Guard>::default();
+    let mut guarded = Vec::new();
     for (node, endpoint) in (1..).map(NodeId).zip(endpoints) {
-        cluster.add_running(node, endpoint.address.clone())?;
+        let address = relay::listen(&guard, endpoint.address.clone()).await.map_err(LiveError::io("open a port"))?;
+        cluster.add_running(node, endpoint.address.clone(), address.clone())?;
+        guarded.push(NodeEndpoint { address, ..endpoint.clone() });
     }
     cluster.management =
         Management::Http(endpoints.iter().find_map(|endpoint| endpoint.api.clone()).into_iter().collect());
     cluster.set_commands(commands.clone());
-    Ok(cluster)
+
+    let first = endpoints.first().expect("a cluster has a node");
+    let inspector = Inspector { address: first.address.clone(), login: Login::of_url(&first.url(&first.address)) };
+    Ok((cluster, SharedCluster { guard, endpoints: guarded, inspector }))
 }
 
 #[cfg(test)]

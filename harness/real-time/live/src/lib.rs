@@ -59,7 +59,7 @@ pub use compat::{
         unsupported_thresholds,
     },
 };
-pub use existing::{Commands, NodeEndpoint};
+pub use existing::{Commands, Conflict, NodeEndpoint};
 pub use ferret_app::{REPEATS, UNCONFIRMED, mask_passwords, mask_urls_in, were};
 use ferret_events::ClusterView;
 use ferret_model::Scenario;
@@ -169,6 +169,8 @@ pub enum LiveError {
     Refused { why: String, logs: String },
     #[error("the command to {order} failed: {status}")]
     Order { order: String, status: ExitStatus },
+    #[error(transparent)]
+    Conflict(#[from] Conflict),
 }
 
 impl LiveError {

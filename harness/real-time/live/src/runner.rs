@@ -89,7 +89,7 @@ impl<'a> Runner<'a> {
             let folder = kept.as_ref().map_or(folder, |kept| &kept.folder).to_owned();
             let backend = match kept {
                 Some(kept) => kept.backend.reuse(scenario, seed, &folder).await?,
-                None => LiveBackend::prepare(scenario, seed, broker, &folder, History::default()).await?,
+                None => LiveBackend::prepare(scenario, seed, broker, &folder).await?,
             };
             let running = app::run_application(backend, seed, broker, &folder, app, stop, progress);
             let (judged, backend) = LocalSet::new().run_until(running).await?;

@@ -409,6 +409,7 @@ impl<'a> SimBackend<'a> {
             cluster,
             from_outside: is_external,
             has_supervised_nodes: is_external,
+            refused_declaration: self.workload_state.refused_declaration(),
             ..RawRun::default()
         }
     }

@@ -1,10 +1,12 @@
 //! Creates the machines other than broker nodes: the scenario's clients and the operator.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc, time::Duration};
 
 use ferret_engine::{SETUP_CLIENT, millis, queue_id};
 use ferret_events::{ClientId, ClusterView};
-use ferret_model::{AckMode, Action, ClientKind, MachineFault, Placement, Queue, QueueKind, Request, Scenario};
+use ferret_model::{
+    AckMode, Action, ClientKind, MachineFault, Placement, Queue, QueueKind, Request, Scenario, rabbitmq::conf,
+};
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
     ClientConfig, WorkloadState,
@@ -149,7 +151,26 @@ pub fn queue_declaration(queue: &Queue, names: &[String]) -> LinkSetup {
 /// Like [`queue_declaration`], with the arguments that only the scenario knows.
 fn declaration_in(scenario: &Scenario, queue: &Queue, names: &[String]) -> LinkSetup {
     let arguments = ferret_workload::internal::declared_arguments(scenario, queue, names);
-    LinkSetup { arguments, ..queue_declaration(queue, names) }
+    let mut declaration = LinkSetup { arguments, ..queue_declaration(queue, names) };
+    if is_imported_without_size(scenario, queue) {
+        declaration.group_size = None;
+    }
+    declaration
+}
+
+/// Returns whether the nodes create the queue at their boot, from definitions that give it no group size. They would
+/// refuse a declaration that has one.
+fn is_imported_without_size(scenario: &Scenario, queue: &Queue) -> bool {
+    let names_file =
+        |key: &str| conf::find(&scenario.rabbitmq_conf, key).is_some_and(|setting| Path::new(setting.value()).exists());
+    if !scenario.uses_rabbitmq() || !(names_file("load_definitions") || names_file("definitions.local.path")) {
+        return false;
+    }
+
+    let Ok(Some((definitions, vhost))) = scenario.definitions_file() else { return false };
+    let mut entries = definitions["queues"].as_array().into_iter().flatten();
+    let entry = entries.find(|entry| entry["name"] == queue.name.as_str() && entry["vhost"] == vhost.as_str());
+    entry.is_some_and(|entry| entry["arguments"]["x-quorum-initial-group-size"].is_null())
 }
 
 struct ClientBuilder<'a, V> {

@@ -139,6 +139,13 @@ impl ClientConfig {
         let declaring = self.record_declare_request(workload);
         let link = Link::connect(self.kind, platform, address, &self.setup).await;
         record_declare_outcome(workload, declaring, link.is_ok());
+        if self.setup.declare {
+            match &link {
+                Ok(_) => workload.accept_declaration(self.queue),
+                Err(error) if error.is_refusal() => workload.refuse_declaration(self.queue, error.to_string()),
+                Err(_) => {}
+            }
+        }
 
         if let Ok(Link::Native(link)) = &link {
             workload.recorder.update_conditions(|conditions| conditions.broker = Broker::from_product(link.product()));

@@ -60,6 +60,19 @@ impl LinkError {
         Self::ClosedByBroker { scope, code, text: text.to_owned() }
     }
 
+    /// Returns whether the broker has refused a request for a reason that no fault explains and no retry removes.
+    pub(crate) fn is_refusal(&self) -> bool {
+        // ACCESS_REFUSED, RESOURCE_LOCKED and PRECONDITION_FAILED.
+        const CODES: [u16; 3] = [403, 405, 406];
+        match self {
+            Self::ClosedByBroker { code, .. } => CODES.contains(code),
+            Self::Lapin(error) => {
+                matches!(error.kind(), ::lapin::ErrorKind::ProtocolError(error) if CODES.contains(&error.get_id()))
+            }
+            _ => false,
+        }
+    }
+
     /// Returns `None` for a failure of the socket, the protocol or a client library.
     pub(crate) fn close_reason(&self) -> Option<CloseReason<'_>> {
         match self {

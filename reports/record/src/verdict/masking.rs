@@ -11,6 +11,7 @@ impl RunRecord {
         for reason in reasons.iter_mut().chain(later).chain(&mut circumstances.problems) {
             match reason {
                 Reason::Abandoned { error: text }
+                | Reason::SetupRefused { error: text }
                 | Reason::Internal { error: text }
                 | Reason::RunsDiffer { difference: text }
                 | Reason::Untyped { text, .. }

@@ -90,6 +90,10 @@ pub enum Reason {
     Abandoned {
         error: String,
     },
+    /// The broker refused a queue, an exchange or a binding of the scenario, so some clients never started.
+    SetupRefused {
+        error: String,
+    },
     RunsDiffer {
         difference: String,
     },
@@ -119,7 +123,9 @@ impl Reason {
             | Self::BugNotDetected { .. } => Verdict::Vacuous,
             Self::Threshold { .. } | Self::HostStalled { .. } => Verdict::Threshold,
             Self::Stopped | Self::OutOfMemory => Verdict::Incomplete,
-            Self::Undecided { .. } | Self::StillBooting { .. } | Self::Abandoned { .. } => Verdict::Undecided,
+            Self::Undecided { .. } | Self::StillBooting { .. } | Self::Abandoned { .. } | Self::SetupRefused { .. } => {
+                Verdict::Undecided
+            }
             Self::Violated { .. } => Verdict::Violated,
             Self::RunsDiffer { .. } => Verdict::NotDeterministic,
             Self::Internal { .. } => Verdict::Internal,

@@ -15,15 +15,12 @@ pub use ferret_account::{Certainty, RemovalCause, Subscribers};
 use ferret_events::QueueId;
 use serde_json::Value;
 
+use self::lifetimes::Lifetimes;
 pub use self::{
     interim::{PolicyChange, PolicyWatch, Residence},
     lifetimes::{Window, bound},
     route::Route,
-    rules::QueueRules,
-};
-use self::{
-    lifetimes::Lifetimes,
-    rules::{ExchangeRules, Policies},
+    rules::{ExchangeRules, Policies, QueueRules},
 };
 use crate::{
     message::Table,

@@ -27,6 +27,8 @@ pub struct QueueRules {
     pub exclusive: bool,
     pub auto_delete: bool,
     pub single_active: bool,
+    /// `x-max-priority`, or 0.
+    pub priorities: u8,
     /// A quorum queue was declared with one replica, and no policy adds more.
     pub has_one_replica: bool,
     pub ttl: Option<Time>,
@@ -67,6 +69,7 @@ impl QueueRules {
             exclusive,
             auto_delete,
             single_active: argument("single-active-consumer") == true,
+            priorities: argument("max-priority").as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0),
             has_one_replica: kind == Some("quorum")
                 && argument("quorum-initial-group-size") == 1
                 && values("target-group-size")

@@ -139,7 +139,9 @@ impl FailureComparison {
 
     /// Takes the result of a run of [`Self::next_round`].
     pub fn add(&mut self, repeat: &Repeat, run: &RunRecord) {
-        let has_no_result = |reason: &Reason| matches!(reason, Reason::Abandoned { .. } | Reason::Stopped);
+        let has_no_result = |reason: &Reason| {
+            matches!(reason, Reason::Abandoned { .. } | Reason::SetupRefused { .. } | Reason::Stopped)
+        };
         if run.verdict() > Verdict::Violated || run.reasons().iter().any(has_no_result) {
             // The older release may lack a feature of the plan. Its failures then stay undecided.
             self.plans[repeat.plan].rounds = ROUNDS_MAX;

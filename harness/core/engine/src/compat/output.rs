@@ -79,6 +79,7 @@ impl From<RawRun> for crate::RawRun {
             cluster: None,
             operator: Default::default(),
             has_failed_to_start: false,
+            refused_declaration: None,
             stopped: raw.stopped,
             failure: raw.failure,
         }

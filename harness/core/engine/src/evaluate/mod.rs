@@ -20,8 +20,8 @@ use ferret_events::conditions::{Conditions, Reach};
 use ferret_events::simulation::SimError;
 use ferret_model::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::FindingName};
 use ferret_record::{
-    CLUSTER_STATE, Circumstances, FaultKind, InvariantResult, REPLICATION_INVARIANTS, Reason, RecordedKind, RunRecord,
-    Service, Standstill,
+    CLUSTER_STATE, Circumstances, ExcuseKind, FaultKind, InvariantResult, REPLICATION_INVARIANTS, Reason, RecordedKind,
+    RunRecord, Service, Standstill,
 };
 use warren_collections::CollectTree;
 
@@ -298,7 +298,6 @@ impl Evaluator<'_> {
         if !has_ended_early && !has_tested_clients {
             problems.push(Reason::NothingPublished);
         }
-        problems.extend(setup::find_refusal(&self.raw.history));
 
         let circumstances = Circumstances {
             expected: expectations::expected_violations(&self.scenario.expect),
@@ -308,6 +307,18 @@ impl Evaluator<'_> {
             problems,
         };
         self.record.judge(results, circumstances);
+
+        // Without those clients, messages wait and are never drained. The broker is not to blame for that.
+        let refusal = self.raw.refused_declaration.take().or_else(|| setup::find_refusal(&self.raw.history));
+        if let Some(refusal) = refusal
+            && self.raw.failure.is_none()
+        {
+            let error = format!(
+                "some clients never started, because the broker refused the scenario's topology: {refusal}. Change \
+                 `[[queues]]` or `[[exchanges]]` to what the broker has or allows"
+            );
+            self.record.set_aside(&ExcuseKind::Abandoned.because(&error), vec![Reason::SetupRefused { error }]);
+        }
     }
 
     /// Returns whether any client did something that a checker can check.

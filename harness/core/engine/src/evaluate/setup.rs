@@ -1,12 +1,11 @@
 //! Finds a run whose broker has refused its initial topology. The clients that wait for that topology never start.
 
 use ferret_events::{ChangeOutcome, ClientId, EventKind, History};
-use ferret_record::Reason;
 
 use crate::initial_history::SETUP_CLIENT;
 
 /// The client retries a refused request, so only the end of its last channel counts.
-pub(super) fn find_refusal(history: &History) -> Option<Reason> {
+pub(super) fn find_refusal(history: &History) -> Option<String> {
     let setup = ClientId(history.clients.iter().position(|name| name == SETUP_CLIENT)?.try_into().ok()?);
     let mut open = None;
     let mut is_refused = false;
@@ -21,9 +20,7 @@ pub(super) fn find_refusal(history: &History) -> Option<Reason> {
         }
         is_refused = matches!(event.kind, EventKind::ChangeAnswered { outcome: ChangeOutcome::Refused, .. });
     }
-
-    let error = format!("some clients never started, because the broker refused the scenario's topology: {}", refusal?);
-    Some(Reason::Abandoned { error })
+    refusal.cloned()
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
     io,
     path::{Path, PathBuf},
     rc::Rc,
@@ -26,7 +25,6 @@ use crate::{LiveError, READY_TIMEOUT, backend::LiveBackend, builtin, cluster::fr
 
 pub struct LiveHost {
     pub backend: LiveBackend,
-    pub is_shared: bool,
     pub control_url: String,
     pub tls: Tls,
     /// The folder of the nodes.
@@ -107,7 +105,7 @@ impl Host for LiveHost {
     }
 
     fn shared_cluster_run(&self) -> Option<u32> {
-        self.is_shared.then(|| RandomState::new().hash_one(std::process::id()) as u32)
+        self.backend.shared.as_ref().map(|shared| shared.guard.run)
     }
 
     fn admin_access(&self) -> (Rc<dyn Network>, NodeId, String) {
@@ -170,7 +168,7 @@ impl Host for LiveHost {
     }
 
     fn watch_policies(&mut self, watch: PolicyWatch) {
-        spawn(policies::watch(self.backend.cluster.management.clone(), self.is_shared, watch));
+        spawn(policies::watch(self.backend.cluster.management.clone(), self.backend.shared.is_some(), watch));
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {

@@ -27,6 +27,7 @@ use ferret_app::{
 };
 use ferret_engine::{progress::Progress, run_phases};
 use ferret_model::Scenario;
+use ferret_record::Verdict;
 
 use self::{control::Control, host::LiveHost, session::Session, tls::Tls};
 use super::{Broker, LiveError, backend::LiveBackend};
@@ -78,7 +79,6 @@ pub async fn run_application(
     let data = tempfile::Builder::new().prefix("ferret-").tempdir().map_err(LiveError::io("create FERRET_DATA"))?;
     let mut host = LiveHost {
         backend,
-        is_shared: matches!(broker, Broker::Existing(..)),
         control_url: control.url.clone(),
         tls: Tls::new(folder, scenario.application.tls == Some(true))?,
         folder: folder.to_owned(),
@@ -94,7 +94,14 @@ pub async fn run_application(
     }
     let mut session = Session { run, control, scenario, seed, broker };
     run_phases(&mut host, &mut session, progress).await?;
+    host.backend.check_guard().await?;
     let mut judged = session.judge(&host, None);
+    // An application may expect the refusal, so it counts only in a failed run.
+    if let Some(shared) = &host.backend.shared
+        && judged.output.record.verdict() != Verdict::Pass
+    {
+        shared.guard.check_declarations()?;
+    }
     if scenario.application.keeps_data {
         judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
     }

@@ -79,6 +79,7 @@ impl Session<'_> {
                 let ending = self.run.ending(true);
                 self.heal(host).await?;
                 self.run.empty_queues(host).await?;
+                host.backend.check_guard().await?;
                 Ok(Ok(summary(&self.judge(host, Some(ending)))))
             }
             ControlRequest::End => Ok(Ok(json!({ "ended": true }))),

@@ -52,7 +52,7 @@ fn bit_rot_loses_data_only_if_a_bit_was_flipped() {
 #[test]
 fn a_heal_is_effective_only_if_it_ends_something() {
     let steps = "{ at = '0s', black-hole = { node = 'n1' } }, { at = '0s', heal = 'all' }, { at = '0s', heal = 'all' }";
-    let records = run(steps, |cluster, at| cluster.add_running(NodeId(1), at)).scheduler.fault_records();
+    let records = run(steps, |cluster, at| cluster.add_running(NodeId(1), at.clone(), at)).scheduler.fault_records();
     let heals: Vec<_> = records[1..].iter().map(|record| (record.bit, record.effect.as_str())).collect();
     assert_eq!(heals, [(true, "ended 1 fault"), (false, "no fault was active and no node was down")]);
 }

@@ -1,6 +1,7 @@
 //! Starts the brokers of a benchmark, and measures each of them in turn.
 
 use std::{
+    hash::{BuildHasher, RandomState},
     io,
     path::{Path, PathBuf},
     rc::Rc,
@@ -27,6 +28,9 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 /// How often the stop flag is polled.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// After an interruption, the benchmark waits this long for the deletion of its queues.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The prefix of the benchmark's queue names.
 const QUEUE_PREFIX: &str = "ferret-load";
@@ -77,23 +81,27 @@ pub fn run_benchmark(
     done: &mut dyn FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, LoadError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Runtime)?;
-    let measured = LocalSet::new().block_on(&runtime, async {
-        let stopped = async {
-            while !stop.load(Ordering::Relaxed) {
-                crate::sleep(STOP_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            measured = run_rounds(benchmark, done) => measured,
-            () = stopped => Err(LoadError::Stopped),
-        }
-    });
+    let measured = LocalSet::new().block_on(&runtime, run_rounds(benchmark, stop, done));
     runtime.shutdown_background();
     measured
 }
 
+/// Returns `None` if `stop` is set before `work` ends.
+async fn unless_stopped<T>(stop: &AtomicBool, work: impl Future<Output = T>) -> Option<T> {
+    let stopped = async {
+        while !stop.load(Ordering::Relaxed) {
+            crate::sleep(STOP_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        result = work => Some(result),
+        () = stopped => None,
+    }
+}
+
 async fn run_rounds(
     benchmark: Benchmark<'_>,
+    stop: &AtomicBool,
     done: &mut dyn FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, LoadError> {
     let Benchmark { subjects, load, nodes, rounds, folder } = benchmark;
@@ -102,7 +110,8 @@ async fn run_rounds(
     let mut brokers = Vec::new();
     for (number, Subject { name, broker }) in subjects.iter().enumerate() {
         let folder = folder.join(format!("{}", number + 1));
-        let (cluster, endpoints) = crate::start(broker, nodes, &folder).await?;
+        let started = unless_stopped(stop, crate::start(broker, nodes, &folder)).await;
+        let (cluster, endpoints) = started.ok_or(LoadError::Stopped)??;
         let urls: Vec<String> = endpoints.iter().map(|endpoint| endpoint.url(&endpoint.address)).collect();
         let link = NativeLink::connect(&platform, &urls[0], &setup(load, String::new())).await;
         let product =
@@ -112,7 +121,18 @@ async fn run_rounds(
     }
     for round in 1..=rounds {
         for (subject, RunningBroker { results, cluster, urls }) in subjects.iter().zip(&mut brokers) {
-            let turn = run_turn(&platform, urls, load, cluster.as_ref()).await;
+            let queues = queue_names(load);
+            if cluster.is_none() {
+                // If Ferret is killed, the user must delete them.
+                crate::note(&format!("creating {} until the end of this turn", queues.join(", ")));
+            }
+            let turn = unless_stopped(stop, run_turn(&platform, urls, load, &queues, cluster.as_ref())).await;
+            let deleted = tokio::select! {
+                deleted = delete_queues(&platform, &urls[0], load, queues) => deleted,
+                () = crate::sleep(DELETE_TIMEOUT), if turn.is_none() => Ok(()),
+            };
+
+            let turn = turn.ok_or(LoadError::Stopped)?.and_then(|turn| deleted.map(|()| turn));
             let turn = turn.map_err(|error| LoadError::Client { broker: subject.name.clone(), error })?;
             done(subject, round, &turn);
             results.turns.push(turn);
@@ -121,27 +141,40 @@ async fn run_rounds(
     Ok(brokers.into_iter().map(|broker| broker.results).collect())
 }
 
-/// Measures one broker once, on fresh queues that are deleted afterwards.
+/// Returns names that no other program uses, not even another benchmark on the same cluster.
+fn queue_names(load: &Load) -> Vec<String> {
+    let turn = RandomState::new().hash_one(std::process::id());
+    (1..=load.queues).map(|number| format!("{QUEUE_PREFIX}-{turn:016x}-{number}")).collect()
+}
+
+/// Measures one broker once, on new queues.
 async fn run_turn(
     platform: &RealPlatform,
     urls: &[String],
     load: &Load,
+    queues: &[String],
     cluster: Option<&Cluster>,
 ) -> Result<LoadRound, ClientError> {
-    let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE_PREFIX}-{number}")).collect();
     let mut admin = NativeLink::connect(platform, &urls[0], &setup(load, String::new())).await?;
-    for queue in &queues {
-        // Delete any queue left by an earlier run.
-        send_request(&mut admin, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false })
-            .await?;
+    for queue in queues {
         send_request(&mut admin, Request::DeclareQueue(setup(load, queue.clone()))).await?;
     }
-    let measured = run_clients(platform, urls, load, &queues, cluster).await;
+    admin.close().await;
+    run_clients(platform, urls, load, queues, cluster).await
+}
+
+async fn delete_queues(
+    platform: &RealPlatform,
+    url: &str,
+    load: &Load,
+    queues: Vec<String>,
+) -> Result<(), ClientError> {
+    let mut admin = NativeLink::connect(platform, url, &setup(load, String::new())).await?;
     for queue in queues {
         send_request(&mut admin, Request::DeleteQueue { queue, if_empty: false, if_unused: false }).await?;
     }
     admin.close().await;
-    measured
+    Ok(())
 }
 
 /// Fills the backlog, then runs and measures the publishers and consumers. Clients are assigned to nodes round-robin.
