@@ -17,55 +17,6 @@ pub(crate) mod operator {
     };
 }
 
-pub(crate) mod platform_real {
-    #[deprecated = "renamed"]
-    pub use crate::platform::real::RealAdminTransport as RealAsker;
-}
-
-pub(crate) mod process {
-    use std::path::Path;
-
-    use crate::{
-        internal::{Launch, TlsListener},
-        node::Config,
-        platform::real::{Identity, Secret},
-    };
-
-    /// Runs a node with its files in `data` until it fails or `stop` yields a shutdown reason. The node then shuts
-    /// down gracefully. A second signal aborts the shutdown, which is safe because all acknowledged data is on disk.
-    /// `identities` lists the TLS listen addresses and their certificates.
-    ///
-    /// # Errors
-    /// Returns a message if the node cannot start or continue.
-    pub fn run(
-        config: Config,
-        data: &Path,
-        (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
-        stop: impl Future<Output = &'static str>,
-    ) -> Result<(), String> {
-        launch(config, data, identities, secret).run(stop).map_err(|error| error.to_string())
-    }
-
-    /// As [`run`], for a program whose only job is the node. If the node has to start again with a higher session
-    /// number, the program is executed again with the same arguments and process id.
-    ///
-    /// # Errors
-    /// Returns a message if the node cannot start or continue.
-    pub fn run_as_program(
-        config: Config,
-        data: &Path,
-        (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
-        stop: impl Future<Output = &'static str>,
-    ) -> Result<(), String> {
-        launch(config, data, identities, secret).run_as_program(stop).map_err(|error| error.to_string())
-    }
-
-    fn launch(config: Config, data: &Path, identities: Vec<(String, Identity)>, secret: Option<Secret>) -> Launch {
-        let tls_listeners = identities.into_iter().map(|(address, identity)| TlsListener { address, identity });
-        Launch { tls_listeners: tls_listeners.collect(), secret, ..Launch::new(config, data) }
-    }
-}
-
 pub(crate) mod queue {
     #[deprecated = "renamed"]
     pub use crate::queue::{MessageAttributes as Terms, MessageLocation as Spot};

@@ -31,6 +31,7 @@ Three nodes on one machine, each in its own terminal:
   warren serve --node n3 --listen 127.0.0.1:5674 --peers $P --data data/n3
 
 Clients may connect to any of them, as guest with password guest. A single node needs no --peers.
+Nodes on other machines need a copy of ~/.warren.secret, which the first node generates.
 
 To add a fourth node later, start it with its own address and the founders' addresses, then add it as a member:
 
@@ -113,8 +114,8 @@ struct Serve {
     #[arg(long, value_name = "FILE")]
     users: Option<PathBuf>,
 
-    /// Allow guest to log in from other machines. The password of guest is publicly known.
-    #[arg(long, conflicts_with = "users")]
+    /// Allow guest to log in from other machines. The default password of guest is publicly known.
+    #[arg(long)]
     remote_guest: bool,
 
     /// RabbitMQ definitions file (JSON) to import before accepting clients: users, permissions, policies, exchanges,
@@ -155,10 +156,16 @@ struct Serve {
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     cluster_listen: Option<String>,
 
-    /// File with a secret of at least 32 characters, shared by all nodes and `warren ctl`. With a secret, cluster
-    /// connections are authenticated and encrypted.
+    /// File with the secret that authenticates and encrypts cluster connections: at least 32 characters, shared by all
+    /// nodes and `warren ctl`. Defaults to .warren.secret in the home folder, which is generated if it is missing.
+    /// Nodes on other hosts need a copy.
     #[arg(long, value_name = "FILE")]
     secret: Option<PathBuf>,
+
+    /// Also use cluster connections without the secret, to upgrade a cluster that ran without one. Anyone who reaches
+    /// the cluster port then controls the cluster, so remove this option once all nodes are upgraded.
+    #[arg(long)]
+    allow_no_secret: bool,
 
     /// Cluster addresses of the founding nodes and of this node. Nodes that join later are discovered through the
     /// cluster.

@@ -72,6 +72,12 @@ pub struct Config {
     pub resend_after: Duration,
     /// When a node has been unreachable for this long, queues requeue its clients' unacked messages.
     pub node_lost_after: Duration,
+    /// When a node has been unreachable for this long, its transient queues are deleted with their messages.
+    pub transient_lost_after: Duration,
+    /// Whether the manifest records the end of the log, so that a start detects a log that has become shorter.
+    pub records_log_end: bool,
+    /// The number of random bits in the first session number of an empty disk. See [`storage::Start::first`].
+    pub session_random_bits: u32,
     /// The Argon2 memory cost of password hashes, in KiB. Must be at least 8.
     pub password_memory: u32,
 }
@@ -114,6 +120,11 @@ impl Config {
             wal: WalConfig::default(),
             resend_after: Duration::from_millis(500),
             node_lost_after: Duration::from_secs(5),
+            // Erlang's `net_ticktime`, after which RabbitMQ considers a node down.
+            transient_lost_after: Duration::from_secs(60),
+            records_log_end: true,
+            // The milliseconds in the other bits last for 280 years.
+            session_random_bits: 20,
             // The memory cost that OWASP recommends for Argon2id with two passes.
             password_memory: 19 << 10,
         }
@@ -275,6 +286,14 @@ async fn serve(platform: ErasedPlatform, mut config: Config, mut stop: BoxFuture
         stop.await;
         server.shut_down().await;
     };
+    let links = driver.links();
+    let stopped = async {
+        if config.records_log_end {
+            storage::record_log_end_until(cluster.platform(), || links.synced_position(), stopped).await;
+        } else {
+            stopped.await;
+        }
+    };
     let removed = async {
         cluster.leave_when_removed().await;
         // A removed node keeps running until it has left the Raft group of every queue.
@@ -329,7 +348,8 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
         MissingSegmentIgnored => storage::planted_bugs::forget_missing_segments(platform.disk()).await?
     );
     storage::check_folder(platform.disk(), config.node).await?;
-    let start = storage::next_start(platform.disk(), config.node, platform.wall(), platform.random()).await?;
+    let first_start = storage::Start::first(platform.wall(), platform.random(), config.session_random_bits);
+    let start = storage::next_start(platform.disk(), config.node, first_start).await?;
     let incarnation = planted!(
         platform,
         start.incarnation,
@@ -377,6 +397,7 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     let cluster_config = ClusterConfig {
         resend_after: config.resend_after,
         node_lost_after: config.node_lost_after,
+        transient_lost_after: config.transient_lost_after,
         password_memory: config.password_memory,
     };
     let cluster = Cluster::new(platform.clone(), cluster_config, session, &founders, handle.clone(), links.clone());

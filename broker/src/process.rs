@@ -2,7 +2,6 @@
 
 pub(crate) mod launch;
 
-pub use crate::compat::process::*;
 use crate::log;
 
 /// Sends log output to standard error as text. See [`log::to_stderr`].

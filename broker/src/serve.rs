@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -76,21 +75,18 @@ pub(crate) fn run(arguments: Serve) -> Result<(), ServeError> {
         }
         config.definitions = Some(definitions);
     }
-    config.clients.guest_is_local = arguments.users.is_none() && !arguments.remote_guest;
+    let lists_guest = arguments.users.is_some() && config.clients.users.contains_key("guest");
+    config.clients.guest_is_local = !lists_guest && !arguments.remote_guest;
     let tls_listeners = tls_listeners(&arguments)?;
-    let secret = arguments.secret.as_deref().map(Secret::read).transpose()?;
-    if let Some(file) = arguments.secret.as_ref().filter(|file| is_accessible_to_others(file)) {
-        let file = file.display();
-        tracing::warn!("other users of this machine can read the secret in {file}: chmod 600 {file}");
-    }
-    let is_loopback = config.cluster_address.starts_with("127.") || config.cluster_address.starts_with("localhost:");
-    if secret.is_none() && !is_loopback {
+    let secret = Secret::for_node(arguments.secret.as_deref())?.allow_no_secret(arguments.allow_no_secret);
+    if arguments.allow_no_secret {
         tracing::warn!(
-            "anyone who can reach {} can join the cluster and read all data: give all nodes the same --secret",
+            "anyone who can reach {} can control the cluster: once all nodes are upgraded, restart each without \
+             --allow-no-secret",
             config.cluster_address
         );
     }
-    let launch = Launch { config, data_folder: arguments.data, tls_listeners, secret };
+    let launch = Launch { config, data_folder: arguments.data, tls_listeners, secret: Some(secret) };
     Ok(launch.run_as_program(process::stop_signal())?)
 }
 
@@ -104,11 +100,6 @@ fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<Definitions, 
     let definitions = read.map_err(|error| FileError::Definitions { file: file.to_owned(), error })?;
     definitions.skipped().iter().for_each(|line| tracing::warn!("definitions: skipped {line}"));
     Ok(definitions)
-}
-
-/// Returns whether `file` grants any permission to its group or to other users.
-fn is_accessible_to_others(file: &Path) -> bool {
-    std::fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
 }
 
 /// Returns each TLS listen address with its TLS identity. The console never requests client certificates.

@@ -12,4 +12,7 @@ if [ ! -x "$python" ]; then
     python3 -m venv "$root/target/pika"
     "$python" -m pip install --quiet --disable-pip-version-check pika==1.4.4
 fi
-exec "$python" "$here/$script" --warren "$warren" "$@"
+# The nodes generate their cluster secret in the home folder, which must not be the developer's.
+home=$(mktemp -d)
+trap 'rm -rf "$home"' EXIT
+HOME=$home "$python" "$here/$script" --warren "$warren" "$@"

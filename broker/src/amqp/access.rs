@@ -56,13 +56,11 @@ pub(super) enum Kind {
 
 impl<P: Platform> Server<P> {
     /// Returns whether the user may log in from `peer` (`host:port`), without checking the password. As in RabbitMQ,
-    /// `guest` can be restricted to loopback addresses.
+    /// `guest` can be restricted to loopback addresses. That includes an imported `guest`, because RabbitMQ's exports
+    /// have it with its well-known password.
     pub(crate) fn allows_login_from(&self, name: &str, peer: &str) -> bool {
         let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
-        name != GUEST
-            || !self.config.guest_is_local
-            || self.cluster.meta().access().user(name).is_some()
-            || peer.parse().map_or(true, is_loopback)
+        name != GUEST || !self.config.guest_is_local || peer.parse().map_or(true, is_loopback)
     }
 
     /// Returns whether the user exists and the password is correct.

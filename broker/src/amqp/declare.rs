@@ -326,16 +326,24 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Removes a deleted queue from the metadata, after waiting up to `DELETE_TIMEOUT` for its dead letters to be
-    /// forwarded. Also used when the deleting node failed before this step.
+    /// Removes a deleted queue from the metadata, once its dead letters have been forwarded. They are dropped only if
+    /// none has left for `DELETE_TIMEOUT`. Also used when the deleting node failed before this step.
     async fn remove_queue_record(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
         let cluster = self.cluster().clone();
-        let timeout = self.cluster().platform().sleep(DELETE_TIMEOUT);
         let sent = async move {
-            tokio::select! {
-                biased;
-                () = cluster.wait_for_dead_letters(group) => {}
-                () = timeout => tracing::warn!("queue {} is deleted while dead letters still wait in it", Named(name)),
+            loop {
+                let timeout = cluster.platform().sleep(DELETE_TIMEOUT);
+                let waiting = cluster.dead_letter_count(group);
+                tokio::select! {
+                    biased;
+                    () = cluster.wait_for_dead_letters(group) => return,
+                    () = timeout => {}
+                }
+                let left = cluster.dead_letter_count(group);
+                if left >= waiting {
+                    tracing::warn!("queue {} is deleted with {left} dead letters that no target takes", Named(name));
+                    return;
+                }
             }
         };
         planted!(self, self.await_handling_events(sent).await, DeleteTakesLetters => {});

@@ -71,8 +71,8 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Handles transient queues when a node has been unreachable for `limit`. Its clients' unacked messages are
-    /// requeued, and the queues that it hosts are deleted.
+    /// Handles transient queues when a node has been unreachable for `limit`: its clients' unacked messages are
+    /// requeued. The queues that it hosts are deleted only after `transient_lost_after`, because that loses messages.
     fn expire_transient_sessions(&self, limit: std::time::Duration) {
         let silent = |session: Session| session != self.session && self.links.silence(session.node) >= limit;
         planted!(self.platform, self.revoke_sessions(silent), TransientKeepsHeld => {});
@@ -80,8 +80,11 @@ impl<P: Platform> Inner<P> {
         if !self.leads(GroupId::META) {
             return;
         }
+        let is_lost = |session: &Session| {
+            *session != self.session && self.links.silence(session.node) >= self.config.transient_lost_after
+        };
         let mut meta = self.meta.borrow_mut();
-        let lost: Vec<Session> = meta.state.sessions_with_queues().filter(|session| silent(*session)).collect();
+        let lost: Vec<Session> = meta.state.sessions_with_queues().filter(is_lost).collect();
         for lost in lost {
             let give_up = MetaOperation::GiveUp { lost };
             if !meta.pending.contains(|operation| *operation == give_up) {

@@ -120,6 +120,8 @@ pub struct ClusterConfig {
     /// After a node is unreachable for this long, its clients' unacked messages are requeued and their consumers
     /// removed.
     pub node_lost_after: Duration,
+    /// See [`crate::node::Config::transient_lost_after`].
+    pub transient_lost_after: Duration,
     /// See [`crate::node::Config::password_memory`].
     pub password_memory: u32,
 }

@@ -77,6 +77,11 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
+    /// Returns how many dead letters wait in the local state of the queue.
+    pub(crate) fn dead_letter_count(&self, group: GroupId) -> usize {
+        self.inspect_queue(group, |state| state.dead_numbers().len()).unwrap_or(0)
+    }
+
     /// Waits until the locally known dead letters that route through `exchange` have been forwarded. Ignores messages
     /// dead-lettered after the call.
     pub(crate) async fn wait_for_dead_letters_through(&self, exchange: &str) {
@@ -111,8 +116,12 @@ impl<P: Platform> Cluster<P> {
 
     /// Evaluates `predicate` on the local state of the queue. Returns false if this node has no state for the queue.
     fn queue_satisfies(&self, group: GroupId, predicate: impl Fn(&QueueState) -> bool) -> bool {
-        let here = self.inner.transient.borrow().local_or_deleted_state(group).map(|(_, state)| predicate(state));
-        here.unwrap_or_else(|| self.inner.queues.borrow().get(&group).is_some_and(|queue| predicate(&queue.state)))
+        self.inspect_queue(group, predicate).unwrap_or(false)
+    }
+
+    fn inspect_queue<R>(&self, group: GroupId, inspect: impl Fn(&QueueState) -> R) -> Option<R> {
+        let here = self.inner.transient.borrow().local_or_deleted_state(group).map(|(_, state)| inspect(state));
+        here.or_else(|| self.inner.queues.borrow().get(&group).map(|queue| inspect(&queue.state)))
     }
 
     /// Returns the queue's effective rules, such as TTL and length limits. For a transient queue on another node, they

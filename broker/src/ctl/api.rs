@@ -5,7 +5,7 @@ use std::time::Duration;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value as Json;
 use warren::{
-    operator::{self, OperatorTransport, Reply, Request},
+    operator::{self, OperatorTransport, Reply, Request, RequestError},
     platform::real::RealAdminTransport,
 };
 
@@ -43,7 +43,8 @@ impl ApiClient<'_> {
         let deadline = self.transport.now() + self.timeout;
         loop {
             let ready = self.get("/health/ready").await;
-            if ready.is_ok() || self.transport.now() >= deadline {
+            let is_denied = matches!(ready, Err(CtlError::Request(RequestError::Denied { .. })));
+            if ready.is_ok() || is_denied || self.transport.now() >= deadline {
                 return ready;
             }
             self.transport.sleep(Duration::from_millis(200)).await;

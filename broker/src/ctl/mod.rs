@@ -65,9 +65,14 @@ pub(crate) struct Ctl {
     #[arg(short = 'p', long, global = true, value_name = "NAME", default_value = ROOT)]
     vhost: String,
 
-    /// The file with the cluster secret. Required if the nodes were started with --secret.
+    /// The file with the cluster secret. Defaults to .warren.secret in the home folder, where a node of this user
+    /// generates it. Other users and hosts need a copy.
     #[arg(long, global = true, value_name = "FILE")]
     secret: Option<PathBuf>,
+
+    /// Also reach older nodes that run without a secret. Such a connection is not encrypted.
+    #[arg(long, global = true)]
+    allow_no_secret: bool,
 
     /// Accepted for compatibility with rabbitmqctl. Has no effect, because only results are printed.
     #[arg(short, long, global = true, hide = true)]
@@ -150,10 +155,8 @@ enum CtlVerb {
 
 pub(crate) fn run(ctl: Ctl) -> Result<(), CtlError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CtlError::Runtime)?;
-    let mut transport = RealAdminTransport::new();
-    if let Some(file) = &ctl.secret {
-        transport = transport.with_secret(Secret::read(file)?);
-    }
+    let secret = ctl.secret.as_deref().map(Secret::read).transpose()?;
+    let transport = RealAdminTransport::new(secret, ctl.allow_no_secret);
     let of_vhost = |queue: &str| full_name(&ctl.vhost, queue);
     let request = match ctl.verb {
         CtlVerb::Daily(command) => {

@@ -52,6 +52,9 @@ pub enum RequestError {
     /// The cluster refused the request.
     #[error("{0}")]
     Refused(String),
+    /// The operator lacks the secret of the node at `address`.
+    #[error("cannot authenticate to {address}: {reason}")]
+    Denied { address: String, reason: String },
     /// The request timed out, but may still take effect. `last` is the reason why the last attempt failed.
     #[error("not done within {within:?}: {last}")]
     Unfinished { within: Duration, last: String },
@@ -99,7 +102,7 @@ pub async fn send_request<A: OperatorTransport>(
             Ok(Reply::Refused { reason, .. }) => return Err(RequestError::Refused(reason)),
             Ok(reply) => return Ok(reply),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(RequestError::Refused(format!("{address} uses a different secret: check --secret")));
+                return Err(RequestError::Denied { address, reason: error.to_string() });
             }
             // The deadline cut this attempt short. Keep the previous error, which is more informative.
             Err(_) if left < REPLY_TIMEOUT && transport.now() >= deadline => break,

@@ -4,7 +4,7 @@
 //! node that does not lead the affected group redirects to the leader, and [`send_request()`] follows the redirect.
 //! `warren ctl` and the simulated operator therefore use the same code, over the same network as the nodes.
 //!
-//! Like all traffic between nodes, requests are encrypted and authenticated only if the nodes share a secret.
+//! Like all traffic between nodes, requests are encrypted and authenticated with the cluster secret.
 
 mod client;
 mod members;

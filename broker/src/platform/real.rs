@@ -5,11 +5,14 @@
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module implements the real platform")]
 
+mod admin;
 mod disk;
 mod identity;
 mod memory;
 mod observation_log;
+mod permissions;
 mod secret;
+mod secret_file;
 mod stream;
 
 use std::{
@@ -23,6 +26,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+pub use admin::RealAdminTransport;
 pub use disk::{RealDisk, RealFile};
 pub use identity::{Identity, IdentityError};
 pub use memory::memory;
@@ -38,8 +42,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::observation_log::ObservationLogger;
 use super::{Chaos, Listener, NodeId, Observation, Platform, Sabotage};
-#[doc(hidden)]
-pub use crate::compat::platform_real::*;
 
 /// The time after which TCP drops the connection to an unresponsive peer, with or without data in flight. The Linux
 /// default is about 15 minutes, or never if idle. The simulated network uses the same values.
@@ -66,7 +68,8 @@ pub struct RealPlatform {
 }
 
 impl RealPlatform {
-    /// Creates a platform for `node` with its files in `data_dir`, which is created if it is missing.
+    /// Creates a platform for `node` with its files in `data_dir`, which is created if it is missing, and made
+    /// private.
     ///
     /// # Errors
     /// Returns `ResourceBusy` if another process uses the folder, or any file system error.
@@ -135,7 +138,11 @@ impl Platform for RealPlatform {
     }
 
     async fn connect(&self, address: &str) -> io::Result<RealStream> {
-        dial(address, self.secret.as_ref().map(|(_, secret)| secret)).await
+        let stream = dial(address).await?;
+        Ok(match &self.secret {
+            Some((_, secret)) => RealStream::connect_peer(stream, secret),
+            None => RealStream::plain(stream),
+        })
     }
 
     fn now(&self) -> Duration {
@@ -214,52 +221,13 @@ impl Platform for RealPlatform {
     }
 }
 
-/// The real clock and network for `warren ctl`, which runs without a node.
-pub struct RealAdminTransport {
-    origin: Instant,
-    secret: Option<Secret>,
-}
-
-impl RealAdminTransport {
-    #[expect(clippy::disallowed_methods, reason = "the real clock")]
-    #[expect(clippy::new_without_default, reason = "each instance has a different clock origin")]
-    pub fn new() -> Self {
-        Self { origin: Instant::now(), secret: None }
-    }
-
-    /// Uses `secret` to authenticate connections to nodes.
-    pub fn with_secret(self, secret: Secret) -> Self {
-        Self { secret: Some(secret), ..self }
-    }
-}
-
-impl crate::operator::OperatorTransport for RealAdminTransport {
-    type Stream = RealStream;
-
-    async fn connect(&self, address: &str) -> io::Result<RealStream> {
-        dial(address, self.secret.as_ref()).await
-    }
-
-    fn now(&self) -> Duration {
-        self.origin.elapsed()
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "the real timer")]
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
-        tokio::time::sleep(duration)
-    }
-}
-
 #[expect(clippy::disallowed_methods, reason = "the real clock")]
-async fn dial(address: &str, secret: Option<&Secret>) -> io::Result<RealStream> {
+async fn dial(address: &str) -> io::Result<TcpStream> {
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer")))??;
     configure_socket(&stream)?;
-    Ok(match secret {
-        Some(secret) => RealStream::connect_peer(stream, secret),
-        None => RealStream::plain(stream),
-    })
+    Ok(stream)
 }
 
 /// Enables `TCP_NODELAY` for low latency, and keepalive and a user timeout to detect dead peers.

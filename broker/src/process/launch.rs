@@ -22,7 +22,8 @@ pub struct Launch {
     pub config: Config,
     pub data_folder: PathBuf,
     pub tls_listeners: Vec<TlsListener>,
-    /// The secret that authenticates and encrypts connections between nodes.
+    /// The secret that authenticates and encrypts connections between nodes. Without one, anyone who reaches the
+    /// cluster port controls the node.
     pub secret: Option<Secret>,
 }
 
@@ -44,9 +45,9 @@ pub enum LaunchError {
 }
 
 impl Launch {
-    /// A node without TLS and without a secret.
-    pub fn new(config: Config, data_folder: &Path) -> Self {
-        Self { config, data_folder: data_folder.to_owned(), tls_listeners: Vec::new(), secret: None }
+    /// A node without TLS for its clients.
+    pub fn new(config: Config, data_folder: &Path, secret: Option<Secret>) -> Self {
+        Self { config, data_folder: data_folder.to_owned(), tls_listeners: Vec::new(), secret }
     }
 
     /// Runs the node until it fails or `stop` yields a shutdown reason. The node then shuts down gracefully. A second

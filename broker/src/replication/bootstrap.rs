@@ -11,7 +11,9 @@
 //!   same disk since bootstrap, because that founder would know of an earlier disk. Otherwise it needs a fence from a
 //!   leader (see [`super::probation`]).
 //! - A founder that learns of no cluster waits [`DISCOVERY_TICKS`], long enough for every running, reachable member to
-//!   connect. It then bootstraps with the other founders, if any.
+//!   connect. It then bootstraps with the other founders, if any. The wait begins again after each sign of a member
+//!   that cannot report its cluster: one with another secret or other founders, or one that accepts a connection and
+//!   does not answer ([`Bootstrap::postpone`]).
 //!
 //! If no member reaches the founders in that time, they create a second cluster. The two clusters never merge. A
 //! cluster's id is the disk id of its first leader, and nodes with different cluster ids refuse each other and log a
@@ -69,6 +71,8 @@ pub(crate) struct Bootstrap {
     home: Option<Home>,
     /// Ticks spent on probation.
     ticks: u64,
+    /// The value of `ticks` at which the discovery wait ends.
+    discovery_end: u64,
     enabled: bool,
     bug: EnabledBug,
 }
@@ -89,6 +93,7 @@ impl Bootstrap {
             recorded_by: BTreeMap::new(),
             home,
             ticks: 0,
+            discovery_end: DISCOVERY_TICKS,
             enabled: true,
             bug: EnabledBug::NONE,
         }
@@ -108,6 +113,12 @@ impl Bootstrap {
     /// Disables bootstrapping. The node waits indefinitely for contact with the existing cluster.
     pub(crate) fn disable(&mut self) {
         self.enabled = false;
+    }
+
+    /// Begins the discovery wait again. Returns whether this node could otherwise have bootstrapped a cluster.
+    pub(crate) fn postpone(&mut self) -> bool {
+        self.discovery_end = self.ticks + DISCOVERY_TICKS;
+        self.enabled && self.home.is_none() && self.is_founder(self.node)
     }
 
     /// Skips the discovery wait.
@@ -140,7 +151,7 @@ impl Bootstrap {
             self.recorded_by.contains_key(other) && self.founder_disks.get(other).is_some_and(|(_, durable)| *durable)
         };
         let is_verified = match self.home {
-            None => self.enabled && self.ticks >= DISCOVERY_TICKS,
+            None => self.enabled && self.ticks >= self.discovery_end,
             Some(_) => self.recorded_by.values().any(|original| *original),
         };
         is_verified && self.founders.contains(&self.node) && self.other_founders().iter().all(met)

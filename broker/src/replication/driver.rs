@@ -157,6 +157,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
+    pub(crate) fn links(&self) -> Links {
+        self.links.clone()
+    }
+
     /// Runs the event loop until a fatal error occurs.
     pub async fn run(mut self) -> DriverError {
         loop {

@@ -27,7 +27,11 @@ use bytes::Bytes;
 pub(crate) use disk_reports::DiskReport;
 pub(crate) use rollback::HelloRuns;
 use sending::{read_pongs, write_queue};
-use tokio::{io::AsyncWriteExt, sync::Notify, task::AbortHandle};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    sync::Notify,
+    task::AbortHandle,
+};
 
 use crate::{
     connection_limits::{ConnectionLimiter, Limits},
@@ -255,6 +259,7 @@ impl Links {
                                 // Omit the port, which changes on every attempt and would defeat deduplication.
                                 let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
                                 links.warn_once(format!("refused {host}: {error}"));
+                                links.postpone_bootstrap(host, "connects without this node's secret");
                             }
                             Err(error) => tracing::debug!(%address, %error, "a peer's stream ended"),
                             Ok(()) => {}
@@ -345,8 +350,11 @@ impl Links {
         address: &str,
         driver: &DriverHandle,
     ) -> io::Result<P::Stream> {
+        let mut is_reached = false;
         let greet = async {
-            let (stream, answer) = self.send_hello(platform, address, Some(to)).await?;
+            let mut stream = platform.connect(address).await?;
+            is_reached = true;
+            let answer = self.exchange_hello(&mut stream, Some(to)).await?;
             // A `Hello` in reply means that the peer accepted the handshake.
             match answer {
                 Frame::Hello(hello) => self.check_hello(&hello, Some(to), driver).map(|_| stream),
@@ -357,25 +365,28 @@ impl Links {
                 _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the peer sent an invalid handshake reply")),
             }
         };
-        tokio::select! {
+        let result = tokio::select! {
             biased;
             stream = greet => stream,
             () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => Err(io::ErrorKind::TimedOut.into()),
+        };
+
+        // A bootstrap waits for all founders anyway. Any other node may be a member that is paused or refuses this one.
+        if result.is_err() && is_reached && !self.bootstrap.borrow().is_founder(to) {
+            self.postpone_bootstrap(&to.to_string(), "accepts connections but completes no handshake");
         }
+        result
     }
 
-    /// Connects to `address` and sends a `Hello`. Returns the stream and the reply.
-    async fn send_hello<P: Platform>(
+    /// Sends a `Hello` on a new outgoing connection, and returns the reply.
+    async fn exchange_hello(
         &self,
-        platform: &P,
-        address: &str,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         to: Option<NodeId>,
-    ) -> io::Result<(P::Stream, Frame)> {
-        let mut stream = platform.connect(address).await?;
+    ) -> io::Result<Frame> {
         stream.write_all(&self.hello(to).encode()).await?;
         stream.flush().await?;
-        let answer = Frame::read(&mut stream, FIRST_FRAME_BYTES_MAX, || {}).await?;
-        Ok((stream, answer))
+        Frame::read(stream, FIRST_FRAME_BYTES_MAX, || {}).await
     }
 
     fn hello(&self, to: Option<NodeId>) -> Frame {
@@ -434,6 +445,9 @@ impl Links {
             return Ok(hello.node);
         };
         self.warn_once(format!("refused a peer: {refusal}"));
+        if hello.belongs != ClusterAffiliation::Nowhere {
+            self.postpone_bootstrap(&hello.node.to_string(), "connects as a member of an existing one");
+        }
         Err(io::Error::new(io::ErrorKind::InvalidData, refusal))
     }
 

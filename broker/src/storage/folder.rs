@@ -1,7 +1,7 @@
 //! Consistency checks of the data folder, which run at startup before any file is modified.
 
 use super::{
-    PAGE_FILE_PREFIX, StorageError,
+    PAGE_FILE_PREFIX, RESERVE_FILE, StorageError,
     create::create,
     incarnation,
     manifest::{self, Manifest},
@@ -14,6 +14,15 @@ const ROLLED_BACK: &str = "rolled-back";
 
 /// The file with the log positions of the other nodes.
 pub(crate) const PEERS_FILE: &str = "peers";
+
+/// Returns whether a node creates a file of this name in its data folder.
+pub(crate) fn is_data_file(name: &str) -> bool {
+    // A replacement has this suffix until it is renamed.
+    let name = name.strip_suffix(".new").unwrap_or(name);
+    let is_page_file = name.strip_prefix(PAGE_FILE_PREFIX).is_some_and(|number| number.parse::<u64>().is_ok());
+    let has_fixed_name = [manifest::NAME, incarnation::NAME, PEERS_FILE, RESERVE_FILE, ROLLED_BACK].contains(&name);
+    has_fixed_name || is_page_file || segment::number_of(name).is_some()
+}
 
 /// Checks that the files of the folder belong together. An empty folder gets its manifest here, as its first file.
 pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), StorageError> {

@@ -5,8 +5,8 @@
 //! data.
 //!
 //! An empty disk must not reuse the previous disk's session ids, or groups would drop new operations as duplicates. So
-//! the counter is seeded from the wall clock. If the cluster's metadata has a higher value, the node raises its counter
-//! above it ([`raise_incarnation`]).
+//! the counter is seeded from the wall clock, followed by random bits in case the clock repeats itself. If the
+//! cluster's metadata has a higher value, the node raises its counter above it ([`raise_incarnation`]).
 
 use std::time::Duration;
 
@@ -33,21 +33,28 @@ pub struct Start {
     pub disk: DiskId,
 }
 
+impl Start {
+    /// Returns the first start of an empty disk, whose id is `random`.
+    ///
+    /// The counter begins with the wall-clock time in milliseconds, which grows faster than a node can restart. Its
+    /// lowest `random_bits` are random, so that two disks differ even if the clock shows the same time for both.
+    pub fn first(time_of_day: Duration, random: u64, random_bits: u32) -> Self {
+        let scale = 1_u64 << random_bits;
+        // Leave half of the range for later starts, however far ahead the clock is.
+        let millis = u64::try_from(time_of_day.as_millis()).unwrap_or(u64::MAX).clamp(1, u64::MAX / 2 / scale);
+        Self { incarnation: millis * scale + random % scale, disk: DiskId(random) }
+    }
+}
+
 /// Durably increments the incarnation counter of `node`, and returns it with the disk id.
 ///
-/// On an empty disk, the counter is seeded from `time_of_day` and the disk id is `random`. Incarnations strictly
-/// increase, provided that each new disk is given a later time than earlier disks.
+/// An empty disk begins with `first`.
 ///
 /// # Errors
 /// - [`StorageError::Corrupt`] if the file is damaged, or is missing although a log exists. Guessing could reuse a
 ///   session id, whose operations would be dropped as duplicates.
 /// - [`StorageError::Foreign`] if the folder belongs to another node.
-pub async fn next_start<D: Disk>(
-    disk: &D,
-    node: NodeId,
-    time_of_day: Duration,
-    random: u64,
-) -> Result<Start, StorageError> {
+pub async fn next_start<D: Disk>(disk: &D, node: NodeId, first: Start) -> Result<Start, StorageError> {
     let names = disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
     let next = if names.iter().any(|name| name == NAME) {
         let last = read(disk, node).await?;
@@ -55,7 +62,7 @@ pub async fn next_start<D: Disk>(
     } else if let Some(log) = names.iter().find(|name| segment::number_of(name).is_some()) {
         return Err(corrupt(format!("the file is missing, although this node has already written {log}")));
     } else {
-        Start { incarnation: initial_incarnation(time_of_day), disk: DiskId(random) }
+        first
     };
     replace(disk, NAME, &encode(next, node), LEN as u64, EnabledBug::NONE).await?;
     Ok(next)
@@ -86,11 +93,6 @@ pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: St
         file: NAME.to_owned(),
         source: std::io::Error::other(SessionTooLow { used, own: start.incarnation }),
     }
-}
-
-/// Returns the initial counter: the wall-clock time in milliseconds, which grows faster than a node can restart.
-fn initial_incarnation(time_of_day: Duration) -> u64 {
-    u64::try_from(time_of_day.as_millis()).unwrap_or(u64::MAX / 2).max(1)
 }
 
 pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, StorageError> {

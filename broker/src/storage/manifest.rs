@@ -6,9 +6,9 @@
 //!
 //! The file has two slots in separate disk sectors, which are overwritten in turn. A torn write leaves the other slot
 //! valid, and an update needs no free space. Page files are not listed, because the snapshots in the log reference
-//! them.
+//! them. A third sector records [the end of the log](super::log_end).
 
-use super::{StorageError, frame::SECTOR_BYTES, replace::replace, segment};
+use super::{LogPosition, StorageError, frame::SECTOR_BYTES, log_end, replace::replace, segment};
 use crate::{
     planted::EnabledBug,
     platform::{Disk, File, OpenMode},
@@ -35,16 +35,24 @@ pub(super) struct Manifest {
 impl Manifest {
     /// Reads the manifest; `None` if there is no such file.
     pub(super) async fn read<D: Disk>(disk: &D) -> Result<Option<Self>, StorageError> {
+        Ok(Self::read_with_log_end(disk).await?.map(|(manifest, _)| manifest))
+    }
+
+    /// Like [`Self::read`], and also returns the end of the log if the file records it.
+    pub(super) async fn read_with_log_end<D: Disk>(
+        disk: &D,
+    ) -> Result<Option<(Self, Option<LogPosition>)>, StorageError> {
         let file = match disk.open(NAME, OpenMode::Existing).await {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(StorageError::io("open", NAME))?,
         };
-        let bytes = file.read_at(0, 2 * SECTOR_BYTES).await.map_err(StorageError::io("read", NAME))?;
-        if bytes.len() < 2 * SECTOR_BYTES {
+        let bytes = file.read_at(0, 3 * SECTOR_BYTES).await.map_err(StorageError::io("read", NAME))?;
+        let Some((slots, end)) = bytes.split_at_checked(log_end::OFFSET) else {
             return Err(StorageError::lost(NAME, "the file is shorter than it was written"));
-        }
-        let newest = bytes.chunks(SECTOR_BYTES).filter_map(Self::decode).max_by_key(|slot| slot.generation);
-        newest.map(Some).ok_or_else(|| StorageError::lost(NAME, "the file does not match its checksum"))
+        };
+        let newest = slots.chunks(SECTOR_BYTES).filter_map(Self::decode).max_by_key(|slot| slot.generation);
+        let newest = newest.ok_or_else(|| StorageError::lost(NAME, "the file does not match its checksum"))?;
+        Ok(Some((newest, log_end::decode(end))))
     }
 
     /// Creates the file, durably.

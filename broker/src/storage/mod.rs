@@ -4,6 +4,7 @@
 //!
 //! - Every write has a CRC32C. Recovery truncates a torn tail (an unsynced write interrupted by a power loss).
 //!   Corruption of synced data is an error that names the file and offset.
+//! - The manifest records how far the log was durable, so a log that was shortened later is an error too.
 //! - A failed fsync stops the node and is never retried, because the state of the page cache is then unknown.
 //! - An old unacked message does not block compaction. A snapshot contains all live data, so the log before it can be
 //!   freed.
@@ -15,6 +16,7 @@ mod folder;
 mod frame;
 mod free_space;
 mod incarnation;
+mod log_end;
 mod manifest;
 mod page_cache;
 mod pages;
@@ -28,9 +30,10 @@ mod wal;
 
 use bytes::Bytes;
 pub use error::StorageError;
-pub(crate) use folder::{PEERS_FILE, check_folder, mark_rolled_back};
+pub(crate) use folder::{PEERS_FILE, check_folder, is_data_file, mark_rolled_back};
 pub use incarnation::{DiskId, Start, next_start};
 pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
+pub(crate) use log_end::record_log_end_until;
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
 pub(crate) use pages::{count_pages, encode_page_list, split_page_list};
 pub use reserve::RESERVE_FILE;

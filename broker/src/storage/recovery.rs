@@ -8,8 +8,9 @@
 //!   offset was synced, recovery fails. Otherwise the whole tail is discarded: none of it was reported as durable, and
 //!   frames after a gap depend on the missing ones.
 //! - A recycled file may have stale frames after its last frame. They carry an older segment number.
-//! - Corruption therefore goes undetected in one case only: it affects the final frames of the last segment, and no
-//!   later frame shows that they were synced. This is indistinguishable from a power loss before the fsync.
+//! - Corruption therefore goes undetected in one case only: it affects the final frames of the last segment, and
+//!   neither a later frame nor [the manifest](super::log_end) shows that they were synced. This is indistinguishable
+//!   from a power loss before the fsync.
 //!
 //! A segment is never appended to after a restart. It is replaced by a synced copy without the tail, and a new segment
 //! is started. So remains of a discarded tail cannot line up with new frames, and a power loss during recovery leaves
@@ -18,9 +19,10 @@
 use std::collections::BTreeMap;
 
 use super::{
-    DiskId, HardState, Home, LogEntry, RecoveredGroup, Snapshot, StorageError,
+    DiskId, HardState, Home, LogEntry, LogPosition, RecoveredGroup, Snapshot, StorageError,
     compaction::{Extent, SnapshotRule},
     frame::{Frame, Stored, is_unwritten, was_synced},
+    log_end,
     manifest::{self, Manifest},
     pages,
     replace::replace,
@@ -49,7 +51,7 @@ pub(super) struct Recovered {
 /// Replays and validates the log, and discards any torn tail.
 pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recovered, StorageError> {
     let numbers = segment::list(disk).await?;
-    let listed = Manifest::read(disk).await?;
+    let (listed, recorded_end) = Manifest::read_with_log_end(disk).await?.unzip();
     if let Some(manifest) = &listed {
         manifest.check(&numbers)?;
     }
@@ -71,11 +73,6 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
                 let offset = scanned.end as u64;
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
-            if !is_unwritten(detail) {
-                let from = scanned.end;
-                let to = bytes.len();
-                tracing::warn!(file = segment::name(number), from, to, detail, "cut the unsynced tail of the log");
-            }
         }
         previous = scanned.previous;
         if scanned.end > 0 {
@@ -84,6 +81,10 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
         if last {
             tail = Some((number, bytes, scanned));
         }
+    }
+    if let Some(recorded) = recorded_end.flatten() {
+        let found = segments.last().map(|last| LogPosition { segment: last.number, offset: last.bytes });
+        log_end::check(found.unwrap_or_default(), recorded)?;
     }
     let number_first = numbers.first().copied().unwrap_or(1);
     if listed.is_none() && replay.has_manifest {
@@ -98,6 +99,12 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
     }
     pages::check_files(disk, &groups).await?;
     // All checks have passed: only now may the folder change.
+    if let Some((number, bytes, Scan { end, damage: Some(detail), .. })) = &tail
+        && !is_unwritten(detail)
+    {
+        let file = segment::name(*number);
+        tracing::warn!(file, from = end, to = bytes.len(), detail, "cut the unsynced tail of the log");
+    }
     match tail {
         // No frame of this segment was durable, so its number can be reused.
         Some((number, _, Scan { end: 0, .. })) => segment::remove(disk, number).await?,

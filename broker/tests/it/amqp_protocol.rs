@@ -5,6 +5,7 @@ mod consumer_timeout;
 mod dead_letters;
 mod errors;
 mod fairness;
+mod guest;
 mod isolation;
 mod limits;
 pub(crate) mod raw_client;

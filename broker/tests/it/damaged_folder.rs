@@ -52,7 +52,7 @@ async fn copy_file(from: &MemoryDisk, to: &MemoryDisk, name: &str) {
     file.write_at(0, &bytes).await.unwrap();
 }
 
-async fn copy(disk: &MemoryDisk) -> MemoryDisk {
+pub(super) async fn copy(disk: &MemoryDisk) -> MemoryDisk {
     let copy = MemoryDisk::default();
     for name in disk.list().await.unwrap() {
         copy_file(disk, &copy, &name).await;

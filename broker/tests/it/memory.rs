@@ -28,6 +28,8 @@ pub(crate) struct World {
     ports: Rc<RefCell<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
     /// Notified whenever a listener is bound.
     bound: Rc<Notify>,
+    /// The address from which all connections seem to come.
+    peer_address: Rc<Cell<Option<&'static str>>>,
     /// Forces queues to page out their messages, however few there are.
     pub(crate) paging: Rc<Cell<bool>>,
 }
@@ -74,6 +76,11 @@ impl MemoryPlatform {
         }
     }
 
+    /// Makes all later connections seem to come from `address`.
+    pub(crate) fn set_peer_address(&self, address: &'static str) {
+        self.world.peer_address.set(Some(address));
+    }
+
     /// A new process of the same node, on the same disk.
     pub(crate) fn restarted(&self) -> Self {
         Self { random: Rc::clone(&self.random), ..Self::new(self.node, self.world.clone(), self.disk.clone()) }
@@ -104,7 +111,7 @@ impl Platform for MemoryPlatform {
         let (sender, streams) = mpsc::unbounded_channel();
         self.world.ports.borrow_mut().insert(address.to_owned(), sender);
         self.world.bound.notify_waiters();
-        Ok(MemoryListener(streams))
+        Ok(MemoryListener { streams, peer_address: Rc::clone(&self.world.peer_address) })
     }
 
     async fn connect(&self, address: &str) -> io::Result<DuplexStream> {
@@ -162,14 +169,17 @@ impl Platform for MemoryPlatform {
     }
 }
 
-pub(crate) struct MemoryListener(mpsc::UnboundedReceiver<DuplexStream>);
+pub(crate) struct MemoryListener {
+    streams: mpsc::UnboundedReceiver<DuplexStream>,
+    peer_address: Rc<Cell<Option<&'static str>>>,
+}
 
 impl Listener for MemoryListener {
     type Stream = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<(DuplexStream, String)> {
-        let stream = self.0.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
-        Ok((stream, "memory".to_owned()))
+        let stream = self.streams.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok((stream, self.peer_address.get().unwrap_or("memory").to_owned()))
     }
 }
 

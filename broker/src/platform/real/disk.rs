@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -10,10 +10,11 @@ use std::{
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 
+use super::permissions::{FILE_MODE, make_private};
 use crate::platform::{Disk, File, OpenMode};
 
 /// The name of the lock file, which stays locked while a process uses the folder. [`Disk::list`] omits it.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 
 /// The maximum size of one write system call.
 const WRITE_BYTES_MAX: usize = 4 << 20;
@@ -35,7 +36,8 @@ struct Folder {
 impl RealDisk {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         create_durably(path)?;
-        let lock = fs::File::options().create(true).truncate(false).write(true).open(path.join(LOCK))?;
+        let lock =
+            fs::File::options().create(true).truncate(false).write(true).mode(FILE_MODE).open(path.join(LOCK))?;
         lock.try_lock().map_err(|error| match error {
             fs::TryLockError::WouldBlock => io::Error::new(
                 io::ErrorKind::ResourceBusy,
@@ -46,6 +48,7 @@ impl RealDisk {
             ),
             fs::TryLockError::Error(error) => error,
         })?;
+        make_private(path)?;
         let handle = fs::File::open(path)?;
         Ok(Self { folder: Arc::new(Folder { path: path.to_owned(), handle, _lock: lock }) })
     }
@@ -69,7 +72,7 @@ impl Disk for RealDisk {
         let path = self.folder.path.join(name);
         let file = blocking(move || {
             let mut options = fs::File::options();
-            options.read(true).write(true);
+            options.read(true).write(true).mode(FILE_MODE);
             match mode {
                 OpenMode::Existing => &mut options,
                 OpenMode::New => options.create_new(true),

@@ -11,7 +11,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
-use tokio_rustls::{Accept, Connect, TlsStream};
+use tokio_rustls::TlsStream;
 
 use super::{Identity, Secret};
 
@@ -23,21 +23,22 @@ pub struct RealStream {
 }
 
 enum Kind {
-    Plain(TcpStream),
-    /// A TLS handshake with a client is pending. The first read or write drives it, so a slow client does not block the
-    /// accept loop.
-    AcceptingClient(Box<Accept<TcpStream>>),
-    /// A TLS handshake is pending on a connection accepted from another node.
-    AcceptingPeer(Box<Accept<TcpStream>>),
-    ConnectingToPeer(Box<Connect<TcpStream>>),
-    Secure(Box<TlsStream<TcpStream>>),
-    /// The TLS handshake failed. All further I/O returns an error.
+    /// The handshake is pending. The first read or write drives it, so a slow peer does not block the accept loop.
+    Handshake(Pin<Box<dyn Future<Output = io::Result<Transport>> + Send + Sync>>),
+    Open(Transport),
+    /// The handshake failed. All further I/O returns an error.
     Failed,
+}
+
+/// A connection after its handshake.
+pub(super) enum Transport {
+    Plain(TcpStream),
+    Secure(Box<TlsStream<TcpStream>>),
 }
 
 impl std::fmt::Debug for RealStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if let Kind::Plain(_) = self.kind { "TCP" } else { "TLS" })
+        f.write_str(if let Kind::Open(Transport::Plain(_)) = self.kind { "TCP" } else { "TLS" })
     }
 }
 
@@ -52,60 +53,49 @@ impl RealStream {
 
     /// Wraps an incoming or outgoing connection without TLS.
     pub fn plain(stream: TcpStream) -> Self {
-        Self::new(Kind::Plain(stream))
+        Self::new(Kind::Open(Transport::Plain(stream)))
     }
 
     /// Wraps an accepted connection in TLS, presenting `identity` to the client.
     pub fn secure(stream: TcpStream, identity: &Identity) -> Self {
-        Self::new(Kind::AcceptingClient(Box::new(identity.acceptor().accept(stream))))
+        let accept = identity.acceptor().accept(stream);
+        Self::new(Kind::Handshake(Box::pin(async { Ok(Transport::Secure(Box::new(accept.await?.into()))) })))
     }
 
     /// Wraps an accepted connection whose peer must authenticate with `secret`.
     pub(super) fn accept_peer(stream: TcpStream, secret: &Secret) -> Self {
-        Self::new(Kind::AcceptingPeer(Box::new(secret.acceptor.accept(stream))))
+        Self::new(Kind::Handshake(Box::pin(secret.clone().accept(stream))))
     }
 
     /// Wraps an outgoing connection whose peer must authenticate with `secret`.
     pub(super) fn connect_peer(stream: TcpStream, secret: &Secret) -> Self {
-        Self::new(Kind::ConnectingToPeer(Box::new(secret.connector.connect(Secret::server_name(), stream))))
+        Self::new(Kind::Handshake(Box::pin(secret.clone().connect(stream))))
     }
 
     #[cfg(test)]
     pub(super) fn socket(&self) -> &TcpStream {
         match &self.kind {
-            Kind::Plain(stream) => stream,
+            Kind::Open(Transport::Plain(stream)) => stream,
             _ => panic!("not a plain stream"),
         }
     }
 
     fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let handshake: io::Result<TlsStream<TcpStream>> = match &mut self.kind {
-            Kind::Plain(_) | Kind::Secure(_) => return Poll::Ready(Ok(())),
+        let handshake = match &mut self.kind {
+            Kind::Open(_) => return Poll::Ready(Ok(())),
             Kind::Failed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-            Kind::AcceptingClient(accept) => ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into),
-            Kind::AcceptingPeer(accept) => {
-                ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into).map_err(to_authentication_error)
-            }
-            Kind::ConnectingToPeer(connect) => {
-                ready!(Pin::new(connect.as_mut()).poll(context)).map(Into::into).map_err(to_authentication_error)
-            }
+            Kind::Handshake(handshake) => ready!(handshake.as_mut().poll(context)),
         };
         // Record a failure, because the caller may still poll the stream to shut it down.
-        let stream = handshake.inspect_err(|_| self.kind = Kind::Failed)?;
-        if let Some(presented) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+        let transport = handshake.inspect_err(|_| self.kind = Kind::Failed)?;
+        if let Transport::Secure(stream) = &transport
+            && let Some(presented) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
+        {
             let _ = self.certificate.set(presented.to_vec());
         }
-        self.kind = Kind::Secure(Box::new(stream));
+        self.kind = Kind::Open(transport);
         Poll::Ready(Ok(()))
     }
-}
-
-/// Converts a TLS protocol error in the peer handshake into an authentication error (`PermissionDenied`).
-fn to_authentication_error(error: io::Error) -> io::Error {
-    if error.kind() == io::ErrorKind::InvalidData {
-        return io::Error::new(io::ErrorKind::PermissionDenied, "it does not know this cluster's secret");
-    }
-    error
 }
 
 /// Completes any pending handshake, then forwards the method call to the TCP or TLS stream.
@@ -114,8 +104,8 @@ macro_rules! on_stream {
         let this = $self.get_mut();
         ready!(this.poll_handshake($context))?;
         match &mut this.kind {
-            Kind::Plain(stream) => Pin::new(stream).$method($context $(, $argument)*),
-            Kind::Secure(stream) => Pin::new(stream.as_mut()).$method($context $(, $argument)*),
+            Kind::Open(Transport::Plain(stream)) => Pin::new(stream).$method($context $(, $argument)*),
+            Kind::Open(Transport::Secure(stream)) => Pin::new(stream.as_mut()).$method($context $(, $argument)*),
             _ => unreachable!("the handshake is over"),
         }
     }};

@@ -29,12 +29,23 @@ impl Links {
     async fn announce_to_removed_founder<P: Platform>(&self, platform: &P, address: &str) {
         loop {
             platform.sleep(BACKOFF_MAX).await;
+            let announce = async { self.exchange_hello(&mut platform.connect(address).await?, None).await };
             tokio::select! {
                 biased;
                 // The reply is ignored.
-                _ = self.send_hello(platform, address, None) => {}
+                _ = announce => {}
                 () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => {}
             }
+        }
+    }
+
+    /// Keeps a founder with an empty disk from starting a cluster, because `node` may be a member of an existing one.
+    pub(super) fn postpone_bootstrap(&self, node: &str, sign: &str) {
+        if self.bootstrap.borrow_mut().postpone() {
+            self.warn_once(format!(
+                "this node's data folder is empty, but it starts no new cluster while {node} {sign}. To join the \
+                 cluster of {node}, use its secret, --peers and --founders. To start a new one, stop {node}"
+            ));
         }
     }
 

@@ -124,6 +124,11 @@ impl Links {
         }
     }
 
+    /// Returns the position up to which this node's log is durable.
+    pub(crate) fn synced_position(&self) -> Option<LogPosition> {
+        self.starts.own_position()
+    }
+
     /// Waits until a peer reports that this node had synced more than it recovered.
     pub(crate) async fn rolled_back(&self) {
         self.starts.rolled_back.notified().await;

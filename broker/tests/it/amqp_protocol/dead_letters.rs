@@ -23,3 +23,39 @@ fn a_queue_that_the_broker_named_takes_dead_letters() {
         assert_eq!((back.body.as_slice(), tag(&back.method)), (&b"bad"[..], (2, false)));
     });
 }
+
+#[test]
+fn a_deleted_queue_keeps_its_dead_letters_while_a_slow_target_takes_them() {
+    with_broker(|broker| async move {
+        let mut client = broker.client_with_channel().await;
+        let text = |text: &str| AMQPValue::LongString(text.into());
+        let target = vec![("x-max-length", AMQPValue::LongInt(1)), ("x-overflow", text("reject-publish"))];
+        let source = vec![
+            ("x-message-ttl", AMQPValue::LongInt(0)),
+            ("x-dead-letter-exchange", text("")),
+            ("x-dead-letter-routing-key", text("target")),
+        ];
+        for (name, arguments) in [("target", target), ("source", source)] {
+            let mut declare = queue::Declare { queue: name.into(), durable: true, ..Default::default() };
+            for (key, value) in arguments {
+                declare.arguments.insert(key.into(), value);
+            }
+            client.send(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare))).await;
+            client.method(1).await;
+        }
+        for number in 0..8 {
+            client.publish(1, to_queue("source"), &[number]).await;
+        }
+        broker.platform.sleep(Duration::from_secs(1)).await;
+        client.send(1, delete_queue("source")).await;
+
+        let mut consumer = broker.client_with_channel().await;
+        for number in 0..8 {
+            broker.platform.sleep(Duration::from_secs(3)).await;
+            consumer.basic(1, Basic::Get(basic::Get { queue: "target".into(), no_ack: true })).await;
+            assert_eq!(consumer.message(1).await.body, [number]);
+        }
+        let reply = client.method(1).await;
+        assert!(matches!(reply, AMQPClass::Queue(queue::AMQPMethod::DeleteOk(_))), "{reply:?}");
+    });
+}

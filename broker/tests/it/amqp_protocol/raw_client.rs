@@ -54,6 +54,17 @@ impl RawClient {
         user: [&str; 2],
         vhost: &str,
     ) -> Self {
+        let mut client = Self::send_login(stream, capability_names, user).await;
+        assert!(matches!(client.connection_method().await, connection::AMQPMethod::Tune(_)));
+        let tune_ok = connection::TuneOk { channel_max: 2047, frame_max: FRAME_MAX, heartbeat };
+        client.send(0, AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune_ok))).await;
+        let open = connection::Open { virtual_host: vhost.into() };
+        client.send(0, AMQPClass::Connection(connection::AMQPMethod::Open(open))).await;
+        client
+    }
+
+    /// Sends the handshake up to the name and password of `user`.
+    pub(crate) async fn send_login(stream: DuplexStream, capability_names: &[&str], user: [&str; 2]) -> Self {
         let mut client = Self { stream, buffer: BytesMut::new() };
         client.bytes(&PROTOCOL_HEADER).await;
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::Start(_)));
@@ -70,11 +81,6 @@ impl RawClient {
             locale: "en_US".into(),
         };
         client.send(0, AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok))).await;
-        assert!(matches!(client.connection_method().await, connection::AMQPMethod::Tune(_)));
-        let tune_ok = connection::TuneOk { channel_max: 2047, frame_max: FRAME_MAX, heartbeat };
-        client.send(0, AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune_ok))).await;
-        let open = connection::Open { virtual_host: vhost.into() };
-        client.send(0, AMQPClass::Connection(connection::AMQPMethod::Open(open))).await;
         client
     }
 

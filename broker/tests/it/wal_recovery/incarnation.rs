@@ -1,15 +1,17 @@
 //! Tests of the incarnation file, which identifies a node's disk and counts its starts.
 
+use warren::storage::Start;
+
 use super::*;
 
 async fn next_incarnation(disk: &TornDisk, node: NodeId, wall_time: Duration) -> Result<u64, StorageError> {
-    Ok(next_start(disk, node, wall_time, 7).await?.incarnation)
+    Ok(next_start(disk, node, Start::first(wall_time, 7, 0)).await?.incarnation)
 }
 
 #[test]
 fn a_disk_keeps_its_id_until_it_is_wiped() {
     let disk = TornDisk::default();
-    let name = |random| run_now(next_start(&disk, NodeId(1), Duration::ZERO, random)).unwrap().disk.0;
+    let name = |random| run_now(next_start(&disk, NodeId(1), Start::first(Duration::ZERO, random, 0))).unwrap().disk.0;
     assert_eq!([name(7), name(8), name(9)], [7; 3]);
     run_now(disk.remove("incarnation")).unwrap();
     assert_eq!(name(8), 8);
@@ -69,4 +71,14 @@ fn a_missing_incarnation_file_is_refused_only_if_a_log_exists() {
     run_now(disk.remove("incarnation")).unwrap();
     let error = run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
+}
+
+#[test]
+fn two_disks_that_begin_in_the_same_millisecond_have_different_incarnations() {
+    let bits = warren::node::Config::new(NodeId(1), "", Default::default()).session_random_bits;
+    let time = Duration::from_secs(1_800_000_000);
+    let first = |time, random| Start::first(time, random, bits).incarnation;
+    assert_ne!(first(time, 7), first(time, 8));
+    assert!(first(time, u64::MAX) < first(time + Duration::from_millis(1), 0));
+    assert!(first(Duration::MAX, u64::MAX) <= u64::MAX / 2);
 }

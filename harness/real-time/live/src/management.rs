@@ -22,7 +22,7 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub(super) enum Management {
     /// The operator ports of Warren nodes.
-    Operator(Vec<String>),
+    Operator(RealAdminTransport, Vec<String>),
     /// HTTP endpoints. Empty if the cluster has no known API.
     Http(Vec<HttpApi>),
 }
@@ -51,7 +51,7 @@ impl Management {
         let Some(TestDefinitions { definitions, mut skipped, .. }) = declared.for_import() else {
             return Ok(Vec::new());
         };
-        let query = if matches!(self, Self::Operator(_)) { "?skip-unsupported=true" } else { "" };
+        let query = if matches!(self, Self::Operator(..)) { "?skip-unsupported=true" } else { "" };
         let response = self.call(Method::POST, &format!("{PATH}{query}"), definitions.to_string(), READY_TIMEOUT).await;
         let response = response.map_err(|error| {
             LiveError::io("load `[cluster] definitions`")(io::Error::other(declared.mask(&error.to_string())))
@@ -88,9 +88,9 @@ impl Management {
     /// Tries the nodes in turn until one of them accepts or rejects the request.
     async fn call(&self, method: Method, path: &str, body: String, timeout: Duration) -> ApiResult {
         match self {
-            Self::Operator(addresses) => {
+            Self::Operator(transport, addresses) => {
                 let request = Request::Api { method: method.to_string(), path: path.to_owned(), body: body.into() };
-                match operator::send_request(&RealAdminTransport::new(), addresses, &request, timeout).await {
+                match operator::send_request(transport, addresses, &request, timeout).await {
                     Ok(Reply::Api(status, body)) => read_response(status, &body),
                     Ok(_) => Err(ApiError::NotServed),
                     Err(error) => Err(ApiError::Transport(error.into())),

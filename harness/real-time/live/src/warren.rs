@@ -13,7 +13,7 @@ use warren::{
     internal::{DefinitionsError, LaunchError},
     node::{Config, Definitions},
     operator::{self, Reply, Request},
-    platform::real::RealAdminTransport,
+    platform::real::{RealAdminTransport, Secret, SecretError},
     process, routing,
 };
 use warren_collections::CollectTree;
@@ -31,6 +31,12 @@ use super::{
 const DELIVERY_LIMIT_VARIABLE: &str = "FERRET_NODE_DELIVERY_LIMIT";
 /// If this variable is 1, a node with an empty disk does not wait for an existing cluster.
 const NEW_CLUSTER_VARIABLE: &str = "FERRET_NODE_NEW_CLUSTER";
+/// The cluster secret of the run. Unlike an argument, a variable is hidden from other users. Older builds ignore it.
+const SECRET_VARIABLE: &str = "FERRET_NODE_SECRET";
+/// If this variable is set, a node also talks to older builds, which have no secret.
+const ALLOW_NO_SECRET_VARIABLE: &str = "FERRET_NODE_ALLOW_NO_SECRET";
+/// If this variable is set, the transient queues of an unreachable node are deleted as early as in the simulation.
+const BUILTIN_CLIENTS_VARIABLE: &str = "FERRET_NODE_BUILTIN_CLIENTS";
 
 /// The configuration of a live Warren node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +88,8 @@ pub enum NodeError {
     #[error("cannot start: {0}")]
     Thread(io::Error),
     #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
     Broker(#[from] LaunchError),
 }
 
@@ -100,6 +108,9 @@ pub fn run_node(plan: NodePlan) -> Result<(), NodeError> {
     config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
     config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
     config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT_VARIABLE).ok().and_then(|limit| limit.parse().ok());
+    if std::env::var_os(BUILTIN_CLIENTS_VARIABLE).is_some() {
+        config.transient_lost_after = config.node_lost_after;
+    }
     if let Some(file) = plan.definitions {
         let text = std::fs::read(&file).map_err(|error| NodeError::ReadDefinitions { file, error })?;
         config.definitions = Some(Definitions::parse(&text)?);
@@ -113,10 +124,18 @@ pub fn run_node(plan: NodePlan) -> Result<(), NodeError> {
             std::process::exit(0);
         })
         .map_err(NodeError::Thread)?;
-    Ok(warren::internal::Launch::new(config, &plan.data).run_as_program(process::stop_signal())?)
+    Ok(warren::internal::Launch::new(config, &plan.data, secret_of_run()?).run_as_program(process::stop_signal())?)
 }
 
-/// Starts the scenario's nodes with the executable `program`, and polls them for queue leaders in the background.
+/// Returns the secret that the parent has given this node. An older Ferret gives none.
+fn secret_of_run() -> Result<Option<Secret>, SecretError> {
+    let Ok(text) = std::env::var(SECRET_VARIABLE) else { return Ok(None) };
+    let allows_no_secret = std::env::var_os(ALLOW_NO_SECRET_VARIABLE).is_some();
+    Ok(Some(Secret::new(text.as_bytes(), SECRET_VARIABLE)?.allow_no_secret(allows_no_secret)))
+}
+
+/// Starts the scenario's nodes with the executable `program`, and polls them for queue leaders in the
+/// background. The nodes share a secret that exists only for this run.
 pub(super) async fn start(
     program: &Path,
     folder: &Path,
@@ -127,6 +146,12 @@ pub(super) async fn start(
     let mut free = free_ports(2 * nodes.len()).await?.into_iter();
     let mut port = || free.next().expect("two ports were reserved for each node");
     let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect_map();
+    let no_secret = |error| LiveError::io("make a cluster secret")(io::Error::other(error));
+    let secret_text = Secret::generate_text().map_err(no_secret)?;
+    let secret = Secret::new(secret_text.as_bytes(), SECRET_VARIABLE).map_err(no_secret)?;
+    // Only the first half of an upgrade runs another executable, and that one may know no secret.
+    let is_upgrade = std::env::current_exe().is_ok_and(|own| own != program);
+
     let mut cluster = Cluster::new(folder, wires.clone());
     for (&node, [clients, cluster_address]) in &ports {
         let mut peers = BTreeMap::new();
@@ -155,7 +180,15 @@ pub(super) async fn start(
             consumer_timeout: Some(scenario.cluster.consumer_timeout).filter(|timeout| *timeout != CONSUMER_TIMEOUT),
             memory: scenario.cluster.memory,
         };
-        let variables = Vec::from_iter(has_app.then(|| (DELIVERY_LIMIT_VARIABLE, "20".to_owned())));
+        let mut variables = vec![(SECRET_VARIABLE, secret_text.clone())];
+        if has_app {
+            variables.push((DELIVERY_LIMIT_VARIABLE, "20".to_owned()));
+        } else {
+            variables.push((BUILTIN_CLIENTS_VARIABLE, "1".to_owned()));
+        }
+        if is_upgrade {
+            variables.push((ALLOW_NO_SECRET_VARIABLE, "1".to_owned()));
+        }
         let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables, data };
         cluster.add(node, launch, clients.clone())?;
     }
@@ -166,16 +199,16 @@ pub(super) async fn start(
     // A node that is wiped later must look for the cluster.
     cluster.set_variable(NEW_CLUSTER_VARIABLE, "0");
     let addresses: Vec<String> = ports.into_values().map(|[_, cluster_address]| cluster_address).collect();
-    cluster.management = Management::Operator(addresses.clone());
-    poll_leaders(view.clone(), QueueNames::new(vhost), addresses);
+    let transport = RealAdminTransport::new(Some(secret), is_upgrade);
+    cluster.management = Management::Operator(transport.clone(), addresses.clone());
+    poll_leaders(view.clone(), QueueNames::new(vhost), transport, addresses);
     Ok(cluster)
 }
 
-fn poll_leaders(view: View, mut names: QueueNames, addresses: Vec<String>) {
+fn poll_leaders(view: View, mut names: QueueNames, transport: RealAdminTransport, addresses: Vec<String>) {
     spawn(async move {
-        let asker = RealAdminTransport::new();
         loop {
-            let reply = operator::send_request(&asker, &addresses, &Request::Members, Duration::from_secs(2)).await;
+            let reply = operator::send_request(&transport, &addresses, &Request::Members, Duration::from_secs(2)).await;
             if let Ok(Reply::Members(mut groups)) = reply {
                 // Register all queues first: the view must not compare the terms of two queues with the same name.
                 for (vhost, queue) in groups.iter().filter_map(|group| group.queue.as_deref()).map(routing::split) {

@@ -201,8 +201,15 @@ fn run_current_release(platform: SimPlatform, plan: &NodePlan, has_application: 
     // An application gets the defaults of `warren serve`.
     match has_application {
         true => config.clients.delivery_limit = Some(DELIVERY_LIMIT),
-        false => config.clients.window = DELIVERY_WINDOW,
+        false => {
+            config.clients.window = DELIVERY_WINDOW;
+            // The faults of a short run must reach the deletion of transient queues.
+            config.transient_lost_after = config.node_lost_after;
+        }
     }
+    // These two would change the run of every stored seed. Warren's own tests and live runs cover them.
+    config.records_log_end = false;
+    config.session_random_bits = 0;
     config.disk_min = plan.disk_min;
     config.page_file_bytes /= platform.paging_divisor();
     if plan.disk_min > 0 {

@@ -21,7 +21,7 @@ use ferret_record::{Fate, InvariantVerdict};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::{Value, json};
-use warren::{internal::Launch, node::Config};
+use warren::{internal::Launch, node::Config, platform::real::Secret};
 use warren_platform::NodeId;
 
 const SECOND: u64 = 1_000_000_000;
@@ -313,9 +313,12 @@ fn correct_applications_balance_and_one_removed_message_is_reported() {
     let [clients, peers] = listeners.map(|listener| listener.local_addr().unwrap().to_string());
     let folder = tempfile::tempdir().unwrap();
     let config = Config::new(NodeId(1), &clients, [(NodeId(1), peers)].into());
+    let secret = Secret::new(Secret::generate_text().unwrap().as_bytes(), "the test").unwrap();
     let fates = std::thread::scope(|scope| {
         let (_running, ended) = tokio::sync::oneshot::channel::<&'static str>();
-        scope.spawn(|| Launch::new(config, folder.path()).run(async { ended.await.unwrap_or("the test") }));
+        scope.spawn(|| {
+            Launch::new(config, folder.path(), Some(secret)).run(async { ended.await.unwrap_or("the test") })
+        });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, run_all(clients))
     });
