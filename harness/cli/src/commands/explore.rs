@@ -73,7 +73,7 @@ Examples:
   ferret explore shop.toml --partition slice:1/2 --out part-1
       One of two parts. When both are there: ferret merge part-1 part-2
   ferret explore shop.toml --broker rabbitmq
-      Uses the RabbitMQ that is installed here, in real time.
+      Uses the RabbitMQ that is installed here, in real time. That needs `keep-data = true`.
   ferret explore shop.toml --broker rabbitmq --virtual
       Uses it in virtual time, so that every run can be replayed.
 

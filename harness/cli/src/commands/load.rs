@@ -41,7 +41,7 @@ Examples:
   ferret load --backlog 1000000 --consumers 0
       Publishes to a queue that already holds a million messages.
 
-Queues are called ferret-load-1 and so on. They are deleted before and after. All clients share one
+Each turn creates and deletes its own queues, whose names begin ferret-load-. All clients share one
 thread, which limits them to a few tens of thousands of messages per second.";
 
 /// Measure a broker's throughput and latency, or compare brokers

@@ -106,6 +106,8 @@ impl CommandError {
             Self::NotRepeated { .. } => Exit::NotDeterministic,
             // The user can fix a missing command, an unwritable folder or a full disk.
             Self::Live(LiveError::Io { .. }) => Exit::Usage,
+            Self::Live(LiveError::Conflict(conflict)) if conflict.is_of_setup() => Exit::InvalidInput,
+            Self::Live(LiveError::Conflict(_)) => Exit::Undecided,
             Self::Io(error) if writing::remedy(error).is_some() => Exit::Usage,
             Self::Live(_) | Self::Node(_) | Self::Demo(_) | Self::Io(_) => Exit::Internal,
         }

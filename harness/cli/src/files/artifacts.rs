@@ -22,7 +22,10 @@ use std::{
     fs::File,
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use clap::ValueEnum;
@@ -30,7 +33,7 @@ use ferret_app::internal::{Observations, ResultFile, mask_copy};
 use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_model::Scenario;
-use ferret_record::{RunFile, RunRecord};
+use ferret_record::{Reason, RunFile, RunRecord};
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
     internal::{
@@ -43,6 +46,7 @@ use ferret_reports::{
 use crate::{
     commands::gate::unit_files::{StoredUnits, SweepFile},
     error::{CommandError, CommandResult},
+    exit_status::Exit,
     files::{
         code_versions::CodeVersions,
         layout,
@@ -87,6 +91,8 @@ pub(crate) struct Artifacts {
     write_error: OnceLock<io::Error>,
     code: Mutex<CodeVersions>,
     options: OnceLock<SweepOptions>,
+    /// Whether a broker has refused the set-up of one of the summarized runs.
+    has_refused_setup: AtomicBool,
 }
 
 impl Artifacts {
@@ -107,6 +113,7 @@ impl Artifacts {
             write_error: OnceLock::new(),
             code: Mutex::default(),
             options: OnceLock::new(),
+            has_refused_setup: AtomicBool::new(false),
         })
     }
 
@@ -156,6 +163,9 @@ impl Artifacts {
         let Some(error) = self.write_error() else {
             if format == MessageFormat::Human {
                 writeln!(streams.out, "report: {}", self.report().shown())?;
+            }
+            if verdict == Verdict::Undecided && self.has_refused_setup.load(Ordering::Relaxed) {
+                return Ok(Exit::InvalidInput);
             }
             return Ok(verdict.into());
         };
@@ -212,6 +222,10 @@ impl Artifacts {
         skipped: &SkippedRuns,
         summary: Summary<'_>,
     ) {
+        let mut reasons = records.iter().flat_map(RunRecord::reasons);
+        let is_refused = reasons.any(|reason| matches!(reason, Reason::SetupRefused { .. }));
+        self.has_refused_setup.store(is_refused, Ordering::Relaxed);
+
         self.record_write(self.try_write_summary(records, sweep, skipped, summary));
     }
 

@@ -2,6 +2,7 @@
 
 mod examples;
 mod execution;
+mod isolation;
 pub(crate) mod parts;
 pub(crate) mod record;
 mod search;
@@ -54,8 +55,13 @@ pub(crate) struct Exploration {
 
 impl<'a> Explorer<'a> {
     /// # Errors
-    /// If a live run fails.
+    /// If the runs would change the user's files, or a live run fails.
     pub(crate) fn run(&self, streams: &mut Streams<'_>, report: &mut Report<'_>) -> Result<Exploration, LiveError> {
+        isolation::require_private_files(self.scenario, self.backend).map_err(|refusal| LiveError::Io {
+            what: format!("explore {}", self.scenario.name),
+            source: io::Error::other(refusal),
+        })?;
+
         let effort_before = self.effort();
         let mut evidence = execution::execute(self, streams, report)?;
         if let Some((before, after)) = effort_before.zip(self.effort()) {
