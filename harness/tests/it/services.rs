@@ -19,6 +19,7 @@ mod snapshots;
 mod sockets;
 mod stacks;
 mod test_suites;
+mod tokens;
 mod virtual_time;
 mod waits;
 

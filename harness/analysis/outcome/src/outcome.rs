@@ -36,7 +36,7 @@ pub struct TableId {
 }
 
 impl Outcome {
-    /// `mask` replaces the secrets in a text.
+    /// `mask` replaces the secrets in a name. The values keep theirs, because two that differ would get the same mask.
     pub fn add(&mut self, part: Part, mask: &dyn Fn(&str) -> String) {
         let mut table = match part {
             Part::Table(table) => table,
@@ -58,7 +58,7 @@ impl Outcome {
         for row in rows {
             let mut flat = flattened(row);
             // The masks use NUL for their placeholders.
-            flat.values_mut().for_each(|text| *text = mask(text).replace('\0', "␀"));
+            flat.values_mut().for_each(|text| *text = text.replace('\0', "␀"));
             known.rows.push(flat);
         }
     }

@@ -173,6 +173,8 @@ pub struct Launch {
     pub is_attached: bool,
     /// Receives standard output and standard error.
     pub output: OutputSink,
+    /// The secrets to mask in Ferret's standard streams.
+    pub secrets: ferret_environment::passwords::Secrets,
 }
 
 pub type OutputSink = Rc<dyn Fn(&[u8])>;

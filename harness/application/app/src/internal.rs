@@ -5,7 +5,9 @@ pub use ferret_environment::{
     cluster_definitions::{
         ClusterLogin, DeclaredDefinitions, TestDefinitions, mask_secrets, remove_secrets, skipped_entries,
     },
-    passwords::{Secrets, UnmaskError, mask_copy, mask_scenario, mask_scenario_line, unmask_copy},
+    passwords::{
+        MaskedStream, Origin, Secrets, UnmaskError, mask_copy, mask_scenario, mask_scenario_line, unmask_copy,
+    },
 };
 pub use ferret_ledger::topology::PolicyWatch;
 pub use ferret_proxy::{
@@ -32,6 +34,7 @@ pub use crate::{
         programs::{ProgramError, check_programs, program_problems, programs_hash},
     },
     run::{Idleness, Judged, NotCompared, Observations, ProcessCost, RunCost, RunData, StoredData},
+    secrets::{mask_packets, secrets_of},
     stacks::{StackPoint, points_of_failure},
     standalone::{Accounting, StandaloneRecorder},
     tls::{add_tls_variables, uses_tls},

@@ -19,10 +19,10 @@ mod hosts;
 mod images;
 #[doc(hidden)]
 pub mod internal;
-mod masking;
 mod processes;
 mod result_files;
 mod run;
+mod secrets;
 mod stacks;
 mod standalone;
 mod tls;

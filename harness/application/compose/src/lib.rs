@@ -12,6 +12,7 @@ mod dockerfile;
 mod draft;
 mod error;
 mod files;
+mod harmless;
 mod images;
 mod layout;
 mod procfile;

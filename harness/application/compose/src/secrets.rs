@@ -1,19 +1,24 @@
 //! Moves literal secrets out of a draft, so that the scenario can be committed.
 //!
-//! If a secret is unlike an ordinary word, its other occurrences are replaced too.
+//! Passwords and tokens are moved from any place. The value of a variable is moved as a whole unless the rest of it is
+//! [`Harmless`]. If a secret is unlike an ordinary word, its other occurrences are replaced too.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
-use ferret_text::internal::{
-    secret_names::{is_always_masked, is_secret_name, is_secret_variable},
-    secrets::{self, Secret},
-    variables::{Part, Template},
+use ferret_text::{
+    internal::{
+        secret_names::{is_always_masked, is_secret_name, is_secret_variable},
+        secrets::{self, Secret},
+        variables::{Part, Template},
+    },
+    tokens::{self, Content},
 };
 use indexmap::IndexMap;
 
 use crate::{
     draft::{Draft, Env, Process},
     files::base_name,
+    harmless::Harmless,
     url,
     words::{Edit, Flat, HOLE, append, change_defaults, find_word, reference},
 };
@@ -22,17 +27,31 @@ use crate::{
 const SEARCHED_MAX: usize = 200;
 
 /// The secrets of a draft, by the names of their new variables.
-#[derive(Default)]
 pub(crate) struct Secrets {
     pub(crate) values: IndexMap<String, String>,
     /// The variables that the draft refers to. A new one must not change their values.
     referenced: BTreeSet<String>,
     variables: crate::variables::Variables,
+    harmless: Harmless,
+}
+
+/// Why a text is moved.
+#[derive(Clone, Copy)]
+enum Reason {
+    /// Its variable gets a name by which a run masks it, whatever it looks like.
+    Secret,
+    /// It may be a name, which reports must show. A run decides that from the value and from its use.
+    Unknown,
 }
 
 /// Replaces the secrets of `draft` by references, and returns them.
 pub(crate) fn extract(draft: &mut Draft) -> Secrets {
-    let mut secrets = Secrets { variables: draft.variables.clone(), ..Secrets::default() };
+    let mut secrets = Secrets {
+        values: IndexMap::new(),
+        referenced: BTreeSet::new(),
+        variables: draft.variables.clone(),
+        harmless: Harmless::of(draft),
+    };
     for_each_template(draft, |it| secrets.referenced.extend(it.references().iter().map(|it| it.name.clone())));
     if let Some(password) = &mut draft.cluster.password {
         *password = secrets.hide("RABBITMQ_PASSWORD", password);
@@ -69,25 +88,46 @@ fn for_each_template(draft: &mut Draft, visit: impl FnMut(&mut Template)) {
 
 /// Returns a command with `…` in place of its secrets.
 pub(crate) fn masked(command: &str) -> String {
-    let edits = secrets::in_text(command)
-        .into_iter()
-        .map(|found| Edit { range: found.range, replacement: Template::literal("…") });
-    Flat::new(&Flat::new(&Template::literal(command)).edited(edits.collect())).text
+    let places = secrets::in_text(command).into_iter().map(|found| found.range);
+    replaced(command, places.chain(tokens::find(command, Content::Other)), "…")
+}
+
+fn replaced(text: &str, places: impl Iterator<Item = Range<usize>>, replacement: &str) -> String {
+    let edits = places.map(|range| Edit { range, replacement: Template::literal(replacement) });
+    Flat::new(&Flat::new(&Template::literal(text)).edited(edits.collect())).text
 }
 
 impl Secrets {
     fn hide_in_env(&mut self, service: &str, env: &mut Env) {
         for (name, value) in env {
-            let is_secret = is_secret_variable(name, &Flat::new(value).text);
-            *value = if is_secret { self.hide(name, value) } else { self.hide_in(service, value) };
+            *value = self.hide_in_variable(service, name, value);
         }
+    }
+
+    fn hide_in_variable(&mut self, service: &str, name: &str, value: &Template) -> Template {
+        let flat = Flat::new(value);
+        if is_secret_variable(name, &flat.text) {
+            return self.hide(name, value);
+        }
+
+        let found = secrets::in_text(&flat.text);
+        let hole = HOLE.to_string();
+        let rest = replaced(&flat.text, found.iter().map(|secret| secret.range.clone()), &hole);
+        let rest = replaced(&rest, tokens::find(&rest, Content::Settings).into_iter(), &hole);
+        if !self.harmless.is_value(name, &rest) {
+            return self.replace(name, value, Reason::Unknown);
+        }
+
+        let hidden = self.hide_found(service, name, &flat, found);
+        self.hide_tokens(name, &hidden, Content::Settings)
     }
 
     fn hide_in_command(&mut self, service: &str, words: &mut [Template]) {
         let texts: Vec<String> = words.iter().map(|word| Flat::new(word).text).collect();
         let found = secrets::in_command(&Vec::from_iter(texts.iter().map(String::as_str)));
         for (word, found) in words.iter_mut().zip(found) {
-            *word = self.hide_found(service, &Flat::new(word), found);
+            let hidden = self.hide_found(service, "", &Flat::new(word), found);
+            *word = self.hide_tokens(service, &hidden, Content::Other);
         }
     }
 
@@ -97,16 +137,21 @@ impl Secrets {
             return self.hide(base_name(path), contents);
         }
 
-        self.hide_found(service, &flat, secrets::in_file(&flat.text))
+        let hidden = self.hide_found(service, "", &flat, secrets::in_file(&flat.text));
+        self.hide_tokens(base_name(path), &hidden, Content::Settings)
     }
 
-    /// Replaces the secrets in a value that is not one itself.
-    fn hide_in(&mut self, service: &str, template: &Template) -> Template {
+    fn hide_tokens(&mut self, name: &str, template: &Template, content: Content) -> Template {
         let flat = Flat::new(template);
-        self.hide_found(service, &flat, secrets::in_text(&flat.text))
+        let mut edits = Vec::new();
+        for range in tokens::find(&flat.text, content) {
+            edits.push(Edit { replacement: self.hide(name, &flat.slice(range.clone())), range });
+        }
+        flat.edited(edits)
     }
 
-    fn hide_found(&mut self, service: &str, flat: &Flat, found: Vec<Secret>) -> Template {
+    /// `variable` is the name of the variable whose value `flat` is. It is empty for other text.
+    fn hide_found(&mut self, service: &str, variable: &str, flat: &Flat, found: Vec<Secret>) -> Template {
         let urls = url::find_all(&flat.text);
         let mut edits = Vec::new();
         for Secret { range, name } in found {
@@ -121,32 +166,51 @@ impl Secrets {
         }
         let mut hidden = flat.edited(edits);
         change_defaults(&mut hidden, |name, default| {
-            let is_secret = is_secret_variable(name, &Flat::new(default).text);
-            if is_secret { self.hide(&format!("DEFAULT_{name}"), default) } else { self.hide_in(service, default) }
+            let stored = format!("DEFAULT_{name}");
+            if is_secret_variable(name, &Flat::new(default).text) {
+                return self.hide(&stored, default);
+            }
+
+            // In `QUEUE=${INPUT:-orders}`, the outer name says what the default is.
+            let is_whole_value = !variable.is_empty() && flat.text == HOLE.to_string();
+            self.hide_in_variable(service, if is_whole_value { variable } else { &stored }, default)
         });
         hidden
     }
 
-    /// Replaces all literal text of a secret, also in the defaults of its references.
     fn hide(&mut self, name: &str, secret: &Template) -> Template {
+        self.replace(name, secret, Reason::Secret)
+    }
+
+    /// Replaces all literal text of a value, also in the defaults of its references.
+    fn replace(&mut self, name: &str, value: &Template, reason: Reason) -> Template {
         let mut hidden = Template::default();
-        for part in &secret.parts {
+        for part in &value.parts {
             match part {
                 // Every RabbitMQ has this password.
-                Part::Text(text) if text != "guest" => append(&mut hidden, &reference(&self.store(name, text))),
+                Part::Text(text) if text != "guest" => append(&mut hidden, &reference(&self.store(name, text, reason))),
                 _ => append(&mut hidden, &Template { parts: vec![part.clone()] }),
             }
         }
-        change_defaults(&mut hidden, |name, default| self.hide(&format!("DEFAULT_{name}"), default));
+
+        change_defaults(&mut hidden, |name, default| {
+            let is_secret = is_secret_variable(name, &Flat::new(default).text);
+            self.replace(&format!("DEFAULT_{name}"), default, if is_secret { Reason::Secret } else { reason })
+        });
         hidden
     }
 
-    /// Returns the name of a variable with `value`. Ferret masks a value in reports by the name of its variable.
-    fn store(&mut self, wanted: &str, value: &str) -> String {
+    /// Returns the name of a variable with `value`.
+    fn store(&mut self, wanted: &str, value: &str, reason: Reason) -> String {
         let mut base = variable_name(wanted);
-        if !is_always_masked(&base) {
-            base.push_str(if base.ends_with("PASS") { "WORD" } else { "_SECRET" });
+        match reason {
+            Reason::Secret if is_always_masked(&base) => {}
+            Reason::Secret if base.ends_with("PASS") => base.push_str("WORD"),
+            Reason::Secret => base.push_str("_SECRET"),
+            // Under its own name, such as `SHELL`, a variable of the user's environment would override the value.
+            Reason::Unknown => base.push_str("_VALUE"),
         }
+
         let mut name = base.clone();
         for number in 2.. {
             let is_free = !self.referenced.contains(&name) && self.variables.get(&name).is_none();
@@ -162,9 +226,11 @@ impl Secrets {
 
     fn hide_known(&self, template: &Template) -> Template {
         let is_distinct = |value: &str| value.len() >= 6 && !value.chars().all(|c| c.is_ascii_lowercase());
+        let known = self.values.iter().filter(|(name, value)| is_always_masked(name) && is_distinct(value));
+
         let flat = Flat::new(template);
         let mut edits = Vec::new();
-        for (name, value) in self.values.iter().filter(|(_, value)| is_distinct(value)).take(SEARCHED_MAX) {
+        for (name, value) in known.take(SEARCHED_MAX) {
             edits.extend(
                 find_word(&flat.text, value).into_iter().map(|range| Edit { range, replacement: reference(name) }),
             );

@@ -198,7 +198,11 @@ fn report(output: &Output, path: &Path, secrets_path: &Path, streams: &mut Strea
         }
     }
     if output.secrets.is_some() {
-        writeln!(streams.out, "wrote {}, which has passwords: keep it out of version control", secrets_path.shown())?;
+        writeln!(
+            streams.out,
+            "wrote {}, which has the values that may be secret: keep it out of version control",
+            secrets_path.shown()
+        )?;
     }
     for note in &output.notes {
         let lines = note.lines(streams.out_style.width.saturating_sub("note: ".len()));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ferret_app::internal::Observations;
+use ferret_app::internal::{Observations, Secrets, mask_packets};
 use ferret_engine::RunOptions;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};
@@ -124,7 +124,7 @@ impl<S: Simulate> Loader<'_, S> {
 
     fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, CommandError> {
         let options = RunOptions { packets: self.packets, ..options };
-        let Simulated { record, history, packets, machines, observations, log, .. } = simulate_on_new_thread(
+        let Simulated { record, history, mut packets, machines, observations, log, .. } = simulate_on_new_thread(
             self.simulate,
             RunRequest::new(scenario, seed).with_options(options),
             self.interrupt,
@@ -134,6 +134,11 @@ impl<S: Simulate> Loader<'_, S> {
         }
         if is_out_of_memory(&record) {
             return Err(CommandError::OutOfMemory);
+        }
+
+        // A run with processes has masked its packets. The built-in clients can have a password too.
+        if !scenario.has_processes() {
+            mask_packets(&Secrets::of(&scenario.application, &[]).without_words(), &mut packets);
         }
         let node_logs = node_logs::of_run(&record, &log, &machines);
         Ok(LoadedRun { record, observations, history, packets, machines, node_logs })

@@ -1,36 +1,45 @@
 //! Masks the passwords of URLs, options and variables in text that is printed or stored.
 //!
-//! `written` finds the secrets of a scenario, and `secrets` replaces them wherever they appear. The patterns of this
-//! file are for other text, which has unknown quoting or is cut off: output, previews and invalid scenarios.
+//! `secrets` collects the tokens of the variables and of `files`, and the passwords that `written` finds in a scenario.
+//! It replaces them wherever they appear. The patterns of this file are for secrets of another origin, such as a
+//! token that a server has issued, and for text that has unknown quoting or is cut off.
 //!
 //! The URLs may be malformed, for example by a password that is not percent-encoded. So a password is everything from
 //! the first `:` of the login to the last `@` before the next URL, which may mask too much.
 
 mod clients;
 mod copies;
+mod encodings;
 mod fields;
+mod files;
+mod index;
 mod secrets;
 mod settings;
 mod source_paths;
+mod stream;
 mod written;
 
 use std::{collections::BTreeSet, ops::Range};
 
 use ferret_model::application::{Application, MASK};
-use ferret_text::internal::{
-    secret_names::{header_credentials, is_masked_variable, is_scheme_of, is_secret_header, takes_secret},
-    variables::{Operator, Reference, Template},
+use ferret_text::{
+    internal::{
+        secret_names::{header_credentials, is_masked_variable, is_scheme_of, is_secret_header, takes_secret},
+        variables::{Operator, Reference, Template},
+    },
+    tokens::{self, Content},
 };
 use warren_collections::{CollectTree, SharedSort};
 
 use self::{clients::Client, fields::mask_fields};
 pub use self::{
     copies::{UnmaskError, mask_copy, unmask_copy},
-    secrets::Secrets,
-};
-pub use self::{
-    secrets::{URL_ENCODED, public_settings},
+    encodings::URL_ENCODED,
+    files::FileKind,
+    index::Origin,
+    secrets::{Secrets, public_settings},
     settings::mask_settings,
+    stream::MaskedStream,
 };
 
 const QUOTES: [char; 2] = ['"', '\''];
@@ -51,7 +60,7 @@ pub fn mask_scenario(text: &str, application: &Application) -> String {
     for default in defaults {
         text = text.replace(&format!("-{default}}}"), &format!("-{MASK}}}"));
     }
-    let secrets = Secrets::of(application, &[]).without_words(|_| true);
+    let secrets = Secrets::of(application, &[]).without_words();
     secrets.mask_values(&mask_scenario_patterns(&copies::mask_written(text)))
 }
 
@@ -60,7 +69,8 @@ fn secret_defaults(name: &str, text: &str) -> Vec<String> {
     let secret_default = |reference: &Reference| {
         let default = reference.modifier.as_ref().filter(|modifier| modifier.operator == Operator::Default)?;
         let word = default.word.as_literal()?;
-        let is_secret = is_masked_variable(name, word) || is_masked_variable(&reference.name, word);
+        let has_secret_name = is_masked_variable(name, word) || is_masked_variable(&reference.name, word);
+        let is_secret = has_secret_name || !tokens::find(word, Content::Settings).is_empty();
         (is_secret && !word.is_empty()).then(|| word.to_owned())
     };
     Template::parse(text).unwrap_or_default().references().into_iter().filter_map(secret_default).collect()
@@ -124,7 +134,7 @@ pub fn mask_command(command: &str) -> String {
     let is_url = |part: &str| part.split(' ').next().is_some_and(|word| word.contains("://"));
     let mask = |part: &str| if is_url(part) { mask_passwords(part) } else { part.to_owned() };
     let masked = mask_arguments(&mask_urls_in(command).split_inclusive('\'').map(mask).collect::<String>());
-    Secrets::of(&Application::default(), &[]).without_words(|_| true).mask_values(&masked)
+    Secrets::of(&Application::default(), &[]).without_words().mask_values(&masked)
 }
 
 /// Masks the values in `--password VALUE` and `API_TOKEN=VALUE`, in shell words or in a TOML array.

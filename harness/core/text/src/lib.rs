@@ -5,6 +5,7 @@ pub mod invisible;
 pub mod problem;
 mod secret_names;
 mod secrets;
+pub mod tokens;
 mod toml_writer;
 mod variables;
 pub mod visible;

@@ -10,7 +10,7 @@ const SURE_PARTS: &str = "PASSWORD PASSWD PASSPHRASE SECRET TOKEN API_KEY APIKEY
                           ACCESS_KEY_ID SIGNING_KEY ENCRYPTION_KEY MASTERAUTH";
 /// These mark a secret only at the end. `AUTHORIZATION_QUEUE` is an ordinary setting of a payment service.
 const SURE_ENDINGS: &str = "_PASS _PWD REQUIREPASS AUTHORIZATION COOKIE";
-const LIKELY_WORDS: &str = "PASS PWD PSW PW SALT PEPPER";
+const LIKELY_WORDS: &str = "PASS PWD PSW PW PIN SALT PEPPER";
 const LIKELY_ENDINGS: &str = "KEY PASS _AUTH CREDENTIAL CREDENTIALS";
 /// A name with one of these as its last word describes a secret, as `TOKEN_TTL` does.
 const DESCRIPTIONS: &str = "FILE PATH DIR URL URI ENDPOINT HOST PORT QUEUE EXCHANGE TTL MINUTES SECONDS HOURS DAYS \

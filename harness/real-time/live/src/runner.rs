@@ -6,7 +6,7 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret_app::internal::{Observations, Secrets};
+use ferret_app::internal::{Observations, Secrets, secrets_of};
 use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_model::{Action, Scenario};
@@ -126,7 +126,7 @@ impl<'a> Runner<'a> {
         earlier.as_deref().filter(is_unused).into_iter().for_each(|earlier| remove_data(earlier, &self.secrets));
         let is_kept = !is_unused(&folder);
         let command = app.iter().flat_map(|app| app.command).map(|word| word.to_string_lossy().into_owned());
-        self.secrets = Secrets::of(&scenario.application, &command.collect::<Vec<_>>());
+        self.secrets = secrets_of(scenario, &command.collect::<Vec<_>>(), None);
         if !is_kept {
             remove_data(folder, &self.secrets);
         }

@@ -71,7 +71,8 @@ pub(crate) fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress
     if programs.must_repeat {
         return Err(Error::Diverged);
     }
-    let (run, result) = outcome?;
+    let (mut run, result) = outcome?;
+    ferret_sim::without_watchdog(|| trial.containers.add_secrets(&mut run, &programs.file_usage));
     let sender = run.helper_with_messages();
     if sender.is_some() && scenario.application.balancer.is_none() {
         return Ok(None);

@@ -1,6 +1,8 @@
 //! Makes one simulation of a scenario with processes, and evaluates it.
 
 use std::{
+    fs::Permissions,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
@@ -9,7 +11,7 @@ use std::{
 
 use ferret_app::{
     AppRun,
-    internal::{Host, Judged, NotCompared, Observations, RunData, StackPoint, compares_data, mask_scenario},
+    internal::{Host, Judged, NotCompared, Observations, Origin, RunData, StackPoint, compares_data, mask_scenario},
 };
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{
@@ -95,7 +97,9 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
         let containers = Containers::of(scenario).map_err(SupportError::from)?;
         let allowed = allowed_servers(&scenario.application)?;
         // The name must be drawn on this thread, whose randomness is real.
-        let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
+        // The application's files are kept as they are, with their secrets.
+        let create_folder =
+            || tempfile::Builder::new().prefix("ferret-").permissions(Permissions::from_mode(0o700)).tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
         let seeds = RunSeeds { start: start_seed(seed), run: seed };
         let attempt = |reuse, is_application: bool| {
@@ -150,7 +154,7 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
 pub(crate) struct Trial {
     pub scenario: Scenario,
-    containers: Containers,
+    pub containers: Containers,
     /// `None` if the nodes run Warren.
     pub rabbitmq: Option<Installation>,
     allowed: Allowed,
@@ -216,7 +220,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     };
     let mut host = trial.new_host(backend, variant, cluster.clone(), stop)?;
     host.programs.stack_points.borrow_mut().wanted = stack_point.cloned();
-    let (outcome, log) = ferret_run::drive(options, async {
+    let (mut outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
             return Err(error);
         }
@@ -225,8 +229,9 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
-    let complete_run = if let Ok((run, Ok(true))) = &outcome { Some(run) } else { None };
-    let Leftovers { summary, written, data } = end_programs(trial, &mut host, complete_run);
+    let is_complete = matches!(outcome, Ok((_, Ok(true))));
+    let run = outcome.as_mut().ok().map(|(run, _)| run);
+    let Leftovers { summary, written, data } = end_programs(trial, &mut host, run, is_complete);
     let Remains { logs, leaders, replicas, rules, effects, not_upgraded, summaries, .. } =
         cluster.as_ref().map(|cluster| cluster.finish()).unwrap_or_default();
     let programs = combined([summary].into_iter().chain(summaries));
@@ -274,7 +279,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
     output.record.invariants.extend(rabbitmq.as_ref().and_then(|it| not_upgraded_warning(&not_upgraded, it)));
-    observations.application.notes.extend(notes);
+    observations.application.notes.extend(notes.iter().map(|note| observations.secrets.mask_values(note)));
     observations.file_writers = programs.file_writers;
     observations.used_files.read = programs.file_usage.read;
     observations.used_files.changed = programs.file_usage.changed;
@@ -288,7 +293,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     observations.stack_points = points.noted.into_values().map(rebase).collect();
     observations.stack_points.shared_sort_by_key(|point| point.at_ns);
     if let Some((point, dumps)) = stack_point.zip(points.dumps) {
-        observations.application.stacks = stacks_at(point, scenario, dumps);
+        observations.application.stacks = stacks_at(point, scenario, dumps, &observations.secrets);
     }
     // The evaluation has already reported a failure of the simulation.
     match result {
@@ -301,18 +306,28 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     }
     observations.application.notes.extend(report_late_wakeups(&mut output.record, programs.late_wakeups));
 
-    let mask = run.masker();
+    // A refusal must name its server, also if that name is the value of a variable.
+    let secrets = observations.secrets.except(|_, origin| origin == Origin::Phrase);
+    let mask = |text: &str| secrets.mask_values(text);
     add_written_files(&mut observations, written, scenario, &mask);
     let mut judged = Judged { output, observations };
     add_isolation(&mut judged, &programs.isolation, scenario, &mask);
     Ok(judged)
 }
 
-fn end_programs(trial: &Trial, host: &mut SimHost<'_>, run: Option<&AppRun<'_>>) -> Leftovers {
+fn end_programs(
+    trial: &Trial,
+    host: &mut SimHost<'_>,
+    mut run: Option<&mut AppRun<'_>>,
+    is_complete: bool,
+) -> Leftovers {
     let programs = Rc::clone(&host.programs);
     let written =
         if trial.sharing.leaves_results { programs.call(Session::written_files) } else { WrittenFiles::default() };
     let summary = programs.call(Session::summary);
+    if let Some(run) = &mut run {
+        ferret_sim::without_watchdog(|| trial.containers.add_secrets(run, &summary.file_usage));
+    }
     let mut epilogue = Epilogue::new(&programs);
 
     let needs_data = match trial.purpose {
@@ -321,7 +336,7 @@ fn end_programs(trial: &Trial, host: &mut SimHost<'_>, run: Option<&AppRun<'_>>)
         Purpose::Stacks(_) => false,
     };
     let data = (needs_data && compares_data(&trial.scenario)).then(|| {
-        let run = run.filter(|run| run.has_finished()).ok_or(NotCompared::NotQuiet)?;
+        let run = run.as_deref().filter(|run| is_complete && run.has_finished()).ok_or(NotCompared::NotQuiet)?;
         if !summary.isolation.contacts.is_empty() || summary.isolation.shared_change.is_some() {
             return Err(NotCompared::NotIsolated);
         }

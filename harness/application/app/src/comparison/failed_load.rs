@@ -106,6 +106,7 @@ pub(super) struct ScriptedRuns<'a> {
     pub runs: &'a dyn Runs,
     pub scripts: Vec<Script>,
     pub measurements: Measurements,
+    pub secrets: super::rows::RowSecrets<'a>,
 }
 
 impl Runs for ScriptedRuns<'_> {
@@ -132,7 +133,7 @@ impl Runs for ScriptedRuns<'_> {
 
     fn note_provisional(&self, difference: &Difference) {
         let mut masked = difference.clone();
-        super::rows::mask_secrets_in(&mut masked);
+        self.secrets.mask(&mut masked);
         self.runs.note_provisional(&masked);
     }
 }

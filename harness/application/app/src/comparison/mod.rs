@@ -108,6 +108,10 @@ pub fn compare_runs(
     application.notes.extend(data.iter().flat_map(|data| &data.remarks).map(|remark| remark.text.clone()));
     application.notes.extend(data.iter().filter_map(|data| DataComparison::describe_masked(&data.masked)));
     application.data = data;
+    if application.data.is_some() {
+        crate::secrets::mask_comparison(&observations.secrets, record, application);
+    }
+
     // An exploration keeps the observations of many runs.
     observations.data = None;
 }
@@ -200,7 +204,8 @@ impl<'a> Comparison<'a> {
         }
         let rules = inputs::rules(self.scenario, flow);
 
-        let references = ScriptedRuns { runs: further_runs, scripts, measurements: Measurements::default() };
+        let secrets = rows::RowSecrets { of_run: &data.secrets, of_reference: &usual.secrets };
+        let references = ScriptedRuns { runs: further_runs, scripts, measurements: Measurements::default(), secrets };
         let reference = match references.scripts.first() {
             Some(script) => references
                 .reference(&Variant::default())
@@ -212,7 +217,7 @@ impl<'a> Comparison<'a> {
         if let Some(driver) = driver_with_loss.filter(|_| judgement.has_difference()) {
             return Err(NotCompared::OtherInputs(driver));
         }
-        rows::mask_secrets(&mut judgement);
+        judgement.all_differences_mut().for_each(|difference| secrets.mask(difference));
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
         let is_equal = unread.is_empty() && judgement.explains_compared_data();

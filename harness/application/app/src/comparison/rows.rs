@@ -1,6 +1,6 @@
 //! Prepares the differing rows for a report: without secrets, and with the requests that wrote them.
 
-use ferret_environment::passwords::mask_preview;
+use ferret_environment::passwords::{Secrets, mask_preview};
 use ferret_flow::{Call, Flow, Outcome};
 use ferret_model::application::MASK;
 use ferret_outcome::{Difference, Gap, Judgement, Row, TableId, TableKind};
@@ -15,12 +15,26 @@ const COPIES_MAX: usize = 4;
 const WRITES_MAX: usize = 6;
 const CHARACTERS_MAX: usize = 2_000;
 
-/// The scenario's own secrets are masked already. This masks the values that their names mark as secrets.
-pub(super) fn mask_secrets(judgement: &mut Judgement) {
-    judgement.all_differences_mut().for_each(mask_secrets_in);
+/// Masks the rows of a run and of its reference. Each run knows the tokens of the files that it has opened.
+#[derive(Clone, Copy)]
+pub(super) struct RowSecrets<'a> {
+    pub of_run: &'a Secrets,
+    pub of_reference: &'a Secrets,
 }
 
-pub(super) fn mask_secrets_in(difference: &mut Difference) {
+impl RowSecrets<'_> {
+    /// Masks the known secrets, and the values that the names of their columns mark as secrets.
+    pub fn mask(self, difference: &mut Difference) {
+        for row in difference.actual.iter_mut().chain(&mut difference.expected) {
+            for text in row.values_mut() {
+                *text = self.of_reference.mask_values(&self.of_run.mask_values(text));
+            }
+        }
+        mask_secret_columns(difference);
+    }
+}
+
+fn mask_secret_columns(difference: &mut Difference) {
     let is_key_value = difference.table_kind != TableKind::Calls;
     for row in difference.actual.iter_mut().chain(&mut difference.expected) {
         let mut names = ["key", "field", "name"].into_iter().filter_map(|column| row.get(column));

@@ -171,6 +171,7 @@ mod tests {
             env: variables(env),
             folder: ".".into(),
             is_attached: false,
+            secrets: Default::default(),
             output: Rc::new(|_| {}),
         };
         localize(

@@ -153,24 +153,7 @@ impl CodeVersion {
 
     fn with_environment(scenario: &Scenario, attached: &[String], environment: Environment) -> Option<Self> {
         let application = &scenario.application;
-        let mut trees = Vec::new();
-        if application.commands().next().is_some() {
-            let root = scenario.working_directory();
-            let mounted = Vec::from_iter(application.mounted_paths().map(|path| path.display().to_string()));
-            let mut by_folder = map_of([(root.clone(), Vec::from_iter(&mounted))]);
-            for command in application.commands().filter(|command| command.container.is_none()) {
-                let words = by_folder.entry(command.working_directory(&root)).or_default();
-                words.extend(command.words.iter().chain(command.env.values()));
-            }
-            let mut tree = Tree::search(&root, by_folder.remove(&root).unwrap_or_default());
-            for (folder, words) in by_folder {
-                tree.extend(Tree::search(&folder, words));
-            }
-            trees.push(tree);
-        }
-        if !attached.is_empty() {
-            trees.push(Tree::search(Path::new("."), attached));
-        }
+        let trees = trees(scenario, attached);
         if trees.is_empty() {
             return None;
         }
@@ -242,6 +225,36 @@ impl CodeVersion {
             ours.complete_with(theirs);
         }
     }
+}
+
+/// Returns the folders that have the code and the settings of the scenario's commands, and of `attached`.
+pub(crate) fn source_folders(scenario: &Scenario, attached: &[String]) -> BTreeSet<PathBuf> {
+    trees(scenario, attached).into_iter().flat_map(|tree| tree.folders).collect_set()
+}
+
+fn trees(scenario: &Scenario, attached: &[String]) -> Vec<Tree> {
+    let application = &scenario.application;
+    let mut trees = Vec::new();
+    if application.commands().next().is_some() {
+        let root = scenario.working_directory();
+        let mounted = Vec::from_iter(application.mounted_paths().map(|path| path.display().to_string()));
+        let mut by_folder = map_of([(root.clone(), Vec::from_iter(&mounted))]);
+        for command in application.commands().filter(|command| command.container.is_none()) {
+            let words = by_folder.entry(command.working_directory(&root)).or_default();
+            words.extend(command.words.iter().chain(command.env.values()));
+        }
+
+        let mut tree = Tree::search(&root, by_folder.remove(&root).unwrap_or_default());
+        for (folder, words) in by_folder {
+            tree.extend(Tree::search(&folder, words));
+        }
+        trees.push(tree);
+    }
+
+    if !attached.is_empty() {
+        trees.push(Tree::search(Path::new("."), attached));
+    }
+    trees
 }
 
 /// Returns the inputs that are known without a run. `commands` is the text of the scenario's commands.

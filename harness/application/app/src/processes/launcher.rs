@@ -69,6 +69,7 @@ impl Launcher {
             env: variables,
             folder: command.working_directory(&self.folder),
             is_attached: false,
+            secrets: Secrets::clone(&self.secrets),
             output: Rc::new(move |bytes| output.borrow_mut().write(recorder.now(), bytes)),
         };
         self.hosts.adapt(&mut launch, &of_ferret);

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use ferret_environment::Variables;
+use ferret_environment::{
+    Variables,
+    passwords::{Secrets, mask_scenario},
+};
 use ferret_findings::Wait;
 use ferret_ledger::{message::Properties, recording::Recording};
 use ferret_model::application::name_pattern;
@@ -40,6 +43,8 @@ pub struct RunData {
     /// Whether the run has ended with as long a silence as a wait for late work would add.
     pub has_waited: bool,
     pub parking: Parking,
+    /// The secrets that the rows of `outcome` can have.
+    pub secrets: Secrets,
 }
 
 /// One queue can carry several tasks, and a periodic one does not stand for a lost one.
@@ -132,6 +137,9 @@ impl AppRun<'_> {
             file_writes: self.file_writes.clone(),
             has_waited: self.has_waited,
             parking: Parking::of(&self.recorder.read(), &mask),
+            secrets: self
+                .known_secrets()
+                .without_words_of(mask_scenario(&self.scenario.text, &self.scenario.application)),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
-use ferret_environment::passwords::mask_scenario;
+use ferret_environment::passwords::{Secrets, mask_scenario};
 use ferret_events::{History, Nanos, nanos};
 use ferret_findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, outages, stale_tag_note};
 use ferret_flow::{Flow, script::messages_of_failed_requests};
@@ -81,6 +81,8 @@ pub struct Observations {
     pub data: Option<Result<super::RunData, super::NotCompared>>,
     /// The instants at which a replay can take stacks. A live run has none.
     pub stack_points: Vec<crate::stacks::StackPoint>,
+    /// The secrets with which the results were masked. The rows of `data` still have them.
+    pub secrets: Secrets,
 }
 
 impl AppRun<'_> {
@@ -187,16 +189,8 @@ impl AppRun<'_> {
                 ..Observations::default()
             },
         };
-        crate::masking::mask_results(&self.services.launcher.secrets, &mut judged);
+        self.mask_secrets(&mut judged);
         judged
-    }
-
-    /// Returns a function that replaces the application's secrets in a text.
-    #[doc(hidden)]
-    pub fn masker(&self) -> impl Fn(&str) -> String + use<> {
-        let text = mask_scenario(&self.scenario.text, &self.scenario.application);
-        let secrets = self.services.launcher.secrets.without_words(|word| text.contains(word));
-        move |text| secrets.mask_values(text)
     }
 
     /// Takes the writes to [`Host::assertion_file`](crate::host::Host::assertion_file).

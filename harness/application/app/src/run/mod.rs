@@ -16,6 +16,7 @@ mod parking;
 mod phases;
 mod processes;
 mod quiet;
+mod secrets;
 mod traffic;
 mod unfinished;
 mod unseen;
@@ -66,12 +67,14 @@ use self::{
     limits::Limits,
     monitoring::Reported,
     quiet::{Activity, QuietDetector},
+    secrets::attached_words,
 };
 use crate::{
     assertions::Assertions,
     host::Host,
     hosts::HostNames,
     processes::{Services, instance::FaultState, launcher::Launcher},
+    secrets::secrets_of,
 };
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
@@ -125,6 +128,8 @@ pub struct AppRun<'a> {
     /// See [`RunData::has_waited`].
     has_waited: bool,
     reported: Reported,
+    /// Those of the launcher, and those that the host has found during the run.
+    secrets: Secrets,
 }
 
 impl<'a> AppRun<'a> {
@@ -156,9 +161,7 @@ impl<'a> AppRun<'a> {
         shared.insert("FERRET_DATA".to_owned(), host.data_folder().display().to_string());
         // Python buffers output to a pipe, and a killed process would lose it.
         shared.insert("PYTHONUNBUFFERED".to_owned(), env::var("PYTHONUNBUFFERED").unwrap_or("1".to_owned()));
-        let command = attached.iter().flat_map(|it| it.command).map(|word| word.to_string_lossy().into_owned());
-        let words: Vec<String> = command.chain([shared["AMQP_URL"].clone()]).collect();
-        let secrets = Rc::new(Secrets::of(application, &words));
+        let secrets = secrets_of(scenario, &attached_words(attached.as_ref()), Some(&shared["AMQP_URL"]));
         let folder = scenario.working_directory();
         let assertions = Assertions::new(application, host.assertion_file()).into();
         let hosts = HostNames::new(scenario, host.resolver());
@@ -170,7 +173,7 @@ impl<'a> AppRun<'a> {
             variables: shared,
             exports_amqp_variables: application.exports_amqp_variables,
             placeholders: crate::processes::ready_made::placeholders(scenario, host),
-            secrets,
+            secrets: Rc::new(secrets.clone()),
             assertions,
             monitor: None,
         };
@@ -222,6 +225,7 @@ impl<'a> AppRun<'a> {
             file_writes: BTreeMap::new(),
             has_waited: false,
             reported: Reported::default(),
+            secrets,
             scenario: scenario.clone(),
             attached,
             stop,
@@ -315,12 +319,6 @@ impl<'a> AppRun<'a> {
 
     fn serves(&self) -> bool {
         self.attached.as_ref().is_some_and(|attached| attached.command.is_empty())
-    }
-
-    /// Masks the application's secrets in `judged`. A host calls this if it has added to the results.
-    #[doc(hidden)]
-    pub fn mask_secrets(&self, judged: &mut Judged) {
-        crate::masking::mask_results(&self.services.launcher.secrets, judged);
     }
 
     /// Ends the faults of processes and connections.

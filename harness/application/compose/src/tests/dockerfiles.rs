@@ -34,20 +34,20 @@ fn the_entrypoint_and_the_command_combine_as_in_docker() {
 fn variables_have_dockers_order_of_precedence() {
     let dockerfile = r#"
 ARG BASE=python
-ARG MODE=slow
+ARG MODE=dev
 FROM $BASE AS base
 ARG MODE
 ARG LEVEL=1
-ENV A=1 B="two words" C='$A' D=$A
-ENV OLD form with blanks
+ENV A=1 B="1 2" C='$A' D=$A
+ENV OLD 1 2 3
 ENV E=${A}x F=${UNSET:-$MODE} G=$LEVEL PATH=/opt/bin:$PATH FILE=image OWN=image
 CMD a
 FROM base AS other
 ENV A=2"#;
     let keys =
-        "build: { context: api, target: base, args: ['LEVEL=${X:-5}'] }, env_file: a.env, environment: [OWN=compose]";
-    let expected = "{ A = '1', B = 'two words', C = '$$A', D = '', OLD = 'form with blanks', E = '1x', F = 'slow', \
-                    G = '${X:-5}', OWN = 'compose' }";
+        "build: { context: api, target: base, args: ['LEVEL=${X:-5}'] }, env_file: a.env, environment: [OWN=own]";
+    let expected = "{ A = '1', B = '1 2', C = '$$A', D = '', OLD = '1 2 3', E = '1x', F = 'dev', \
+                    G = '${X:-5}', OWN = 'own' }";
     build(dockerfile, keys, &[("a.env", "FILE=file")]).expect("processes/a/env", expected);
 }
 

@@ -48,10 +48,61 @@ fn a_secret_in_a_variable_is_moved() {
 }
 
 #[test]
+fn a_value_is_moved_unless_it_is_plainly_harmless() {
+    for (name, value) in [
+        ("STRIPE", "hunter0123456789abcdef"),
+        ("LOGIN", "hunter"),
+        ("DB_LOGIN", "hunter"),
+        ("PARTNER", "blue hunter at dawn"),
+        ("PARTNER", "${P:-hunter}"),
+        ("PARTNER", "${P}-hunter"),
+        ("QUEUE", "orders-hunter7Kq92pLm4"),
+        ("CHAT_URL", "https://chat.invalid/in/hunter"),
+        ("MAPS_URL", "http://maps/route?k=hunter"),
+        ("MAPS_URL", "http://maps/hunter7Kq92pLm4/route"),
+        ("JAVA_OPTS", "-Xmx1g -Dlicense=hunter"),
+        ("X", "Host=a;Login=hunter"),
+        ("X", r#"{"partner": "hunter"}"#),
+    ] {
+        let converted = with_keys(&format!("environment: {{ {name}: {} }}", serde_json::Value::from(value)));
+        assert!(!converted.output.scenario.contains("hunter"), "{}", converted.output.scenario);
+        let written = converted.get(&format!("processes/a/env/{name}")).unwrap().as_str().unwrap();
+        assert_eq!(expand(&converted, written), interpolate(value, &|_| None).unwrap());
+    }
+}
+
+#[test]
+fn a_moved_value_that_may_be_a_name_gets_no_secret_name() {
+    let converted = with_keys("environment: [INPUT=orders]");
+    converted.expect("processes/a/env", "{ INPUT = '${INPUT_VALUE}' }");
+}
+
+#[test]
+fn numbers_names_and_addresses_stay_in_the_scenario() {
+    for variable in [
+        "PREFETCH=20",
+        "TIMEOUT=30s",
+        "ORDERS_QUEUE=orders.v2",
+        "QUEUE_IN=${INPUT:-orders}",
+        "LOG=debug",
+        "PEER=a:8000",
+        "API=http://api:8000/payment_intents",
+        "API=https://api.example.com/v1",
+        "DATABASE_URL=postgres://shop@db/shop?sslmode=disable",
+        "JAVA_OPTS=-Xmx1g -Dspring.profiles.active=cloud",
+        "STORE=/var/lib/shop",
+    ] {
+        let converted = with_keys(&format!("environment: [{}]", serde_json::Value::from(variable)));
+        assert_eq!(converted.output.secrets, None, "{variable}");
+    }
+}
+
+#[test]
 fn a_secret_in_a_command_is_moved() {
     for command in [
         "run --password hunter",
         "run --api-key=hunter",
+        "run --partner hunter7Kq92pLm4",
         "redis-cli -a hunter ping",
         "mysqladmin -phunter ping",
         "curl -u a:hunter b",

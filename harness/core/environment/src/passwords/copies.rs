@@ -44,7 +44,7 @@ pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
     let text = scenario.without_runbook_passwords(&text);
     let may_have_secrets = scenario.has_processes() || scenario.application.credentials.is_some();
     let Some(mut copy) = text.parse::<DocumentMut>().ok().filter(|_| may_have_secrets) else { return text };
-    let secrets = Secrets::of(&scenario.application, &[]).without_words(|_| true);
+    let secrets = Secrets::of(&scenario.application, &[]).without_words();
     let has_secret = |text: &str| mask_scenario_patterns(&secrets.mask_values(text)) != text;
     let mut is_masked = false;
     let mut mask = |value: &mut Value| {

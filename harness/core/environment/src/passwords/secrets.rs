@@ -1,71 +1,140 @@
-//! Finds the secret values that an application knows, and replaces them in text.
+//! Collects the secret values that an application knows, and replaces them in text.
+//!
+//! A value is secret because of its origin: a process got it from its environment or its files, and it is a
+//! [token](ferret_text::tokens). Names and places only add passwords that look like words, such as `DB_PASSWORD=sesame`.
+
+#[cfg(test)]
+mod tests;
 
 use std::{
-    collections::BTreeMap,
-    fs, io,
+    collections::{BTreeMap, BTreeSet},
+    fmt, fs, io,
     ops::Range,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use ferret_model::application::{Application, Credentials, Volume, is_secret_file};
-use ferret_text::internal::{secret_names::is_masked_variable, variables::Entry};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use ferret_text::{
+    internal::{secret_names::is_masked_variable, variables::Entry},
+    tokens::{self, Content},
+};
+use percent_encoding::percent_decode_str;
 use warren_collections::{CollectTree, SharedSort};
 
-use super::{MASK, mask_arguments, mask_urls_in, secret_defaults, source_paths::source_path_around, written};
-use crate::{Environment, refers_to_run};
+use super::{
+    MASK,
+    files::{self, FileKind},
+    index::{Builder, FORM_BYTES_MIN, Form, Index, Origin},
+    mask_arguments, mask_urls_in, secret_defaults,
+    source_paths::source_path_around,
+    written,
+};
+use crate::{Environment, Variables, refers_to_run};
 
-/// Masking a shorter value would garble ordinary words.
-const SECRET_BYTES_MIN: usize = 6;
-const SETTINGS_EXTENSIONS: [&str; 11] =
-    ["cfg", "cnf", "conf", "env", "ini", "json", "properties", "toml", "xml", "yaml", "yml"];
-/// Before an ellipsis, this many bytes of a secret count as a secret that was cut off.
-const CUT_BYTES_MIN: usize = 4;
-/// A shorter value of lowercase letters may be an ordinary word, such as the password `postgres`.
+/// A shorter word or number occurs in ordinary text. Masking it there would also reveal it.
+const PLAIN_BYTES_MIN: usize = 6;
+/// Before an ellipsis, this many bytes of a token count as a token that was cut off. Fewer equal the beginning of
+/// one of a project's many tokens by chance.
+const CUT_TOKEN_BYTES_MIN: usize = 6;
+/// A shorter value may be an ordinary word, such as the password `postgres`.
 const WORD_BYTES_MAX: usize = 12;
-pub const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// The values that must not appear in stored files, in each form in which they may be printed.
+/// Returns whether a value with this origin is known to be no secret.
+type IsPublic = dyn Fn(&str, Origin) -> bool + Send + Sync;
+
+/// The values that must not appear in any output, in each form in which they may be written.
 #[derive(Clone, Default)]
 pub struct Secrets {
-    values: Vec<String>,
+    indexes: Vec<Arc<Index>>,
+    exceptions: Vec<Arc<IsPublic>>,
     /// The application's folder, from which relative paths in its output start.
     folder: PathBuf,
 }
 
 impl Secrets {
-    /// Collects the secrets of Ferret's environment, the scenario's variables, files and commands, and `words`: the
-    /// cluster's URL, and a command from the command line.
+    /// Collects the secrets of Ferret's environment, the scenario's variables and commands, and `words`: the cluster's
+    /// URL, and a command from the command line.
     pub fn of(application: &Application, words: &[String]) -> Self {
         Self::with_environment(application, words, &Environment::of_checked(application))
     }
 
     pub fn with_environment(application: &Application, words: &[String], environment: &Environment) -> Self {
-        let mut secrets = Self { values: Vec::new(), folder: application.working_directory() };
-        let known = environment.inherited.iter().chain(environment.of_files.iter().flatten());
-        known.for_each(|(name, value)| secrets.add_variable(name, value));
-        application.secrets.iter().for_each(|(value, _)| secrets.add(value));
-        secrets.add_command(words);
-        if let Some(Credentials { password, .. }) = &application.credentials {
-            secrets.add_defaults("PASSWORD", password);
-            secrets.add(&environment.credential("password", password).unwrap_or_default());
+        let folder = application.working_directory();
+        let mut found = Builder::default();
+
+        for (name, value) in environment.inherited.iter().chain(environment.of_files.iter().flatten()) {
+            add_variable(&mut found, name, value);
         }
+        for (value, _) in &application.secrets {
+            add_named(&mut found, value, Origin::Named);
+        }
+        add_command(&mut found, words);
+        if let Some(Credentials { password, .. }) = &application.credentials {
+            add_defaults(&mut found, "PASSWORD", password);
+            add_named(&mut found, &environment.credential("password", password).unwrap_or_default(), Origin::Named);
+        }
+
         for command in application.commands() {
             let variables = environment.preview(command).unwrap_or_else(|_| command.env.clone());
             let expanded = command.words.iter().map(|word| environment.expand_word(word, &variables));
-            secrets.add_command(&command.words);
-            secrets.add_command(&Vec::from_iter(command.internal_option("--arg").map(str::to_owned)));
-            secrets.add_command(&expanded.collect::<Vec<_>>());
-            command.env.iter().for_each(|(name, text)| secrets.add_defaults(name, text));
-            variables.iter().for_each(|(name, value)| secrets.add_variable(name, value));
+            add_command(&mut found, &command.words);
+            add_command(&mut found, &Vec::from_iter(command.internal_option("--arg").map(str::to_owned)));
+            add_command(&mut found, &expanded.collect::<Vec<_>>());
+            command.env.iter().for_each(|(name, text)| add_defaults(&mut found, name, text));
+            variables.iter().for_each(|(name, value)| add_variable(&mut found, name, value));
         }
         for container in application.containers() {
-            secrets.add_command(container.entrypoint.as_deref().unwrap_or_default());
-            container.volumes.iter().for_each(|volume| secrets.add_mounted_file(volume));
+            add_command(&mut found, container.entrypoint.as_deref().unwrap_or_default());
+            container.volumes.iter().for_each(|volume| add_mounted_file(&mut found, &folder, volume));
         }
-        secrets.values.shared_sort();
-        secrets.values.dedup();
+
+        // CI puts the id of a job into a variable and into the path of the checkout. Commands to copy need that path.
+        let path = folder.to_string_lossy().into_owned();
+        Self { indexes: vec![Arc::new(found.build())], exceptions: Vec::new(), folder }
+            .except(move |value, origin| origin != Origin::Named && path.contains(value))
+    }
+
+    /// Adds variables that the scenario does not set, such as those of an image.
+    pub fn with_variables(mut self, variables: &Variables) -> Self {
+        let mut found = Builder::default();
+        variables.iter().for_each(|(name, value)| add_variable(&mut found, name, value));
+        self.indexes.push(Arc::new(found.build()));
+        self
+    }
+
+    /// Adds the tokens in these files.
+    pub fn with_files(mut self, paths: BTreeSet<PathBuf>) -> Self {
+        self.indexes.push(files::index_of(paths));
+        self
+    }
+
+    /// Returns the values with this origin, without regard to exceptions.
+    pub fn values(&self, origin: Origin) -> impl Iterator<Item = &str> {
+        self.indexes.iter().flat_map(move |index| index.values(origin))
+    }
+
+    /// Leaves out each value that `is_public` accepts.
+    pub fn except(&self, is_public: impl Fn(&str, Origin) -> bool + Send + Sync + 'static) -> Self {
+        let mut secrets = self.clone();
+        secrets.exceptions.push(Arc::new(is_public));
         secrets
+    }
+
+    /// Leaves out each secret that could be an ordinary word or a name.
+    pub fn without_words(&self) -> Self {
+        self.except(|value, origin| origin == Origin::Phrase || is_word(value))
+    }
+
+    /// Leaves out each secret that could be an ordinary word, if `text` has it too.
+    pub fn without_words_of(&self, text: String) -> Self {
+        self.except(move |value, _| is_word(value) && text.contains(value))
+    }
+
+    /// Keeps only the passwords, of which a hash would let a reader test guesses. A token cannot be guessed, and a
+    /// hash that omitted it would miss a change of a setting such as `BUILD=3f9a1c7e`.
+    pub fn for_hashes(&self) -> Self {
+        self.except(|value, origin| origin != Origin::Named || is_word(value))
     }
 
     /// Masks a broker's log, which has the names of queues and connections. The broker must have exited.
@@ -73,87 +142,9 @@ impl Secrets {
     /// # Errors
     /// If the file cannot be read or written.
     pub fn mask_log(&self, log: &Path) -> io::Result<()> {
-        let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
-        let masked = self.mask_values(&text);
+        let text = fs::read(log)?;
+        let masked = self.mask_bytes(&text);
         if masked == text { Ok(()) } else { fs::write(log, masked) }
-    }
-
-    fn add_variable(&mut self, name: &str, value: &str) {
-        // A value that refers to the run is not known yet.
-        if is_masked_variable(name, value) && !refers_to_run(value) {
-            self.add(value);
-        }
-        self.add_parts(value, written::in_variable(name, value));
-
-        // A program can print the password of a secret URL by itself.
-        self.add_parts(value, written::in_variable("", value));
-    }
-
-    /// A file that is mounted by itself is a secret, or may have some among its settings.
-    fn add_mounted_file(&mut self, volume: &Volume) {
-        let Some(Ok(text)) = volume.path().map(|path| crate::environment::read_text(&self.folder.join(path))) else {
-            return;
-        };
-
-        if is_secret_file(&volume.target) {
-            self.add(&text);
-        } else if volume.target.extension().is_some_and(|end| SETTINGS_EXTENSIONS.iter().any(|known| end == *known)) {
-            self.add_parts(&text, written::in_variable("/", &text));
-        }
-    }
-
-    /// A default is written in the scenario, also when it is not in effect.
-    fn add_defaults(&mut self, name: &str, text: &str) {
-        secret_defaults(name, text).iter().for_each(|default| self.add(default));
-    }
-
-    fn add_command(&mut self, words: &[String]) {
-        for (word, parts) in words.iter().zip(written::in_command(words.iter().map(String::as_str))) {
-            self.add_parts(word, parts);
-        }
-    }
-
-    fn add_parts(&mut self, text: &str, parts: Vec<Range<usize>>) {
-        for part in parts {
-            let secret = &text[part.clone()];
-            // The name of the user is not masked, so an equal password is no secret.
-            if text[..part.start].ends_with(&format!("//{secret}:")) {
-                continue;
-            }
-
-            self.add(secret);
-            self.add(&percent_decode_str(secret).decode_utf8_lossy());
-            if text[..part.start].ends_with('}') || text[part.end..].starts_with("${") {
-                self.add(secret.trim_matches(|c: char| c.is_ascii_punctuation()));
-            }
-        }
-    }
-
-    /// Adds each line of `value`, because output is recorded line by line, and the usual encodings of the whole.
-    fn add(&mut self, value: &str) {
-        let value = value.trim();
-        let is_reference = value.starts_with("${") && value.ends_with('}');
-        if value.len() < SECRET_BYTES_MIN || is_reference {
-            return;
-        }
-        let lines = value.split(['\n', '\r']).map(str::trim).filter(|line| line.len() >= SECRET_BYTES_MIN);
-        self.values.extend(lines.map(str::to_owned));
-        let json = serde_json::Value::from(value).to_string();
-        self.values.push(json[1..json.len() - 1].to_owned());
-        self.values.extend(python_encodings(value));
-        self.values.push(utf8_percent_encode(value, URL_ENCODED).to_string());
-        // The preview of a message shows control characters as dots.
-        self.values.push(value.replace(char::is_control, "."));
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
-    }
-
-    /// Leaves out each secret that could be an ordinary word, if `is_public` accepts it.
-    pub fn without_words(&self, is_public: impl Fn(&str) -> bool) -> Self {
-        let kept = self.values.iter().filter(|value| !(is_word(value) && is_public(value)));
-        Self { values: kept.cloned().collect(), folder: self.folder.clone() }
     }
 
     /// Masks the known secrets in a line of output, and the passwords of its URLs, options and variables.
@@ -163,23 +154,49 @@ impl Secrets {
 
     /// Masks the known secrets, also where they overlap or where an ellipsis cuts one off.
     pub fn mask_values(&self, text: &str) -> String {
-        let mut found: Vec<Range<usize>> = Vec::new();
-        for secret in &self.values {
-            let places = text.match_indices(secret).map(|(start, _)| start..start + secret.len());
-            found.extend(places.filter(|place| !self.is_in_source_path(text, place.clone())));
-            found.extend(text.match_indices('…').filter_map(|(end, _)| cut_secret(&text[..end], secret)));
-        }
-        found.shared_sort_by_key(|range| range.start);
-        let mut masked = String::new();
-        let mut copied = 0;
-        for range in found {
-            if range.start >= copied {
-                masked += &text[copied..range.start];
-                masked += MASK;
+        let mut places = self.find(text.as_bytes());
+        places.retain(|place| !self.is_in_source_path(text, place.clone()));
+        places.extend(text.match_indices('…').filter_map(|(end, _)| self.cut_secret(&text[..end])));
+        String::from_utf8_lossy(&with_masks(text.as_bytes(), places)).into_owned()
+    }
+
+    pub(super) fn mask_bytes(&self, bytes: &[u8]) -> Vec<u8> {
+        with_masks(bytes, self.find(bytes))
+    }
+
+    /// Returns the positions of the secrets. They may overlap.
+    pub fn find(&self, bytes: &[u8]) -> Vec<Range<usize>> {
+        let mut places = Vec::new();
+        for (place, form) in self.indexes.iter().flat_map(|index| index.occurrences(bytes)) {
+            let may_be_part_of_word = !form.is_encoded
+                && form.secret.len() <= WORD_BYTES_MAX
+                && !tokens::is_token(&form.secret, Content::Settings);
+            if self.is_secret(form) && !(may_be_part_of_word && is_in_longer_word(bytes, &place)) {
+                places.push(place);
             }
-            copied = copied.max(range.end);
         }
-        masked + &text[copied..]
+        places
+    }
+
+    /// Returns the position of an end of `bytes` that further bytes could complete to a secret.
+    pub(super) fn unfinished(&self, bytes: &[u8]) -> Option<usize> {
+        self.indexes.iter().filter_map(|index| index.unfinished(bytes, |_, form| self.is_secret(form))).min()
+    }
+
+    /// Returns the position of the longest beginning of a secret with which `text` ends.
+    fn cut_secret(&self, text: &str) -> Option<Range<usize>> {
+        // A character that was cut in half is shown as a dot or as a replacement character.
+        let text = text.trim_end_matches(['.', char::REPLACEMENT_CHARACTER]).as_bytes();
+        let counts = |length: usize, form: &Form| {
+            let is_password = form.origin == Origin::Named && !form.is_encoded;
+            length >= if is_password { FORM_BYTES_MIN } else { CUT_TOKEN_BYTES_MIN } && self.is_secret(form)
+        };
+        let start = self.indexes.iter().filter_map(|index| index.unfinished(text, counts)).min()?;
+        Some(start..text.len())
+    }
+
+    fn is_secret(&self, form: &Form) -> bool {
+        !self.exceptions.iter().any(|is_public| is_public(&form.secret, form.origin))
     }
 
     /// A password for development often equals the name of a package. `PASSWORD/worker.py` would name no file, and
@@ -191,10 +208,16 @@ impl Secrets {
     }
 }
 
-/// Returns the entries of each file of variables that hold no secret. A hash of them does not help to guess one.
+impl fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secrets").finish_non_exhaustive()
+    }
+}
+
+/// Returns the entries of each file of variables that hold no password. A hash of them does not help to guess one.
 pub fn public_settings(application: &Application) -> BTreeMap<&Path, String> {
     let environment = Environment::of_checked(application);
-    let secrets = Secrets::with_environment(application, &[], &environment);
+    let secrets = Secrets::with_environment(application, &[], &environment).except(|_, it| it != Origin::Named);
     let public_line = |Entry { name, value, .. }: &Entry| {
         let value = value.as_ref()?.to_string();
         let line = format!("{name}={value}\n");
@@ -204,134 +227,128 @@ pub fn public_settings(application: &Application) -> BTreeMap<&Path, String> {
     files.map(|(name, file)| (name, file.entries.iter().filter_map(public_line).collect())).collect_map()
 }
 
+fn add_variable(found: &mut Builder, name: &str, value: &str) {
+    // A value that refers to the run is not known yet.
+    if is_masked_variable(name, value) && !refers_to_run(value) {
+        add_named(found, value, Origin::Named);
+    }
+    add_parts(found, value, written::in_variable(name, value));
+
+    // A program can print the password of a secret URL by itself.
+    add_parts(found, value, written::in_variable("", value));
+
+    if is_path_of_machine(value) {
+        return;
+    }
+    for place in tokens::find(value, Content::Settings) {
+        add_token(found, &value[place], Origin::Variable);
+    }
+    if tokens::is_phrase(value) {
+        found.add(value, Origin::Phrase);
+    }
+}
+
+/// Recognizes a path or a list of paths, which often has a generated name such as `/tmp/tmp8f3k2j9x`. The path of a
+/// URL begins with a folder that the machine lacks.
+fn is_path_of_machine(value: &str) -> bool {
+    let first_folder = value.strip_prefix('/').and_then(|rest| rest.split(['/', ':']).next());
+    first_folder.is_some_and(|name| !name.is_empty() && Path::new("/").join(name).is_dir())
+}
+
+/// A file that is mounted by itself is a secret, or may have some among its settings.
+fn add_mounted_file(found: &mut Builder, folder: &Path, volume: &Volume) {
+    let Some(Ok(text)) = volume.path().map(|path| crate::environment::read_text(&folder.join(path))) else {
+        return;
+    };
+
+    if is_secret_file(&volume.target) {
+        add_named(found, &text, Origin::Named);
+    } else if FileKind::of(&volume.target) == FileKind::Settings {
+        add_parts(found, &text, written::in_variable("/", &text));
+    }
+}
+
+/// A default is written in the scenario, also when it is not in effect.
+fn add_defaults(found: &mut Builder, name: &str, text: &str) {
+    for default in secret_defaults(name, text) {
+        add_named(found, &default, Origin::Named);
+    }
+}
+
+fn add_command(found: &mut Builder, words: &[String]) {
+    for (word, parts) in words.iter().zip(written::in_command(words.iter().map(String::as_str))) {
+        add_parts(found, word, parts);
+    }
+}
+
+fn add_parts(found: &mut Builder, text: &str, parts: Vec<Range<usize>>) {
+    for part in parts {
+        let secret = &text[part.clone()];
+        // The name of the user is not masked, so an equal password is no secret.
+        if text[..part.start].ends_with(&format!("//{secret}:")) {
+            continue;
+        }
+
+        add_named(found, secret, Origin::Named);
+        add_named(found, &percent_decode_str(secret).decode_utf8_lossy(), Origin::Named);
+        if text[..part.start].ends_with('}') || text[part.end..].starts_with("${") {
+            add_named(found, secret.trim_matches(|c: char| c.is_ascii_punctuation()), Origin::Named);
+        }
+    }
+}
+
+/// Adds a value that its name or its place marks as a secret.
+pub(super) fn add_named(found: &mut Builder, value: &str, origin: Origin) {
+    let value = value.trim();
+    let is_reference = value.starts_with("${") && value.ends_with('}');
+    let is_distinct = value.starts_with(char::is_alphabetic) && value.contains(char::is_numeric);
+    let bytes_min = if is_distinct { FORM_BYTES_MIN } else { PLAIN_BYTES_MIN };
+    if value.len() >= bytes_min && !is_reference {
+        found.add(value, origin);
+    }
+}
+
+pub(super) fn add_token(found: &mut Builder, token: &str, origin: Origin) {
+    found.add(token, origin);
+    if token.contains('%') {
+        found.add(&percent_decode_str(token).decode_utf8_lossy(), origin);
+    }
+    for part in tokens::parts(token) {
+        found.add(part, origin);
+    }
+}
+
 fn is_word(value: &str) -> bool {
     value.len() <= WORD_BYTES_MAX && value.bytes().all(|byte| byte.is_ascii_lowercase())
 }
 
-/// Returns the position of the longest start of `secret` with which `text` ends.
-fn cut_secret(text: &str, secret: &str) -> Option<Range<usize>> {
-    // A character that was cut in half is shown as a dot or as a replacement character.
-    let text = text.trim_end_matches(['.', char::REPLACEMENT_CHARACTER]);
-    let lengths = CUT_BYTES_MIN..=secret.len().min(text.len());
-    let length = lengths.rev().find(|length| secret.get(..*length).is_some_and(|start| text.ends_with(start)))?;
-    Some(text.len() - length..text.len())
-}
-
-/// Returns `value` as Python writes it in JSON, in the `repr` of a string, and in the `repr` of bytes.
-fn python_encodings(value: &str) -> Vec<String> {
-    let json = serde_json::Value::from(value).to_string();
-    let ascii = |unit: u16| match u8::try_from(unit) {
-        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
-        _ => format!("\\u{unit:04x}"),
+/// Returns whether letters or digits continue across an end of `place`, as they do after `postgres` in `postgresql`.
+fn is_in_longer_word(text: &[u8], place: &Range<usize>) -> bool {
+    let continues = |index: usize| match text.get(index.wrapping_sub(1)).zip(text.get(index)) {
+        Some((one, next)) => {
+            one.is_ascii_alphabetic() && next.is_ascii_alphabetic() || one.is_ascii_digit() && next.is_ascii_digit()
+        }
+        None => false,
     };
-    let in_json = json[1..json.len() - 1].encode_utf16().map(ascii).collect();
-    let of_string = value.replace('\\', "\\\\").replace('\n', "\\n");
-    let of_bytes = value.as_bytes().escape_ascii().to_string().replace("\\\"", "\"");
-    // A single quote is escaped only if the value also has a double quote.
-    vec![in_json, of_string.replace('\'', "\\'"), of_string, of_bytes.replace("\\'", "'"), of_bytes]
+
+    // The letters of `\n`, of `%3A` and of the option `-p` belong to no word.
+    let follows_escape = matches!(text[..place.start], [.., b'\\', _] | [.., b'%', _, _] | [.., b'-', b'p']);
+    continues(place.start) && !follows_escape || continues(place.end)
 }
 
-#[cfg(test)]
-mod tests {
-    use ferret_model::Scenario;
+/// Replaces each of `places`, and a group of overlapping ones as a whole.
+fn with_masks(text: &[u8], mut places: Vec<Range<usize>>) -> Vec<u8> {
+    places.shared_sort_by_key(|place| place.start);
 
-    use super::*;
-    use crate::environment::tests::application_with;
-
-    fn secrets(process: &str, inherited: &[(&str, &str)]) -> Secrets {
-        let text = format!(
-            "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n[[processes]]\nname = 'p'\n{process}"
-        );
-        let application = Scenario::parse("s.toml", &text).unwrap().application;
-        let inherited = inherited.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Secrets::with_environment(&application, &[], &Environment::with_inherited(&application, inherited).unwrap())
-    }
-
-    #[test]
-    fn the_secrets_of_files_defaults_and_the_cluster_are_known() {
-        let files = [
-            ("values", "A_PASS=sesame1\nPW=sesame2\nLOGIN=sesame3\nMODE=ordinary"),
-            ("exported", "URL=pg://me:${PW}@db\nAPI_TOKEN='sesame${4}'\nLEVEL=1"),
-        ];
-        let rest = "env-file = ['exported']\nenv.B = '${A_PASS:-sesame5} ${MODE}'\n\
-                    [application]\nvariables = ['values']\n[cluster]\nnodes = 1\npassword = '$LOGIN'";
-        let (_folder, application) = application_with(&files, rest);
-        let masked = Secrets::of(&application, &[]).mask("sesame1 sesame2 sesame3 sesame${4} sesame5 ordinary");
-        assert_eq!(masked, "PASSWORD ".repeat(5) + "ordinary");
-        let settings: String = public_settings(&application).into_values().collect();
-        assert!(settings.contains("LEVEL=1\nMODE=ordinary") && !settings.contains("sesame"), "{settings}");
-    }
-
-    #[test]
-    fn keys_and_the_secret_parts_of_other_variables_are_known() {
-        let variables = [
-            ("STRIPE_KEY", "sesame1"),
-            ("HEADERS", "Authorization=Bearer sesame2,team=billing"),
-            ("DATABASE", "Host=db;Pwd=sesame3;Port=1"),
-            ("ROUTING_KEY", "billing"),
-        ];
-        let masked = secrets("command = ['a']", &variables).mask("sesame1 sesame2 sesame3 Bearer billing");
-        assert_eq!(masked, "PASSWORD PASSWORD PASSWORD Bearer billing");
-    }
-
-    #[test]
-    fn the_path_of_a_source_file_is_not_masked() {
-        let secrets = secrets("command = ['a']", &[("DB_PASSWORD", "invoicing"), ("API_TOKEN", "x7Kq92")]);
-        for path in ["invoicing/worker.py:3", "File \"/srv/invoicing.py\", line 3", "file:///srv/invoicing/a.mjs"] {
-            assert_eq!(secrets.mask(path), path);
+    let mut masked = Vec::with_capacity(text.len());
+    let mut copied = 0;
+    for place in places {
+        if place.start >= copied {
+            masked.extend_from_slice(&text[copied..place.start]);
+            masked.extend_from_slice(MASK.as_bytes());
         }
-        for text in ["login invoicing", "/invoicing/orders", "http://host/invoicing/a.js", "GET /x7Kq92/a.php"] {
-            assert!(secrets.mask(text).contains(MASK), "{text}");
-        }
+        copied = copied.max(place.end);
     }
-
-    #[test]
-    fn a_password_in_the_body_of_a_load_is_known() {
-        let load = r#"[[load]]
-            http = "POST http://p/login"
-            json = '{"user": "someone", "password": "sesame1"}'"#;
-        assert_eq!(secrets(&format!("command = ['a']\n{load}"), &[]).mask("someone sesame1"), "someone PASSWORD");
-    }
-
-    #[test]
-    fn a_password_in_a_shell_script_ends_at_an_operator() {
-        let secrets = secrets("command = ['sh', '-c', 'export A_TOKEN=sesame1; (app --password sesame2)&& b']", &[]);
-        assert_eq!(secrets.mask("sesame1 sesame2"), "PASSWORD PASSWORD");
-    }
-
-    #[test]
-    fn a_secret_is_masked_by_line_encoded_and_cut_off() {
-        let secrets = secrets("command = ['a']", &[("JWT_SECRET", "one/1234\n two\"5678\n"), ("HOME", "/home/me")]);
-        for (text, masked) in [
-            ("key: two\"5678.", "key: PASSWORD."),
-            (r#"{"key": "one/1234\n two\"5678"}"#, r#"{"key": "PASSWORD"}"#),
-            ("?key=one%2F1234%0A%20two%225678", "?key=PASSWORD"),
-            ("(`key one/1…`)", "(`key PASSWORD…`)"),
-            ("one… one/1 /home/me", "one… one/1 /home/me"),
-        ] {
-            assert_eq!(secrets.mask(text), masked);
-        }
-    }
-
-    #[test]
-    fn passwords_of_urls_options_and_expanded_variables_are_secrets() {
-        let process = "command = ['a', '--password', 'option 1', 'pg://me:url%402@h', 'pg://public:public@h']\n\
-                       env = { DB_PASSWORD = '${PW}' }";
-        let secrets = secrets(process, &[("PW", "expanded"), ("DATABASE_URL", "pg://me:inherited@h")]);
-        assert_eq!(secrets.mask("option 1 url%402 expanded inherited public"), "PASSWORD ".repeat(4) + "public");
-    }
-
-    #[test]
-    fn a_secret_that_contains_another_is_masked_as_a_whole() {
-        let secrets = secrets("command = ['a']", &[("A_TOKEN", "abcdef"), ("B_TOKEN", "abcdef ghi")]);
-        assert_eq!(secrets.mask("TOKEN=abcdef ghi"), "TOKEN=PASSWORD");
-    }
-
-    #[test]
-    fn the_encodings_of_python_are_known() {
-        let encodings = python_encodings("gr\u{fc}n'\"77");
-        for text in [r#"gr\u00fcn'\"77"#, "gr\u{fc}n\\'\"77", r#"gr\xc3\xbcn\'"77"#] {
-            assert!(encodings.iter().any(|encoding| encoding == text), "{text}: {encodings:?}");
-        }
-    }
+    masked.extend_from_slice(&text[copied..]);
+    masked
 }

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use ferret_app::{Launch, OutputSink};
+use ferret_app::{Launch, OutputSink, internal::MaskedStream};
 use ferret_text::internal::CommandFilter;
 use rustix::process::{Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_pgrp};
 use tokio::{net::unix::pipe::Receiver, task::AbortHandle};
@@ -65,17 +65,17 @@ impl LocalChild {
         // With a separate process group, one signal reaches the command and its children.
         command.args(&launch.words[1..]).envs(&launch.env).env(MARK, &id).current_dir(&launch.folder).process_group(0);
         let mut pipes = Vec::new();
-        let mut open = |echo| {
-            OutputPipe::open(&launch.output, echo).map(|(writer, pipe)| {
+        let mut open = |echo: Option<Echo>| {
+            OutputPipe::open(&launch, echo).map(|(writer, pipe)| {
                 pipes.push(pipe);
                 writer
             })
         };
         if launch.is_attached {
-            command.stdout(open(echo_to_stdout)?);
-            command.stderr(open(echo_to_stderr)?);
+            command.stdout(open(Some(echo_to_stdout))?);
+            command.stderr(open(Some(echo_to_stderr))?);
         } else {
-            let writer = open(|_| Ok(()))?;
+            let writer = open(None)?;
             command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         }
         let mark = format!("{MARK}={id}");
@@ -118,7 +118,10 @@ impl ferret_app::Child for LocalChild {
 
     fn status(&self) -> Option<ExitStatus> {
         let status = self.child.borrow_mut().try_wait().ok().flatten()?;
-        self.pipes.iter().for_each(|reading| _ = reading.pipe.read());
+        for reading in &self.pipes {
+            let _ = reading.pipe.read();
+            reading.pipe.finish();
+        }
         Some(status)
     }
 
@@ -162,7 +165,9 @@ fn echo(bytes: &[u8], filter: &Mutex<CommandFilter>, mut stream: impl Write) -> 
 struct OutputPipe {
     reader: Receiver,
     sink: OutputSink,
-    echo: Echo,
+    echo: Option<Echo>,
+    /// Removes the secrets from what is echoed.
+    masked: RefCell<MaskedStream>,
 }
 
 /// A pipe, and the task that reads it.
@@ -173,10 +178,14 @@ struct PipeTask {
 
 impl OutputPipe {
     /// Returns the end for the command, and the other end with the task that reads it.
-    fn open(sink: &OutputSink, echo: Echo) -> io::Result<(io::PipeWriter, PipeTask)> {
+    fn open(launch: &Launch, echo: Option<Echo>) -> io::Result<(io::PipeWriter, PipeTask)> {
         let (reader, writer) = io::pipe()?;
-        let pipe =
-            Rc::new(Self { reader: Receiver::from_owned_fd(OwnedFd::from(reader))?, sink: Rc::clone(sink), echo });
+        let pipe = Rc::new(Self {
+            reader: Receiver::from_owned_fd(OwnedFd::from(reader))?,
+            sink: Rc::clone(&launch.output),
+            echo,
+            masked: MaskedStream::new(launch.secrets.clone()).into(),
+        });
         let own = Rc::clone(&pipe);
         let task = spawn(async move {
             while own.reader.readable().await.is_ok() && !matches!(own.reader.try_io(|| own.read()), Ok(0)) {
@@ -192,9 +201,18 @@ impl OutputPipe {
         let mut buffer = [0; PIPE_BYTES];
         let count = rustix::io::read(&self.reader, &mut buffer)?;
         (self.sink)(&buffer[..count]);
-        // A closed stream must not end the run.
-        let _ = (self.echo)(&buffer[..count]);
+        if let Some(echo) = self.echo {
+            // A closed stream must not end the run.
+            let _ = echo(&self.masked.borrow_mut().write(&buffer[..count]));
+        }
         Ok(count)
+    }
+
+    /// Echoes the output that was held back, after the command has ended.
+    fn finish(&self) {
+        if let Some(echo) = self.echo {
+            let _ = echo(&self.masked.borrow_mut().finish());
+        }
     }
 }
 

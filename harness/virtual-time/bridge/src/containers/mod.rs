@@ -1,7 +1,7 @@
 //! Combines the processes that have `image` with the settings of their images, by the rules of Docker.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env, fs,
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferret_app::{
-    Launch, Variables,
+    AppRun, Launch, Variables,
     internal::{CONTAINER_VARIABLE, Environment, load_image},
 };
 use ferret_driver::container_of;
@@ -20,7 +20,7 @@ use ferret_model::{
         Application, Command, Container as Settings, Process, QUERY_SCRIPT, Ready, Role, Volume, VolumeSource,
     },
 };
-use ferret_supervisor::internal::{Container, ContainerUser, Mount, MountSource, Program};
+use ferret_supervisor::internal::{Container, ContainerUser, FileUsage, Mount, MountSource, Program};
 use warren_collections::map_of;
 
 /// Docker's `PATH` for an image that sets none.
@@ -99,6 +99,18 @@ impl Containers {
             }
         }
         scenario
+    }
+
+    /// Tells `run` where its processes can have got a secret: in the files that they have opened, and in their images.
+    pub fn add_secrets(&self, run: &mut AppRun<'_>, usage: &FileUsage) {
+        let mut files = BTreeSet::clone(&usage.read);
+        for (name, inner) in usage.read_in_images.iter() {
+            let group = self.groups.values().find(|group| group.instances.contains(name));
+            files.extend(group.map(|group| group.image.root.join(inner.strip_prefix("/").unwrap_or(inner))));
+        }
+
+        let of_images = self.groups.values().map(|group| Variables::from_iter(group.image.config.env.clone()));
+        run.add_secrets(files, &Vec::from_iter(of_images));
     }
 
     pub fn program(&self, launch: &Launch) -> Program {

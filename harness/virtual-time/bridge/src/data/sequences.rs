@@ -62,6 +62,7 @@ fn start(stores: &Stores<'_>, programs: &Rc<Programs>, process: &str) -> std::io
         env: program.env.clone(),
         folder: program.folder.clone(),
         is_attached: false,
+        secrets: Default::default(),
         output: Rc::new(|_| {}),
     };
     programs.spawn(program, launch, false)

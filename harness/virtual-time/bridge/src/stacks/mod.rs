@@ -29,13 +29,13 @@ pub fn stacks_at(
     point: &StackPoint,
     scenario: &Scenario,
     dumps: Vec<Vec<Result<Dump, DumpError>>>,
+    secrets: &Secrets,
 ) -> Vec<ProcessStacks> {
     let sources = Sources::new(scenario.working_directory());
-    let secrets = Secrets::of(&scenario.application, &[]);
     let of_process = |(name, dumps): (&String, Vec<_>)| {
         let mut process = ProcessStacks::new(name.clone(), point.fault, point.at_ns);
         add_dumps(&mut process, &dumps, &sources);
-        mask(&mut process, &secrets);
+        mask(&mut process, secrets);
         process
     };
     point.processes.iter().zip(dumps).map(of_process).collect()

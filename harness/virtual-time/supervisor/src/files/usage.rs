@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::container::CONTAINERS;
+use crate::container::{CONTAINERS, container_path};
 
 /// A runtime opens thousands of files in these folders, and every snapshot would have to keep their paths.
 const SYSTEM_FOLDERS: [&str; 8] =
@@ -22,11 +22,21 @@ pub struct FileUsage {
     pub read: Arc<BTreeSet<PathBuf>>,
     /// The paths that were created, removed, or opened for writing.
     pub changed: Arc<BTreeSet<PathBuf>>,
+    /// Like `read`, for the files of images: the name of the container, and the path within it.
+    pub read_in_images: Arc<BTreeSet<(String, PathBuf)>>,
 }
 
 impl FileUsage {
     pub(super) fn note_read(&mut self, path: &Path) {
-        insert(&mut self.read, path);
+        let Some((container, inner)) = container_path(path) else { return insert(&mut self.read, path) };
+        if is_installed(&inner) {
+            return;
+        }
+
+        let file = (container.to_owned(), inner);
+        if !self.read_in_images.contains(&file) {
+            Arc::make_mut(&mut self.read_in_images).insert(file);
+        }
     }
 
     pub(super) fn note_change(&mut self, path: &Path) {
@@ -35,12 +45,15 @@ impl FileUsage {
 
     /// Adds the paths of saved programs, which do not repeat the calls of their start-up.
     pub(super) fn adopt(&mut self, saved: &Self) {
-        if self.read.is_empty() && self.changed.is_empty() {
+        if *self == Self::default() {
             return self.clone_from(saved);
         }
 
         saved.read.iter().for_each(|path| self.note_read(path));
         saved.changed.iter().for_each(|path| self.note_change(path));
+        if !saved.read_in_images.is_subset(&self.read_in_images) {
+            Arc::make_mut(&mut self.read_in_images).extend(saved.read_in_images.iter().cloned());
+        }
     }
 }
 

@@ -67,9 +67,8 @@ impl Checkout {
         Self {
             project: root.ancestors().find(|folder| folder.join(".git").exists()).unwrap_or(&root).to_owned(),
             env_files: environment.files(application).keys().map(|name| normalize(&root.join(name))).collect_set(),
-            secrets: Secrets::with_environment(application, &[], &environment).without_words(|_| true),
-            written_secrets: Secrets::with_environment(application, &[], &Environment::default())
-                .without_words(|_| true),
+            secrets: Secrets::with_environment(application, &[], &environment).for_hashes(),
+            written_secrets: Secrets::with_environment(application, &[], &Environment::default()).for_hashes(),
             inherited: environment.inherited,
             root,
             source_folders,

@@ -1,11 +1,11 @@
 //! Masks secrets in the results of a run. An application can put one wherever it supplies text: in a message's body or
 //! id, in a routing key, or in the name of a queue or a connection.
 
-use std::mem;
+use std::{collections::BTreeSet, mem};
 
-use ferret_environment::passwords::Secrets;
+use ferret_environment::passwords::{Origin, Secrets};
 use ferret_events::{EventKind, History};
-use ferret_record::traffic::Traffic;
+use ferret_record::{ApplicationRecord, RunRecord, traffic::Traffic};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use warren_collections::CollectTree;
@@ -14,21 +14,41 @@ use warren_platform::Observation;
 use crate::run::{Judged, Observations};
 
 /// Masks every text of `judged` that the application can influence. The scenario's text must be masked already.
-pub fn mask_results(secrets: &Secrets, judged: &mut Judged) {
-    let record = &mut judged.output.record;
-    // If the password `postgres` is also the name of a process, the name must stay readable.
-    let secrets = secrets.without_words(|word| record.scenario.text.contains(word));
-    if secrets.is_empty() {
-        return;
-    }
+pub(crate) fn mask_results(secrets: &Secrets, judged: &mut Judged) {
+    let Judged { output, observations } = judged;
+
+    // If the password `postgres` is also the name of a process, the name must stay readable. So must that of an
+    // invariant, which a variable of CI can have as its value.
+    let record = &mut output.record;
+    let names = BTreeSet::from_iter(record.invariants.iter().map(|result| result.name.clone()));
+    let secrets = secrets
+        .without_words_of(record.scenario.text.clone())
+        .except(move |value, origin| origin == Origin::Phrase && names.contains(value));
+
     record.mask_results(&|text| secrets.mask_values(text));
+    mask_fields(&secrets, &mut record.sometimes);
     mask_fields(&secrets, &mut record.thresholds);
     mask_fields(&secrets, &mut record.timeline);
     mask_fields(&secrets, &mut record.latency);
     mask_fields(&secrets, &mut record.growth);
     mask_fields(&secrets, &mut record.figures);
-    mask_history(&secrets, &mut judged.output.history);
-    mask_observations(&secrets, &mut judged.observations);
+    mask_fields(&secrets, &mut record.cluster);
+    mask_history(&secrets, &mut output.history);
+    super::mask_packets(&secrets, &mut output.packets);
+    for line in &mut output.log {
+        line.text = secrets.mask_values(&line.text);
+    }
+
+    mask_observations(&secrets, observations);
+    observations.secrets = secrets;
+}
+
+/// Masks what the comparison with a run without faults has added. The rows are masked already, but the names of their
+/// tables and columns are not.
+pub(crate) fn mask_comparison(secrets: &Secrets, record: &mut RunRecord, application: &mut ApplicationRecord) {
+    record.mask_results(&|text| secrets.mask_values(text));
+    mask_fields(secrets, &mut application.data);
+    mask_fields(secrets, &mut application.notes);
 }
 
 fn mask_history(secrets: &Secrets, history: &mut History) {
@@ -83,29 +103,41 @@ fn mask_traffic(secrets: &Secrets, traffic: &mut Traffic) {
 
 /// Masks the strings that `value` has in its JSON form, so that a new field is covered too.
 fn mask_fields<T: Serialize + DeserializeOwned>(secrets: &Secrets, value: &mut T) {
-    let Ok(original) = serde_json::to_value(&*value) else { return };
-    let mut json = original.clone();
-    mask_json(secrets, &mut json);
-    // This fails only if a secret equals a keyword of the format.
-    if json != original
-        && let Ok(masked) = serde_json::from_slice(json.to_string().as_bytes())
-    {
-        *value = masked;
+    // A word can equal a keyword of the format. The value is then not valid with that mask, and gets the others.
+    for secrets in [secrets, &secrets.without_words()] {
+        let Ok(mut json) = serde_json::to_value(&*value) else { return };
+        if !mask_json(secrets, &mut json) {
+            return;
+        }
+        if let Ok(masked) = serde_json::from_slice(json.to_string().as_bytes()) {
+            *value = masked;
+            return;
+        }
     }
 }
 
-fn mask_json(secrets: &Secrets, json: &mut Value) {
+/// Returns whether `json` had a secret.
+fn mask_json(secrets: &Secrets, json: &mut Value) -> bool {
+    let mut has_secret = false;
     match json {
-        Value::String(text) => *text = secrets.mask_values(text),
-        Value::Array(items) => items.iter_mut().for_each(|item| mask_json(secrets, item)),
+        Value::String(text) => {
+            let masked = secrets.mask_values(text);
+            has_secret = masked != *text;
+            *text = masked;
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| has_secret |= mask_json(secrets, item)),
         Value::Object(fields) => {
             for (key, mut field) in mem::take(fields) {
-                mask_json(secrets, &mut field);
-                // The ledger's counts are keyed by the names of queues. Other keys belong to the format.
-                let is_name = field.is_object();
-                fields.insert(if is_name { secrets.mask_values(&key) } else { key }, field);
+                has_secret |= mask_json(secrets, &mut field);
+
+                // The ledger's counts are keyed by the names of queues, and rows by the names of columns.
+                let is_of_format = !field.is_object() && key.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+                let masked = if is_of_format { key.clone() } else { secrets.mask_values(&key) };
+                has_secret |= masked != key;
+                fields.insert(masked, field);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
+    has_secret
 }
