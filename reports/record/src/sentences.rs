@@ -122,8 +122,8 @@ impl RunRecord {
                 Duration::from_nanos(*at_ns).as_secs_f64()
             ),
             Reason::Stopped => "the run was stopped before its end".to_owned(),
-            Reason::OutOfMemory => "the run was stopped, because it ran out of memory: give it more, or lower its \
-                                    load, such as `rate`, `count`, `body` or `duration`"
+            Reason::OutOfMemory => "the run ran out of memory: give it more, or lower its load, such as `rate`, \
+                                    `count`, `body` or `duration`"
                 .to_owned(),
             Reason::StillBooting { node, seconds } => {
                 format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log")

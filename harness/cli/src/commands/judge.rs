@@ -13,6 +13,7 @@ use clap::{
 use ferret_judge::{BUDGET, Format, History, Judgement, ModelKind, Options, Verdict};
 use ferret_model::Problem;
 use ferret_reports::{HistoryOperation, HistoryRecord, InvariantVerdict, grouped, render_history_html};
+use ferret_text::visible::error_line;
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
 use warren_collections::SharedSort;
@@ -309,9 +310,11 @@ fn print_judgement(
         Verdict::Violated => style.bad(word),
         Verdict::Vacuous | Verdict::Incomplete | Verdict::Undecided => style.warning(word),
     };
-    writeln!(out, "{word}  {path}  {}", summary(history, judgement))?;
+    writeln!(out, "{word}  {}  {}", path.shown(), summary(history, judgement))?;
+
+    // Any name or value of the history can be part of the next lines.
     if let Some(explanation) = &judgement.explanation {
-        writeln!(out, "{}", wrapped("  because ", explanation, style.width))?;
+        writeln!(out, "{}", wrapped("  because ", &error_line(explanation), style.width))?;
     }
     for &index in &judgement.witness {
         let mark = if judgement.offending.contains(&index) { ">" } else { " " };
@@ -319,12 +322,12 @@ fn print_judgement(
         let when = history.when(index);
         let what = history.describe(index);
         let lines = history.lines(index);
-        let line = format!("  {mark} {when:<24}  process {process:<4}  {what}  ({lines})");
+        let line = error_line(&format!("  {mark} {when:<24}  process {process:<4}  {what}  ({lines})"));
         writeln!(out, "{}", if mark == ">" { style.bad(&line) } else { style.faint(&line) })?;
     }
     for (keys, what) in [(&judgement.violated, "violated"), (&judgement.undecided, "undecided")] {
         if judgement.objects > 1 && !keys.is_empty() {
-            writeln!(out, "{}", wrapped(&format!("  {what}: "), &format_keys(keys), style.width))?;
+            writeln!(out, "{}", wrapped(&format!("  {what}: "), &error_line(&format_keys(keys)), style.width))?;
         }
     }
     report.map_or(Ok(()), |report| writeln!(out, "report: {report}"))

@@ -140,6 +140,9 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "interrupted at {:.3} s; nothing is judged", reached.as_secs_f64())?;
         return Ok(Exit::Incomplete);
     }
+    if crate::memory::runs::is_out_of_memory(&simulated.record) {
+        return Err(crate::error::CommandError::OutOfMemory);
+    }
     // A run that crashed, or finished before the `--until` time, is complete and gets a verdict.
     let whole = simulated.record.verdict() == Verdict::Internal || simulated.record.panicked();
     if !whole && args.until.is_some_and(|until| reached >= until) {
