@@ -28,7 +28,7 @@ const RESERVE_BYTES_MAX: u64 = 256 << 20;
 /// Address space that is never written, so it takes no physical memory. This one lets the runs come to a stop.
 static FOR_STOPPING: Reserve = Reserve(Mutex::new(None));
 
-/// This one is for the results, if a run has used up the other one.
+/// This one is for the results, if a run has used up the other one. No simulation frees it.
 static FOR_RESULTS: Reserve = Reserve(Mutex::new(None));
 
 thread_local! {
@@ -59,7 +59,7 @@ pub fn announce_large(bytes: usize) {
         watch.report_shortage(left.limit);
         pause(PAUSE);
     }
-    ferret_sim::abandon_for_lack_of_memory();
+    abandon_simulation(watch);
 }
 
 /// Handles a failed allocation, which has failed `failures` times before. Returns whether to try it again.
@@ -72,18 +72,17 @@ pub fn make_room(failures: u32) -> bool {
     watch.report_shortage(limit);
 
     if failures < PAUSES_MAX {
-        // The other threads get the first chance at the reserve, because they pass the stop on.
         FOR_STOPPING.release();
         release_free_memory();
         pause(PAUSE);
         return true;
     }
 
+    if ferret_sim::is_watched_thread() {
+        abandon_simulation(watch);
+    }
     FOR_RESULTS.release();
     release_free_memory();
-    if ferret_sim::is_watched_thread() {
-        ferret_sim::abandon_for_lack_of_memory();
-    }
     if failures > PAUSES_MAX {
         exit_without_memory(limit);
     }
@@ -93,9 +92,18 @@ pub fn make_room(failures: u32) -> bool {
 /// Takes the reserves that are missing, if the address space is limited and has room for them.
 pub(super) fn fill_reserves(watch: &Watch) {
     let Some(limit_bytes) = watch.supply.address_space_bytes() else { return };
-    for reserve in [&FOR_RESULTS, &FOR_STOPPING] {
-        reserve.fill(RESERVE_BYTES_MAX.min(limit_bytes / 16) as usize);
+    let bytes = RESERVE_BYTES_MAX.min(limit_bytes / 16) as usize;
+    FOR_RESULTS.fill(bytes);
+
+    // Beside an abandoned simulation, this reserve is all that later runs have.
+    if !watch.has_abandoned_run.load(Ordering::SeqCst) {
+        FOR_STOPPING.fill(bytes);
     }
+}
+
+fn abandon_simulation(watch: &Watch) -> ! {
+    watch.has_abandoned_run.store(true, Ordering::SeqCst);
+    ferret_sim::abandon_for_lack_of_memory()
 }
 
 /// Ends the process with a message. Does not allocate.

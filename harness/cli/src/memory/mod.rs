@@ -16,7 +16,7 @@ use std::{
     io,
     sync::{
         Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
     time::Duration,
@@ -55,6 +55,7 @@ pub(crate) fn watch(warn: fn(&str)) -> io::Result<()> {
         margin_bytes: MARGIN_BYTES_MAX.min(available / 8),
         headroom_bytes: AtomicU64::new(u64::MAX),
         shortages: AtomicU64::new(0),
+        has_abandoned_run: AtomicBool::new(false),
         reached_limit: OnceLock::new(),
         command: Mutex::new(None),
         warn,
@@ -78,6 +79,8 @@ struct Watch {
     headroom_bytes: AtomicU64,
     /// It grows while memory is short. A run is stopped when it changes.
     shortages: AtomicU64,
+    /// Whether a simulation could not be stopped. Its memory is lost until the process ends.
+    has_abandoned_run: AtomicBool,
     /// Describes the limit of the first shortage.
     reached_limit: OnceLock<&'static str>,
     command: Mutex<Option<Interrupt>>,

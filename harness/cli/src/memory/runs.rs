@@ -56,11 +56,11 @@ pub(crate) fn run_within_memory<E>(interrupt: &Interrupt, run: impl Fn(&Stop<'_>
         let _shared = TURN.read().unwrap_or_else(PoisonError::into_inner);
         let began_alone = RUNNING.fetch_add(1, SeqCst) == 0;
         let number = STARTED.fetch_add(1, SeqCst) + 1;
-        let timed = attempt(watch, interrupt, &run);
+        let Attempt { timed, is_abandoned } = attempt(watch, interrupt, &run);
         let was_alone = began_alone && STARTED.load(SeqCst) == number;
         RUNNING.fetch_sub(1, SeqCst);
 
-        if was_alone || !is_out_of_memory(&timed.simulated.record) {
+        if was_alone || is_abandoned || !is_out_of_memory(&timed.simulated.record) {
             return noted(timed);
         }
     }
@@ -68,7 +68,7 @@ pub(crate) fn run_within_memory<E>(interrupt: &Interrupt, run: impl Fn(&Stop<'_>
     let _alone = TURN.write().unwrap_or_else(PoisonError::into_inner);
     release_free_memory();
     allocation::fill_reserves(watch);
-    noted(attempt(watch, interrupt, &run))
+    noted(attempt(watch, interrupt, &run).timed)
 }
 
 pub(crate) fn is_out_of_memory(record: &RunRecord) -> bool {
@@ -91,10 +91,17 @@ fn noted<E>(timed: Timed<E>) -> Timed<E> {
     timed
 }
 
-fn attempt<E>(watch: &'static Watch, interrupt: &Interrupt, run: &impl Fn(&Stop<'_>) -> Timed<E>) -> Timed<E> {
+struct Attempt<E> {
+    timed: Timed<E>,
+    /// Whether the simulation has kept its memory. A repetition would have less, and take that of the other runs.
+    is_abandoned: bool,
+}
+
+fn attempt<E>(watch: &'static Watch, interrupt: &Interrupt, run: &impl Fn(&Stop<'_>) -> Timed<E>) -> Attempt<E> {
     let stop = Stop { own: Interrupt::default(), of_caller: interrupt, shortages: Some(watch.shortages.load(SeqCst)) };
     stop.update();
     let mut timed = run(&stop);
+    let is_abandoned = is_out_of_memory(&timed.simulated.record) && watch.has_abandoned_run.load(SeqCst);
 
     // A stop can skip the checks of an application. With built-in clients, only a complete run passes.
     let record = &mut timed.simulated.record;
@@ -107,5 +114,5 @@ fn attempt<E>(watch: &'static Watch, interrupt: &Interrupt, run: &impl Fn(&Stop<
         let limit = watch.reached_limit.get().copied().unwrap_or(watch.supply.refusal());
         (watch.warn)(&format!("out of memory: {limit}. Any further runs are made one at a time"));
     }
-    timed
+    Attempt { timed, is_abandoned }
 }

@@ -62,8 +62,9 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
         }
         let mut mistakes = pluralize(problems.len() as u64, "mistake");
         if problems.len() >= PROBLEMS_MAX {
-            mistakes = format!("at least {mistakes}, of which {shown} are shown");
-        } else if problems.len() > shown {
+            mistakes = format!("at least {mistakes}");
+        }
+        if problems.len() > shown {
             mistakes += &format!(", of which {} more are not shown", problems.len() - shown);
         }
         if not_a_scenario {
