@@ -43,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # .ci/public-api reads the last release from the history.
+          fetch-depth: 0 # .ci/release builds an earlier release from the history.
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
