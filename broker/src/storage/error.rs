@@ -9,6 +9,11 @@ use crate::platform::{GroupId, NodeId};
 pub enum StorageError {
     #[error("cannot {operation} {file}: {source}")]
     Io { operation: &'static str, file: String, source: io::Error },
+    #[error(
+        "the data folder has no log, but a file named `{file}`, which this node would overwrite. Move that file away, \
+         or name an empty folder with --data"
+    )]
+    Foreign { file: String },
     /// Synced data is missing or altered. Discarding it could lose a vote or a confirmed message, so the node does not
     /// start.
     #[error(

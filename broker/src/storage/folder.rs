@@ -43,6 +43,10 @@ pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), 
             if has(incarnation::NAME) || names.iter().any(|name| name.starts_with(PAGE_FILE_PREFIX)) {
                 return Err(StorageError::lost(manifest::NAME, "the file is missing, and so are all wal-* files"));
             }
+            // A node writes these only after its manifest, so they are somebody else's.
+            if let Some(name) = [PEERS_FILE, RESERVE_FILE].into_iter().find(|name| has(name)) {
+                return Err(StorageError::Foreign { file: name.to_owned() });
+            }
             Manifest::create(disk, 1, 0).await?;
         }
         // Recovery finds out whether the log is of a format without a manifest.

@@ -238,3 +238,17 @@ fn an_empty_folder_gets_a_higher_incarnation_even_if_the_clock_is_behind() {
         assert!(restart(&world, behind, &empty, 3).await.cluster.session() > lost);
     });
 }
+
+#[test]
+fn a_first_start_overwrites_no_file_of_the_user() {
+    simulate(async {
+        let world = World::default();
+        let disk = MemoryDisk::default();
+        let file = disk.open("reserve", OpenMode::New).await.unwrap();
+        file.write_at(0, b"precious").await.unwrap();
+
+        let error = start(&world, NODES[0], &disk, 0).await.err().expect("the node refuses the folder");
+        assert!(error.to_string().contains("a file named `reserve`"), "{error}");
+        assert_eq!(file.size().await.unwrap(), 8);
+    });
+}

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret_text::internal::secret_names::is_flag;
+use ferret_text::{
+    internal::secret_names::is_flag,
+    tokens::{self, Content},
+};
 
 use crate::{draft::Draft, url, variables::PROJECT_NAME, words::HOLE};
 
@@ -66,7 +69,7 @@ impl Harmless {
         part.split([HOLE, ':', '@', '/', '(', ')']).all(|word| self.is_word(word))
     }
 
-    /// The path of a server outside the project can be its only secret, as with a webhook.
+    /// The host or the path of a server outside the project can be its only secret, as with a webhook.
     fn is_url(&self, name: &str, text: &str) -> bool {
         let (address, query) = text.split_once('?').unwrap_or((text, ""));
         let Some(url) = url::find_all(address).into_iter().next() else { return false };
@@ -75,7 +78,8 @@ impl Harmless {
         let is_own = !host.contains('.') || url::is_loopback(host) || self.names.contains(host);
         let is_store = url::ServerKind::of_scheme(&address[url.scheme]).is_some();
         let has_plain_path = is_own || is_store || address[url.path].split(['/', HOLE]).all(|word| self.is_word(word));
-        has_plain_path && (query.is_empty() || query.contains('=') && self.is_part(name, query))
+        let has_plain_host = !host.split('.').any(|label| tokens::is_token(label, Content::Other));
+        has_plain_host && has_plain_path && (query.is_empty() || query.contains('=') && self.is_part(name, query))
     }
 
     fn is_word(&self, word: &str) -> bool {

@@ -111,6 +111,10 @@ impl Secrets {
         }
 
         let found = secrets::in_text(&flat.text);
+        if found.is_empty() && value.as_literal().is_some_and(tokens::is_password) {
+            return self.replace(name, value, Reason::Unknown);
+        }
+
         let hole = HOLE.to_string();
         let rest = replaced(&flat.text, found.iter().map(|secret| secret.range.clone()), &hole);
         let rest = replaced(&rest, tokens::find(&rest, Content::Settings).into_iter(), &hole);
@@ -126,6 +130,11 @@ impl Secrets {
         let texts: Vec<String> = words.iter().map(|word| Flat::new(word).text).collect();
         let found = secrets::in_command(&Vec::from_iter(texts.iter().map(String::as_str)));
         for (word, found) in words.iter_mut().zip(found) {
+            if found.is_empty() && word.as_literal().is_some_and(tokens::is_password) {
+                *word = self.hide(service, word);
+                continue;
+            }
+
             let hidden = self.hide_found(service, "", &Flat::new(word), found);
             *word = self.hide_tokens(service, &hidden, Content::Other);
         }
@@ -137,7 +146,21 @@ impl Secrets {
             return self.hide(base_name(path), contents);
         }
 
-        let hidden = self.hide_found(service, "", &flat, secrets::in_file(&flat.text));
+        let hidden = Flat::new(&self.hide_found(service, "", &flat, secrets::in_file(&flat.text)));
+
+        // The shortest password of a line is the one without the key and the quotes around it.
+        let mut edits = Vec::new();
+        let mut line_start = 0;
+        for line in hidden.text.split_inclusive('\n') {
+            if let Some(password) = tokens::passwords(line).into_iter().min_by_key(|password| password.len()) {
+                let start = line_start + line.find(password).unwrap_or(0);
+                let range = start..start + password.len();
+                edits.push(Edit { replacement: self.hide(base_name(path), &hidden.slice(range.clone())), range });
+            }
+            line_start += line.len();
+        }
+
+        let hidden = hidden.edited(edits);
         self.hide_tokens(base_name(path), &hidden, Content::Settings)
     }
 

@@ -16,6 +16,7 @@ mod index;
 mod secrets;
 mod settings;
 mod source_paths;
+mod sqlite;
 mod stream;
 mod written;
 

@@ -7,7 +7,7 @@
 //! A *run* is a sequence of letters and digits. A token has one irregular run, or many short ones as in
 //! `ab12-cd34-ef56-gh78`.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use crate::secrets::HOLE;
 
@@ -26,6 +26,10 @@ const NUMBER_DIGITS_MAX: usize = 14;
 const CONSONANTS_MAX: usize = 4;
 /// Shorter sequences of words, such as `read-committed`, are usual as the values of settings.
 const PHRASE_BYTES_MIN: usize = 16;
+/// Password managers generate up to 128 characters.
+const PASSWORD_LENGTHS: RangeInclusive<usize> = RUN_BYTES_MIN..=128;
+/// A random text of printable characters has one irregularity in two bytes.
+const BYTES_PER_IRREGULARITY_MAX: usize = 4;
 
 /// These end a value in the usual formats of settings.
 const DELIMITERS: &str = "\"'`,;=&<>()[]{}|\\";
@@ -44,7 +48,6 @@ pub enum Content {
 
 /// Returns the positions of the tokens, in order. The scheme and the host of a URL are none.
 pub fn find(text: &str, content: Content) -> Vec<Range<usize>> {
-    let is_delimiter = |c: char| c.is_whitespace() || c.is_control() || c == HOLE || DELIMITERS.contains(c);
     let mut found = Vec::new();
     for chunk in text.split(is_delimiter).filter(|chunk| chunk.len() >= TOKEN_BYTES_MIN) {
         for candidate in candidates(chunk) {
@@ -56,6 +59,47 @@ pub fn find(text: &str, content: Content) -> Vec<Range<usize>> {
         }
     }
     found
+}
+
+/// Returns the values that are generated passwords with punctuation, such as `k8v!2z(x^m4&p) r9`. [`find`] takes their
+/// punctuation for the syntax around several values. The candidates are each line, its end after the first `=` or
+/// `: `, and each quoted text.
+pub fn passwords(text: &str) -> Vec<&str> {
+    let mut candidates = Vec::new();
+    for line in text.lines().map(str::trim) {
+        candidates.push(line);
+        for sign in ["=", ": "] {
+            candidates.extend(line.split_once(sign).map(|(_, value)| value.trim()));
+        }
+        for quote in ['"', '\''] {
+            candidates.extend(quoted(line, quote));
+        }
+    }
+
+    candidates.retain(|candidate| is_password(candidate));
+    candidates
+}
+
+/// Returns whether so much of `text` is punctuation and irregular that it is no sentence, statement or list.
+pub fn is_password(text: &str) -> bool {
+    let is_structured = text.contains("://") || ["{\"", "[\"", "[{", "-"].iter().any(|start| text.starts_with(start));
+    if !PASSWORD_LENGTHS.contains(&text.len()) || is_structured || !text.contains(is_delimiter) {
+        return false;
+    }
+
+    let of_runs: usize = runs(text).map(irregularities).sum();
+    let punctuation = text.chars().filter(|c| c.is_ascii_punctuation() && !"-_./:,".contains(*c)).count();
+    of_runs >= RUN_IRREGULARITIES_MIN && (of_runs + punctuation) * BYTES_PER_IRREGULARITY_MAX >= text.len()
+}
+
+/// Returns the texts between the pairs of `quote` that have no backslash before them.
+fn quoted(line: &str, quote: char) -> Vec<&str> {
+    let quotes = Vec::from_iter(line.match_indices(quote).map(|(at, _)| at).filter(|at| !line[..*at].ends_with('\\')));
+    quotes.as_chunks().0.iter().map(|[opening, closing]| &line[opening + 1..*closing]).collect()
+}
+
+fn is_delimiter(c: char) -> bool {
+    c.is_whitespace() || c.is_control() || c == HOLE || DELIMITERS.contains(c)
 }
 
 /// Returns the runs of `token` that are secret by themselves. A program may split `ID:KEY`, and use only the key.
@@ -213,6 +257,20 @@ mod tests {
             for form in ["%", r#"{"a": "%", "b": 1}"#, "a: %\nb: c", "A=%;B=c", "<a>%</a>", "a = '%'"] {
                 assert_eq!(found(&form.replace('%', token), Content::Other), [token]);
             }
+        }
+    }
+
+    #[test]
+    fn a_password_with_punctuation_is_found_as_a_whole() {
+        for password in ["k#8v!2z@q$w7(x^m4&p)r9*t_5y+u=3e%h6j-b1n0c", "p9Xw<7&Lk|z4 Qe81Vb"] {
+            for form in ["%", r#"{"a": "%", "b": "c"}"#, "a: %\nb: c", "A=%", "KEY = '%'"] {
+                assert!(passwords(&form.replace('%', password)).contains(&password), "{form} {password}");
+            }
+        }
+        for text in
+            ["select * from t1 where a = 1", "-Xmx512m -XX:+UseG1GC", r#"{"a1":2,"b2":3}"#, "Host=db1;Port=5432"]
+        {
+            assert_eq!(passwords(text), [""; 0], "{text}");
         }
     }
 

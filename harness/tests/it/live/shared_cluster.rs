@@ -214,6 +214,24 @@ fn an_application_gets_no_message_of_a_queue_that_is_in_use() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn an_application_purges_its_own_messages_and_no_others() {
+    let broker = UserBroker::start();
+    fs::write(broker.folder.path().join("amqp.py"), include_str!("../../../../scenarios/services/demo/amqp.py"))
+        .unwrap();
+    let script = "import os, sys\nfrom amqp import Channel\n\
+                  own = Channel('orders'); own.publish('own')\n\
+                  if sys.argv[1]:\n    \
+                  os.environ['AMQP_PORT'] = sys.argv[1]; Channel('orders').publish('real')\n\
+                  own.call(50, 30, b'\\0\\0' + own.queue + b'\\0')";
+    let purge = |port: &str| broker.live(SHORT, &["--", "python3", "-B", "-c", script, port]).output().unwrap();
+
+    expect_output(&purge(""), 0, "pass");
+    expect_output(&purge(broker.url.rsplit(':').next().unwrap()), 102, "a message that it did not publish");
+    assert_eq!(broker.users_messages("orders"), 1);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_refused_declaration_is_an_error_of_the_setup() {
     let broker = UserBroker::start();
     broker.with_queue("orders", None, async |link| {

@@ -25,15 +25,17 @@ pub(super) struct RowSecrets<'a> {
 impl RowSecrets<'_> {
     /// Masks the known secrets, and the values that the names of their columns mark as secrets.
     pub fn mask(self, difference: &mut Difference) {
+        // The names come first, because a key with a mask in it would look like the name of a password.
+        mask_secret_columns(difference);
         for row in difference.actual.iter_mut().chain(&mut difference.expected) {
             for text in row.values_mut() {
-                *text = self.of_reference.mask_values(&self.of_run.mask_values(text));
+                *text = shortened(&self.of_reference.mask_values(&self.of_run.mask_values(text)));
             }
         }
-        mask_secret_columns(difference);
     }
 }
 
+/// These can have a token that a server has issued, or the hash of a password.
 fn mask_secret_columns(difference: &mut Difference) {
     let is_key_value = difference.table_kind != TableKind::Calls;
     for row in difference.actual.iter_mut().chain(&mut difference.expected) {
@@ -41,9 +43,17 @@ fn mask_secret_columns(difference: &mut Difference) {
         let has_secret_value = is_key_value && names.any(|name| is_secret_column(name));
         for (column, text) in row.iter_mut() {
             let is_secret = is_secret_column(column) || (has_secret_value && column == "value");
-            *text = if is_secret { MASK.to_owned() } else { shortened(text) };
+            if is_secret && !is_small_id(text) {
+                MASK.clone_into(text);
+            }
         }
     }
+}
+
+/// Recognizes `17` and `order-2`, which a list named `tokens_used` can hold. No server issues such a token.
+fn is_small_id(text: &str) -> bool {
+    let (word, number) = text.rsplit_once('-').unwrap_or(("", text));
+    word.bytes().all(|byte| byte.is_ascii_lowercase()) && number.parse::<u16>().is_ok_and(|it| it < 1_000)
 }
 
 /// In a database, a plain key is an id.

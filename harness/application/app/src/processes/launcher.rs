@@ -32,6 +32,8 @@ pub struct Launcher {
     /// Further values of `${NAME}` in the words of a command. They are not exported.
     pub placeholders: Variables,
     pub secrets: Rc<Secrets>,
+    /// For a command that writes to the terminal, where nothing can be masked later.
+    pub secrets_of_terminal: Secrets,
     pub assertions: RefCell<Assertions>,
     pub monitor: Option<Arc<Monitor>>,
 }
@@ -69,7 +71,7 @@ impl Launcher {
             env: variables,
             folder: command.working_directory(&self.folder),
             is_attached: false,
-            secrets: Secrets::clone(&self.secrets),
+            secrets: self.secrets_of_terminal.clone(),
             output: Rc::new(move |bytes| output.borrow_mut().write(recorder.now(), bytes)),
         };
         self.hosts.adapt(&mut launch, &of_ferret);

@@ -61,7 +61,7 @@ impl Output {
     pub fn end_line(&mut self) {
         if !self.partial.bytes.is_empty() {
             if let Some(Echo { process, monitor }) = &self.echo {
-                monitor.notify(Notice::Output { process: process.clone(), line: self.printable(&self.partial).text });
+                monitor.notify(Notice::Output { process: process.clone(), line: self.shown_at_once(&self.partial) });
             }
             self.lines.push_back(mem::take(&mut self.partial));
         }
@@ -84,14 +84,24 @@ impl Output {
 
     /// Returns the last complete line that is not blank. An incomplete line may end with a part of a secret.
     pub fn last_line(&self) -> Option<String> {
-        self.lines.iter().rev().map(|line| self.printable(line).text).find(|text| !text.is_empty())
+        self.lines.iter().rev().map(|line| self.shown_at_once(line)).find(|text| !text.is_empty())
     }
 
-    fn printable(&self, RawLine { at, bytes }: &RawLine) -> OutputLine {
+    /// Returns a line for the terminal, during the run.
+    fn shown_at_once(&self, line: &RawLine) -> String {
+        self.masked(line, Secrets::mask_all_tokens).text
+    }
+
+    /// Returns a line for the results, which are masked again at the end of the run.
+    fn printable(&self, line: &RawLine) -> OutputLine {
+        self.masked(line, Secrets::mask)
+    }
+
+    fn masked(&self, RawLine { at, bytes }: &RawLine, mask: fn(&Secrets, &str) -> String) -> OutputLine {
         // The ellipsis also lets `mask` find a secret that the cut has split.
         let ellipsis = if bytes.len() == LINE_BYTES_MAX { "…" } else { "" };
         let text = format!("{}{ellipsis}", without_styles(bytes).trim_end());
-        let text = self.secrets.mask(&text).replace('\t', "    ");
+        let text = mask(&self.secrets, &text).replace('\t', "    ");
 
         let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
         OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }

@@ -74,7 +74,7 @@ use crate::{
     host::Host,
     hosts::HostNames,
     processes::{Services, instance::FaultState, launcher::Launcher},
-    secrets::secrets_of,
+    secrets::{secrets_of, with_all_records},
 };
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
@@ -161,10 +161,16 @@ impl<'a> AppRun<'a> {
         shared.insert("FERRET_DATA".to_owned(), host.data_folder().display().to_string());
         // Python buffers output to a pipe, and a killed process would lose it.
         shared.insert("PYTHONUNBUFFERED".to_owned(), env::var("PYTHONUNBUFFERED").unwrap_or("1".to_owned()));
-        let secrets = secrets_of(scenario, &attached_words(attached.as_ref()), Some(&shared["AMQP_URL"]));
         let folder = scenario.working_directory();
         let assertions = Assertions::new(application, host.assertion_file()).into();
         let hosts = HostNames::new(scenario, host.resolver());
+
+        let command = attached_words(attached.as_ref());
+        let before_run = secrets_of(scenario, &command, Some(&shared["AMQP_URL"]));
+        let is_live = !hosts.has_addresses();
+        let secrets =
+            if is_live { with_all_records(before_run.clone(), scenario, &command) } else { before_run.clone() };
+
         let launcher = Launcher {
             recorder: Rc::clone(&recorder),
             hosts: Rc::clone(&hosts),
@@ -173,7 +179,8 @@ impl<'a> AppRun<'a> {
             variables: shared,
             exports_amqp_variables: application.exports_amqp_variables,
             placeholders: crate::processes::ready_made::placeholders(scenario, host),
-            secrets: Rc::new(secrets.clone()),
+            secrets: Rc::new(before_run),
+            secrets_of_terminal: secrets.clone(),
             assertions,
             monitor: None,
         };

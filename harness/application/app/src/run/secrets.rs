@@ -9,7 +9,7 @@ use ferret_environment::{
 use ferret_model::application::Role;
 
 use super::{AppRun, Attached, Judged};
-use crate::secrets::{mask_compressed_bodies, mask_results, with_all_records, without_public_values};
+use crate::secrets::{mask_compressed_bodies, mask_results, without_public_values};
 
 impl AppRun<'_> {
     /// Adds the tokens of the files that the processes have opened, and those in the variables of their images.
@@ -28,16 +28,10 @@ impl AppRun<'_> {
     }
 
     pub(super) fn known_secrets(&self) -> Secrets {
-        let mut secrets = self.secrets.clone();
-        let is_live = !self.services.launcher.hosts.has_addresses();
-        if is_live {
-            secrets = with_all_records(secrets, &self.scenario, &attached_words(self.attached.as_ref()));
-        }
-
         let loads = self.services.instances.iter().filter(|it| it.spec.role == Role::Load);
         let loads = BTreeSet::from_iter(loads.map(|it| it.owner.name.as_str()));
         let calls = &self.links.log.borrow().calls;
-        without_public_values(&secrets, &self.recorder.read(), calls, |process| loads.contains(process))
+        without_public_values(&self.secrets, &self.recorder.read(), calls, |process| loads.contains(process))
     }
 
     /// Returns a function that masks a text which names a table, a file or a server. It is the same in all runs of the

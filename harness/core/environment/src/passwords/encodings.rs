@@ -31,6 +31,11 @@ pub(super) fn escaped(value: &str) -> Vec<String> {
     forms.extend([json.to_owned(), json.replace('/', "\\/")]);
     forms.extend(of_python(value, json));
 
+    // A log line or a record of JSON can have a body of JSON as a string.
+    let nested =
+        forms.iter().filter(|form| form.contains('\\')).map(|form| form.replace('\\', "\\\\").replace('"', "\\\""));
+    forms.extend(Vec::from_iter(nested));
+
     let in_url = utf8_percent_encode(value, URL_ENCODED).to_string();
     // A form has `+` for a space, and a path keeps its slashes.
     forms.extend([in_url.replace("%20", "+"), in_url.replace("%2F", "/"), in_url]);
@@ -77,7 +82,7 @@ mod tests {
     #[test]
     fn the_encodings_of_python_are_known() {
         let forms = escaped("gr\u{fc}n'\"77");
-        for text in [r#"gr\u00fcn'\"77"#, "gr\u{fc}n\\'\"77", r#"gr\xc3\xbcn\'"77"#] {
+        for text in [r#"gr\u00fcn'\"77"#, "gr\u{fc}n\\'\"77", r#"gr\xc3\xbcn\'"77"#, r#"gr\\u00fcn'\\\"77"#] {
             assert!(forms.iter().any(|form| form == text), "{text}: {forms:?}");
         }
     }

@@ -18,7 +18,8 @@ use ferret_text::{
 
 use super::{
     index::{Builder, Index, Origin},
-    secrets::{add_named, add_token},
+    secrets::{add_named, add_password, add_token, add_tokens},
+    sqlite,
 };
 
 /// Settings and code are far smaller. Of a larger file, only the beginning is searched.
@@ -28,12 +29,13 @@ const TOTAL_BYTES_MAX: usize = 64 << 20;
 const SECRETS_MAX: usize = 100_000;
 /// No name in code is both irregular and this long, so it is a part of a string that has several lines.
 const UNQUOTED_BYTES_MIN: usize = 32;
+const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
 
 const SETTINGS_EXTENSIONS: &str = "cfg cnf conf config env hcl ini json key pem properties secret sh tfvars token toml \
                                    xml yaml yml";
 const CODE_EXTENSIONS: &str = "c cc cjs clj cpp cs erl ex exs fs go groovy h hpp hs java js jsx kt lua mjs mts php pl py \
                                rb rs scala swift ts tsx";
-const RECORD_EXTENSIONS: &str = "csv jsonl ndjson sql tsv txt";
+const RECORD_EXTENSIONS: &str = "csv db jsonl ndjson sql sqlite sqlite3 tsv txt";
 /// The first words of the names of files that have nothing but settings.
 const SETTINGS_WORDS: &str = "application appsettings conf config credentials env keys secret secrets settings";
 /// These have thousands of checksums, and no secret that a program reads.
@@ -100,13 +102,16 @@ fn read(path: &Path) -> Option<String> {
 
     let mut file = File::open(path).ok()?;
     let mut bytes = Vec::new();
-    file.by_ref().take(4).read_to_end(&mut bytes).ok()?;
-    if bytes == b"\x7fELF" {
+    file.by_ref().take(SQLITE_HEADER.len() as u64).read_to_end(&mut bytes).ok()?;
+    if bytes.starts_with(b"\x7fELF") {
         return None;
+    }
+    if bytes == SQLITE_HEADER {
+        return sqlite::cells(path);
     }
 
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    // Tokens are ASCII, so they survive in a database and in a text that is not UTF-8.
+    // Tokens are ASCII, so they survive in a binary file and in a text that is not UTF-8.
     let lossy = String::from_utf8_lossy(&bytes).replace(char::REPLACEMENT_CHARACTER, " ");
     Some(warren_types::text::decode(bytes).unwrap_or(lossy))
 }
@@ -135,9 +140,7 @@ fn add_file(builder: &mut Builder, path: &Path, kind: FileKind, text: &str) {
 
 /// Other files with these formats have many long names, as a list of dependencies does. So they have no phrases.
 fn add_settings(builder: &mut Builder, text: &str, has_phrases: bool) {
-    for place in tokens::find(text, Content::Settings) {
-        add_token(builder, &text[place], Origin::File);
-    }
+    add_tokens(builder, text, Content::Settings, Origin::File);
     if !has_phrases {
         return;
     }
@@ -168,6 +171,10 @@ fn add_code(builder: &mut Builder, text: &str) {
             if place.start > first_quote || place.len() >= UNQUOTED_BYTES_MIN {
                 add_token(builder, &line[place], Origin::File);
             }
+        }
+
+        for password in tokens::passwords(&line[first_quote..]) {
+            add_password(builder, password, Origin::File);
         }
     }
 }

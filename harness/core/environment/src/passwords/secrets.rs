@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use ferret_model::application::{Application, Credentials, Volume, is_secret_file};
+use ferret_model::application::{Application, Credentials, Process, Volume, is_secret_file};
 use ferret_text::{
     internal::{secret_names::is_masked_variable, variables::Entry},
     tokens::{self, Content},
@@ -84,6 +84,15 @@ impl Secrets {
             command.env.iter().for_each(|(name, text)| add_defaults(&mut found, name, text));
             variables.iter().for_each(|(name, value)| add_variable(&mut found, name, value));
         }
+        // The command after `--` names tests, and must stay in the command that repeats the run.
+        let written = &application.processes[..application.processes.len() - usize::from(application.has_command_line)];
+        for command in written.iter().flat_map(Process::commands).filter(|it| it.internal_verb().is_none()) {
+            let is_path =
+                |word: &&String| is_path_of_machine(word) || command.working_directory(&folder).join(word).exists();
+            for word in command.words.iter().filter(|word| !is_path(word)) {
+                add_tokens(&mut found, word, Content::Other, Origin::Variable);
+            }
+        }
         for container in application.containers() {
             add_command(&mut found, container.entrypoint.as_deref().unwrap_or_default());
             container.volumes.iter().for_each(|volume| add_mounted_file(&mut found, &folder, volume));
@@ -152,6 +161,16 @@ impl Secrets {
         mask_arguments(&mask_urls_in(&self.mask_values(text)))
     }
 
+    /// Like [`Self::mask`], for a line that is shown during the run. The files that the processes open are not known
+    /// yet, so this masks every token, whatever its origin.
+    pub fn mask_all_tokens(&self, text: &str) -> String {
+        let text = self.mask(text);
+        let mut places = tokens::find(&text, Content::Other);
+        places
+            .retain(|place| !text[place.clone()].contains(MASK) && !self.is_public(&text[place.clone()], Origin::File));
+        String::from_utf8_lossy(&with_masks(text.as_bytes(), places)).into_owned()
+    }
+
     /// Masks the known secrets, also where they overlap or where an ellipsis cuts one off.
     pub fn mask_values(&self, text: &str) -> String {
         let mut places = self.find(text.as_bytes());
@@ -196,7 +215,11 @@ impl Secrets {
     }
 
     fn is_secret(&self, form: &Form) -> bool {
-        !self.exceptions.iter().any(|is_public| is_public(&form.secret, form.origin))
+        !self.is_public(&form.secret, form.origin)
+    }
+
+    fn is_public(&self, value: &str, origin: Origin) -> bool {
+        self.exceptions.iter().any(|is_public| is_public(value, origin))
     }
 
     /// A password for development often equals the name of a package. `PASSWORD/worker.py` would name no file, and
@@ -240,9 +263,7 @@ fn add_variable(found: &mut Builder, name: &str, value: &str) {
     if is_path_of_machine(value) {
         return;
     }
-    for place in tokens::find(value, Content::Settings) {
-        add_token(found, &value[place], Origin::Variable);
-    }
+    add_tokens(found, value, Content::Settings, Origin::Variable);
     if tokens::is_phrase(value) {
         found.add(value, Origin::Phrase);
     }
@@ -305,6 +326,23 @@ pub(super) fn add_named(found: &mut Builder, value: &str, origin: Origin) {
     let bytes_min = if is_distinct { FORM_BYTES_MIN } else { PLAIN_BYTES_MIN };
     if value.len() >= bytes_min && !is_reference {
         found.add(value, origin);
+    }
+}
+
+pub(super) fn add_tokens(found: &mut Builder, text: &str, content: Content, origin: Origin) {
+    for place in tokens::find(text, content) {
+        add_token(found, &text[place], origin);
+    }
+    for password in tokens::passwords(text) {
+        add_password(found, password, origin);
+    }
+}
+
+pub(super) fn add_password(found: &mut Builder, password: &str, origin: Origin) {
+    found.add(password, origin);
+    // Most formats escape quotes and backslashes as JSON does.
+    if let Ok(unescaped) = serde_json::from_str::<String>(&format!("\"{password}\"")) {
+        found.add(&unescaped, origin);
     }
 }
 

@@ -98,6 +98,9 @@ impl Filter {
     /// Returns the use that the guard must permit before [`Self::client_sent`] gets the frame.
     pub fn usage(&mut self, frame: &[u8]) -> Option<Use> {
         let name = |name: &str| Name::new(&self.login.vhost, name);
+        let last_queue = self.channels.get(&RawFrame::of(frame).channel).map_or("", |channel| &channel.last_queue);
+        let removal = |queue: &str| Use::Removal(name(if queue.is_empty() { last_queue } else { queue }));
+
         Some(match method_of(frame)? {
             AMQPClass::Basic(Basic::Publish(publish)) => {
                 let address = (publish.exchange.to_string(), publish.routing_key.to_string());
@@ -110,8 +113,9 @@ impl Filter {
             AMQPClass::Basic(Basic::Get(get)) => Use::Queue(name(get.queue.as_str())),
             AMQPClass::Queue(Queue::Bind(bind)) => Use::Queue(name(bind.queue.as_str())),
             AMQPClass::Queue(Queue::Unbind(unbind)) => Use::Queue(name(unbind.queue.as_str())),
-            AMQPClass::Queue(Queue::Purge(purge)) => Use::Removal(name(purge.queue.as_str())),
-            AMQPClass::Queue(Queue::Delete(delete)) => Use::Removal(name(delete.queue.as_str())),
+            AMQPClass::Queue(Queue::Purge(purge)) => removal(purge.queue.as_str()),
+            AMQPClass::Queue(Queue::Delete(delete)) if delete.if_empty => Use::Queue(name(delete.queue.as_str())),
+            AMQPClass::Queue(Queue::Delete(delete)) => removal(delete.queue.as_str()),
             AMQPClass::Queue(Queue::Declare(declare)) => {
                 let queue = name(declare.queue.as_str());
                 if declare.passive || declare.exclusive || queue.name.is_empty() || self.is_adopted(&queue) {

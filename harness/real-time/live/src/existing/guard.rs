@@ -161,6 +161,7 @@ impl Guard {
             Use::Queue(queue) => open.push(queue),
             Use::Removal(queue) => {
                 may_be_own = false;
+                self.require_own_messages(inspector, &queue).await?;
                 open.push(queue);
             }
             Use::Declaration(queue, declaration) => {
@@ -183,6 +184,35 @@ impl Guard {
             }
         }
         Ok(())
+    }
+
+    /// Fails if another program's message has arrived in a queue that the run already uses.
+    async fn require_own_messages(&self, inspector: &Inspector, queue: &Name) -> Result<(), ClaimError> {
+        if !self.claimed.borrow().contains(queue) || self.is_private(queue) {
+            return Ok(());
+        }
+
+        let inspect = async {
+            let messages = inspector.status(&queue.name).await?.map_or(0, |status| status.message_count);
+            if messages == 0 {
+                return Ok(false);
+            }
+
+            let has_other = inspector.has_other_message(&queue.name, self.run).await?;
+            // The request would miss the messages that the broker has not put back yet.
+            settled_status(inspector, queue, |status| status.message_count < messages).await?;
+            Ok(has_other)
+        };
+
+        match inspect.await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(Conflict::OtherMessage { queue: queue.to_string() }.into()),
+            // A stream and a quorum queue with a single active consumer refuse `basic.get`.
+            Err(error @ ClientError::Refused { .. }) => {
+                Err(Conflict::Unreadable { queue: queue.to_string(), reason: error.to_string() }.into())
+            }
+            Err(error) => Err(ClaimError::Inspection { queue: queue.clone(), error }),
+        }
     }
 
     /// Returns the rules of `queue`, if it exists and the run has not used it before. `kind` is its probable type.

@@ -1,14 +1,14 @@
-//! Asks a node about a queue, without changing it.
+//! Asks a node about a queue, without changing its declaration or removing a message.
 
 use std::{io, rc::Rc};
 
 use amq_protocol::{
-    protocol::{AMQPClass, queue},
+    protocol::{AMQPClass, basic, queue},
     types::{AMQPValue, FieldTable},
 };
 use ferret_app::{Network, Stream};
 use ferret_engine::LocalBoxFuture;
-use ferret_ledger::{login::Login, message::table, topology::QueueSpec};
+use ferret_ledger::{login::Login, mark, message::table, topology::QueueSpec};
 use ferret_proxy::client::{Client, ClientError};
 use tokio::net::TcpStream;
 use warren_platform::NodeId;
@@ -60,14 +60,33 @@ impl Inspector {
         Ok(QueueSpec { durable, exclusive: false, auto_delete, arguments: table(&arguments) })
     }
 
-    /// Uses a new connection, because a refusal closes the channel.
-    async fn declare(&self, declare: queue::Declare) -> Result<queue::DeclareOk, ClientError> {
+    /// Returns whether a ready message lacks the mark of `run`. It takes them all, and closing returns them.
+    pub async fn has_other_message(&self, name: &str, run: u32) -> Result<bool, ClientError> {
+        let mut client = self.open().await?;
+        let get = AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get { queue: name.into(), no_ack: false }));
+
+        let mut has_other = false;
+        while !has_other {
+            client.call(get.clone()).await?;
+            let Some(message) = client.received.pop_front() else { break };
+            has_other = mark::take(&message.properties).is_none_or(|(mark, _)| mark >> 32 != u64::from(run));
+        }
+        client.close().await?;
+        Ok(has_other)
+    }
+
+    async fn open(&self) -> Result<Client, ClientError> {
         let mut stream = self.connect(NodeId(0)).await.map_err(ClientError::Write)?;
         let (near, mut far) = tokio::io::duplex(PIPE_BYTES);
         // The client reports a broken connection.
         spawn(async move { _ = tokio::io::copy_bidirectional(&mut far, &mut stream).await });
 
-        let mut client = Client::open(near, Rc::new(self.clone()), &self.login, "Ferret's inspection").await?;
+        Client::open(near, Rc::new(self.clone()), &self.login, "Ferret's inspection").await
+    }
+
+    /// Uses a new connection, because a refusal closes the channel.
+    async fn declare(&self, declare: queue::Declare) -> Result<queue::DeclareOk, ClientError> {
+        let mut client = self.open().await?;
         let reply = client.call(AMQPClass::Queue(queue::AMQPMethod::Declare(declare))).await?;
         client.close().await?;
         match reply {

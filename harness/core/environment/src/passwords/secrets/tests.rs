@@ -112,6 +112,40 @@ fn a_token_of_a_variable_is_masked_whatever_its_name() {
 }
 
 #[test]
+fn a_password_with_punctuation_is_masked_as_a_whole() {
+    let password = r#"p9"Xw<7&Lk\z4 Qe81Vb"#;
+    let in_json = serde_json::json!({ "a": password }).to_string();
+
+    for secrets in [secrets("command = ['a']", &[("SIGNING", password)]), of_files(&[("a.json", &in_json)])] {
+        assert_eq!(secrets.mask_values(&format!("sent {password}.")), "sent PASSWORD.");
+    }
+}
+
+#[test]
+fn a_token_among_the_arguments_is_masked() {
+    let secrets = secrets("command = ['a', '--who=x7Kq92pLm4', 'order12345']", &[]);
+    assert_eq!(secrets.mask_values("x7Kq92pLm4 order12345"), "PASSWORD order12345");
+}
+
+#[test]
+fn a_token_in_a_cell_of_a_database_is_masked() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("keys?.db");
+    let script = "create table keys (name, value, owner); insert into keys values ('maps', 'x7Kq92pLm4', 'alice')";
+    rusqlite::Connection::open(&path).unwrap().execute_batch(script).unwrap();
+
+    assert_eq!(Secrets::default().with_files([path].into()).mask_values("maps x7Kq92pLm4"), "maps PASSWORD");
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+}
+
+#[test]
+fn a_line_that_is_shown_during_the_run_has_no_token_of_any_origin() {
+    let line = "order-2 at /tmp/a with x7Kq92pLm4";
+    assert_eq!(Secrets::default().mask_all_tokens(line), "order-2 at /tmp/a with PASSWORD");
+    assert_eq!(Secrets::default().mask(line), line);
+}
+
+#[test]
 fn a_token_is_masked_in_base64_and_in_hexadecimal() {
     let secrets = secrets("command = ['a']", &[("PARTNER", "x7Kq92pLm4")]);
 
