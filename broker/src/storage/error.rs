@@ -13,7 +13,7 @@ pub enum StorageError {
         "the data folder has no log, but a file named `{file}`, which this node would overwrite. Move that file away, \
          or name an empty folder with --data"
     )]
-    Foreign { file: String },
+    WouldOverwrite { file: String },
     /// Synced data is missing or altered. Discarding it could lose a vote or a confirmed message, so the node does not
     /// start.
     #[error(

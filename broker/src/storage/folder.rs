@@ -43,9 +43,9 @@ pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), 
             if has(incarnation::NAME) || names.iter().any(|name| name.starts_with(PAGE_FILE_PREFIX)) {
                 return Err(StorageError::lost(manifest::NAME, "the file is missing, and so are all wal-* files"));
             }
-            // A node writes these only after its manifest, so they are somebody else's.
+            // A node writes these only after its manifest, so they belong to the user.
             if let Some(name) = [PEERS_FILE, RESERVE_FILE].into_iter().find(|name| has(name)) {
-                return Err(StorageError::Foreign { file: name.to_owned() });
+                return Err(StorageError::WouldOverwrite { file: name.to_owned() });
             }
             Manifest::create(disk, 1, 0).await?;
         }

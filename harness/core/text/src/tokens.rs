@@ -1,4 +1,4 @@
-//! Tells tokens from words, numbers and names, in a text that a process got from its environment or its files.
+//! Finds the tokens among the words, numbers and names that a process got from its environment or its files.
 //!
 //! The name of a setting plays no part. People write names as words with a separator between them, and perhaps a
 //! number at the end: `orders.v2`, `getUser` or `customer17`. A generator does not, so each departure from that form
@@ -37,7 +37,7 @@ const URL_DELIMITERS: [char; 5] = ['/', '?', '#', '@', ':'];
 /// Names lack these, and passwords have them.
 const SYMBOLS: [char; 7] = ['!', '#', '$', '*', '?', '@', '^'];
 
-/// What a text consists of.
+/// The kind of a text, which decides how irregular a token must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// Variables and files of settings.

@@ -128,7 +128,7 @@ pub struct AppRun<'a> {
     /// See [`RunData::has_waited`].
     has_waited: bool,
     reported: Reported,
-    /// Those of the launcher, and those that the host has found during the run.
+    /// The secrets of the launcher, and those that the host has found during the run.
     secrets: Secrets,
 }
 

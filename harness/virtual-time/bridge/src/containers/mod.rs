@@ -101,7 +101,7 @@ impl Containers {
         scenario
     }
 
-    /// Tells `run` where its processes can have got a secret: in the files that they have opened, and in their images.
+    /// Adds to `run` the secrets of the files that its processes have opened, and of their images.
     pub fn add_secrets(&self, run: &mut AppRun<'_>, usage: &FileUsage) {
         let mut files = BTreeSet::clone(&usage.read);
         for (name, inner) in usage.read_in_images.iter() {
