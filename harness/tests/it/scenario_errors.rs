@@ -191,7 +191,8 @@ fn errors_escape_terminal_control_characters() {
         ("[\"all\"]", format!("[\"all\"]\nsometimes = [\"{escapes}\"]")),
     ] {
         let errors = errors_with(good, &bad);
-        assert!(errors.contains(shown), "{bad}: {errors}");
+        // A line can break within the name of the character.
+        assert!(errors.replace("\n  │ ", " ").contains(shown), "{bad}: {errors}");
         assert!(!errors.contains(|c: char| c != '\n' && c.is_control() || c == '\u{202e}'), "{bad}: {errors:?}");
     }
     for raw in ['\u{1b}', '\u{7}', '\u{9b}', '\u{202e}'] {

@@ -130,6 +130,8 @@ fn apply(change: Change, file: &Path, elsewhere: &Path) -> Vec<PathBuf> {
             let _ = fs::remove_file(file);
             fs::create_dir(file).unwrap();
             fs::write(file.join("notes.txt"), "mine").unwrap();
+            // `init --out FOLDER` adds its files to that folder.
+            return vec![file.join("notes.txt")];
         }
         // The link would be the output folder itself, which the user has named.
         Change::Archive if folder.ends_with("out") => return Vec::new(),

@@ -163,7 +163,10 @@ mod tests {
             "{}",
             description("clock-jump")
         );
-        assert!(description("after").contains("`confirmed`: integer from 1 (The number of confirmed publishes)"));
+        assert!(
+            description("after")
+                .contains("`confirmed`: integer from 1 to 1000000000 (The number of confirmed publishes)")
+        );
         assert_eq!(fields.describe_table("when"), None);
         for listed in CATALOGUE.iter().filter(|listed| listed.kind != "heal") {
             assert!(!description(listed.kind).is_empty(), "{}", listed.kind);

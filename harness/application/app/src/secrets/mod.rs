@@ -22,7 +22,7 @@ pub(crate) use self::{
     results::{mask_comparison, mask_results},
 };
 
-/// Returns the secrets that are known before a run. `attached` is the command after `--`, and `url` that of the cluster.
+/// Returns the secrets that are known before a run. `attached` is the command after `--`. `url` is the cluster's.
 pub fn secrets_of(scenario: &Scenario, attached: &[String], url: Option<&str>) -> Secrets {
     let words = Vec::from_iter(attached.iter().cloned().chain(url.map(str::to_owned)));
     let is_before_run = |kind| matches!(kind, FileKind::Settings | FileKind::Code);

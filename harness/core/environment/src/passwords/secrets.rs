@@ -1,7 +1,7 @@
 //! Collects the secret values that an application knows, and replaces them in text.
 //!
 //! A value is secret because of its origin: a process got it from its environment or its files, and it is a
-//! [token](ferret_text::tokens). Names and places only add passwords that look like words, such as `DB_PASSWORD=sesame`.
+//! [token](ferret_text::tokens). Names and places only add passwords that look like words, as in `DB_PASSWORD=sesame`.
 
 #[cfg(test)]
 mod tests;

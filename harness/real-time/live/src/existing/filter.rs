@@ -122,7 +122,8 @@ impl Filter {
                     return None;
                 }
                 let arguments = table(&declare.arguments);
-                let (durable, auto_delete) = (declare.durable, declare.auto_delete);
+                let durable = declare.durable;
+                let auto_delete = declare.auto_delete;
                 Use::Declaration(queue, QueueSpec { durable, exclusive: false, auto_delete, arguments })
             }
             _ => return None,
