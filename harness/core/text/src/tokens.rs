@@ -87,7 +87,16 @@ pub fn is_password(text: &str) -> bool {
         return false;
     }
 
+    // In `key = "x7Kq92pLm4"`, one token has all irregularities, and the rest is syntax.
     let of_runs: usize = runs(text).map(irregularities).sum();
+    let is_one_token = find(text, Content::Other).into_iter().any(|token| {
+        let is_enclosed = text[token.end..].chars().all(|c| "\"'`,;)]}".contains(c));
+        is_enclosed && runs(&text[token]).map(irregularities).sum::<usize>() == of_runs
+    });
+    if is_one_token {
+        return false;
+    }
+
     let punctuation = text.chars().filter(|c| c.is_ascii_punctuation() && !"-_./:,".contains(*c)).count();
     of_runs >= RUN_IRREGULARITIES_MIN && (of_runs + punctuation) * BYTES_PER_IRREGULARITY_MAX >= text.len()
 }
@@ -272,6 +281,7 @@ mod tests {
         {
             assert_eq!(passwords(text), [""; 0], "{text}");
         }
+        assert_eq!(passwords("key = \"x7Kq92pLm4\"\nKEY=x7Kq92pLm4"), [""; 0]);
     }
 
     #[test]

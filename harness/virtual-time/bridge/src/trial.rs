@@ -190,8 +190,9 @@ impl Trial {
             supervisor.expect_no_branches();
         }
 
-        sharing.announcer.announce(&supervisor.isolation());
         let mut host = SimHost::new(backend, scenario, variant, cluster, supervisor, setup)?;
+        // The host has started the supervisor, which only then knows whether the files are private.
+        sharing.announcer.announce(&host.programs.call(|supervisor| supervisor.isolation()));
         host.shortcuts = self.shortcuts;
         host.containers.clone_from(&self.containers);
         host.programs.call(|supervisor| supervisor.allow_servers(self.allowed.clone()));

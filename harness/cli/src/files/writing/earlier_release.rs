@@ -131,12 +131,32 @@ fn files_of_run(folder: &Path, ended: Option<SystemTime>) -> Vec<PathBuf> {
     if is_scenario(&file(DRAWN_FILE)) {
         found.push(file(DRAWN_FILE));
     }
-    let logs = entries(&file(NODES_FOLDER)).unwrap_or_default().into_iter();
-    found.extend(logs.filter(|log| is_node_file(&log.file_name().unwrap_or_default().to_string_lossy())));
+    let is_live = record["broker"].is_string();
+    let of_nodes = entries(&file(NODES_FOLDER)).unwrap_or_default().into_iter();
+    found.extend(of_nodes.filter(|file| is_of_node(file, is_live)));
 
     let ended = ended.max(modified(&file(RUN_FILE)));
     found.retain(|file| !was_edited(file, ended));
     found
+}
+
+fn is_of_node(file: &Path, is_live: bool) -> bool {
+    if !is_node_file(&file.file_name().unwrap_or_default().to_string_lossy()) {
+        return false;
+    }
+
+    match file.extension().and_then(|extension| extension.to_str()) {
+        Some("log") => Excerpt::read(file).is_ok_and(|log| log.start.is_empty() || log.start.lines().any(is_log_entry)),
+        Some("json") => is_live && json(file).is_object(),
+        _ => is_live,
+    }
+}
+
+/// An entry of Warren and of RabbitMQ begins with its time, and has its level.
+fn is_log_entry(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
+    let has_level = ["debug", "info", "notice", "warn", "error"].iter().any(|level| line.contains(level));
+    has_level && line.starts_with(|first: char| first.is_ascii_digit() || first == '\x1b')
 }
 
 fn is_page(file: &Path) -> bool {
