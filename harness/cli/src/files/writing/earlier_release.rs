@@ -152,10 +152,9 @@ fn is_of_node(file: &Path, is_live: bool) -> bool {
     }
 }
 
-/// An entry of Warren and of RabbitMQ begins with its time, and has its level.
+/// An entry of Warren and of RabbitMQ begins with its time, and has its level. RabbitMQ puts that in brackets.
 fn is_log_entry(line: &str) -> bool {
-    let line = line.to_ascii_lowercase();
-    let has_level = ["debug", "info", "notice", "warn", "error"].iter().any(|level| line.contains(level));
+    let has_level = line.contains("] ") || ["INFO", "WARN", "ERROR"].iter().any(|level| line.contains(level));
     has_level && line.starts_with(|first: char| first.is_ascii_digit() || first == '\x1b')
 }
 

@@ -187,10 +187,7 @@ impl Secrets {
     pub fn find(&self, bytes: &[u8]) -> Vec<Range<usize>> {
         let mut places = Vec::new();
         for (place, form) in self.indexes.iter().flat_map(|index| index.occurrences(bytes)) {
-            let may_be_part_of_word = !form.is_encoded
-                && form.secret.len() <= WORD_BYTES_MAX
-                && !tokens::is_token(&form.secret, Content::Settings);
-            if self.is_secret(form) && !(may_be_part_of_word && is_in_longer_word(bytes, &place)) {
+            if self.is_secret(form) && !(may_be_part_of_word(form) && is_in_longer_word(bytes, &place)) {
                 places.push(place);
             }
         }
@@ -358,6 +355,17 @@ pub(super) fn add_token(found: &mut Builder, token: &str, origin: Origin) {
 
 fn is_word(value: &str) -> bool {
     value.len() <= WORD_BYTES_MAX && value.bytes().all(|byte| byte.is_ascii_lowercase())
+}
+
+/// A password such as `open-sesame` or `hunter2` is part of no word, although other output can directly follow it.
+fn may_be_part_of_word(form: &Form) -> bool {
+    let secret = form.secret.as_bytes();
+    if form.is_encoded || secret.len() > WORD_BYTES_MAX || tokens::is_token(&form.secret, Content::Settings) {
+        return false;
+    }
+
+    let is_plain = secret.iter().all(u8::is_ascii_alphabetic) || secret.iter().all(u8::is_ascii_digit);
+    is_plain || secret.len() < PLAIN_BYTES_MIN || form.origin == Origin::Phrase
 }
 
 /// Returns whether letters or digits continue across an end of `place`, as they do after `postgres` in `postgresql`.

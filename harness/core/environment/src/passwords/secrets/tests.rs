@@ -171,6 +171,12 @@ fn a_password_is_not_masked_within_a_longer_word() {
 }
 
 #[test]
+fn a_password_that_is_no_word_is_masked_before_any_text() {
+    let secrets = secrets("command = ['a']", &[("A_PASSWORD", "open-sesame"), ("B_PASSWORD", "hunter2")]);
+    assert_eq!(secrets.mask_values("open-sesamels: ahunter2"), "PASSWORDls: aPASSWORD");
+}
+
+#[test]
 fn the_tokens_of_settings_code_and_bare_files_are_masked() {
     let secrets = of_files(&[
         ("settings.json", r#"{"maps": "x7Kq92pLm4", "password": "hunter", "partner": "blue-heron-at-dawn"}"#),
