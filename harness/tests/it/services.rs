@@ -244,9 +244,11 @@ fn no_process_survives_an_interruption_or_a_kill_of_ferret() {
     for (verb, signal) in [("live", "INT"), ("live", "KILL"), ("run", "INT"), ("run", "KILL")] {
         // The daemon leaves its process group. The connection ends when no process has it open.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let connect = format!("exec >/dev/tcp/127.0.0.1/{}", listener.local_addr().unwrap().port());
+        let port = listener.local_addr().unwrap().port();
+        let connect = format!("exec >/dev/tcp/127.0.0.1/{port}");
         let script = format!("{connect}; setsid sleep 99999 & trap '' TERM; echo started; while sleep 1; do :; done");
-        let shop = Shop::with(&format!("[[processes]]\nname = 'daemon'\ncommand = ['bash', '-c', \"{script}\"]"));
+        let daemon = format!("[[processes]]\nname = 'daemon'\ncommand = ['bash', '-c', \"{script}\"]");
+        let shop = Shop::with(&format!("[application]\noutside = ['127.0.0.1:{port}']\n{daemon}"));
         let shop = shop.replace("shop.toml", "2s", "9h");
         let mut ferret =
             shop.command(&format!("TMPDIR=$PWD exec ferret {verb} shop.toml")).stdout(Stdio::null()).spawn().unwrap();
