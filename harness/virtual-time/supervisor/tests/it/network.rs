@@ -109,16 +109,20 @@ fn a_timeout_does_not_expire_while_an_outside_server_answers() {
 #[ignore = "second tier: real processes"]
 fn outside_unix_and_udp_servers_are_named() {
     let mut driver = Driver::new(1);
-    let _unix = UnixListener::bind(driver.data.path().join("mock")).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().canonicalize().unwrap().join("mock");
+    let _unix = UnixListener::bind(&path).unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = udp.local_addr().unwrap();
-    let sockets = [driver.data.path().join("mock").canonicalize().unwrap()].into();
+    let sockets = [path.clone()].into();
     driver.supervisor.allow_servers(&Allowed { addresses: [address].into(), sockets, ..Allowed::default() });
     driver.env.insert("MOCK".into(), address.port().to_string());
+    driver.env.insert("SOCKET".into(), path.display().to_string());
     let process = driver.python(
-        "socket.socket(socket.AF_UNIX).connect('mock')
+        "socket.socket(socket.AF_UNIX).connect(os.environ['SOCKET'])
 socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', address('MOCK'))",
     );
     driver.finish(process);
-    assert_eq!(driver.supervisor.outside(), ["app connected to mock", &format!("app sent a datagram to {address}")]);
+    let contacts = [format!("app connected to {}", path.display()), format!("app sent a datagram to {address}")];
+    assert_eq!(driver.supervisor.outside(), contacts);
 }
