@@ -39,15 +39,15 @@ def closed_with(channel, action):
     return None
 
 
-def until(what, found):
+def until(what, found, patience=PATIENCE):
     """Asks again until there is an answer."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + patience
     while time.monotonic() < deadline:
         answer = found()
         if answer:
             return answer
         time.sleep(0.02)
-    raise Failed(f"waited {PATIENCE} s for {what}")
+    raise Failed(f"waited {patience} s for {what}")
 
 
 def got(channel, queue):
@@ -165,7 +165,7 @@ def check_paused(cluster):
     process.send_signal(signal.SIGSTOP)
     try:
         until("the queue to be given up", lambda: "n3 is unreachable: its transient queues" in "".join(
-            cluster.plain_log(node) for node in ("n1", "n2")))
+            cluster.plain_log(node) for node in ("n1", "n2")), patience=60 + PATIENCE)
     finally:
         process.send_signal(signal.SIGCONT)
     try:

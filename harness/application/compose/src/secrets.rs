@@ -129,7 +129,19 @@ impl Secrets {
     fn hide_in_command(&mut self, service: &str, words: &mut [Template]) {
         let texts: Vec<String> = words.iter().map(|word| Flat::new(word).text).collect();
         let found = secrets::in_command(&Vec::from_iter(texts.iter().map(String::as_str)));
-        for (word, found) in words.iter_mut().zip(found) {
+        for (index, (word, found)) in words.iter_mut().zip(found).enumerate() {
+            let previous = index.checked_sub(1).map_or("", |previous| &texts[previous]);
+            let (option, value) = texts[index].split_once('=').unwrap_or((previous, &texts[index]));
+            let is_phrase =
+                option.starts_with('-') && tokens::is_phrase(value) && !self.harmless.is_value(option, value);
+            if found.is_empty() && is_phrase {
+                let flat = Flat::new(word);
+                let range = flat.text.len() - value.len()..flat.text.len();
+                let replacement = self.replace(option, &flat.slice(range.clone()), Reason::Unknown);
+                *word = flat.edited(vec![Edit { range, replacement }]);
+                continue;
+            }
+
             if found.is_empty() && word.as_literal().is_some_and(tokens::is_password) {
                 *word = self.hide(service, word);
                 continue;

@@ -43,6 +43,8 @@ pub use self::{
     stream::MaskedStream,
 };
 
+/// Each replacement reads the whole line, and an error shows only a few hundred bytes of it.
+const PASSWORDS_MAX: usize = 100;
 const QUOTES: [char; 2] = ['"', '\''];
 const QUOTING: [char; 3] = ['"', '\'', '\\'];
 
@@ -85,7 +87,8 @@ fn mask_scenario_patterns(text: &str) -> String {
     words.map(|word| if is_public(word) { word.to_owned() } else { mask_urls_in(word) }).collect()
 }
 
-/// Masks a line of a scenario that may not be valid: the passwords of URLs and options, and the values of secret keys.
+/// Masks a line of a scenario that may not be valid: its tokens, the passwords of URLs and options, and the
+/// values of secret keys.
 pub fn mask_scenario_line(line: &str) -> String {
     let mut masked = String::new();
     let mut is_secret = false;
@@ -99,7 +102,11 @@ pub fn mask_scenario_line(line: &str) -> String {
         is_secret = key.is_some_and(is_secret_header);
         previous = text;
     }
-    mask_scenario_patterns(&masked)
+
+    let masked = mask_scenario_patterns(&masked);
+    let passwords = tokens::secrets_of_line(&masked).into_iter().filter(|secret| tokens::is_password(secret));
+    let masked = passwords.take(PASSWORDS_MAX).fold(masked.clone(), |text, password| text.replace(password, MASK));
+    with_masks(&masked, tokens::find(&masked, Content::Settings))
 }
 
 /// Masks the start of a message's body: the passwords of URLs and options, and the secret fields of JSON.
@@ -244,6 +251,12 @@ mod tests {
         for line in [r#"header = { X-Auth = "%", "Cookie" = "%", Accept = "a" }"#, r#"jsn = '{"password": "%"}'"#] {
             assert_eq!(mask_scenario_line(&line.replace('%', "abc")), line.replace('%', MASK));
         }
+    }
+
+    #[test]
+    fn a_line_of_an_invalid_scenario_has_no_token_under_any_name() {
+        let line = r#"env = { A = "Er5Ro9Rr3Tt7Kk", B = 'k8v!2z(x^m4&p)r9', C = "orders.v2" }"#;
+        assert_eq!(mask_scenario_line(line), r#"env = { A = "PASSWORD", B = 'PASSWORD', C = "orders.v2" }"#);
     }
 
     #[test]

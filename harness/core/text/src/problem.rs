@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 use miette::{Diagnostic, NamedSource, SourceSpan};
 use warren_collections::SharedSort;
 
-use crate::{excerpt::Excerpt, invisible::Invisible, visible};
+use crate::{excerpt::Excerpt, invisible::Invisible, tokens, visible};
 
 /// One mistake in a scenario file.
 #[derive(Clone, Debug, thiserror::Error, Diagnostic)]
@@ -81,6 +81,9 @@ struct Abridged {
 /// Only the first problems of a file are kept. A file in another format can have one for each byte.
 pub const PROBLEMS_MAX: usize = 100;
 
+/// This is more than a signed token has.
+const QUOTED_BYTES_MAX: usize = 4 << 10;
+
 /// The message for a TOML syntax error.
 pub const NOT_TOML: &str = "this is not TOML";
 
@@ -138,9 +141,11 @@ impl Problems {
             return;
         }
 
-        let message = visible::error_line(message);
-        let label = visible::error_line(label);
-        let mut help = help.map(visible::error_lines);
+        let secrets = tokens::secrets_of_line(self.text_at(span));
+        let mask = |text: &str| secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, tokens::MASK));
+        let message = visible::error_line(&mask(message));
+        let label = visible::error_line(&mask(label));
+        let mut help = help.map(|help| visible::error_lines(&mask(help)));
 
         // The texts have the name already if they quote the character, or if the problem has moved between files.
         let is_named = |name: &str| [&message, &label].into_iter().chain(&help).any(|text| text.contains(name));
@@ -152,6 +157,11 @@ impl Problems {
 
         let span = (span.start, span.len()).into();
         self.found.push(Problem { message, source_code: self.source.clone(), span, label, help });
+    }
+
+    /// Returns the text of `span`, in which a message may quote a token. A very long one has too many to replace.
+    fn text_at(&self, span: &Range<usize>) -> &str {
+        self.text.get(span.clone()).filter(|text| text.len() <= QUOTED_BYTES_MAX).unwrap_or_default()
     }
 
     fn invisible_near(&self, offset: usize) -> Option<Invisible> {

@@ -7,9 +7,17 @@
 //! A *run* is a sequence of letters and digits. A token has one irregular run, or many short ones as in
 //! `ab12-cd34-ef56-gh78`.
 
-use std::ops::{Range, RangeInclusive};
+use std::{
+    cmp::Reverse,
+    ops::{Range, RangeInclusive},
+};
+
+use warren_collections::SharedSort;
 
 use crate::secrets::HOLE;
+
+/// Replaces a secret in any output.
+pub const MASK: &str = "PASSWORD";
 
 /// A shorter text equals a part of other text too often.
 const TOKEN_BYTES_MIN: usize = 6;
@@ -46,7 +54,7 @@ pub enum Content {
     Other,
 }
 
-/// Returns the positions of the tokens, in order. The scheme and the host of a URL are none.
+/// Returns the positions of the tokens, in order. Only a URL of HTTP has some in its host, as a webhook does.
 pub fn find(text: &str, content: Content) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     for chunk in text.split(is_delimiter).filter(|chunk| chunk.len() >= TOKEN_BYTES_MIN) {
@@ -111,6 +119,15 @@ fn is_delimiter(c: char) -> bool {
     c.is_whitespace() || c.is_control() || c == HOLE || DELIMITERS.contains(c)
 }
 
+/// Returns the tokens and passwords of a line of settings, the longest first.
+pub fn secrets_of_line(line: &str) -> Vec<&str> {
+    let mut found = Vec::from_iter(find(line, Content::Settings).into_iter().map(|place| &line[place]));
+    // An unquoted candidate would be a part of the syntax that an error has to show.
+    found.extend(['"', '\''].into_iter().flat_map(|quote| quoted(line, quote)).filter(|text| is_password(text)));
+    found.shared_sort_by_key(|secret| Reverse(secret.len()));
+    found
+}
+
 /// Returns the runs of `token` that are secret by themselves. A program may split `ID:KEY`, and use only the key.
 pub fn parts(token: &str) -> impl Iterator<Item = &str> {
     runs(token).filter(move |run| run.len() < token.len() && is_irregular_run(run, Content::Other))
@@ -142,15 +159,16 @@ pub fn is_token(text: &str, content: Content) -> bool {
 
 /// Divides a URL or a path into its parts. Any other text stays whole, because Base64 has `/` too.
 fn candidates(chunk: &str) -> Vec<&str> {
-    let Some((_scheme, rest)) = chunk.split_once("://") else {
+    let Some((scheme, rest)) = chunk.split_once("://") else {
         let is_path = chunk.starts_with(['/', '.', '~']);
         return if is_path { chunk.split(URL_DELIMITERS).collect() } else { vec![chunk] };
     };
 
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let after_host = host.split(['?', '#']).skip(1);
-    login.split(':').chain(after_host).chain(path.split(URL_DELIMITERS)).collect()
+    let mut after_host = host.split(['?', '#']);
+    let host = after_host.next().filter(|_| scheme.ends_with("http") || scheme.ends_with("https")).unwrap_or_default();
+    login.split(':').chain(host.split(['.', ':'])).chain(after_host).chain(path.split(URL_DELIMITERS)).collect()
 }
 
 fn runs(text: &str) -> impl Iterator<Item = &str> {
@@ -285,9 +303,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_login_the_path_and_the_query_of_a_url_have_tokens() {
+    fn the_host_of_a_webhook_can_be_a_token_and_that_of_a_database_cannot() {
         let url = "https://a1b2c3d4e5@f6g7h8i9j0.invalid:443/hooks/k1l2m3n4o5?key=p6q7r8s9t0";
-        assert_eq!(found(url, Content::Settings), ["a1b2c3d4e5", "k1l2m3n4o5", "p6q7r8s9t0"]);
+        assert_eq!(found(url, Content::Settings), ["a1b2c3d4e5", "f6g7h8i9j0", "k1l2m3n4o5", "p6q7r8s9t0"]);
+        assert_eq!(found("postgres://f6g7h8i9j0.invalid/shop", Content::Settings), [""; 0]);
     }
 
     #[test]

@@ -232,6 +232,24 @@ fn an_application_purges_its_own_messages_and_no_others() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_publish_reaches_no_queue_in_use_by_a_further_routing_key() {
+    let broker = UserBroker::start();
+    broker.with_queue("theirs", None, async |link| publish_real(link, "theirs").await);
+    fs::write(broker.folder.path().join("amqp.py"), include_str!("../../../../scenarios/services/demo/amqp.py"))
+        .unwrap();
+    let script = "import struct\nfrom amqp import Channel, long, short\n\
+                  own = Channel('orders'); own.send(60, 40, b'\\0\\0\\0' + own.queue + b'\\0')\n\
+                  headers = long(short('CC') + b'A' + long(b'S' + long(b'theirs')))\n\
+                  own.write_frame(2, 1, struct.pack('>HHQH', 60, 0, 4, 0x2000) + headers)\n\
+                  own.write_frame(3, 1, b'real'); own.expect(60, 80)";
+
+    let output = broker.live(SHORT, &["--", "python3", "-B", "-c", script]).output().unwrap();
+    expect_output(&output, 3, "`theirs` is in use (messages: 1, consumers: 0)");
+    assert_eq!(broker.users_messages("theirs"), 1);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn a_refused_declaration_is_an_error_of_the_setup() {
     let broker = UserBroker::start();
     broker.with_queue("orders", None, async |link| {

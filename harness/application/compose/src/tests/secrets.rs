@@ -105,6 +105,7 @@ fn a_secret_in_a_command_is_moved() {
         "run --password hunter",
         "run --api-key=hunter",
         "run --partner hunter7Kq92pLm4",
+        "run --phrase=green-hunter-eats-fast --queue orders-of-the-night",
         "run --sig 'k8v!2z@q(hunter&p)r9*t5y'",
         "redis-cli -a hunter ping",
         "mysqladmin -phunter ping",

@@ -45,9 +45,12 @@ pub(super) fn escaped(value: &str) -> Vec<String> {
     forms
 }
 
-/// Returns what `value` becomes within a longer text that is encoded in hexadecimal or in Base64.
+/// Returns what `value` becomes within a longer text that is encoded in hexadecimal, UTF-16 or Base64.
 pub(super) fn encoded(value: &str) -> Vec<String> {
     let mut forms = vec![value.bytes().map(|byte| format!("{byte:02x}")).collect()];
+
+    // In UTF-16, a zero byte follows each character of ASCII, or precedes it.
+    forms.push(Vec::from_iter(value.chars().map(String::from)).join("\0"));
 
     // Base64 encodes groups of three bytes, so the result depends on the position of `value` in its first group.
     for offset in 0..3_usize {

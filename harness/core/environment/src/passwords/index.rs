@@ -11,6 +11,8 @@ use super::encodings;
 
 /// No form is shorter, so these first bytes decide whether the list is searched at a position.
 pub(super) const FORM_BYTES_MIN: usize = 4;
+/// A private key is shorter. The search of a text that repeats a secret's beginning grows with the square of this.
+const SECRET_BYTES_MAX: usize = 16 << 10;
 /// 32 KiB of flags reject nearly all positions for the usual few hundred forms.
 const START_BITS: u32 = 15;
 
@@ -54,7 +56,7 @@ pub(super) struct Index {
 
 impl Builder {
     pub fn add(&mut self, secret: &str, origin: Origin) {
-        self.secrets.push((secret.to_owned(), origin));
+        self.secrets.push((secret[..secret.floor_char_boundary(SECRET_BYTES_MAX)].to_owned(), origin));
     }
 
     pub fn len(&self) -> usize {

@@ -264,6 +264,13 @@ fn add_variable(found: &mut Builder, name: &str, value: &str) {
     if tokens::is_phrase(value) {
         found.add(value, Origin::Phrase);
     }
+
+    // The last part of a webhook's path is its secret. A host without a dot is a process of the scenario.
+    if let Some((host, path)) = value.strip_prefix("https://").and_then(|rest| rest.split_once('/'))
+        && let Some(last) = path.rsplit('/').next().filter(|last| host.contains('.') && tokens::is_phrase(last))
+    {
+        found.add(last, Origin::Phrase);
+    }
 }
 
 /// Recognizes a path or a list of paths, which often has a generated name such as `/tmp/tmp8f3k2j9x`. The path of a

@@ -30,6 +30,7 @@ use std::{
 use warren_collections::CollectTree;
 
 pub use ferret_record::Situation;
+pub use ferret_text::tokens::MASK;
 
 pub use self::{
     aimed_step::{AimedAction, AimedStep},
@@ -46,9 +47,6 @@ pub use self::{
     trigger::{ApplicationTrigger, EventFilter, Moment, ProtocolEvent, ProtocolTrigger, name_pattern},
 };
 use crate::{Scenario, Step, Trigger};
-
-/// Replaces a secret in reports.
-pub const MASK: &str = "PASSWORD";
 
 /// The default of [`Application::quiet`].
 const QUIET: Duration = Duration::from_secs(1);

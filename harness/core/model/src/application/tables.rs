@@ -30,6 +30,9 @@ use crate::{
     values::{At, DurationText, Field, Name, names},
 };
 
+/// `MAX_ARG_STRLEN` of Linux, with pages of 4 KiB.
+const WORD_BYTES_MAX: usize = 128 << 10;
+
 const HOUR: Duration = Duration::from_secs(3_600);
 
 type Env = BTreeMap<String, At<String>>;
@@ -424,6 +427,10 @@ impl Checker<'_> {
         if words.first().is_none_or(String::is_empty) || words.iter().any(|word| word.contains('\0')) {
             let help = Some("write the program and its arguments: `[\"python3\", \"worker.py\"]`".to_owned());
             self.problems.add(span, "this command cannot run", "it has no program, or has a zero byte", help);
+        }
+        if words.iter().any(|word| word.len() >= WORD_BYTES_MAX) {
+            let help = Some("put that text into a file".to_owned());
+            self.problems.add(span, "this command cannot run", "Linux limits each argument to 128 KiB", help);
         }
         Some(settings.command(words.clone()))
     }

@@ -50,7 +50,8 @@ pub(super) async fn adopt(guard: &Guard, inspector: &Inspector, scenario: &Scena
     for publishers in &scenario.publishers {
         let Some(exchange) = publishers.exchange else { continue };
         let exchange = Name::new(&inspector.login.vhost, &scenario.exchanges[exchange].name);
-        further_uses.push(Use::Publish { exchange, key: scenario.routing_key(&publishers.routing, publishers.queue) });
+        further_uses
+            .push(Use::Publish { exchange, keys: vec![scenario.routing_key(&publishers.routing, publishers.queue)] });
     }
     for usage in further_uses {
         guard.permit(inspector, usage).await?;

@@ -36,7 +36,7 @@ pub enum Conflict {
     Refused { reason: String },
     #[error(
         "the run has no verdict, because a message that it did not publish arrived in the queue `{queue}`. Ferret \
-         stopped, and left that message in the queue, with those of the run that were not consumed yet. Stop the other \
+         stopped, and left that message in the queue, where some of the run's may be too. Stop the other \
          publisher, or connect it through AMQP_URL"
     )]
     OtherMessage { queue: String },

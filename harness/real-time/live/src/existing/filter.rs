@@ -15,11 +15,18 @@ use amq_protocol::{
         basic::{self, AMQPMethod as Basic},
         channel::AMQPMethod as Channel,
         connection::AMQPMethod as Connection,
+        exchange::AMQPMethod as Exchange,
         queue::AMQPMethod as Queue,
     },
     types::AMQPValue,
 };
-use ferret_ledger::{login::Login, mark, message::table, recording::Name, topology::QueueSpec};
+use ferret_ledger::{
+    login::Login,
+    mark,
+    message::{Properties, table},
+    recording::Name,
+    topology::QueueSpec,
+};
 use ferret_proxy::tracker::{BODY, HEADER, METHOD, RawFrame, covered_tags, put_header};
 use warren_codec::{decode_method, put_method};
 
@@ -98,6 +105,10 @@ impl Filter {
     /// Returns the use that the guard must permit before [`Self::client_sent`] gets the frame.
     pub fn usage(&mut self, frame: &[u8]) -> Option<Use> {
         let name = |name: &str| Name::new(&self.login.vhost, name);
+        if let RawFrame { kind: HEADER, payload, .. } = RawFrame::of(frame) {
+            return self.further_keys(frame, payload.get(FIXED_BYTES..)?);
+        }
+
         let last_queue = self.channels.get(&RawFrame::of(frame).channel).map_or("", |channel| &channel.last_queue);
         let removal = |queue: &str| Use::Removal(name(if queue.is_empty() { last_queue } else { queue }));
 
@@ -107,7 +118,11 @@ impl Filter {
                 if self.last_address.replace(address.clone()).as_ref() == Some(&address) {
                     return None;
                 }
-                Use::Publish { exchange: name(&address.0), key: address.1 }
+                Use::Publish { exchange: name(&address.0), keys: vec![address.1] }
+            }
+            AMQPClass::Exchange(Exchange::Bind(bind)) => Use::Route(name(bind.destination.as_str())),
+            AMQPClass::Exchange(Exchange::Declare(declare)) => {
+                Use::Route(name(table(&declare.arguments).get("alternate-exchange")?.as_str()?))
             }
             AMQPClass::Basic(Basic::Consume(consume)) => Use::Queue(name(consume.queue.as_str())),
             AMQPClass::Basic(Basic::Get(get)) => Use::Queue(name(get.queue.as_str())),
@@ -128,6 +143,20 @@ impl Filter {
             }
             _ => return None,
         })
+    }
+
+    /// Returns the use of the routing keys in the headers `CC` and `BCC` of a publish.
+    fn further_keys(&self, header: &[u8], properties: &[u8]) -> Option<Use> {
+        let properties = Properties::decode(properties);
+        let keys = Vec::from_iter(properties.keys("CC").chain(properties.keys("BCC")).map(str::to_owned));
+        if keys.is_empty() {
+            return None;
+        }
+
+        // The channel holds only the method of the publish so far.
+        let channel = self.channels.get(&RawFrame::of(header).channel).filter(|it| !it.publish.is_empty())?;
+        let AMQPClass::Basic(Basic::Publish(publish)) = method_of(&channel.publish)? else { return None };
+        Some(Use::Publish { exchange: Name::new(&self.login.vhost, publish.exchange.as_str()), keys })
     }
 
     pub fn client_sent(&mut self, frame: &[u8]) {
@@ -337,4 +366,32 @@ impl Filter {
 pub(super) fn method_of(frame: &[u8]) -> Option<AMQPClass> {
     let RawFrame { kind, payload, .. } = RawFrame::of(frame);
     if kind == METHOD { decode_method(payload).ok() } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use amq_protocol::{protocol::exchange, types::FieldTable};
+
+    use super::*;
+
+    /// Returns the exchange whose queues the guard must inspect before `method` passes.
+    fn route_of(method: Exchange) -> Option<String> {
+        let mut frame = Vec::new();
+        put_method(&mut frame, 1, &AMQPClass::Exchange(method));
+        let Use::Route(exchange) = Filter::new(&Rc::default()).usage(&frame)? else { return None };
+        Some(exchange.name.to_string())
+    }
+
+    #[test]
+    fn a_binding_to_an_exchange_and_an_alternate_exchange_are_new_routes() {
+        let bind = exchange::Bind { destination: "theirs".into(), source: "own".into(), ..Default::default() };
+        assert_eq!(route_of(Exchange::Bind(bind)).as_deref(), Some("theirs"));
+
+        let plain = exchange::Declare { exchange: "own".into(), ..Default::default() };
+        assert_eq!(route_of(Exchange::Declare(plain.clone())), None);
+
+        let mut arguments = FieldTable::default();
+        arguments.insert("alternate-exchange".into(), AMQPValue::LongString("theirs".into()));
+        assert_eq!(route_of(Exchange::Declare(exchange::Declare { arguments, ..plain })).as_deref(), Some("theirs"));
+    }
 }

@@ -38,7 +38,7 @@ pub struct Guard {
     definitions: OnceCell<Definitions>,
     /// The queues that were inspected, or that only this run knows.
     claimed: RefCell<BTreeSet<Name>>,
-    /// The run's exclusive and server-named queues. Any message in them is addressed to this run.
+    /// The run's exclusive, auto-delete and server-named queues. Any message in them is addressed to this run.
     private: RefCell<BTreeSet<Name>>,
     /// The scenario's queues that existed before the run. The built-in clients declare them passively.
     pub(super) adopted: RefCell<BTreeSet<Name>>,
@@ -63,8 +63,10 @@ pub(super) enum Use {
     Declaration(Name, QueueSpec),
     Publish {
         exchange: Name,
-        key: String,
+        keys: Vec<String>,
     },
+    /// A new route to an exchange, by a binding or as an alternate exchange. A message with any key may take it.
+    Route(Name),
 }
 
 pub(super) enum ClaimError {
@@ -156,6 +158,7 @@ impl Guard {
     pub(super) async fn permit(&self, inspector: &Inspector, usage: Use) -> Result<(), ClaimError> {
         // The run's own messages may have reached a queue by a route that the guard does not know.
         let mut may_be_own = true;
+        let mut auto_deleted = None;
         let mut open = Vec::new();
         match usage {
             Use::Queue(queue) => open.push(queue),
@@ -168,9 +171,13 @@ impl Guard {
                 let rules = self.definitions().rules(&queue, &declaration);
                 require_keeping(&queue, &rules)?;
                 open.extend(self.letter_queues(&rules));
+                auto_deleted = declaration.auto_delete.then(|| queue.clone());
                 open.push(queue);
             }
-            Use::Publish { exchange, key } => open.extend(self.definitions().destinations(&exchange, Some(&key))),
+            Use::Publish { exchange, keys } => {
+                open.extend(keys.iter().flat_map(|key| self.definitions().destinations(&exchange, Some(key))));
+            }
+            Use::Route(exchange) => open.extend(self.definitions().destinations(&exchange, None)),
         }
 
         while let Some(queue) = open.pop() {
@@ -182,6 +189,11 @@ impl Guard {
                 }
                 Err(error) => return Err(error),
             }
+        }
+
+        // A stop would delete such a queue with its consumer. Only the application can keep its messages from that.
+        if let Some(queue) = auto_deleted {
+            self.add_private(queue);
         }
         Ok(())
     }

@@ -122,6 +122,13 @@ fn a_password_with_punctuation_is_masked_as_a_whole() {
 }
 
 #[test]
+fn the_secret_of_a_webhook_is_masked_in_its_host_and_in_its_path() {
+    let hooks = [("A", "https://eo4x9k2m7q1z8w3v.hooks.invalid"), ("B", "https://hooks.invalid/in/red-fox-runs-far")];
+    let masked = secrets("command = ['a']", &hooks).mask_values(&format!("{} {}", hooks[0].1, hooks[1].1));
+    assert_eq!(masked, "https://PASSWORD.hooks.invalid https://hooks.invalid/in/PASSWORD");
+}
+
+#[test]
 fn a_token_among_the_arguments_is_masked() {
     let secrets = secrets("command = ['a', '--who=x7Kq92pLm4', 'order12345']", &[]);
     assert_eq!(secrets.mask_values("x7Kq92pLm4 order12345"), "PASSWORD order12345");
