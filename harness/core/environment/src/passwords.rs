@@ -45,6 +45,8 @@ pub use self::{
 
 /// Each replacement reads the whole line, and an error shows only a few hundred bytes of it.
 const PASSWORDS_MAX: usize = 100;
+/// The keys of `[repro]` whose values are Ferret's own hashes.
+const HASH_KEYS: [&str; 4] = ["trace", "build", "programs", "text-hash"];
 const QUOTES: [char; 2] = ['"', '\''];
 const QUOTING: [char; 3] = ['"', '\'', '\\'];
 
@@ -104,6 +106,11 @@ pub fn mask_scenario_line(line: &str) -> String {
     }
 
     let masked = mask_scenario_patterns(&masked);
+    let key = line.split_once(" = ").and_then(|(before, _)| before.split_whitespace().last());
+    if key.is_some_and(|key| HASH_KEYS.contains(&key)) {
+        return masked;
+    }
+
     let passwords = tokens::secrets_of_line(&masked).into_iter().filter(|secret| tokens::is_password(secret));
     let masked = passwords.take(PASSWORDS_MAX).fold(masked.clone(), |text, password| text.replace(password, MASK));
     with_masks(&masked, tokens::find(&masked, Content::Settings))
