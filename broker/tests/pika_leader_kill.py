@@ -101,10 +101,11 @@ class Cluster:
     def tail(self, node):
         return "\n".join(self.plain_log(node).splitlines()[-15:])
 
-    def connect(self, node):
+    def connect(self, node, heartbeat=20):
         return pika.BlockingConnection(
             pika.ConnectionParameters(
-                "127.0.0.1", self.client_port[node], heartbeat=20, blocked_connection_timeout=30, socket_timeout=5
+                "127.0.0.1", self.client_port[node], heartbeat=heartbeat, blocked_connection_timeout=30,
+                socket_timeout=5,
             )
         )
 

@@ -155,7 +155,7 @@ def check_exclusive(cluster):
 
 def check_paused(cluster):
     """A node that stood still, as a virtual machine does that is moved, sends the clients away whose queues are gone."""
-    connection, other = cluster.connect("n3"), cluster.connect("n3")
+    connection, other = cluster.connect("n3", heartbeat=0), cluster.connect("n3", heartbeat=0)
     channel = connection.channel()
     queue = channel.queue_declare("", exclusive=True).method.queue
     channel.queue_bind(queue, "amq.topic", "news")
