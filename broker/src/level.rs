@@ -48,6 +48,6 @@ pub(crate) const QUORUM_DEFAULTS: u32 = 6;
 /// A stored message can have a header that marks its `x-death` as a client's: older nodes would deliver that header.
 pub(crate) const REPUBLISHED: u32 = 6;
 
-/// The feature level of this build. When you raise it, make sure that `harness/tools/upgrades` has a release without
+/// The feature level of this build. When you raise it, make sure that `harness/upgrades` has a release without
 /// the new level.
 pub(crate) const CURRENT: u32 = HIBERNATION;

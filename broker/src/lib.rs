@@ -10,7 +10,6 @@ mod planted;
 pub mod amqp;
 mod budget;
 pub mod cluster;
-mod compat;
 mod connection_limits;
 mod format;
 mod level;
@@ -26,16 +25,12 @@ pub mod routing;
 pub mod session;
 pub mod storage;
 
-pub use warren_types::text;
+pub use warren_protocol::text;
 
-/// Items that only Warren's program and Ferret's crates use. This module is not a stable interface.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        management::DefinitionsError,
-        process::launch::{Launch, LaunchError, TlsListener},
-    };
-}
+pub use crate::{
+    management::DefinitionsError,
+    process::launch::{Launch, LaunchError, TlsListener},
+};
 
 /// The RabbitMQ version whose protocol, HTTP API and definitions format Warren implements.
 pub(crate) const RABBITMQ_VERSION: &str = "3.10.8";

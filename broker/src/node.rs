@@ -9,8 +9,6 @@ use std::{
     time::Duration,
 };
 
-use warren_collections::CollectTree;
-
 pub use crate::management::{Definitions, Inventory};
 use crate::{
     amqp::{self, AmqpConfig, Server},
@@ -193,14 +191,6 @@ fn founders_mismatch_advice(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) 
     }
 }
 
-/// Runs a node until a fatal error occurs.
-///
-/// # Errors
-/// Returns the fatal error after emitting [`Observation::Fatal`]. Never returns `Ok`.
-pub async fn run<P: Platform>(platform: P, config: Config) -> Result<Infallible, NodeError> {
-    run_until(platform, config, std::future::pending()).await
-}
-
 /// Runs a node until `stop` completes, and returns the output of `stop`. Before returning, the node transfers
 /// leadership of its queues and notifies its clients.
 ///
@@ -364,8 +354,8 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     );
     wal.record_incarnation(start.incarnation).await?;
     let is_established = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
-    let named: BTreeSet<NodeId> = config.founders.iter().copied().collect_set();
-    let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect_set();
+    let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
+    let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
     // A node that took part in the bootstrap has recorded all other founders.
     let knows_all = wal.home().is_some_and(|home| home.original);
     let omits_known_founder = wal.known().keys().any(|founder| !named.contains(founder));

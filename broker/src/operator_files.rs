@@ -8,7 +8,7 @@ use std::{
 };
 
 use warren::{
-    internal::DefinitionsError,
+    DefinitionsError,
     text::{NotText, decode},
 };
 
@@ -18,7 +18,7 @@ pub(crate) enum FileError {
     Read { contents: &'static str, file: PathBuf, error: io::Error },
     #[error("cannot write {}: {error}", file.display())]
     Write { file: PathBuf, error: io::Error },
-    #[error("{}: {error}; {}", file.display(), error.help(Some(file)))]
+    #[error("{}: {error}", file.display())]
     NotText { file: PathBuf, error: NotText },
     #[error("{}: {error}", file.display())]
     Definitions { file: PathBuf, error: DefinitionsError },
@@ -29,7 +29,7 @@ pub(crate) fn read_text(contents: &'static str, file: &Path) -> Result<String, F
     #[expect(clippy::disallowed_methods, reason = "an operator's file, read before there is a node")]
     let bytes = fs::read(file);
     let bytes = bytes.map_err(|error| FileError::Read { contents, file: file.to_owned(), error })?;
-    decode(bytes).map_err(|error| FileError::NotText { file: file.to_owned(), error })
+    decode(&bytes).map_err(|error| FileError::NotText { file: file.to_owned(), error })
 }
 
 /// Writes a file that only its owner can read, because an export holds password hashes.

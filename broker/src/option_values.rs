@@ -29,7 +29,7 @@ pub(crate) fn node_id(text: &str) -> Result<NodeId, InvalidValue> {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, InvalidValue> {
-    warren_types::quantity::duration(text).map_err(|_| InvalidValue::Duration)
+    warren_protocol::quantity::duration(text).map_err(|_| InvalidValue::Duration)
 }
 
 pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use warren::{
+    Launch, LaunchError, TlsListener,
     amqp::CertificateName,
-    internal::{Launch, LaunchError, TlsListener},
     node::{Config, Definitions, Http},
     platform::{
         NodeId,
@@ -87,7 +87,7 @@ pub(crate) fn run(arguments: Serve) -> Result<(), ServeError> {
         );
     }
     let launch = Launch { config, data_folder: arguments.data, tls_listeners, secret: Some(secret) };
-    Ok(launch.run_as_program(process::stop_signal())?)
+    Ok(launch.run(process::stop_signal())?)
 }
 
 /// Reads the `--definitions` file and logs any skipped entries.

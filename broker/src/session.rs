@@ -75,7 +75,7 @@ impl Sessions {
     }
 
     /// The number of the last operation applied for `session`; `None` when it is not its node's current session.
-    pub fn applied(&self, session: Session) -> Option<u64> {
+    pub(crate) fn applied(&self, session: Session) -> Option<u64> {
         self.current
             .get(&session.node)
             .filter(|progress| progress.incarnation == session.incarnation)
@@ -83,7 +83,7 @@ impl Sessions {
     }
 
     /// The current session of `node`, if it ever had one.
-    pub fn current(&self, node: NodeId) -> Option<Session> {
+    pub(crate) fn current(&self, node: NodeId) -> Option<Session> {
         self.current.get(&node).map(|progress| Session { node, incarnation: progress.incarnation })
     }
 

@@ -4,7 +4,7 @@
 use std::hint::black_box;
 
 use divan::{Bencher, counter::ItemsCount};
-use ferret_check::{CheckConfig, Invariant, fifo, internal::check, sample};
+use ferret_check::{CheckConfig, Invariant, check, fifo, sample};
 use ferret_events::{
     ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, PublishOutcome, QueueId,
     Settle,

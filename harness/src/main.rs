@@ -1,8 +1,9 @@
 //! The entry point of the `ferret` binary.
 
+mod allocator;
+
 use std::process::ExitCode;
 
-use ferret::cli;
 use include_dir::{Dir, DirEntry, include_dir};
 
 /// The built-in scenarios. They are embedded here so that editing a scenario does not recompile the library.
@@ -23,8 +24,8 @@ static FOLDERS: [&[DirEntry<'_>]; SCENARIOS.entries().len()] = {
 };
 
 fn main() -> ExitCode {
-    cli::register_memory_release(ferret_allocator::release_free_memory);
-    cli::run_program(FOLDERS.into_iter().flatten().flat_map(text_files).collect())
+    ferret_cli::register_memory_release(allocator::release_free_memory);
+    ferret_cli::run_program(FOLDERS.into_iter().flatten().flat_map(text_files).collect())
 }
 
 /// Returns the path and content of every text file at or below `entry`.

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::{Fate, MessageLedger, RunRecord, Verdict};
+use ferret_record::{Fate, MessageLedger, RunResult, Verdict};
 
 use crate::quantity::{count, duration};
 
 /// Returns `None` for the record of an earlier version, and for a run without a publish.
-pub(crate) fn of_run(run: &RunRecord) -> Option<&MessageLedger> {
+pub(crate) fn of_run(run: &RunResult) -> Option<&MessageLedger> {
     run.figures.as_ref()?.account.as_ref().filter(|account| account.publishes > 0)
 }
 
 /// Returns "1,543 confirmed: 1,543 acked, none lost. Longest outage 6.2 s", for all of `runs` together.
-pub fn account_summary(runs: &[&RunRecord]) -> Option<String> {
+pub fn account_summary(runs: &[&RunResult]) -> Option<String> {
     let mut published: BTreeMap<Fate, u64> = BTreeMap::new();
     let mut confirmed: BTreeMap<Fate, u64> = BTreeMap::new();
     let mut letters: BTreeMap<Fate, u64> = BTreeMap::new();
@@ -52,7 +52,7 @@ pub fn account_summary(runs: &[&RunRecord]) -> Option<String> {
 }
 
 /// Returns the thresholds that a run has met, such as "confirm.p99 is 12.0ms (limit < 400ms)".
-pub(crate) fn met_thresholds(run: &RunRecord) -> Vec<String> {
+pub(crate) fn met_thresholds(run: &RunResult) -> Vec<String> {
     let met = run.thresholds.iter().filter(|threshold| threshold.held);
     met.filter_map(|it| Some(format!("{} is {} (limit {})", it.name, it.measured.as_ref()?, it.limit))).collect()
 }
@@ -103,7 +103,7 @@ fn short_label(fate: Fate) -> &'static str {
     }
 }
 
-fn longest_outage(runs: &[&RunRecord]) -> Option<String> {
+fn longest_outage(runs: &[&RunResult]) -> Option<String> {
     let measured = runs.iter().filter(|run| run.latency.confirm.is_some() || run.latency.unavailable_max_ns > 0);
     let longest = measured.map(|run| run.latency.unavailable_max_ns).max()?;
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use ferret_record::{Passage, RunRecord, ScenarioWarning, compat::parse_passage};
+use ferret_record::{Passage, RunResult, ScenarioWarning};
 
 use crate::{
     GateRecord, Verdict,
@@ -23,7 +23,7 @@ const MESSAGE_CHARACTERS_MAX: usize = 1_000;
 ///
 /// There is one `::error` per scenario and kind of failure, at the line of the failed expectation. One `::error` per
 /// failed gate check follows, and then one `::warning` per scenario and warning.
-pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> String {
+pub fn render_annotations(runs: &[RunResult], gate: Option<&GateRecord>) -> String {
     let mut lines = Vec::new();
     let mut seen: Vec<(&str, Verdict, u32)> = Vec::new();
     for run in runs.iter().filter(|run| run.verdict() != Verdict::Pass) {
@@ -47,12 +47,7 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
         for check in gate.checks.iter().filter(|check| check.verdict != Verdict::Pass) {
             let replay = check.replay.as_ref().map(|replay| format!("\nReplay: {replay}")).unwrap_or_default();
             let title = format!("{}: {}", check.verdict.word(), check.name);
-            lines.push(error(
-                &gate.policy,
-                check.line,
-                &title,
-                &with_replay(&[parse_passage(&check.finding)], &replay),
-            ));
+            lines.push(error(&gate.policy, check.line, &title, &with_replay(&[check.finding.clone().into()], &replay)));
         }
     }
     let warnings = ScenarioWarning::all(runs).iter().map(warning).collect();
@@ -106,7 +101,7 @@ pub fn render_file_errors(errors: &[FileError]) -> String {
 }
 
 /// The scenario line to annotate: the step without effect, the crossed threshold, or else the scenario's name.
-fn line_of(run: &RunRecord) -> u32 {
+fn line_of(run: &RunResult) -> u32 {
     let missed = || run.faults.iter().find(|fault| !fault.bit && !fault.may_miss)?.written_at();
     let crossed = || {
         let threshold = run.thresholds.iter().find(|threshold| !threshold.held)?;

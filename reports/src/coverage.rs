@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::{FunctionCoverage, ModuleCoverage, RunRecord};
+use ferret_record::{FunctionCoverage, ModuleCoverage, RunResult};
 
 /// A number of functions, and how many of them were called.
 #[derive(Clone, Copy, Default)]
@@ -31,10 +31,10 @@ impl Reach {
 }
 
 /// Returns the coverage of each version of RabbitMQ on which a run has measured it.
-pub(crate) fn by_broker(runs: &[&RunRecord]) -> BTreeMap<String, FunctionCoverage> {
+pub(crate) fn by_broker(runs: &[&RunResult]) -> BTreeMap<String, FunctionCoverage> {
     let mut merged: BTreeMap<String, FunctionCoverage> = BTreeMap::new();
     for run in runs {
-        if let Some((broker, coverage)) = run.selected_rabbitmq.as_ref().zip(run.coverage.as_ref()) {
+        if let Some((broker, coverage)) = run.scenario.rabbitmq().zip(run.coverage.as_ref()) {
             merged.entry(broker.clone()).or_default().merge(coverage);
         }
     }

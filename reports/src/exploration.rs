@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::Remedy;
+use ferret_record::{Passage, Remedy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Verdict, quantity::plural};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ExplorationRecord {
     pub scenario: String,
     /// The broker of a live exploration. Absent in the simulation.
@@ -43,7 +42,6 @@ pub struct ExplorationRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_notes: Vec<String>,
     /// The entries of `ignore-data` that would accept the differences of all points.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_lines: Vec<ferret_record::DataLine>,
     /// The warnings of the run without faults, and then those that faults added.
@@ -83,7 +81,6 @@ pub struct FailurePoint {
 
 /// A row of the matrix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RowDetails {
     /// The `event` of the row's points.
     pub event: String,
@@ -95,7 +92,6 @@ pub struct RowDetails {
 
 /// The parts of the row of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RequestRow {
     /// The process and its work, such as "api in POST /orders".
     pub work: String,
@@ -120,7 +116,6 @@ pub struct FailureCause {
 
 /// A summary of the stacks in the first run of a cause.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct CauseStacks {
     /// An index into [`ExplorationRecord::points`].
     pub point: usize,
@@ -128,12 +123,10 @@ pub struct CauseStacks {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct CauseDetails {
     /// An index into [`ExplorationRecord::points`].
     pub point: usize,
     /// The name of the cause's remedy.
-    #[doc(hidden)]
     pub remedy: Option<Remedy>,
     /// One sentence each, such as a refusal by the broker or the last error of a process.
     pub observations: Vec<String>,
@@ -144,7 +137,6 @@ pub struct CauseDetails {
 
 /// A planned run that was not made, or was interrupted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SkippedPoint {
     pub event: String,
     pub fault: String,
@@ -152,14 +144,14 @@ pub struct SkippedPoint {
 
 /// A warning that one or more runs have in the same words.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ExplorationWarning {
     /// The finding, such as `app-crashes`.
     pub name: String,
     /// "If the broker cancels the consumer as billing receives a message, a process failed (app-crashes)."
     pub sentence: String,
     /// The finding's explanation in the first run that has it. It can end with the output of a process.
-    pub explanation: String,
+    #[schemars(with = "String")]
+    pub explanation: Passage,
     /// The usual fix, which the explanation also has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
@@ -173,23 +165,19 @@ pub struct ExplorationWarning {
 
 impl ExplorationRecord {
     /// Returns the lines that summarise the stacks of a cause, if it has any.
-    #[doc(hidden)]
     pub fn stack_lines(&self, cause: &FailureCause) -> &[String] {
         self.stacks.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.lines)
     }
 
-    #[doc(hidden)]
     pub fn observations(&self, cause: &FailureCause) -> &[String] {
         self.cause_details.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.observations)
     }
 
-    #[doc(hidden)]
     pub fn next_step_of(&self, cause: &FailureCause) -> Option<&str> {
         self.cause_details.iter().find(|it| cause.points.first() == Some(&it.point))?.next_step.as_deref()
     }
 
     /// Returns "app-crashes at 12 points, app-repeats at 1 point; normal under faults".
-    #[doc(hidden)]
     pub fn describe_notes(&self) -> Option<String> {
         let mut notes = self.data_notes.clone();
         let counts = self.notes.iter().map(|(name, points)| format!("{name} at {}", plural(*points as usize, "point")));
@@ -200,15 +188,9 @@ impl ExplorationRecord {
     }
 
     /// Returns the events, in the order of their first points.
-    pub fn rows(&self) -> Vec<&str> {
+    pub(crate) fn rows(&self) -> Vec<&str> {
         let skipped = self.skipped_points.iter().map(|point| point.event.as_str());
         distinct(self.points.iter().map(|point| point.event.as_str()).chain(skipped))
-    }
-
-    /// Returns the run that stands for a cell of the matrix: the worst failure, or else a pass, or else any.
-    pub fn cell(&self, event: &str, fault: &str) -> Option<&FailurePoint> {
-        let points = self.points.iter().rev().filter(|point| point.event == event && point.fault == fault);
-        points.max_by_key(|point| (!matches!(point.verdict, Verdict::Vacuous | Verdict::Incomplete), point.verdict))
     }
 }
 

@@ -1,7 +1,6 @@
 //! The headline and the reasons of a run's verdict, which all report formats share.
 
-use ferret_record::{InvariantResult, Passage, RunRecord, violated};
-use warren_collections::SharedSort;
+use ferret_record::{InvariantResult, Passage, RunResult, violated};
 
 use crate::{
     InvariantVerdict, SkippedRuns, Verdict, account,
@@ -9,7 +8,7 @@ use crate::{
 };
 
 /// The summary that follows the verdict. That of a pass begins with the account and the thresholds.
-pub(crate) fn headline(run: &RunRecord) -> String {
+pub(crate) fn headline(run: &RunResult) -> String {
     let found = match run.warnings().count() {
         0 => summary(run),
         warnings => format!("{}; {}", summary(run), plural(warnings, "warning")),
@@ -21,26 +20,26 @@ pub(crate) fn headline(run: &RunRecord) -> String {
 }
 
 /// Describes notable events that are not violations: lock overlaps and consumer timeouts. `None` if there were none.
-pub fn remarks(run: &RunRecord) -> Option<String> {
+pub fn remarks(run: &RunResult) -> Option<String> {
     let remarks: Vec<String> = lock_overlaps(run).into_iter().chain(timeouts(run)).collect();
     (!remarks.is_empty()).then(|| remarks.join("; "))
 }
 
 /// Describes the channels that the broker closed because of a consumer timeout.
-fn timeouts(run: &RunRecord) -> Option<String> {
+fn timeouts(run: &RunResult) -> Option<String> {
     let closed = occurrences(run, "consumer-timeout")?;
     Some(format!("{} closed by the consumer timeout", plural(closed, "channel")))
 }
 
 /// How often a `sometimes` condition occurred; `None` if it never did.
-fn occurrences(run: &RunRecord, what: &str) -> Option<usize> {
+fn occurrences(run: &RunResult, what: &str) -> Option<usize> {
     let count = run.sometimes.iter().find(|result| result.name == what && result.count > 0)?.count;
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 /// Describes how often several clients believed that they held the lock at once. A queue cannot prevent this, so it is
 /// not a violation. `None` if it never happened.
-pub fn lock_overlaps(run: &RunRecord) -> Option<String> {
+pub fn lock_overlaps(run: &RunResult) -> Option<String> {
     let overlaps = plural(occurrences(run, "lock-overlap")?, "overlap");
     let holds = |result: &InvariantResult| result.name == "lock" && result.verdict() == InvariantVerdict::Holds;
     Some(match run.invariants.iter().any(holds) {
@@ -49,7 +48,7 @@ pub fn lock_overlaps(run: &RunRecord) -> Option<String> {
     })
 }
 
-fn summary(run: &RunRecord) -> String {
+fn summary(run: &RunResult) -> String {
     match run.verdict() {
         Verdict::Pass => {
             let violated = names_with(run, InvariantVerdict::Violated);
@@ -107,7 +106,7 @@ fn summary(run: &RunRecord) -> String {
 }
 
 /// The reasons for the verdict, the most important first. Never empty.
-pub(crate) fn reasons(run: &RunRecord) -> Vec<Passage> {
+pub(crate) fn reasons(run: &RunResult) -> Vec<Passage> {
     let stated = run.reason_passages();
     if !stated.is_empty() {
         return stated;
@@ -145,7 +144,7 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<Passage> {
 }
 
 /// The reasons for a format that also lists the explanations. Output that an explanation quotes is left out.
-pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
+pub(crate) fn brief_reasons(run: &RunResult) -> Vec<String> {
     reasons(run).into_iter().map(|reason| reason.prose).collect()
 }
 
@@ -153,7 +152,7 @@ pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
 pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResult> {
     let mut others: Vec<&InvariantResult> =
         invariants.iter().filter(|invariant| invariant.verdict() != InvariantVerdict::Violated).collect();
-    others.shared_sort_by_key(|invariant| {
+    others.sort_by_key(|invariant| {
         let rank = match invariant.verdict() {
             InvariantVerdict::Violated | InvariantVerdict::Undecided => 1,
             InvariantVerdict::NotRecoverable => 2,
@@ -168,12 +167,12 @@ pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResul
 }
 
 /// The headline of a sweep, such as "Pass: all 12 runs".
-pub(crate) fn overall(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
+pub(crate) fn overall(runs: &[&RunResult], unmade: &SkippedRuns, verdict: Verdict) -> String {
     tally(runs, unmade, verdict, &format!("{}: ", verdict.word()))
 }
 
 /// Counts the runs that pass. `label` precedes a count that would not show the verdict.
-pub(crate) fn tally(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict, label: &str) -> String {
+pub(crate) fn tally(runs: &[&RunResult], unmade: &SkippedRuns, verdict: Verdict, label: &str) -> String {
     let passed = runs.iter().filter(|run| run.verdict() == Verdict::Pass).count();
     match (passed, runs.len()) {
         (passed, executed) if !unmade.runs.is_empty() => {
@@ -194,7 +193,7 @@ pub(crate) fn tally(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict,
     }
 }
 
-fn vacuous(run: &RunRecord) -> String {
+fn vacuous(run: &RunResult) -> String {
     let mut found = Vec::new();
     let missed = run.faults.iter().filter(|fault| !fault.bit && !fault.may_miss).count();
     if missed > 0 {
@@ -217,7 +216,7 @@ fn vacuous(run: &RunRecord) -> String {
     if found.is_empty() { "the run proves nothing".to_owned() } else { found.join("; ") }
 }
 
-fn fault_clause(run: &RunRecord) -> String {
+fn fault_clause(run: &RunResult) -> String {
     match run.faults.iter().filter(|fault| fault.bit).count() {
         0 => "without any fault".to_owned(),
         effective => format!("under {}", plural(effective, "fault")),
@@ -228,7 +227,7 @@ fn explanation(invariant: &InvariantResult) -> Option<Passage> {
     Some(invariant.details()?.after(&format!("{}: ", invariant.name)))
 }
 
-fn names_with(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {
+fn names_with(run: &RunResult, verdict: InvariantVerdict) -> Vec<&str> {
     by_severity(&run.invariants).into_iter().filter(|i| i.verdict() == verdict).map(|i| i.name.as_str()).collect()
 }
 
@@ -238,10 +237,10 @@ fn verb<'a>(n: usize, singular: &'a str, plural: &'a str) -> &'a str {
 
 /// Says which of the runs had RabbitMQ nodes, such as `on RabbitMQ 4.2.5, in virtual time, with Khepri`. `None` if
 /// none had.
-pub fn simulated_brokers(runs: &[RunRecord]) -> Option<String> {
-    let mut brokers: Vec<String> = runs.iter().filter_map(RunRecord::simulated_rabbitmq).collect();
+pub fn simulated_brokers(runs: &[RunResult]) -> Option<String> {
+    let mut brokers: Vec<String> = runs.iter().filter_map(RunResult::simulated_rabbitmq).collect();
     let share = if brokers.len() < runs.len() { format!("{} of them ", brokers.len()) } else { String::new() };
-    brokers.shared_sort();
+    brokers.sort();
     brokers.dedup();
     if brokers.is_empty() {
         return None;
@@ -249,7 +248,7 @@ pub fn simulated_brokers(runs: &[RunRecord]) -> Option<String> {
 
     let mut text = format!("{share}on {}, in virtual time", brokers.join(" and "));
     let mut stores: Vec<String> = runs.iter().filter_map(|run| run.cluster.as_ref()?.stores()).collect();
-    stores.shared_sort();
+    stores.sort();
     stores.dedup();
     if !stores.is_empty() {
         text += &format!(", with {}", stores.join(" or "));

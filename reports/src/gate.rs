@@ -32,7 +32,7 @@ impl GateRecord {
     /// Returns the changes that are unlikely to be chance. Any code change moves the metrics of single seeds.
     ///
     /// The largest change is always included. So are suspected regressions, if the comparison did not pass.
-    pub fn significant_moves(&self) -> Vec<MetricMove> {
+    pub(crate) fn significant_moves(&self) -> Vec<MetricMove> {
         const SURE_PERCENT_MIN: f64 = 99.9;
         let undecided = self.checks.iter().any(|it| it.name == "baseline" && it.verdict != Verdict::Pass);
         let largest = self.moves.iter().position(|it| it.worst_seed.is_some()).unwrap_or(0);

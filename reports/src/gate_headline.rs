@@ -1,6 +1,6 @@
 //! The first lines of a gate's result in every format: the damage, and the accepted known bugs.
 
-use ferret_record::{RunRecord, WitnessKind};
+use ferret_record::{RunResult, WitnessKind};
 
 use crate::{
     GateCheck, GateRecord, MetricMove, Verdict, against::EXISTING_CHECK, escape::clip, quantity::list,
@@ -12,13 +12,13 @@ pub const KNOWN_BUG_CHECK: &str = "known bug ";
 const CHARACTERS_MAX: usize = 240;
 
 /// Returns the damage for which the gate fails, or the summary of its table. `None` if it has neither.
-pub fn gate_headline(gate: &GateRecord, runs: &[&RunRecord], table: Option<&QueueTable>) -> Option<String> {
+pub fn gate_headline(gate: &GateRecord, runs: &[&RunResult], table: Option<&QueueTable>) -> Option<String> {
     let sentences = headline_sentences(gate, runs, table);
     (!sentences.is_empty()).then(|| sentences.join(". "))
 }
 
 /// Returns the sentences of [`gate_headline`], without their full stops.
-pub(crate) fn headline_sentences(gate: &GateRecord, runs: &[&RunRecord], table: Option<&QueueTable>) -> Vec<String> {
+pub(crate) fn headline_sentences(gate: &GateRecord, runs: &[&RunResult], table: Option<&QueueTable>) -> Vec<String> {
     let Some(table) = table else { return Vec::from_iter(damage(gate, runs)) };
     let mut sentences = match gate.verdict {
         Verdict::Pass => table.summary_of_pass(),
@@ -38,7 +38,7 @@ pub fn listed_moves(gate: &GateRecord, table: Option<&QueueTable>) -> Vec<Metric
 }
 
 /// Returns `None` if the gate passes, or fails only for what it could not test.
-fn damage(gate: &GateRecord, runs: &[&RunRecord]) -> Option<String> {
+fn damage(gate: &GateRecord, runs: &[&RunResult]) -> Option<String> {
     if !matches!(gate.verdict, Verdict::Violated | Verdict::Threshold | Verdict::Regression) {
         return None;
     }
@@ -49,7 +49,7 @@ fn damage(gate: &GateRecord, runs: &[&RunRecord]) -> Option<String> {
     Some(clip(damage.lines().next()?, CHARACTERS_MAX))
 }
 
-fn of_run(run: &RunRecord) -> Option<String> {
+fn of_run(run: &RunResult) -> Option<String> {
     let is_reason = |name: &str| run.reasons().iter().any(|reason| reason.reports_violation_of(name));
     let Some(result) = run.violated().find(|result| is_reason(&result.name)) else {
         return Some(format!("{} in {}", run.first_reason()?, run.scenario.name));

@@ -1,7 +1,6 @@
 //! The measurements of `ferret load`.
 
 use serde::{Deserialize, Serialize};
-use warren_collections::SharedSort;
 
 use crate::{
     Quantiles,
@@ -161,7 +160,7 @@ impl LoadMetric {
     /// The median over a broker's rounds; `None` if the metric was not measured.
     pub fn median(&self, broker: &LoadedBroker) -> Option<f64> {
         let mut values: Vec<f64> = broker.turns.iter().filter_map(self.of).collect();
-        values.shared_sort_by(f64::total_cmp);
+        values.sort_by(f64::total_cmp);
         let middle = values.len() / 2;
         match values.len() {
             0 => None,

@@ -17,7 +17,7 @@ pub enum PointOutcome {
 }
 
 impl PointOutcome {
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::NotRun => "not run",
             Self::NoEffect => "untested",
@@ -41,7 +41,6 @@ impl PointOutcome {
 }
 
 /// The planned runs with one event and one fault.
-#[non_exhaustive]
 pub struct MatrixCell<'a> {
     pub outcome: PointOutcome,
     /// The first run with that outcome. `None` if no run was made.
@@ -68,7 +67,6 @@ pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A
 
 /// The number of points with each outcome.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct PointCounts {
     pub not_run: usize,
     pub no_effect: usize,
@@ -96,20 +94,17 @@ impl ExplorationRecord {
     }
 
     /// Returns the warnings that the run without faults does not have.
-    #[doc(hidden)]
     pub fn warnings_under_faults(&self) -> impl Iterator<Item = &ExplorationWarning> {
         self.warnings.iter().filter(|warning| !warning.without_faults)
     }
 
     /// Returns whether the runs of `cause` are undecided, and so have not failed.
-    #[doc(hidden)]
     pub fn is_undecided(&self, cause: &FailureCause) -> bool {
         let mut points = cause.points.iter().filter_map(|index| self.points.get(*index));
         points.all(|point| point.verdict == Verdict::Undecided)
     }
 
     /// Counts the points of a cause, and names their faults: "3 points (reset, kill before)".
-    #[doc(hidden)]
     pub fn describe_points(&self, cause: &FailureCause) -> String {
         let mut faults = Vec::new();
         for point in cause.points.iter().filter_map(|index| self.points.get(*index)) {
@@ -141,8 +136,7 @@ impl ExplorationRecord {
     }
 
     /// Returns `None` if no run was planned for the cell.
-    #[doc(hidden)]
-    pub fn summarize_cell(&self, event: &str, fault: &str) -> Option<MatrixCell<'_>> {
+    pub(crate) fn summarize_cell(&self, event: &str, fault: &str) -> Option<MatrixCell<'_>> {
         // A run whose fault had no effect still shows its warning.
         let shown = |index| match self.warnings_at(index).next() {
             Some(_) => self.outcome(index).max(PointOutcome::Warned),
@@ -158,7 +152,6 @@ impl ExplorationRecord {
         Some(MatrixCell { outcome, point, matching, planned: runs.len() })
     }
 
-    #[doc(hidden)]
     pub fn counts(&self) -> PointCounts {
         let mut counts = PointCounts { not_run: self.skipped as usize, ..PointCounts::default() };
         for point in 0..self.points.len() {
@@ -176,7 +169,6 @@ impl ExplorationRecord {
     }
 
     /// Returns the clauses that follow a count of tested points: "; 2 passed with a warning; 37 more not run".
-    #[doc(hidden)]
     pub fn qualifications(&self) -> String {
         let counts = self.counts();
         let clauses = [

@@ -6,8 +6,7 @@ pub(crate) use ferret_record::{grouped as count, size, took as duration};
 pub(crate) fn plural(n: usize, singular: &str) -> String {
     match n {
         0 => format!("no {singular}s"),
-        1 => format!("1 {singular}"),
-        n => format!("{} {singular}s", count(n as u64)),
+        n => ferret_record::counted(n as u64, singular),
     }
 }
 

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::{FindingName, InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Severity};
-use warren_collections::{CollectTree, set_of};
+use ferret_record::{FindingName, InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunResult, Severity};
 
 use crate::coverage::{Reach, by_broker};
 
 /// Returns a name such as `RabbitMQ 4.2.5, in virtual time`. Simulated Warren has the version of Ferret.
-pub(crate) fn broker(run: &RunRecord) -> String {
+pub(crate) fn broker(run: &RunResult) -> String {
     run.broker_label().unwrap_or_else(|| "Warren, simulated".to_owned())
 }
 
 /// Returns the invariants that none of the runs has checked. A finding about an application is not one of them.
-pub(crate) fn unchecked<'a>(runs: &[&'a RunRecord]) -> Vec<&'a str> {
-    let mut names = set_of(REPLICATION_INVARIANTS);
+pub(crate) fn unchecked<'a>(runs: &[&'a RunResult]) -> Vec<&'a str> {
+    let mut names = BTreeSet::from_iter(REPLICATION_INVARIANTS);
     let mut checked = BTreeSet::new();
     for result in runs.iter().flat_map(|run| &run.invariants) {
         if result.verdict() != InvariantVerdict::Vacuous {
@@ -28,7 +27,7 @@ pub(crate) fn unchecked<'a>(runs: &[&'a RunRecord]) -> Vec<&'a str> {
 }
 
 /// Returns whether the run lacks the thing that the invariant is about. No broker could have violated it.
-pub fn cannot_apply(run: &RunRecord, invariant: &str) -> bool {
+pub fn cannot_apply(run: &RunResult, invariant: &str) -> bool {
     let timeline = &run.timeline;
     match invariant {
         "lock" => timeline.clients.iter().all(|client| client.role != "locker"),
@@ -44,8 +43,8 @@ fn is_of_broker(result: &InvariantResult) -> bool {
 }
 
 /// Names the brokers of the runs, the invariants that no run has checked, and any coverage. `None` without runs.
-pub fn scope(runs: &[&RunRecord]) -> Option<String> {
-    let brokers: BTreeSet<String> = runs.iter().map(|run| broker(run)).collect_set();
+pub fn scope(runs: &[&RunResult]) -> Option<String> {
+    let brokers: BTreeSet<String> = runs.iter().map(|run| broker(run)).collect();
     if brokers.is_empty() {
         return None;
     }

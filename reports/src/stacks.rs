@@ -1,6 +1,6 @@
 //! Summarises the stacks of a failed run in a few lines, for the terminal and for the first screen of a page.
 
-use ferret_record::{FrameOrigin, ProcessStacks, RunRecord, Stack, StackFrame};
+use ferret_record::{FrameOrigin, ProcessStacks, RunResult, Stack, StackFrame};
 
 use crate::quantity::{instant, plural};
 
@@ -12,7 +12,7 @@ const STACKS_AT_END: usize = 4;
 const CALLERS_SHOWN: usize = 2;
 
 /// Returns a heading for each of the most relevant processes, followed by indented lines about its stacks.
-pub fn summarize_stacks(run: &RunRecord, stacks: &[ProcessStacks]) -> Vec<String> {
+pub fn summarize_stacks(run: &RunResult, stacks: &[ProcessStacks]) -> Vec<String> {
     let (mut at_faults, at_end): (Vec<&ProcessStacks>, Vec<&ProcessStacks>) =
         stacks.iter().partition(|process| process.fault.is_some());
     at_faults.dedup_by_key(|process| process.fault);
@@ -30,7 +30,7 @@ pub fn summarize_stacks(run: &RunRecord, stacks: &[ProcessStacks]) -> Vec<String
 }
 
 /// Names the instant: "at the failure point", "at step 2" or "at the end".
-pub(crate) fn occasion(run: &RunRecord, process: &ProcessStacks) -> String {
+pub(crate) fn occasion(run: &RunResult, process: &ProcessStacks) -> String {
     match process.fault.and_then(|fault| run.faults.get(fault as usize)) {
         Some(_) if run.faults.len() == 1 => "at the failure point".to_owned(),
         Some(fault) => format!("at step {}", fault.step),

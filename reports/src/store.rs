@@ -1,7 +1,5 @@
 //! The input of the `ferret serve` pages. These types hold a subset of each record, because a store can have thousands.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
 
 use crate::run_failure::RunFailure;
@@ -23,51 +21,11 @@ pub struct StoredInvocation {
     pub request: String,
     /// The gate's policy, if it was a gate.
     pub gate: Option<String>,
+    /// The checks of the gate.
+    pub checks: Vec<GateCheck>,
     pub runs: Vec<StoredRun>,
     /// One error message for each record that is unreadable or does not belong to this invocation.
     pub unreadable: Vec<String>,
-}
-
-/// The facts about a store that [`StoredInvocation`] and [`StoredRun`] do not hold. Its methods render the pages.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct StoreDetails {
-    /// The live runs, by [`StoredRun::folder`].
-    pub live: BTreeMap<String, StoredLiveRun>,
-    /// For the runs on RabbitMQ in virtual time: its name and version, by [`StoredRun::folder`].
-    pub simulated_brokers: BTreeMap<String, String>,
-    /// The checks of each gate, by [`StoredInvocation::id`].
-    pub checks: BTreeMap<String, Vec<GateCheck>>,
-    /// The folders that were not searched for results, each with the reason.
-    pub unsearched: Vec<String>,
-    /// Why each run failed, by [`StoredRun::folder`].
-    #[doc(hidden)]
-    pub failures: BTreeMap<String, RunFailure>,
-}
-
-/// How a live run was made.
-#[derive(Clone, Debug)]
-pub struct StoredLiveRun {
-    /// The broker's name and version.
-    pub broker: String,
-    /// The command line. The caller masks its passwords.
-    pub command: String,
-}
-
-impl StoreDetails {
-    pub(crate) fn failure(&self, run: &StoredRun) -> RunFailure {
-        self.failures.get(&run.folder).cloned().unwrap_or_else(|| run.failure_from_sentences())
-    }
-
-    pub(crate) fn live_run(&self, run: &StoredRun) -> Option<&StoredLiveRun> {
-        self.live.get(&run.folder)
-    }
-
-    /// Returns `None` for simulated Warren.
-    pub(crate) fn broker(&self, run: &StoredRun) -> Option<&str> {
-        let live = self.live_run(run).map(|live| &live.broker);
-        live.or(self.simulated_brokers.get(&run.folder)).map(String::as_str)
-    }
 }
 
 /// The summary fields of a `run.json`.
@@ -79,6 +37,15 @@ pub struct StoredRun {
     /// Whether `report.html` exists. The caller sets it after deserializing.
     #[serde(skip)]
     pub page: bool,
+    /// Why the run failed. The caller sets it after deserializing.
+    #[serde(skip)]
+    pub failure: RunFailure,
+    /// The name and version of a live run's broker. The caller masks its passwords.
+    #[serde(rename = "broker")]
+    pub live_broker: Option<String>,
+    /// The command that repeats the run. The caller masks its passwords.
+    #[serde(default)]
+    pub replay: String,
     pub scenario: StoredScenario,
     pub seed: u64,
     pub sabotage: Option<String>,
@@ -92,11 +59,25 @@ pub struct StoredRun {
     pub latency: StoredLatency,
 }
 
+impl StoredRun {
+    /// Returns `None` for simulated Warren.
+    pub(crate) fn broker(&self) -> Option<String> {
+        if self.live_broker.is_some() || self.scenario.broker.is_none() {
+            return self.live_broker.clone();
+        }
+        let version = self.scenario.broker_version.as_deref().unwrap_or_default();
+        Some(format!("RabbitMQ {version}").trim_end().to_owned())
+    }
+}
+
 #[derive(Clone, Debug, Deserialize)]
 pub struct StoredScenario {
     pub name: String,
     pub description: String,
     pub tags: Vec<String>,
+    /// Set only for RabbitMQ.
+    broker: Option<String>,
+    broker_version: Option<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -116,7 +97,7 @@ pub struct StoredLatency {
 
 impl StoredLatency {
     /// `None` if no fault ended, so that there was nothing to recover from.
-    pub fn recovery_max(&self) -> Option<u64> {
+    pub(crate) fn recovery_max(&self) -> Option<u64> {
         self.recovery_measured.then_some(self.recovery_max_ns)
     }
 }
@@ -131,20 +112,15 @@ pub struct StoreFilter {
 }
 
 impl StoreFilter {
-    pub fn picks(&self, call: &StoredInvocation) -> bool {
-        self.matches(call, &StoreDetails::default())
-    }
-
-    /// Also looks for the words in the brokers, and in the commands of live runs.
-    pub(crate) fn matches(&self, call: &StoredInvocation, details: &StoreDetails) -> bool {
+    pub(crate) fn matches(&self, call: &StoredInvocation) -> bool {
         let tagged = |tag: &String| call.runs.iter().any(|run| run.scenario.tags.contains(tag));
         self.verdict.is_none_or(|verdict| verdict == call.verdict)
             && self.tag.as_ref().is_none_or(tagged)
-            && self.text.split_whitespace().all(|word| mentions(call, details, &word.to_lowercase()))
+            && self.text.split_whitespace().all(|word| mentions(call, &word.to_lowercase()))
     }
 }
 
-fn mentions(call: &StoredInvocation, details: &StoreDetails, word: &str) -> bool {
+fn mentions(call: &StoredInvocation, word: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(word);
     has(&call.id)
         || has(&call.request)
@@ -154,8 +130,8 @@ fn mentions(call: &StoredInvocation, details: &StoreDetails, word: &str) -> bool
                 || run.scenario.tags.iter().any(|tag| has(tag))
                 || run.sabotage.as_deref().is_some_and(has)
                 || run.invariants.iter().any(|it| it.verdict == InvariantVerdict::Violated && has(&it.name))
-                || details.broker(run).is_some_and(has)
-                || details.live_run(run).is_some_and(|live| has(&live.command))
+                || run.broker().as_deref().is_some_and(has)
+                || (run.live_broker.is_some() && has(&run.replay))
         })
 }
 

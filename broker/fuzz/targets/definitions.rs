@@ -5,7 +5,7 @@ use libfuzzer_sys::fuzz_target;
 use warren::node::Definitions;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Err(reason) = Definitions::read(bytes) {
-        assert!(!reason.trim().is_empty());
+    if let Err(reason) = Definitions::parse(bytes) {
+        assert!(!reason.to_string().trim().is_empty());
     }
 });

@@ -27,11 +27,7 @@ pub use sabotage::Sabotage;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Items that only Warren and Ferret use. This module is not a stable interface.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::messages::{LossPoint, QueuedMessage};
-}
+pub use crate::messages::{LossPoint, QueuedMessage};
 
 /// A broker node's number, 1 and up: also its Raft id. Node 3 is called `n3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -80,14 +76,12 @@ pub trait Platform: Clone + 'static {
 
     /// Like [`Self::sleep`], for the heartbeats and periodic checks of a node. While every node of the cluster is idle,
     /// a simulation may stop all such timers together. See [`Self::report_next_work`].
-    #[doc(hidden)]
     fn sleep_periodic(&self, period: Duration) -> impl Future<Output = ()> + 'static {
         self.sleep(period)
     }
 
     /// Reports how long the node can do without its periodic timers, unless it gets new work. A node reports at each
     /// tick, and reports zero whenever it gets work. The real platform never calls `delay`.
-    #[doc(hidden)]
     fn report_next_work(&self, _delay: impl FnOnce() -> Duration) {}
 
     /// 64 fresh random bits.
@@ -146,7 +140,6 @@ pub trait Platform: Clone + 'static {
 
     /// Returns whether the next frame for `peer` is dropped, as if its send queue were full. Only a simulation does
     /// that.
-    #[doc(hidden)]
     fn drops_frame(&self, _peer: NodeId) -> bool {
         false
     }
@@ -158,18 +151,15 @@ pub trait Platform: Clone + 'static {
     fn sabotaged(&self, sabotage: Sabotage) -> bool;
 
     /// Reports the number that a queue has given a message. Like [`Self::observe`], it must not change behaviour.
-    #[doc(hidden)]
-    fn observe_message(&self, _message: internal::QueuedMessage<'_>) {}
+    fn observe_message(&self, _message: crate::QueuedMessage<'_>) {}
 
     /// Returns the point at which a test makes queues lose messages.
-    #[doc(hidden)]
-    fn loss_point(&self) -> Option<internal::LossPoint> {
+    fn loss_point(&self) -> Option<crate::LossPoint> {
         None
     }
 
     /// Returns whether that test destroys the message. The answer must be the same on all nodes.
-    #[doc(hidden)]
-    fn destroys(&self, _message: internal::QueuedMessage<'_>) -> bool {
+    fn destroys(&self, _message: crate::QueuedMessage<'_>) -> bool {
         false
     }
 }

@@ -7,7 +7,6 @@ use std::fmt;
 
 /// The cause of a `channel.close` or `connection.close`. `Display` writes its phrase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReplyCause {
     /// The last acks of a closing client cannot be committed, because their queue has no leader.
     NoLeader,

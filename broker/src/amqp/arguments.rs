@@ -1,17 +1,18 @@
 //! Converts AMQP field tables to the broker's own `Arguments` type.
 
+use std::collections::BTreeMap;
+
 use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
-use warren_collections::CollectTree;
 
 use super::codec;
 use crate::routing::{Arguments, Value};
 
 /// Converts a field table to `Arguments`.
 pub(crate) fn arguments(table: &FieldTable) -> Arguments {
-    table.inner().iter().map(|(name, value)| (name.to_string(), self::value(value))).collect_map()
+    table.inner().iter().map(|(name, value)| (name.to_string(), self::value(value))).collect::<BTreeMap<_, _>>()
 }
 
 /// Returns the headers of a message as `Arguments`.

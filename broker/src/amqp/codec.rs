@@ -1,7 +1,9 @@
 //! Encodes and decodes an AMQP 0-9-1 [`Frame`].
 
-pub(super) use warren_codec::encode_value;
-pub use warren_codec::{
-    BASIC_CLASS, ContentHeader, EARLIER_HEADER, FRAME_OVERHEAD, Frame, FrameError, FrequentMethod, PROTOCOL_HEADER,
-    decode, decode_method, decode_properties, encode_properties, put_content, put_heartbeat, put_method,
+pub(super) use warren_protocol::codec::encode_value;
+pub(crate) use warren_protocol::codec::{
+    BASIC_CLASS, ContentHeader, EARLIER_HEADER, FRAME_OVERHEAD, FrameError, put_heartbeat,
+};
+pub use warren_protocol::codec::{
+    Frame, PROTOCOL_HEADER, decode, decode_method, decode_properties, encode_properties, put_content, put_method,
 };

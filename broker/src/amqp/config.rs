@@ -5,8 +5,6 @@ use std::{
     time::Duration,
 };
 
-use warren_collections::map_of;
-
 pub use warren_platform::defaults::{BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST};
 
 use super::CertificateName;
@@ -56,7 +54,7 @@ pub const FRAME_MAX_LEAST: u32 = 4096;
 
 impl AmqpConfig {
     /// Returns the memory alarm threshold in bytes: 90% of `contents_max`. Blocked publishers resume below it.
-    pub fn contents_alarm(&self) -> u64 {
+    pub(crate) fn contents_alarm(&self) -> u64 {
         self.contents_max / 10 * 9
     }
 }
@@ -64,7 +62,7 @@ impl AmqpConfig {
 impl Default for AmqpConfig {
     fn default() -> Self {
         Self {
-            users: map_of([("guest".to_owned(), "guest".to_owned())]),
+            users: BTreeMap::from_iter([("guest".to_owned(), "guest".to_owned())]),
             guest_is_local: false,
             vhosts: BTreeSet::new(),
             heartbeat: Duration::from_secs(60),

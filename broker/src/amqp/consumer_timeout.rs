@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use warren_collections::CollectTree;
 use warren_platform::reply::ReplyCause;
 
 use super::{
@@ -84,7 +83,7 @@ impl<P: Platform> Channel<P> {
     /// 406 if a delivery has timed out.
     pub(super) fn check_consumer_timeout(&mut self) -> Result<(), AmqpError> {
         let ages = self.unacked.check_ages();
-        let consumed: BTreeSet<GroupId> = self.consumers.values().map(|consumer| consumer.group).collect_set();
+        let consumed: BTreeSet<GroupId> = self.consumers.values().map(|consumer| consumer.group).collect();
         self.timeouts.queues.retain(|group, _| ages.contains_key(group) || consumed.contains(group));
         let exceeded = ages
             .iter()

@@ -6,8 +6,6 @@ use std::{
     rc::Rc,
 };
 
-use warren_collections::CollectTree;
-
 use crate::{connection_limits::ConnectionLimiter, queue::Delivery, routing::MetaState};
 
 /// Identifies a counter. The unit is messages unless the name says otherwise.
@@ -80,7 +78,11 @@ impl ClientCounters {
     /// Returns a copy of the counts of each existing virtual host that has had a client on this node.
     pub(crate) fn by_vhost(&self, meta: &MetaState) -> BTreeMap<String, Counts> {
         self.forget_deleted_vhosts(meta);
-        self.vhosts.borrow().iter().map(|(vhost, counts)| (vhost.clone(), Counts::clone(counts))).collect_map()
+        self.vhosts
+            .borrow()
+            .iter()
+            .map(|(vhost, counts)| (vhost.clone(), Counts::clone(counts)))
+            .collect::<BTreeMap<_, _>>()
     }
 
     pub(crate) fn publishers(&self) -> u64 {

@@ -20,7 +20,6 @@ use std::{
 };
 
 use amq_protocol::protocol::BasicProperties;
-use warren_collections::CollectTree;
 
 use self::progress::Progress;
 use super::{
@@ -256,7 +255,7 @@ async fn route_dead_letter<P: Platform>(
                 let private = keys.iter().filter(|_| exchange.is_empty());
                 let private = private.filter_map(|key| Some((*key, cluster.private_group(key).flatten()?)));
                 let groups: BTreeMap<&str, GroupId> =
-                    found.chain(private).filter(|(_, group)| !cluster.is_in_other_vhost(*group, vhost)).collect_map();
+                    found.chain(private).filter(|(_, group)| !cluster.is_in_other_vhost(*group, vhost)).collect();
                 let wanted = groups.iter().filter(|(name, _)| !forwarded.would_cycle(split(name).1));
                 return (!groups.is_empty()).then(|| wanted.map(|(_, group)| *group).collect());
             }

@@ -8,7 +8,7 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable, parsing::parse_field_table},
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use warren_codec::is_shallow;
+use warren_protocol::codec::is_shallow;
 
 use super::{
     codec::{self, Frame},

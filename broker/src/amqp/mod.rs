@@ -53,7 +53,8 @@ use std::{cell::Cell, convert::Infallible, io, rc::Rc, time::Duration};
 
 pub(crate) use arguments::arguments;
 pub use certificate::CertificateName;
-pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
+pub(crate) use config::FRAME_MAX_LEAST;
+pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST};
 use tokio::io::DuplexStream;
 
 pub(crate) use self::{

@@ -4,7 +4,6 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, basic, constants::FRAME_END, queue};
 use bytes::BytesMut;
-use warren_collections::SharedSort;
 
 use super::{
     addressing::Addressing,
@@ -171,7 +170,7 @@ impl Addressing {
 }
 
 pub(super) fn nacks_last(mut confirms: Vec<Confirm>) -> Vec<Confirm> {
-    confirms.shared_sort_by_key(|confirm| matches!(confirm, Confirm::Nack { .. }));
+    confirms.sort_by_key(|confirm| matches!(confirm, Confirm::Nack { .. }));
     confirms
 }
 

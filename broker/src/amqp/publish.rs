@@ -9,7 +9,6 @@ use amq_protocol::protocol::{
     AMQPClass,
     basic::{self, Publish},
 };
-use warren_collections::CollectTree;
 
 use super::{
     access::Kind,
@@ -297,7 +296,7 @@ impl<P: Platform> Channel<P> {
         }
         if exchange.is_empty() {
             let named: BTreeMap<&str, GroupId> =
-                keys().filter_map(|key| Some((key, self.named_queue(key).flatten()?))).collect_map();
+                keys().filter_map(|key| Some((key, self.named_queue(key).flatten()?))).collect();
             return Ok(Some(self.filter_deleted_queues(publish, named.into_values().collect()).await));
         }
         let internal = |exchange: &Exchange| exchange.spec.internal;

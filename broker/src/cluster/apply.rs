@@ -9,8 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_collections::CollectTree;
-
 use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending};
 use crate::{
     format, level,
@@ -83,7 +81,7 @@ impl<P: Platform> Inner<P> {
         if let Some(cluster) = state.cluster() {
             self.driver.named(DiskId(cluster));
         }
-        let kept: BTreeSet<GroupId> = open.iter().map(|(group, ..)| *group).collect_set();
+        let kept: BTreeSet<GroupId> = open.iter().map(|(group, ..)| *group).collect();
         let gone = self.queues.borrow().keys().filter(|group| !kept.contains(group)).copied().collect::<Vec<_>>();
         let transient: Vec<GroupId> = {
             let before = &self.meta.borrow().state;
@@ -236,7 +234,7 @@ impl<P: Platform> Inner<P> {
             let before = queue.state.applied(self.session).unwrap_or(0);
             let applied = state.applied(self.session).unwrap_or(0);
             let missed: BTreeMap<u64, Operation> =
-                queue.pending.take_applied(applied, self.platform.now()).into_iter().collect_map();
+                queue.pending.take_applied(applied, self.platform.now()).into_iter().collect();
             let known = planted!(
                 self.platform,
                 known_deliveries(self.session, &queue.state, &missed),
@@ -373,7 +371,7 @@ fn known_deliveries(
         }
     }
     let applied = before.applied(session).unwrap_or(0);
-    let mut known = before.reconcile(session, applied).iter().filter_map(delivery_key).collect_set();
+    let mut known = before.reconcile(session, applied).iter().filter_map(delivery_key).collect::<BTreeSet<_>>();
     known.retain(|(message, to, _)| !settled.contains(&(to.channel.channel, *message)));
     known
 }
@@ -410,7 +408,7 @@ fn revoked_channels(
         .consumers()
         .filter(|key| key.channel.session == session)
         .map(|key| (key.channel.channel, key.consumer))
-        .collect_set();
+        .collect();
     for operation in missed.values() {
         match operation {
             Operation::Attach { channel, consumer, .. }
@@ -426,7 +424,7 @@ fn revoked_channels(
     expected.retain(|&(channel, consumer)| {
         !after.has_consumer(ConsumerKey { channel: ChannelKey { session, channel }, consumer })
     });
-    expected.into_iter().map(|(channel, _)| channel).collect_set()
+    expected.into_iter().map(|(channel, _)| channel).collect::<BTreeSet<_>>()
 }
 
 #[cfg(test)]

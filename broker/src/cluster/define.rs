@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use warren_collections::CollectTree;
-
 use super::Cluster;
 use crate::{
     level,
@@ -97,7 +95,8 @@ impl<P: Platform> Cluster<P> {
             // All metadata voters are being removed.
             nodes.append(&mut newcomers);
         }
-        let offline = nodes.iter().copied().filter(|node| !is_responsive(&self.inner.links, *node)).collect_set();
+        let offline =
+            nodes.iter().copied().filter(|node| !is_responsive(&self.inner.links, *node)).collect::<BTreeSet<_>>();
         let mut placement = place_avoiding(&nodes, &offline, own, size);
         placement.learners.extend(newcomers);
         placement.learners.sort_unstable();

@@ -78,7 +78,7 @@ impl<P: Platform> Events<P> {
     ///
     /// # Errors
     /// Fails if no event is ready.
-    pub fn try_recv(&mut self) -> Result<ChannelEvent, mpsc::error::TryRecvError> {
+    pub(crate) fn try_recv(&mut self) -> Result<ChannelEvent, mpsc::error::TryRecvError> {
         if planted!(self.cluster.platform(), self.next.is_some(), ReadOvertaken => false) {
             return Err(mpsc::error::TryRecvError::Empty);
         }
@@ -136,7 +136,7 @@ fn delivery_in(event: &mut ChannelEvent) -> Option<&mut Delivery> {
 
 impl<P: Platform> Cluster<P> {
     /// Enables paging of messages to `pages`.
-    pub fn page_to(&self, pages: Pages<P::Disk>) {
+    pub(crate) fn page_to(&self, pages: Pages<P::Disk>) {
         self.inner.pages.set(pages).ok().expect("a node has one set of pages");
     }
 

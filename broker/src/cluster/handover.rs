@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use warren_collections::SharedSort;
-
 use super::Cluster;
 use crate::platform::{GroupId, NodeId, Platform};
 
@@ -60,7 +58,7 @@ impl<P: Platform> Cluster<P> {
         let now = self.platform().now();
         others
             .retain(|node| self.inner.links.silence(*node) < HANDOVER_TIMEOUT && !recent.contains_key(&(group, *node)));
-        others.shared_sort_by_key(|node| self.inner.links.silence(*node));
+        others.sort_by_key(|node| self.inner.links.silence(*node));
         for &to in &others {
             if self.driver().transfer_leader(group, to).await.is_ok() {
                 recent.insert((group, to), now);

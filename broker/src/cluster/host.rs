@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use warren_collections::CollectTree;
 
 use super::{ChannelEvent, Inner, pending::OperationBatch};
 use crate::{
@@ -109,7 +108,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 
     fn groups(&self) -> BTreeSet<GroupId> {
-        let mut groups: BTreeSet<GroupId> = self.inner.queues.borrow().keys().copied().collect_set();
+        let mut groups: BTreeSet<GroupId> = self.inner.queues.borrow().keys().copied().collect();
         groups.insert(GroupId::META);
         groups
     }
@@ -119,7 +118,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 
     fn members(&self) -> BTreeSet<NodeId> {
-        self.inner.meta.borrow().state.members().collect_set()
+        self.inner.meta.borrow().state.members().collect::<BTreeSet<_>>()
     }
 
     fn removed(&self) -> BTreeSet<NodeId> {

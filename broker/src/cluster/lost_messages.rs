@@ -2,10 +2,7 @@
 
 use super::Inner;
 use crate::{
-    platform::{
-        GroupId, Platform,
-        internal::{LossPoint, QueuedMessage},
-    },
+    platform::{GroupId, LossPoint, Platform, QueuedMessage},
     queue::{ChannelKey, Command, Effect, Message, MessageNumber, Operation, QueueState, Settle},
 };
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Inner;
 use crate::{
-    platform::{GroupId, Platform, internal::QueuedMessage},
+    platform::{GroupId, Platform, QueuedMessage},
     queue::{Command, Effect, Operation, Outcome},
 };
 

@@ -50,10 +50,11 @@ use std::{
 
 use barrier::Barriers;
 use channels::Channels;
-pub use clients::{ChannelStatus, ConnectionStatus, ConsumerName, ConsumerStatus};
+pub use clients::ChannelStatus;
 pub(crate) use clients::{Client, Clients};
+pub(crate) use clients::{ConnectionStatus, ConsumerName, ConsumerStatus};
 pub use events::Events;
-pub use host::ClusterHost;
+pub(crate) use host::ClusterHost;
 use peer_messages::Mailbox;
 use pending::Pending;
 pub(crate) use private::{GENERATED_PREFIX, REPLY_TO_PREFIX, is_private};
@@ -61,7 +62,8 @@ use replicas::Replicas;
 pub(crate) use resource_alarms::ResourceAlarm;
 use resource_alarms::Resources;
 use serde::{Deserialize, Serialize};
-pub use status::{LocalQueue, QueueStatus, Traffic};
+pub use status::Traffic;
+pub(crate) use status::{LocalQueue, QueueStatus};
 use tokio::sync::{Notify, oneshot};
 use transient::TransientQueues;
 
@@ -187,7 +189,7 @@ struct Queue {
 
 impl<P: Platform> Cluster<P> {
     /// Creates this node's view of the cluster, with `founders` as members and no entries applied.
-    pub fn new(
+    pub(crate) fn new(
         platform: P,
         config: ClusterConfig,
         session: Session,
@@ -389,7 +391,7 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Bytes submitted to the queue by this node and not yet applied here.
-    pub fn backlog_bytes(&self, group: GroupId) -> usize {
+    pub(crate) fn backlog_bytes(&self, group: GroupId) -> usize {
         if let Some(session) = self.inner.transient.borrow().session_of(group) {
             return self.inner.mailbox.borrow().bytes_to(session);
         }
@@ -410,14 +412,14 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Waits until no more than `bytes` are submitted to the queue and not yet applied here. Cancel-safe.
-    pub async fn backlog_below(&self, group: GroupId, bytes: usize) {
+    pub(crate) async fn backlog_below(&self, group: GroupId, bytes: usize) {
         while self.backlog_bytes(group) > bytes && !self.is_unreachable(group) {
             self.inner.applied.notified().await;
         }
     }
 
     /// Returns the interface through which the replication driver accesses this node's state machines.
-    pub fn host(&self) -> Rc<ClusterHost<P>> {
+    pub(crate) fn host(&self) -> Rc<ClusterHost<P>> {
         Rc::new(ClusterHost::new(Rc::clone(&self.inner)))
     }
 }

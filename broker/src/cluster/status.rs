@@ -40,18 +40,6 @@ impl Traffic {
             }
         }
     }
-
-    /// Returns the sum of two sets of counters.
-    #[must_use]
-    pub fn plus(self, other: Self) -> Self {
-        Self {
-            published: self.published + other.published,
-            delivered: self.delivered + other.delivered,
-            redelivered: self.redelivered + other.redelivered,
-            settled: self.settled + other.settled,
-            got: self.got + other.got,
-        }
-    }
 }
 
 /// A queue's current depth, size and counters.

@@ -45,7 +45,7 @@ pub(super) fn select_columns(rows: &[Json], columns: &[&str]) -> Json {
 
 /// Pads cells so that the columns line up.
 pub(super) fn aligned(lines: &[Vec<String>]) -> String {
-    warren_types::table::align(lines, ..0)
+    warren_protocol::table::align(lines, ..0)
 }
 
 /// Escapes control characters, so that the text cannot inject terminal commands or line breaks.

@@ -4,7 +4,7 @@
 use amq_protocol::protocol::{AMQPClass, basic, channel, confirm, connection::AMQPMethod as Connection};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use warren_codec::login::{Login, Tuning};
+use warren_protocol::codec::login::{Login, Tuning};
 
 use crate::amqp::{
     FRAME_MAX_LEAST,

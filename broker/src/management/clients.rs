@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
-use warren_collections::CollectTree;
 
 use super::{Management, response::ApiResponse};
 use crate::{
@@ -94,7 +93,7 @@ impl<P: Platform> Management<P> {
                 Reply::WaitingConsumers(waiting) => waiting,
                 _ => Vec::new(),
             });
-        self.cluster.waiting_consumers().into_iter().chain(others).collect_set()
+        self.cluster.waiting_consumers().into_iter().chain(others).collect::<BTreeSet<_>>()
     }
 
     /// Closes the named connection on the node that has it.

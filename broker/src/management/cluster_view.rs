@@ -7,7 +7,6 @@ use std::{
 
 use serde_json::Value as Json;
 use tokio::sync::mpsc;
-use warren_collections::{CollectTree, map_of};
 
 use super::{Management, node_details::NODE_DETAILS_PATH};
 use crate::{
@@ -52,8 +51,8 @@ impl<P: Platform> Management<P> {
     pub(super) async fn view(&self) -> ClusterView {
         let own = self.cluster.session().node;
         let members = self.cluster.nodes();
-        let mut reports = map_of([(own, NodeReport::collect(&self.cluster))]);
-        let mut details = map_of([(own, self.node_details().await)]);
+        let mut reports = BTreeMap::from_iter([(own, NodeReport::collect(&self.cluster))]);
+        let mut details = BTreeMap::from_iter([(own, self.node_details().await)]);
         let details_request =
             Request::Api { method: "GET".to_owned(), path: NODE_DETAILS_PATH.to_owned(), body: Vec::new() };
         let (others, known) = tokio::join!(self.query_peers(&Request::Report), self.query_peers(&details_request));
@@ -134,12 +133,12 @@ impl<P: Platform> Management<P> {
         let replies = self.query_peers(&Request::IsDrained).await;
         let others = replies.into_iter().filter(|(_, reply)| *reply == Reply::Drained(true)).map(|(node, _)| node);
         let own = Some(self.cluster.session().node).filter(|_| self.cluster.is_leaving());
-        others.chain(own).collect_set()
+        others.chain(own).collect::<BTreeSet<_>>()
     }
 
     /// Returns the cluster address of each member.
     pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let address = |node: NodeId| self.cluster.address_of(node).or_else(|| self.peers.get(&node).cloned());
-        self.cluster.meta().members().filter_map(|node| Some((node, address(node)?))).collect_map()
+        self.cluster.meta().members().filter_map(|node| Some((node, address(node)?))).collect::<BTreeMap<_, _>>()
     }
 }

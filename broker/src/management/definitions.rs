@@ -46,7 +46,7 @@ pub struct Definitions {
 /// The reason why a definitions file is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum DefinitionsError {
-    #[error("{0}; {help}", help = .0.help(None))]
+    #[error(transparent)]
     NotText(NotText),
     #[error("the file is not JSON: {0}")]
     NotJson(serde_json::Error),
@@ -76,7 +76,6 @@ impl Definitions {
     ///
     /// # Errors
     /// Fails if the file is not a JSON object, or with a list of all unsupported and invalid entries.
-    #[doc(hidden)]
     pub fn parse(text: &[u8]) -> Result<Self, DefinitionsError> {
         let definitions = Self::parse_supported(text, ROOT)?;
         definitions.check_none_skipped()?;
@@ -88,7 +87,6 @@ impl Definitions {
     ///
     /// # Errors
     /// Fails if the file is not a JSON object.
-    #[doc(hidden)]
     pub fn parse_supported(text: &[u8], default_vhost: &str) -> Result<Self, DefinitionsError> {
         Self::parse_in(text, Scope::Cluster { default_vhost })
     }
@@ -112,7 +110,6 @@ impl Definitions {
     ///
     /// # Errors
     /// Fails with a list of all skipped entries.
-    #[doc(hidden)]
     pub fn check_none_skipped(&self) -> Result<(), DefinitionsError> {
         if self.skipped.is_empty() { Ok(()) } else { Err(DefinitionsError::SkippedEntries(self.skipped.clone())) }
     }
@@ -129,7 +126,7 @@ impl Definitions {
     }
 
     fn parse_in(text: &[u8], scope: Scope<'_>) -> Result<Self, DefinitionsError> {
-        let text = crate::text::decode(text.to_vec()).map_err(DefinitionsError::NotText)?;
+        let text = crate::text::decode(text).map_err(DefinitionsError::NotText)?;
         let json = serde_json::from_str(&text).map_err(DefinitionsError::NotJson)?;
         let Json::Object(mut file) = json else { return Err(DefinitionsError::NotAnObject) };
         let mut parser = Parser::new(scope);

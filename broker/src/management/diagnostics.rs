@@ -2,8 +2,9 @@
 //!
 //! They cost another request to every node, so tools that only poll a queue's depth do not get them.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value as Json, json};
-use warren_collections::CollectTree;
 
 use super::{Management, cluster_view::ClusterView, request::ApiRequest, values};
 use crate::{
@@ -52,7 +53,7 @@ impl<P: Platform> Management<P> {
         let progress = activity
             .consumers(&full_name)
             .map(|it| ((it["channel"].as_str(), it["consumer_tag"].as_str()), it))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         for consumer in queue["consumer_details"].as_array_mut().into_iter().flatten() {
             let key = (consumer["channel_details"]["name"].as_str(), consumer["consumer_tag"].as_str());
             let found = progress.get(&key).map_or(Json::Null, |it| (*it).clone());

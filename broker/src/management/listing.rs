@@ -3,8 +3,7 @@
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use serde_json::{Map, Value as Json, json};
-use warren_collections::SharedSort;
-use warren_types::internal::compile_pattern;
+use warren_protocol::compile_pattern;
 
 use super::response::ApiResponse;
 use crate::routing::{MatchBudget, is_found};
@@ -37,7 +36,7 @@ pub(super) fn list_response(
         }
     }
     if let Some(column) = parameter("sort") {
-        items.shared_sort_by(|a, b| compare(value_at(a, column), value_at(b, column)));
+        items.sort_by(|a, b| compare(value_at(a, column), value_at(b, column)));
         if parameter("sort_reverse") == Some("true") {
             items.reverse();
         }

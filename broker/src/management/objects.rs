@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json, json};
-use warren_collections::{CollectTree, SharedSort};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Management, cluster_view::ClusterView, join::join_all, rates, values};
@@ -105,7 +104,7 @@ impl<P: Platform> Management<P> {
         let effective_policy = effective_policy
             .into_iter()
             .map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let queue = json!({
             "name": name, "vhost": vhost, "type": kind, "state": location.state,
             "durable": spec.durable, "exclusive": spec.exclusive, "auto_delete": spec.auto_delete,
@@ -201,7 +200,7 @@ pub(super) fn has_spare_replica(queue: &Json) -> bool {
 pub(super) fn sorted_by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
     let mut items: Vec<Json> = items.into_iter().collect();
     let text = |item: &Json, field: &str| item[field].as_str().unwrap_or_default().to_owned();
-    items.shared_sort_by_cached_key(|item| (text(item, "vhost"), text(item, "name")));
+    items.sort_by_cached_key(|item| (text(item, "vhost"), text(item, "name")));
     items
 }
 

@@ -1,7 +1,7 @@
 //! The health checks that RabbitMQ 4 added for load balancers and the Kubernetes operator.
 
 use serde_json::{Value as Json, json};
-use warren_types::internal::compile_pattern;
+use warren_protocol::compile_pattern;
 
 use super::{Management, health::failed, principal::Principal, response::ApiResponse};
 use crate::{

@@ -3,7 +3,6 @@
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use serde_json::{Value as Json, json};
-use warren_collections::CollectTree;
 
 use super::Management;
 use crate::{
@@ -77,7 +76,7 @@ impl<P: Platform> Management<P> {
         let replicated =
             meta.queues().filter_map(|(name, queue)| Some((name.to_owned(), self.cluster.queue_status(queue.group)?)));
         let local = self.cluster.local_queues().into_iter().map(|queue| (queue.name, queue.status));
-        replicated.chain(local).collect_map()
+        replicated.chain(local).collect::<BTreeMap<_, _>>()
     }
 }
 

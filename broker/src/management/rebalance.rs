@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use serde_json::Value as Json;
-use warren_collections::CollectTree;
 
 use super::{Management, response::ApiResponse};
 use crate::{
@@ -43,7 +42,7 @@ impl<P: Platform> Management<P> {
 fn plan_transfers(queues: &[Json], nodes: &[NodeId]) -> Vec<(String, NodeId)> {
     let named = |value: &Json| nodes.iter().copied().find(|node| *value == node.to_string());
     let led = |queue: &&Json| queue["type"] == "quorum" && queue["node"].is_string();
-    let mut leader_counts: BTreeMap<NodeId, usize> = nodes.iter().map(|node| (*node, 0)).collect_map();
+    let mut leader_counts: BTreeMap<NodeId, usize> = nodes.iter().map(|node| (*node, 0)).collect();
     for node in queues.iter().filter(led).filter_map(|queue| named(&queue["node"])) {
         *leader_counts.entry(node).or_default() += 1;
     }

@@ -12,7 +12,6 @@ use hyper::{
 };
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
-use warren_collections::CollectTree;
 
 use super::{
     budget::{Budget, JsonCost, Reservation},
@@ -169,7 +168,8 @@ fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), ApiRes
     let decoded = |part: &str| percent_decode_str(part).decode_utf8().map(|part| part.into_owned());
     let parts = uri.path().split('/').filter(|part| !part.is_empty());
     let path: Result<_, _> = parts.map(decoded).collect();
-    let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect_map();
+    let query =
+        form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect::<BTreeMap<_, _>>();
     let path: Vec<String> = path.map_err(|_| ApiResponse::bad_request("the path is not UTF-8"))?;
     // In every route that has a virtual host, it is the third segment. A zero byte ends its name in the metadata.
     if path.get(2).is_some_and(|segment| segment.contains('\0')) {

@@ -355,7 +355,7 @@ fn required<'a>(body: &'a Json, name: &str) -> Result<&'a str, ApiResponse> {
 /// 400 if the field is missing or is not a valid regular expression.
 fn pattern(body: &Json, name: &str) -> Result<String, ApiResponse> {
     let text = body[name].as_str().ok_or_else(|| ApiResponse::bad_request(format!("{name} is missing")))?;
-    match warren_types::internal::compile_pattern(text) {
+    match warren_protocol::compile_pattern(text) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => Err(ApiResponse::bad_request(format!("{name} is not a valid regular expression: {error}"))),
     }

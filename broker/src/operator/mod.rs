@@ -15,13 +15,11 @@ use std::{collections::BTreeMap, fmt};
 
 pub(crate) use client::request_once;
 pub use client::{OperatorTransport, RequestError, send_request};
-pub use report::NodeReport;
+pub(crate) use report::NodeReport;
 use serde::{Deserialize, Serialize};
 pub(crate) use serve::{AdminServer, ApiHandler};
 pub use warren_platform::GroupMembers;
 
-#[doc(hidden)]
-pub use crate::compat::operator::*;
 use crate::{
     cluster::ConsumerName,
     platform::NodeId,

@@ -27,7 +27,7 @@ use std::{
 };
 
 pub use admin::RealAdminTransport;
-pub use disk::{RealDisk, RealFile};
+pub(crate) use disk::RealDisk;
 pub use identity::{Identity, IdentityError};
 pub use memory::memory;
 use rand::{
@@ -87,13 +87,13 @@ impl RealPlatform {
     }
 
     /// Enables TLS on the listener at `address`, with the certificates of `identity`.
-    pub fn with_tls(self, address: String, identity: Identity) -> Self {
+    pub(crate) fn with_tls(self, address: String, identity: Identity) -> Self {
         let secure = self.secure.into_iter().chain([(address, identity)]).collect();
         Self { secure, ..self }
     }
 
     /// Requires peers to authenticate with `secret`, on the listener at `address` and on all outgoing connections.
-    pub fn with_secret(self, address: String, secret: Secret) -> Self {
+    pub(crate) fn with_secret(self, address: String, secret: Secret) -> Self {
         Self { secret: Some((address, secret)), ..self }
     }
 }
@@ -109,7 +109,6 @@ static NEW_CLUSTER: OnceLock<()> = OnceLock::new();
 
 /// Makes [`Platform::is_cluster_new`] true in this process. Only a test harness that has just created all nodes may
 /// call this.
-#[doc(hidden)]
 pub fn assume_new_cluster() {
     NEW_CLUSTER.get_or_init(|| ());
 }
@@ -250,16 +249,6 @@ pub struct RealListener {
     secret: Option<Secret>,
 }
 
-impl RealListener {
-    /// Returns the bound address, which is useful after binding to port 0.
-    ///
-    /// # Errors
-    /// Returns the operating system's error.
-    pub fn local_address(&self) -> io::Result<std::net::SocketAddr> {
-        self.listener.local_addr()
-    }
-}
-
 impl Listener for RealListener {
     type Stream = RealStream;
 
@@ -328,7 +317,7 @@ mod tests {
     fn connections_are_bidirectional_and_a_closed_port_refuses() {
         on_platform(async |platform| {
             let mut listener = platform.listen("127.0.0.1:0").await.expect("a free port");
-            let address = listener.local_address().expect("it is bound").to_string();
+            let address = listener.listener.local_addr().expect("it is bound").to_string();
             platform.spawn("echo", async move {
                 let (mut stream, _) = listener.accept().await.expect("someone connects");
                 assert!(stream.socket().nodelay().expect("readable"));

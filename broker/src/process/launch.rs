@@ -53,28 +53,18 @@ impl Launch {
     /// Runs the node until it fails or `stop` yields a shutdown reason. The node then shuts down gracefully. A second
     /// signal aborts the shutdown, which is safe because all acknowledged data is on disk.
     ///
-    /// # Errors
-    /// Fails if the node cannot start or continue.
-    pub fn run(self, stop: impl Future<Output = &'static str>) -> Result<(), LaunchError> {
-        run_boxed(self, Box::pin(stop), false)
-    }
-
-    /// As [`Self::run`], for a program whose only job is the node. If the node has to start again with a higher
+    /// If the node has to start again with a higher
     /// session number, the program is executed again with the same arguments and process id.
     ///
     /// # Errors
     /// Fails if the node cannot start or continue.
-    pub fn run_as_program(self, stop: impl Future<Output = &'static str>) -> Result<(), LaunchError> {
-        run_boxed(self, Box::pin(stop), true)
+    pub fn run(self, stop: impl Future<Output = &'static str>) -> Result<(), LaunchError> {
+        run_boxed(self, Box::pin(stop))
     }
 }
 
 /// Runs the node. This function is not generic, so the real platform is compiled once, in this crate.
-fn run_boxed(
-    launch: Launch,
-    stop: Pin<Box<dyn Future<Output = &'static str> + '_>>,
-    may_execute_again: bool,
-) -> Result<(), LaunchError> {
+fn run_boxed(launch: Launch, stop: Pin<Box<dyn Future<Output = &'static str> + '_>>) -> Result<(), LaunchError> {
     let Launch { config, data_folder, tls_listeners, secret } = launch;
     raise_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LaunchError::Runtime)?;
@@ -104,7 +94,6 @@ fn run_boxed(
         tokio::select! {
             end = node::run_until(platform, config, stop) => {
                 if let Err(error) = &end
-                    && may_execute_again
                     && error.needs_restart()
                 {
                     tracing::warn!("{error}");

@@ -12,7 +12,6 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use super::{
     Acks, ChannelKey, ConsumerKey,
@@ -100,7 +99,7 @@ impl Consumers {
 
     /// Rebuilds the consumer set from snapshot data.
     pub(super) fn from_snapshot(all: BTreeMap<ConsumerKey, Consumer>, ticket_last: u64) -> Self {
-        let arrivals = all.iter().map(|(&key, consumer)| (consumer.joined, key)).collect_set();
+        let arrivals = all.iter().map(|(&key, consumer)| (consumer.joined, key)).collect::<BTreeSet<_>>();
         let mut consumers = Self { ticket_last, arrivals, ..Self::default() };
         for (&key, consumer) in &all {
             consumers.hash.add(consumer_hash(key, consumer));

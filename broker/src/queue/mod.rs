@@ -25,15 +25,14 @@ mod state;
 mod two_priorities;
 
 use bytes::Bytes;
-pub use paging::{MessageLocation, PAGE_BYTES, Write};
-pub use rules::{DeadLetters, Overflow, Rules};
+pub(crate) use paging::MessageLocation;
+pub use paging::{PAGE_BYTES, Write};
+pub(crate) use rules::Overflow;
+pub use rules::{DeadLetters, Rules};
 use serde::{Deserialize, Serialize};
-pub use snapshot::RestoreError;
 pub use state::QueueState;
 pub use warren_platform::Reason;
 
-#[doc(hidden)]
-pub use crate::compat::queue::*;
 use crate::{routing::Arguments, session::Session};
 
 /// A message's number in its queue: 1 and up in the order of the log, never reused.

@@ -4,8 +4,6 @@ mod limits;
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use warren_collections::CollectTree;
-
 use super::{
     Acks, ChannelKey, Command, ConsumerKey, DeadLetter, Effect, Message, MessageAttributes, MessageNumber, Operation,
     Outcome, Overflow, Reason, Rules, Settle,
@@ -54,7 +52,7 @@ pub struct QueueState {
 
 impl QueueState {
     /// An empty queue that follows `rules`.
-    pub fn following(rules: Rules) -> Self {
+    pub(crate) fn following(rules: Rules) -> Self {
         let mut state = Self { consumers: Consumers::new(rules.single_active), ..Self::default() };
         state.messages.order_by_time(rules.is_delay_queue());
         Self { rules, ..state }
@@ -143,12 +141,12 @@ impl QueueState {
     }
 
     /// Returns whether the queue has been deleted. Its state remains until the queue is removed from the metadata.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended
     }
 
     /// The number of the last message published; 0 before the first.
-    pub fn number_last(&self) -> u64 {
+    pub(crate) fn number_last(&self) -> u64 {
         self.number_last
     }
 
@@ -168,7 +166,7 @@ impl QueueState {
     }
 
     /// Returns the total body size in bytes of the ready messages and of the unacked messages.
-    pub fn bytes_of_bodies(&self) -> [u64; 2] {
+    pub(crate) fn bytes_of_bodies(&self) -> [u64; 2] {
         [self.messages.ready_bytes(), self.messages.held().values().map(|held| held.item.body).sum()]
     }
 
@@ -207,7 +205,7 @@ impl QueueState {
     }
 
     /// Returns up to `limit` dead letters that have not been forwarded yet, in order.
-    pub fn dead_letters(&self, limit: usize) -> Vec<DeadLetter> {
+    pub(crate) fn dead_letters(&self, limit: usize) -> Vec<DeadLetter> {
         self.dead_numbers().take(limit).filter_map(|number| self.dead_letter(number)).collect()
     }
 
@@ -235,7 +233,7 @@ impl QueueState {
         !self.messages.dead().is_empty()
     }
 
-    pub fn rules(&self) -> &Rules {
+    pub(crate) fn rules(&self) -> &Rules {
         &self.rules
     }
 
@@ -244,7 +242,7 @@ impl QueueState {
         self.consumers.all().keys().copied()
     }
 
-    pub fn has_consumer(&self, key: ConsumerKey) -> bool {
+    pub(crate) fn has_consumer(&self, key: ConsumerKey) -> bool {
         self.consumers.all().contains_key(&key)
     }
 
@@ -272,7 +270,7 @@ impl QueueState {
     }
 
     /// Whether `session` has consumers here or holds messages.
-    pub fn holds_for(&self, session: Session) -> bool {
+    pub(crate) fn holds_for(&self, session: Session) -> bool {
         !self.channels_of(session).is_empty()
     }
 
@@ -543,7 +541,7 @@ impl QueueState {
 
     /// The channels of `session` that have consumers or hold messages.
     fn channels_of(&self, session: Session) -> BTreeSet<ChannelKey> {
-        self.consumers.channels_of(session).chain(self.messages.channels_of(session)).collect_set()
+        self.consumers.channels_of(session).chain(self.messages.channels_of(session)).collect::<BTreeSet<_>>()
     }
 
     /// Delivers ready messages in order until messages or consumer credit run out. Discards expired messages, except

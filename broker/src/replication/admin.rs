@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use raft::{INVALID_ID, ProgressState};
 use tokio::sync::oneshot;
-use warren_collections::CollectTree;
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, Term},
@@ -41,7 +40,7 @@ impl DriverHandle {
     ///
     /// # Errors
     /// Returns the reason if the transfer cannot start.
-    pub async fn transfer_leader(&self, group: GroupId, to: NodeId) -> Result<(), Refusal> {
+    pub(crate) async fn transfer_leader(&self, group: GroupId, to: NodeId) -> Result<(), Refusal> {
         let (reply, receiver) = oneshot::channel();
         self.input(Input::Admin(GroupRequest { group, kind: GroupRequestKind::Transfer(to, reply) }));
         receiver.await.unwrap_or(Err(Refusal::NoGroup))
@@ -153,7 +152,7 @@ impl Group {
         let progress = self.node.raft.prs();
         let last = raft.raft_log.last_index();
         let lacks = progress.iter().map(|(node, it)| (NodeId(*node), last.saturating_sub(it.matched)));
-        if self.leads() { lacks.collect_map() } else { BTreeMap::new() }
+        if self.leads() { lacks.collect::<BTreeMap<_, _>>() } else { BTreeMap::new() }
     }
 
     pub(super) fn transfer(&mut self, to: NodeId, is_reachable: impl Fn(NodeId) -> bool) -> Result<(), Refusal> {

@@ -24,7 +24,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use crate::{
     planted::EnabledBug,
@@ -88,8 +87,8 @@ impl Bootstrap {
         Self {
             node,
             disk,
-            founders: founders.iter().copied().collect_set(),
-            founder_disks: known.iter().map(|(node, disk)| (*node, (*disk, true))).collect_map(),
+            founders: founders.iter().copied().collect::<BTreeSet<_>>(),
+            founder_disks: known.iter().map(|(node, disk)| (*node, (*disk, true))).collect::<BTreeMap<_, _>>(),
             recorded_by: BTreeMap::new(),
             home,
             ticks: 0,

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use crate::platform::NodeId;
 
@@ -115,10 +114,10 @@ impl Contacts {
         if is_unchanged {
             return BTreeSet::new();
         }
-        let now: BTreeMap<NodeId, u64> = processes().collect_map();
+        let now: BTreeMap<NodeId, u64> = processes().collect();
         let before = std::mem::replace(&mut self.reported, now);
         let peers = before.keys().chain(self.reported.keys());
-        peers.filter(|peer| before.get(peer) != self.reported.get(peer)).copied().collect_set()
+        peers.filter(|peer| before.get(peer) != self.reported.get(peer)).copied().collect::<BTreeSet<_>>()
     }
 
     /// The peers that can lead, reach every node that this node reaches, and reach at least one more.
@@ -127,14 +126,14 @@ impl Contacts {
             let covers = self.reached().all(|(peer, _)| peer == *candidate || heartbeat.reaches.contains(&peer));
             heartbeat.can_lead && covers && heartbeat.reaches.iter().any(|peer| !self.reaches(*peer))
         };
-        self.reached().filter(is_better).map(|(peer, _)| peer).collect_set()
+        self.reached().filter(is_better).map(|(peer, _)| peer).collect::<BTreeSet<_>>()
     }
 
     /// This node's own heartbeat.
     pub(super) fn heartbeat(&mut self, can_lead: bool) -> NodeHeartbeat {
         let receives_from =
-            self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect_set();
-        let reaches = self.reached().map(|(peer, _)| peer).collect_set();
+            self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect::<BTreeSet<_>>();
+        let reaches = self.reached().map(|(peer, _)| peer).collect::<BTreeSet<_>>();
         let receives_large = std::mem::take(&mut self.receives_large);
         NodeHeartbeat { process: self.process, receives_from, reaches, receives_large, can_lead, memory_alarm: false }
     }

@@ -7,8 +7,6 @@
 
 use std::collections::BTreeSet;
 
-use warren_collections::CollectTree;
-
 use crate::{
     platform::{GroupId, Platform},
     replication::{
@@ -89,7 +87,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if !groups.is_empty() {
             let gathered = self.next_batch.records.iter().filter(|record| matches!(record, Record::Snapshot(..)));
             let under_way: BTreeSet<GroupId> =
-                gathered.map(Record::group).chain(self.transfers.awaiting_flush()).collect_set();
+                gathered.map(Record::group).chain(self.transfers.awaiting_flush()).collect();
             groups.retain(|id| !under_way.contains(id));
         }
         groups

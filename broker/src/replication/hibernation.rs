@@ -14,7 +14,6 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use crate::{
     level,
@@ -279,7 +278,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         group.is_fully_applied()
             && self.reaches_majority(group)
             && group.all_members().all(is_ready)
-            && group.all_members().collect_set() == self.cluster_members
+            && group.all_members().collect::<BTreeSet<_>>() == self.cluster_members
     }
 
     fn hibernate_as_leader(&mut self, id: GroupId) {

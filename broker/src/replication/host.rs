@@ -91,7 +91,6 @@ pub trait Host: 'static {
     fn peer_memory_alarm(&self, _peer: NodeId, _is_raised: bool) {}
 
     /// Returns the time until [`Self::tick`] has work to do, unless the state changes before.
-    #[doc(hidden)]
     fn next_work(&self) -> Duration {
         Duration::ZERO
     }

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::{ProgressState, SnapshotStatus, eraftpb::Message};
-use warren_collections::CollectTree;
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Platform},
@@ -206,12 +205,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
             previous.filter(|previous| previous.from == from).map(|previous| previous.local).unwrap_or_default();
         let mut local = self.pages.find_identical(id, &places);
         // One local page must not substitute for two of the leader's pages.
-        let taken: BTreeSet<PagePlace> = local.values().map(Page::place).collect_set();
+        let taken: BTreeSet<PagePlace> = local.values().map(Page::place).collect();
         fetched.retain(|_, page| !taken.contains(&page.place()));
         local.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
         let missing = places.into_iter().filter(|place| !written && !local.contains_key(place));
         let index = snapshot.index;
-        let missing = missing.map(|place| (place, None)).collect_map();
+        let missing = missing.map(|place| (place, None)).collect::<BTreeMap<_, _>>();
         let incoming = Incoming { from, message, local, missing, last_page_tick: self.ticks, complete: false };
         let bytes = incoming.unwritten_bytes();
         if id != GroupId::META && !self.pages.free_space().try_reserve(bytes) {

@@ -8,8 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_collections::CollectTree;
-
 use crate::{
     platform::{GroupId, NodeId, Platform},
     replication::{driver::Driver, host::Host},
@@ -28,10 +26,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let now = self.ticks;
         let timeout = self.config.election_ticks as u64;
         let since = |peer| (peer, self.better_connected.0.get(&peer).copied().unwrap_or(now));
-        self.better_connected.0 = self.contacts.better_connected().into_iter().map(since).collect_map();
+        self.better_connected.0 = self.contacts.better_connected().into_iter().map(since).collect::<BTreeMap<_, _>>();
         // Peers detect a failed node at slightly different times. That is not a partial partition.
         let lasting = self.better_connected.0.iter().filter(|(_, since)| now - **since >= timeout);
-        let candidates: BTreeSet<NodeId> = lasting.map(|(peer, _)| *peer).collect_set();
+        let candidates: BTreeSet<NodeId> = lasting.map(|(peer, _)| *peer).collect();
         if candidates.is_empty() {
             return;
         }

@@ -12,8 +12,6 @@
 
 use std::collections::BTreeSet;
 
-use warren_collections::{CollectTree, SharedSort};
-
 use crate::{
     platform::{GroupId, NodeId, Platform},
     replication::{
@@ -71,7 +69,7 @@ fn next_step(
     }
     let mut removed: Vec<NodeId> = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
     // Remove the leader last.
-    removed.shared_sort_by_key(|node| *node == own);
+    removed.sort_by_key(|node| *node == own);
     let &node = removed.first()?;
     if !voters.len().is_multiple_of(2) {
         if let Some(successor) = ready() {
@@ -138,7 +136,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let all_open = self.unopened.is_empty();
         let queues = self.groups.iter().filter(|(id, _)| **id != GroupId::META || !all_open);
         let members = queues.map(|(_, group)| group.members());
-        members.flat_map(|Members { voters, learners }| voters.iter().chain(learners)).copied().collect_set()
+        members.flat_map(|Members { voters, learners }| voters.iter().chain(learners)).copied().collect::<BTreeSet<_>>()
     }
 
     fn disconnect_removed(&self) {

@@ -72,7 +72,7 @@ impl Hashing {
 }
 
 impl User {
-    pub fn with_password(salt: [u8; SALT_BYTES], password: &[u8], tags: Vec<String>) -> Self {
+    pub(crate) fn with_password(salt: [u8; SALT_BYTES], password: &[u8], tags: Vec<String>) -> Self {
         let hashing = Hashing::default();
         let password = [&salt, hashing.digest(&salt, password).as_ref()].concat();
         Self { password, hashing, tags }
@@ -97,7 +97,7 @@ impl User {
         PasswordHash::new(std::str::from_utf8(&self.password).ok()?).ok()
     }
 
-    pub fn verify_password(&self, password: &[u8]) -> bool {
+    pub(crate) fn verify_password(&self, password: &[u8]) -> bool {
         if self.hashing == Hashing::Argon2 {
             return self.argon2().is_some_and(|hash| Argon2::default().verify_password(password, &hash).is_ok());
         }
@@ -211,7 +211,7 @@ impl Access {
         *self == Self::default()
     }
 
-    pub fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
@@ -228,22 +228,22 @@ impl Access {
     }
 
     /// Iterates over the users created at runtime.
-    pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
+    pub(crate) fn users(&self) -> impl Iterator<Item = (&str, &User)> {
         self.users.iter().filter_map(|(name, user)| Some((name.as_str(), user.as_ref()?)))
     }
 
     /// Returns all permissions, keyed by user and virtual host.
-    pub fn permissions(&self) -> &BTreeMap<(String, String), Permission> {
+    pub(crate) fn permissions(&self) -> &BTreeMap<(String, String), Permission> {
         &self.permissions
     }
 
     /// Returns all topic permissions, keyed by user, virtual host and exchange.
-    pub fn topics(&self) -> &BTreeMap<(String, String, String), TopicPermission> {
+    pub(crate) fn topics(&self) -> &BTreeMap<(String, String, String), TopicPermission> {
         &self.topics
     }
 
     /// Returns whether the user may access the virtual host.
-    pub fn may_enter(&self, user: &str, vhost: &str) -> bool {
+    pub(crate) fn may_enter(&self, user: &str, vhost: &str) -> bool {
         match self.users.get(user) {
             None => true,
             Some(None) => false,
@@ -252,7 +252,7 @@ impl Access {
     }
 
     /// Returns whether the user has `right` on the queue or exchange `name`.
-    pub fn may(&self, user: &str, vhost: &str, right: Right, name: &str) -> bool {
+    pub(crate) fn may(&self, user: &str, vhost: &str, right: Right, name: &str) -> bool {
         if !self.users.contains_key(user) {
             return true;
         }
@@ -267,7 +267,7 @@ impl Access {
 
     /// Returns whether topic permissions allow the user to use `routing_key` on `exchange`. Access to the exchange
     /// itself is checked separately.
-    pub fn may_topic(&self, user: &str, vhost: &str, exchange: &str, right: Right, routing_key: &str) -> bool {
+    pub(crate) fn may_topic(&self, user: &str, vhost: &str, exchange: &str, right: Right, routing_key: &str) -> bool {
         let key = (user.to_owned(), vhost.to_owned(), exchange.to_owned());
         let Some(permission) = self.topics.get(&key) else { return true };
         let pattern = if right == Right::Write { &permission.write } else { &permission.read };

@@ -1,7 +1,7 @@
 //! Exchanges of type `x-delayed-message`, as in RabbitMQ's plugin. Each exchange stores delayed messages in a dedicated
 //! queue. The queue is created for the first delayed message and deleted with the exchange.
 
-use warren_collections::CollectTree;
+use std::collections::BTreeMap;
 
 use super::{Arguments, ExchangeSpec, QueueSpec, Refusal, Value, full_name, split};
 
@@ -36,25 +36,25 @@ pub(crate) fn pending_delay(delay: &Value) -> Option<u64> {
 /// Returns the full name and the spec of the queue that stores the delayed messages of `exchange`.
 pub(crate) fn delay_queue(exchange: &str) -> (String, QueueSpec) {
     let (vhost, name) = split(exchange);
-    let arguments = [(DELAYED_EXCHANGE.to_owned(), Value::text(name))].into_iter().collect_map();
+    let arguments = [(DELAYED_EXCHANGE.to_owned(), Value::text(name))].into_iter().collect::<BTreeMap<_, _>>();
     (full_name(vhost, &format!("amq.delayed.{name}")), QueueSpec { arguments, ..QueueSpec::default() })
 }
 
 impl QueueSpec {
     /// Returns the delayed exchange whose messages this queue stores, if any.
-    pub fn waits_for(&self) -> Option<&str> {
+    pub(crate) fn waits_for(&self) -> Option<&str> {
         self.arguments.get(DELAYED_EXCHANGE).and_then(Value::as_text)
     }
 }
 
 impl ExchangeSpec {
     /// Returns whether this is an `x-delayed-message` exchange.
-    pub fn is_delayed(&self) -> bool {
+    pub(crate) fn is_delayed(&self) -> bool {
         self.arguments.contains_key(INNER_TYPE)
     }
 
     /// Returns the name of the exchange type as clients declare it.
-    pub fn type_name(&self) -> String {
+    pub(crate) fn type_name(&self) -> String {
         if self.is_delayed() { TYPE.to_owned() } else { self.kind.to_string() }
     }
 }

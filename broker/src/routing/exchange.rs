@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
-pub use warren_types::ExchangeKind;
+pub use warren_protocol::ExchangeKind;
 
 use super::{
     Arguments, Named, Refusal, Value, delay,
@@ -40,7 +39,7 @@ impl ExchangeSpec {
     ///
     /// # Errors
     /// Returns 503 for an unknown type, and 406 for invalid arguments.
-    pub fn declared(self, name: &str, type_name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn declared(self, name: &str, type_name: &str) -> Result<Self, Refusal> {
         let kind = ExchangeKind::from_name(delay::routing_type(type_name, &self.arguments)?)?;
         let spec = Self { kind, ..self };
         spec.check(name, type_name)?;
@@ -51,7 +50,7 @@ impl ExchangeSpec {
     ///
     /// # Errors
     /// Returns 406 with RabbitMQ's text for the first difference.
-    pub fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
+    pub(crate) fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
         let types = (self.type_name(), current.type_name());
         if types.0 != types.1 {
             return Err(Refusal::inequivalent("type", "exchange", name, types.0, types.1));
@@ -93,7 +92,7 @@ impl ExchangeSpec {
     }
 
     /// Returns the declared alternate exchange, which receives messages that match no binding.
-    pub fn alternate(&self) -> Option<&str> {
+    pub(crate) fn alternate(&self) -> Option<&str> {
         self.arguments.get(ALTERNATE_EXCHANGE).and_then(super::Value::as_text)
     }
 }
@@ -206,7 +205,7 @@ impl Exchange {
     /// Returns all bindings that share a routing key with a binding to `to`. Used only by a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(super) fn bindings_sharing_keys_with(&self, to: &Destination) -> Vec<Binding> {
-        let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect_set();
+        let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect();
         self.bindings.iter().filter(|binding| keys.contains(&binding.routing_key)).cloned().collect()
     }
 

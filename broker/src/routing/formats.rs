@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use super::{
     Arguments, Binding, Destination, Exchange, ExchangeKind, ExchangeSpec, Home, Placement, QueueRecord, QueueSpec,
@@ -37,7 +36,7 @@ pub struct QueueSpec2 {
 impl From<QueueSpec2> for QueueSpec {
     fn from(QueueSpec2 { group_size }: QueueSpec2) -> Self {
         let arguments = group_size.map(|size| (GROUP_SIZE.to_owned(), Value::Integer(size.into())));
-        Self { arguments: arguments.into_iter().collect_map(), ..Self::default() }
+        Self { arguments: arguments.into_iter().collect::<BTreeMap<_, _>>(), ..Self::default() }
     }
 }
 
@@ -102,7 +101,7 @@ impl From<Saved2> for Saved {
             .map(|(name, QueueRecord2 { group, spec, placement })| {
                 (name, QueueRecord { group, spec: spec.into(), home: Home::Replicated(placement) })
             })
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         Self { next_group, sessions, members, removed, cluster, ..saved }
     }
 }

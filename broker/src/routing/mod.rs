@@ -24,23 +24,26 @@ mod topic;
 mod trie;
 
 pub(crate) use access::equal_in_constant_time;
-pub use access::{Access, AccessChange, Hashing, Permission, Right, TopicPermission, User};
-pub use command::{MetaCommand, MetaEffect, MetaOperation, MetaOutcome};
+pub use access::{Access, User};
+pub(crate) use access::{AccessChange, Hashing, Permission, Right, TopicPermission};
+pub(crate) use command::MetaEffect;
+pub use command::{MetaCommand, MetaOperation, MetaOutcome};
 pub(crate) use delay::{DELAY, delay_queue, pending_delay};
 pub use exchange::{ALTERNATE_EXCHANGE, Binding, Destination, Exchange, ExchangeKind, ExchangeSpec};
 pub(crate) use headers::check as check_binding_arguments;
 pub(crate) use pattern::{MatchBudget, is_found};
+pub(crate) use placement::DEFAULT_GROUP_SIZE;
 pub(crate) use placement::place_avoiding;
-pub use placement::{DEFAULT_GROUP_SIZE, Placement, place};
-pub use policy::{AppliesTo, Policies, Policy, PolicyKey};
+pub use placement::{Placement, place};
+pub(crate) use policy::PolicyKey;
+pub use policy::{AppliesTo, Policies, Policy};
 pub(crate) use queue::SINGLE_ACTIVE;
-pub use queue::{GROUP_SIZE, Home, QueueRecord, QueueSpec};
+pub(crate) use queue::{GROUP_SIZE, QueueRecord};
+pub use queue::{Home, QueueSpec};
 pub(crate) use queue_arguments::{CONSUMER_TIMEOUT, TIME_MAX, argument_error, is_known_argument};
 pub(crate) use queue_type::QUEUE_TYPE;
 pub use queue_type::QueueType;
-pub use snapshot::RestoreError;
 pub use state::MetaState;
-use warren_types::vhost;
-pub use warren_types::{
-    Arguments, FullName, Named, ROOT, Refusal, RefusalCode, Value, compile_pattern, full_name, split,
-};
+use warren_protocol::vhost;
+pub use warren_protocol::{Arguments, Named, ROOT, Refusal, Value, full_name, split};
+pub(crate) use warren_protocol::{FullName, RefusalCode};

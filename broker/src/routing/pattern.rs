@@ -12,7 +12,7 @@ use std::{cell::RefCell, collections::BTreeMap};
 use automaton::Automaton;
 pub(crate) use budget::MatchBudget;
 use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
-pub(super) use warren_types::{internal::compile_pattern, needs_rewriting};
+pub(super) use warren_protocol::{compile_pattern, needs_rewriting};
 
 /// Backtracking is tried with each of these step limits in turn, because `fancy-regex` does not report how many steps
 /// it took. A match that exceeds the last limit counts as no match.

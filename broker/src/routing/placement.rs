@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_collections::SharedSort;
 
 use crate::platform::NodeId;
 
@@ -45,7 +44,7 @@ pub(crate) fn place_avoiding(
     nodes.dedup();
     let start = nodes.iter().position(|node| *node == declaring).unwrap_or(0);
     nodes.rotate_left(start);
-    nodes.shared_sort_by_key(|node| unreachable.contains(node));
+    nodes.sort_by_key(|node| unreachable.contains(node));
     let voting = (group_size.max(1) as usize).min(nodes.len());
     let mut learners = nodes.split_off(voting);
     nodes.sort_unstable();

@@ -8,7 +8,6 @@ use std::{
 
 use fancy_regex::Regex;
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -153,22 +152,23 @@ impl Policies {
             let pattern = compile_pattern(&policy.pattern).ok()?;
             Some((key, (policy, pattern)))
         };
-        let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect_map(), ..Self::default() };
+        let mut policies =
+            Self { all: saved.into_iter().filter_map(compiled).collect::<BTreeMap<_, _>>(), ..Self::default() };
         policies.rehash();
         policies
     }
 
     pub(super) fn saved(&self) -> BTreeMap<PolicyKey, Policy> {
-        self.iter().map(|(key, policy)| (key.clone(), policy.clone())).collect_map()
+        self.iter().map(|(key, policy)| (key.clone(), policy.clone())).collect::<BTreeMap<_, _>>()
     }
 
     /// Iterates over all policies in key order.
-    pub fn iter(&self) -> impl Iterator<Item = (&PolicyKey, &Policy)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&PolicyKey, &Policy)> {
         self.all.iter().map(|(key, (policy, _))| (key, policy))
     }
 
     /// Returns a hash that changes whenever any policy changes.
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
@@ -244,12 +244,12 @@ impl Policies {
     }
 
     /// Returns the name of the policy that applies to an exchange.
-    pub fn of_exchange(&self, vhost: &str, name: &str) -> Option<&str> {
+    pub(crate) fn of_exchange(&self, vhost: &str, name: &str) -> Option<&str> {
         Some(self.matching(false, vhost, name, AppliesTo::Exchanges)?.0)
     }
 
     /// Returns only the arguments that policies set for a queue, named with the `x-` prefix.
-    pub fn meant_for(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
+    pub(crate) fn meant_for(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         let mut arguments = self.merge_into(Arguments::new(), vhost, name, AppliesTo::queue(declared));
         if !is_quorum(declared) {
             arguments.remove(DELIVERY_LIMIT);
@@ -259,7 +259,7 @@ impl Policies {
 
     /// Returns a queue's effective arguments, including its resolved delivery limit. For compatibility, the metadata
     /// log still uses [`Self::applied`], so a new replicated queue briefly runs with that result.
-    pub fn in_force(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
+    pub(crate) fn in_force(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         let mut arguments = self.applied(vhost, name, declared);
         match self.delivery_limit(vhost, name, declared) {
             Some(limit) => arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(limit)),
@@ -291,7 +291,7 @@ impl Policies {
 
     /// Merges policies into a queue's `declared` arguments. For limits the lower value wins. Otherwise the declared
     /// value wins, except against an operator policy's `overflow`.
-    pub fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
+    pub(crate) fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         self.merge_into(declared.clone(), vhost, name, AppliesTo::queue(declared))
     }
 

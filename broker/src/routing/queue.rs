@@ -51,7 +51,7 @@ impl QueueSpec {
     ///
     /// # Errors
     /// Returns 406 with RabbitMQ's text for the first difference.
-    pub fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
+    pub(crate) fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
         let flags =
             [("durable", self.durable, current.durable), ("auto_delete", self.auto_delete, current.auto_delete)];
         if let Some((flag, received, current)) = flags.into_iter().find(|(_, received, current)| received != current) {
@@ -67,7 +67,7 @@ impl QueueSpec {
     ///
     /// # Errors
     /// Returns 406 with RabbitMQ's text for an invalid or unsupported argument or flag.
-    pub fn check(&self, name: &str) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, name: &str) -> Result<(), Refusal> {
         let wrong = |argument: &str, reason: &str| {
             let text = format!("invalid arg '{argument}' for queue {}: {reason}", Named(name));
             Err(Refusal::precondition_failed(text))
@@ -144,7 +144,7 @@ impl QueueRecord {
     ///
     /// # Errors
     /// Returns 405 with RabbitMQ's text if the queue is exclusive to another connection.
-    pub fn check_access(&self, name: &str, session: Session, connection: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_access(&self, name: &str, session: Session, connection: u64) -> Result<(), Refusal> {
         match self.home {
             Home::Node { session: of, connection: Some(owner) } if (of, owner) != (session, connection) => {
                 Err(Refusal::locked(name))

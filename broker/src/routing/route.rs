@@ -5,8 +5,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use warren_collections::{CollectTree, set_of};
-
 use super::{
     Arguments, Destination, ExchangeKind, MetaState, QueueRecord,
     delay::{delay, delay_queue},
@@ -44,7 +42,7 @@ impl MetaState {
         let (first, _) = self.exchanges_by_name().get_key_value(self.stored_key(exchange))?;
         let headers_once = OnceCell::new();
         let none = Arguments::new();
-        let mut seen = set_of([first.as_str()]);
+        let mut seen = BTreeSet::from_iter([first.as_str()]);
         let mut pending = vec![first.as_str()];
         while let Some(name) = pending.pop() {
             // Only an alternate exchange can be missing, because deleting an exchange removes the bindings to it.
@@ -89,7 +87,7 @@ impl MetaState {
     /// `None` if it is unknown too. Returns `None` if the message may reach any queue, through the default exchange.
     pub(crate) fn reachable_queues(&self, first: &str, routing_key: Option<&str>) -> Option<BTreeSet<&str>> {
         let mut queues = BTreeSet::new();
-        let mut seen = set_of([first]);
+        let mut seen = BTreeSet::from_iter([first]);
         let mut pending = vec![first];
         while let Some(name) = pending.pop() {
             if name.is_empty() {
@@ -99,7 +97,7 @@ impl MetaState {
             let key = routing_key.filter(|_| exchange.spec.kind != ExchangeKind::Headers);
             let matching = match key {
                 Some(key) => exchange.matching(&[key], &Arguments::new()),
-                None => exchange.bindings().iter().map(|binding| &binding.to).collect_set(),
+                None => exchange.bindings().iter().map(|binding| &binding.to).collect::<BTreeSet<_>>(),
             };
             let may_miss = matching.is_empty() || key.is_none() && exchange.spec.kind != ExchangeKind::Fanout;
             pending.extend(exchange.alternate().filter(|other| may_miss && seen.insert(other)));
@@ -115,7 +113,7 @@ impl MetaState {
 
     /// Whether any message that is published to `first` can pass through `exchange`.
     pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
-        let mut seen = set_of([first]);
+        let mut seen = BTreeSet::from_iter([first]);
         let mut pending = vec![first];
         while let Some(name) = pending.pop() {
             if self.stored_key(name) == exchange {

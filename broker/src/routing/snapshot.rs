@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_collections::map_of;
 
 use super::{
     Access, Arguments, Binding, ExchangeKind, ExchangeSpec, MetaState, Policy, PolicyKey, QueueRecord,
@@ -52,7 +51,7 @@ impl Saved {
         let exchange = |name: &str, spec| (name.to_owned(), (spec, BTreeSet::new()));
         let trace = ExchangeSpec { internal: true, ..ExchangeSpec::durable(ExchangeKind::Topic) };
         Self {
-            exchanges: map_of([
+            exchanges: BTreeMap::from_iter([
                 exchange("amq.direct", ExchangeSpec::durable(ExchangeKind::Direct)),
                 exchange("amq.fanout", ExchangeSpec::durable(ExchangeKind::Fanout)),
                 exchange("amq.topic", ExchangeSpec::durable(ExchangeKind::Topic)),
@@ -82,7 +81,7 @@ pub enum RestoreError {
 }
 
 impl MetaState {
-    pub fn snapshot(&self) -> Bytes {
+    pub(crate) fn snapshot(&self) -> Bytes {
         let saved = self.saved();
         let version = format::for_metadata(self.level());
         let bytes = if version >= format::DEFAULT_QUEUE_TYPE {

@@ -6,7 +6,6 @@ mod names;
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use serde::Serialize;
-use warren_collections::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -76,8 +75,8 @@ impl Default for MetaState {
 
 impl MetaState {
     /// Returns the initial metadata of a cluster with these founders.
-    pub fn founded_by(founders: impl IntoIterator<Item = NodeId>) -> Self {
-        let members = founders.into_iter().map(|node| (node, None)).collect_map();
+    pub(crate) fn founded_by(founders: impl IntoIterator<Item = NodeId>) -> Self {
+        let members = founders.into_iter().map(|node| (node, None)).collect::<BTreeMap<_, _>>();
         Self { members, ..Self::default() }
     }
 
@@ -121,7 +120,7 @@ impl MetaState {
             (name.clone(), (exchange.spec.clone(), exchange.bindings().clone()))
         };
         Saved {
-            exchanges: self.exchanges.iter().map(exchange).collect_map(),
+            exchanges: self.exchanges.iter().map(exchange).collect::<BTreeMap<_, _>>(),
             queues: self.queues.clone(),
             next_group: self.next_group,
             sessions: self.sessions.clone(),
@@ -148,7 +147,7 @@ impl MetaState {
 
     /// Returns a replicated queue's initial spec: its declaration merged with the policies that applied at its
     /// creation.
-    pub fn first_spec(&self, queue: &QueueRecord) -> QueueSpec {
+    pub(crate) fn first_spec(&self, queue: &QueueRecord) -> QueueSpec {
         let spec = queue.spec.clone();
         let arguments = self.initial_arguments.get(&queue.group).cloned().unwrap_or(spec.arguments);
         QueueSpec { arguments, ..spec }
@@ -160,12 +159,12 @@ impl MetaState {
     }
 
     /// Iterates over the members that are not founders, with their peer addresses.
-    pub fn joined(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    pub(crate) fn joined(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.members.iter().filter_map(|(node, address)| Some((*node, address.as_deref()?)))
     }
 
     /// The nodes that were taken out of the cluster.
-    pub fn removed(&self) -> &BTreeSet<NodeId> {
+    pub(crate) fn removed(&self) -> &BTreeSet<NodeId> {
         &self.removed
     }
 
@@ -214,7 +213,7 @@ impl MetaState {
     }
 
     /// The queue of a group, with its name.
-    pub fn queue_of(&self, group: GroupId) -> Option<(&str, &QueueRecord)> {
+    pub(crate) fn queue_of(&self, group: GroupId) -> Option<(&str, &QueueRecord)> {
         let name = self.names.get(&group)?;
         Some((name, &self.queues[name]))
     }
@@ -233,7 +232,7 @@ impl MetaState {
     }
 
     /// All declared exchanges by name.
-    pub fn exchanges(&self) -> impl Iterator<Item = (&str, &Exchange)> {
+    pub(crate) fn exchanges(&self) -> impl Iterator<Item = (&str, &Exchange)> {
         self.exchanges.iter().map(|(name, exchange)| (name.as_str(), exchange))
     }
 
@@ -243,12 +242,12 @@ impl MetaState {
     }
 
     /// Returns the type of durable queues that are declared in `vhost` without `x-queue-type`.
-    pub fn default_queue_type(&self, vhost: &str) -> QueueType {
+    pub(crate) fn default_queue_type(&self, vhost: &str) -> QueueType {
         if self.quorum_vhosts.contains(vhost) { QueueType::Quorum } else { QueueType::Classic }
     }
 
     /// All virtual hosts.
-    pub fn vhosts(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn vhosts(&self) -> impl Iterator<Item = &str> {
         self.exchanges.keys().map(|name| split(name)).filter(|(_, name)| *name == PREDECLARED).map(|(vhost, _)| vhost)
     }
 
@@ -258,7 +257,7 @@ impl MetaState {
     }
 
     /// Returns whether the session has ended permanently, because its node has a newer session or is not a member.
-    pub fn is_over(&self, session: Session) -> bool {
+    pub(crate) fn is_over(&self, session: Session) -> bool {
         let later = self.sessions.current(session.node).is_some_and(|it| it.incarnation > session.incarnation);
         later || !self.members.contains_key(&session.node)
     }
@@ -269,12 +268,12 @@ impl MetaState {
     }
 
     /// Iterates over the sessions that host transient queues.
-    pub fn sessions_with_queues(&self) -> impl Iterator<Item = Session> {
+    pub(crate) fn sessions_with_queues(&self) -> impl Iterator<Item = Session> {
         self.transient.keys().copied()
     }
 
     /// The number of the last operation applied for `session`; 0 when it is not its node's current session.
-    pub fn last_applied(&self, session: Session) -> u64 {
+    pub(crate) fn last_applied(&self, session: Session) -> u64 {
         self.sessions.applied(session).unwrap_or(0)
     }
 
@@ -287,7 +286,7 @@ impl MetaState {
 
     /// Returns a hash of the whole state, which is equal on all replicas at the same applied index. Queues, exchanges
     /// and bindings are hashed incrementally.
-    pub fn state_hash(&self) -> u64 {
+    pub(crate) fn state_hash(&self) -> u64 {
         let rest = (&self.sessions, &self.members, &self.removed, self.cluster, self.next_group);
         let ruled = self.access.hash().wrapping_add(self.policies.hash());
         let begun_with = if self.initial_arguments.is_empty() { 0 } else { hash_of(&self.initial_arguments) };
@@ -528,7 +527,7 @@ impl MetaState {
     fn update_policy_alternates(&mut self) {
         // All exchanges are matched in one step, so skip the virtual hosts where no policy can set an alternate.
         let with_alternate = self.policies.iter().filter(|(_, it)| it.definition.contains_key(ALTERNATE_EXCHANGE));
-        let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect_set();
+        let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect();
         for (name, exchange) in &mut self.exchanges {
             exchange.policy_alternate = vhosts.contains(split(name).0).then(|| self.policies.alternate(name)).flatten();
         }

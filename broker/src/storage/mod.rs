@@ -34,7 +34,8 @@ pub(crate) use folder::{PEERS_FILE, check_folder, is_data_file, mark_rolled_back
 pub use incarnation::{DiskId, Start, next_start};
 pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub(crate) use log_end::record_log_end_until;
-pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
+pub(crate) use pages::{PAGE_FILE_BYTES, PagePlace};
+pub use pages::{PAGE_FILE_PREFIX, Page, Pages};
 pub(crate) use pages::{count_pages, encode_page_list, split_page_list};
 pub use reserve::RESERVE_FILE;
 use serde::{Deserialize, Serialize};

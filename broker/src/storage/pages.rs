@@ -19,8 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
-pub use warren_platform::defaults::PAGE_FILE_BYTES;
+pub(crate) use warren_platform::defaults::PAGE_FILE_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -224,7 +223,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Returns the size at which a page file is full.
-    pub fn file_bytes(&self) -> u64 {
+    pub(crate) fn file_bytes(&self) -> u64 {
         self.table.borrow().file_bytes
     }
 
@@ -234,7 +233,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Returns the total size of the spare files kept for recycling.
-    pub fn spare_bytes(&self) -> u64 {
+    pub(crate) fn spare_bytes(&self) -> u64 {
         self.spare.borrow().len() as u64 * self.file_bytes()
     }
 
@@ -307,7 +306,7 @@ impl<D: Disk> Pages<D> {
         places
             .iter()
             .filter_map(|&place| Some((place, own.get_mut(&without_location(place))?.pop()?.clone())))
-            .collect_map()
+            .collect::<BTreeMap<_, _>>()
     }
 
     /// Bytes of the pages that are to be written.
@@ -316,13 +315,13 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Returns whether all these pages exist and are durable.
-    pub fn have_written(&self, places: &[PagePlace]) -> bool {
+    pub(crate) fn have_written(&self, places: &[PagePlace]) -> bool {
         // Check the newest pages first, because they are written last.
         places.iter().rev().all(|place| self.recall(place).is_some_and(|page| page.0.unwritten.borrow().is_none()))
     }
 
     /// Whether there are pages to write.
-    pub fn has_unwritten(&self) -> bool {
+    pub(crate) fn has_unwritten(&self) -> bool {
         !self.table.borrow().unwritten.is_empty()
     }
 
@@ -397,7 +396,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Pins pages for the group's snapshot at `index`, which is about to be written. All the pages must exist.
-    pub fn name(&self, group: GroupId, index: LogIndex, places: &[PagePlace]) {
+    pub(crate) fn name(&self, group: GroupId, index: LogIndex, places: &[PagePlace]) {
         let named = places.iter().filter_map(|place| self.recall(place)).collect();
         let mut table = self.table.borrow_mut();
         if !places.is_empty() || table.snapshots.contains_key(&group) {
@@ -406,7 +405,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Releases the pages pinned by earlier snapshots, now that the snapshot at `index` is durable.
-    pub fn named(&self, group: GroupId, index: LogIndex) {
+    pub(crate) fn named(&self, group: GroupId, index: LogIndex) {
         if let Some(named) = self.table.borrow_mut().snapshots.get_mut(&group) {
             let earlier = named.iter().position(|named| named.index == index).unwrap_or(0);
             named.drain(..earlier);
@@ -414,12 +413,12 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Releases the pages pinned by the snapshots of a deleted group.
-    pub fn forget(&self, group: GroupId) {
+    pub(crate) fn forget(&self, group: GroupId) {
         self.table.borrow_mut().snapshots.remove(&group);
     }
 
     /// Returns the total size of the pages that the group's latest snapshot references.
-    pub fn named_bytes(&self, group: GroupId) -> u64 {
+    pub(crate) fn named_bytes(&self, group: GroupId) -> u64 {
         let table = self.table.borrow();
         let newest = table.snapshots.get(&group).and_then(VecDeque::back);
         newest.map_or(0, |named| named.pages.iter().map(|(page, _)| page.place().total()).sum())
@@ -444,7 +443,7 @@ impl<D: Disk> Pages<D> {
         let names = |named: &VecDeque<SnapshotPages>| {
             named.iter().flat_map(|named| &named.pages).any(|(page, _)| moved.contains(page))
         };
-        Ok(table.snapshots.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect_set())
+        Ok(table.snapshots.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect::<BTreeSet<_>>())
     }
 
     /// Frees unreferenced files. A few are kept for recycling, and the rest are deleted.

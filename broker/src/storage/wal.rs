@@ -229,7 +229,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// The cluster that this disk belongs to, if it was written.
-    pub fn home(&self) -> Option<Home> {
+    pub(crate) fn home(&self) -> Option<Home> {
         self.home
     }
 

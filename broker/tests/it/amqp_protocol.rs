@@ -81,7 +81,7 @@ fn with_disk<F: Future<Output = ()>>(disk: MemoryDisk, set: impl FnOnce(&mut Con
         set(&mut config);
         tokio::select! {
             biased;
-            end = node::run(platform.clone(), config) => panic!("the broker ended: {:?}", end.err()),
+            end = node::run_until(platform.clone(), config, std::future::pending::<()>()) => panic!("the broker ended: {:?}", end.err()),
             () = test(Broker { platform }) => {}
         }
     });

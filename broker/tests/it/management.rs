@@ -81,7 +81,7 @@ fn with_configured_cluster<F: Future<Output = ()>>(configure: fn(&mut Config), t
             let platform = MemoryPlatform::new(node, world.clone(), MemoryDisk::default());
             nodes.push(platform.clone());
             platform.clone().spawn("node", async move {
-                let end = node::run(platform, config).await;
+                let end = node::run_until(platform, config, std::future::pending::<()>()).await;
                 panic!("{node} ended: {:?}", end.err());
             });
         }

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, io::Write, path::Path};
 
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
-use ferret_text::{internal::WithoutCommands, visible::error_lines};
+use ferret_scenario::text::{WithoutCommands, visible::error_lines};
 
 use crate::{
     commands::{
@@ -71,9 +71,9 @@ pub(super) fn command() -> Command {
 /// Runs the command line `args` (the program's name first) and returns the exit code.
 ///
 /// `interrupt` signals that the user wants to stop. `simulate` runs the scenarios.
-pub fn execute<S: Simulate>(
+pub fn execute(
     args: impl IntoIterator<Item = OsString>,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> Exit {

@@ -69,15 +69,3 @@ impl From<Exit> for ExitCode {
         exit.code().into()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_library_and_the_command_line_give_a_verdict_the_same_code() {
-        for verdict in Verdict::ALL {
-            assert_eq!(Exit::from(verdict).code(), verdict.exit_code(), "{verdict:?}");
-        }
-    }
-}

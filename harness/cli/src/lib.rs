@@ -4,7 +4,6 @@
 //! never passes wall-clock time into a simulation.
 
 mod commands;
-mod compat;
 mod dispatch;
 mod error;
 mod exit_status;
@@ -23,37 +22,26 @@ use std::{
     process::ExitCode,
 };
 
-use dispatch::{command, execute};
-use exit_status::Exit;
-/// The old name of `RunOptions`, kept for compatibility.
-pub use ferret_engine::RunOptions as Request;
-pub use files::builtin::register_builtin_scenarios;
+use dispatch::command;
+pub(crate) use files::builtin::register_builtin_scenarios;
 pub use memory::register_memory_release;
-use runner::simulation::Simulator;
-pub use runner::{interrupt::Interrupt, simulation::Simulation};
-pub use terminal::{
-    closed_pipe::UntilClosed, escape::Printable, problem::render_problem, streams::Streams, style::Style,
+pub use runner::interrupt::Interrupt;
+pub(crate) use terminal::{closed_pipe::UntilClosed, escape::Printable};
+pub use terminal::{problem::render_problem, streams::Streams, style::Style};
+
+pub use crate::exit_status::Exit;
+pub use crate::{
+    dispatch::execute,
+    runner::{
+        simulate::{RunRequest, Simulate},
+        simulation::Simulator,
+    },
 };
-
-pub use crate::compat::*;
-
-/// Items for Ferret's own tests. This is not a stable interface.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        dispatch::execute,
-        exit_status::Exit,
-        runner::{
-            simulate::{RunRequest, Simulate, Simulated},
-            simulation::Simulator,
-        },
-    };
-}
 
 /// Runs Ferret with the process's arguments and standard streams. `scenarios` holds the path and text of each built-in
 /// scenario.
 pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
-    if let Some(status) = ferret_services::run(std::env::args_os()) {
+    if let Some(status) = ferret_app::services::run(std::env::args_os()) {
         return status;
     }
     let interrupt = match Interrupt::listen() {
@@ -88,7 +76,8 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
 fn print_warning(warning: &str) {
     let style = Style::of_stderr();
     let clear_line = if stderr().is_terminal() { "\r\x1b[K" } else { "" };
-    let text = terminal::style::wrapped("warning: ", &ferret_text::visible::escape_line(warning), style.width);
+    let text =
+        terminal::style::wrapped("warning: ", &ferret_scenario::text::visible::escape_line(warning), style.width);
     // If the stream is closed, the error cannot be reported.
     let _ = writeln!(stderr(), "{clear_line}{}", style.warning(&text));
 }

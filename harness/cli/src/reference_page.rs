@@ -14,8 +14,7 @@ const INTRO: &str = "\
 This page lists every command with its arguments and flags. `ferret COMMAND --help` adds examples. See also the
 [exit codes and output files](output-and-library.md).
 
-Earlier releases named an older version with `--from`, which still works in each command that has `--upgrade-from`. In
-`gate`, `--from` means that only if its value is an installation or an image of RabbitMQ.
+`--from` is another name for `--upgrade-from`, except in `gate`, where it names stored runs.
 ";
 
 #[test]

@@ -9,7 +9,7 @@ const ADVICE: &str = "this build is not optimized, and several times slower than
 /// Calls `print` once if the command `verb` still runs after a while.
 #[expect(clippy::disallowed_methods, reason = "the advice depends on real time, and no run sees it")]
 pub(super) fn advise(verb: Option<&OsStr>, print: fn(&str)) {
-    if needs_advice(ferret_run::internal::OPT_LEVEL, verb) {
+    if needs_advice(ferret_run::OPT_LEVEL, verb) {
         thread::spawn(move || {
             thread::sleep(PATIENCE);
             print(ADVICE);

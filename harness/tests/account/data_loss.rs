@@ -1,9 +1,9 @@
 //! A wipe destroys `one`, a queue with a single replica. That must excuse nothing in the queues beside it.
 
-use ferret_check::{CheckConfig, internal::applicable_invariants};
-use ferret_model::Scenario;
+use ferret_check::{CheckConfig, applicable_invariants};
 use ferret_record::{Fate, InvariantVerdict};
-use ferret_run::internal::simulate_losses;
+use ferret_run::simulate_losses;
+use ferret_scenario::Scenario;
 
 const WIPE: &str = "timeline.steps = [{ at = '1500ms', for = '500ms', wipe = { node = 'leader:one' } }]";
 
@@ -15,7 +15,7 @@ fn outcome(tables: &str, bug: Option<&str>) -> (Vec<String>, u64) {
     let (raw, _) = simulate_losses(&scenario, 1, None);
 
     let names = applicable_invariants(&raw.history, &Default::default());
-    let (results, account) = ferret_check::internal::check_with_account(&raw.history, &CheckConfig::default(), &names);
+    let (results, account) = ferret_check::check_with_account(&raw.history, &CheckConfig::default(), &names);
     let violated = results.into_iter().filter(|result| result.verdict() == InvariantVerdict::Violated);
     (violated.map(|result| result.name).collect(), account.ledger.fates.get(&Fate::Lost).copied().unwrap_or(0))
 }

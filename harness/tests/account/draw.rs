@@ -5,7 +5,7 @@ use std::fmt::Write;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::{Value, json};
-use warren_platform::internal::LossPoint;
+use warren_platform::LossPoint;
 
 /// The routing keys of publishers and bindings.
 const KEYS: [&str; 3] = ["a.x", "a.y", "b.x"];

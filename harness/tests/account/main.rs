@@ -18,11 +18,11 @@ use std::{
 
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::{EventKind, History, MessageId, PublishOutcome};
-use ferret_model::Scenario;
 use ferret_record::{Fate, InvariantResult, InvariantVerdict};
-use ferret_run::internal::{Destruction, simulate_losses};
+use ferret_run::{Destruction, simulate_losses};
+use ferret_scenario::Scenario;
 use rand::RngExt;
-use warren_platform::internal::LossPoint;
+use warren_platform::LossPoint;
 
 use self::draw::Drawn;
 
@@ -57,8 +57,8 @@ struct Judged {
 
 impl Judged {
     fn of(history: &History) -> Self {
-        let results = ferret_check::internal::check(history, &CheckConfig::default(), &LOSS_INVARIANTS);
-        Self { fates: ferret_check::internal::fates_by_message(history), results }
+        let results = ferret_check::check(history, &CheckConfig::default(), &LOSS_INVARIANTS);
+        Self { fates: ferret_check::fates_by_message(history), results }
     }
 
     fn with_fate(&self, wanted: Fate) -> BTreeSet<MessageId> {

@@ -6,8 +6,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
-use ferret_events::{ChannelId, CloseReason, EventKind, History, MessageId, PublishOutcome, QueueId, Settle};
-use ferret_ledger::{
+use ferret_analysis::ledger::{
     Evidence, Ledger,
     intervals::Disturbances,
     message::Death,
@@ -17,6 +16,7 @@ use ferret_ledger::{
     },
     topology::{Definitions, Exports},
 };
+use ferret_events::{ChannelId, CloseReason, EventKind, History, MessageId, PublishOutcome, QueueId, Settle};
 use ferret_record::{Fate, FaultRecord};
 use warren_platform::Reason;
 
@@ -128,7 +128,7 @@ impl Proxy<'_> {
             awaited: Some(at),
             answer: None,
             returned: false,
-            properties: warren_codec::encode_properties(&properties)[..].into(),
+            properties: warren_protocol::codec::encode_properties(&properties)[..].into(),
             body: Body { bytes: 128, ..Body::default() },
         });
     }

@@ -19,7 +19,7 @@ use std::{
     thread,
 };
 
-use ferret_model::faults::{Fault, GROUPS};
+use ferret_scenario::faults::{Fault, GROUPS};
 use rand::{SeedableRng, seq::SliceRandom};
 use rand_pcg::Pcg64;
 use serde_json::Value;
@@ -76,7 +76,7 @@ fn all_faults() -> impl Iterator<Item = &'static Fault> {
 
 /// Returns the keys that the scenario schema allows in the table at `path`.
 fn keys_of(path: &[&str]) -> BTreeSet<String> {
-    let root = ferret_model::schema().to_value();
+    let root = ferret_scenario::schema().to_value();
     let mut table = &root;
     for key in path {
         table = &table["properties"][key];

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret_engine::{RunOptions, RunOutput, progress::Progress};
-use ferret_model::Scenario;
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
 use ferret_reports::Verdict;
-use ferret_run::internal::run;
+use ferret_run::run;
+use ferret_scenario::Scenario;
 use ferret_sim::TraceKind;
 
-fn run_with_body(body: &str) -> RunOutput {
+fn run_with_body(body: &str) -> FinishedRun {
     let text = format!(
         "version = 1
          name = 'aimed'
@@ -26,7 +26,7 @@ fn run_with_body(body: &str) -> RunOutput {
 
 #[test]
 fn the_power_fails_while_a_full_segment_is_rolled() {
-    let RunOutput { record, trace, .. } = run_with_body("64KiB");
+    let FinishedRun { record, trace, .. } = run_with_body("64KiB");
     assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
     let cut = trace.iter().position(|event| event.kind == TraceKind::PowerLost).expect("the power fails");
     let since_change = trace[..cut].iter().rev().take_while(|event| event.kind != TraceKind::DiskName);
@@ -35,7 +35,7 @@ fn the_power_fails_while_a_full_segment_is_rolled() {
 
 #[test]
 fn without_a_file_change_the_fault_has_no_effect() {
-    let RunOutput { record, trace, .. } = run_with_body("100B");
+    let FinishedRun { record, trace, .. } = run_with_body("100B");
     assert_eq!(record.verdict(), Verdict::Vacuous, "{:?}", record.reason_texts());
     assert!(trace.iter().all(|event| event.kind != TraceKind::PowerLost));
 }

@@ -1,6 +1,6 @@
 //! Tests that a run follows its scenario, or says where it does not.
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{CloseReason, EventKind, conditions::Reach};
 use ferret_reports::Verdict;
 
@@ -10,11 +10,11 @@ const CLIENTS: &str = "publishers = [{ name = 'pub', queue = 'q', rate = 20 }]\n
                        consumers = [{ name = 'con', queue = 'q' }]";
 
 /// Runs three nodes for 4 s, with these keys.
-fn run_with(keys: &str) -> RunOutput {
+fn run_with(keys: &str) -> FinishedRun {
     run(&parse(&format!("version = 1\nname = 'written'\ncluster.nodes = 3\nrun.duration = '4s'\n{keys}")), 1)
 }
 
-fn warning<'a>(output: &'a RunOutput, name: &str) -> Option<&'a str> {
+fn warning<'a>(output: &'a FinishedRun, name: &str) -> Option<&'a str> {
     output.record.invariants.iter().find(|result| result.name == name)?.explanation.as_deref()
 }
 
@@ -211,7 +211,7 @@ fn a_key_that_the_load_or_the_queue_limits_is_named() {
             "version = 1\nname = 'a'\ncluster.nodes = 3\nrun.duration = '4s'
              queues = [{{ name = 'q', priorities = 3 }}]\n{keys}"
         );
-        parse(&text).deviations(ferret_model::Setting::Simulation).len()
+        parse(&text).deviations(ferret_scenario::Setting::Simulation).len()
     };
     let publisher = |keys: &str| deviations(&format!("publishers = [{{ name = 'p', queue = 'q', rate = 5, {keys} }}]"));
     assert_eq!(["ramp = '4s'", "ramp = '5s'", "priority = 3", "priority = 4"].map(publisher), [0, 1, 0, 1]);

@@ -1,11 +1,8 @@
 //! Tests that downtime and recovery time are measured separately for each queue.
 
-use ferret_engine::RunOutput;
-use ferret_model::Scenario;
-use ferret_reports::{
-    Verdict,
-    internal::{lock_overlaps, render_junit, render_markdown},
-};
+use ferret_engine::FinishedRun;
+use ferret_reports::{Verdict, lock_overlaps, render_junit, render_markdown};
+use ferret_scenario::Scenario;
 
 use super::fixture;
 
@@ -45,7 +42,7 @@ thresholds = {{ {threshold} }}
     ))
 }
 
-fn crossed_threshold(output: &RunOutput) -> String {
+fn crossed_threshold(output: &FinishedRun) -> String {
     let record = &output.record;
     assert_eq!(record.verdict(), Verdict::Threshold, "{:?}", record.reason_texts());
     let [reason] = &record.reason_texts()[..] else { panic!("one limit was crossed: {:?}", record.reason_texts()) };

@@ -97,13 +97,13 @@ fn user_facing_text_has_no_banned_words() {
             literals(&text).into_iter().for_each(|(line, text)| scan(format!("{}:{line}", file.display()), text));
         }
     }
-    for verb in ferret::cli::verbs() {
-        scan(format!("ferret {verb} --help"), &ferret::cli::help(Some(&verb)));
+    for verb in ferret_cli::verbs() {
+        scan(format!("ferret {verb} --help"), &ferret_cli::help(Some(&verb)));
     }
     for (path, text) in crate::manual::pages() {
         text.lines().zip(1..).for_each(|(text, line)| scan(format!("{}:{line}", path.display()), text));
     }
-    for (what, schema) in [("scenario", ferret_model::schema()), ("gate", ferret_search::gate::schema())] {
+    for (what, schema) in [("scenario", ferret_scenario::schema()), ("gate", ferret_search::gate::schema())] {
         scan(format!("ferret schema {what}"), &serde_json::to_string(&schema).expect("it is JSON"));
     }
     assert!(found.is_empty(), "replace these banned words:\n{}", found.join("\n"));

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
+use ferret_scenario::Scenario;
 use warren::platform::Chaos;
 
-use crate::{fixture, fixture::TestScenario};
+use crate::fixture::{self, TestScenario};
 
 fn hunt_scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/hunt");
@@ -17,7 +17,7 @@ fn hunt_scenarios() -> Vec<Scenario> {
     paths.iter().map(|path| fixture::parse(&fs::read_to_string(path).unwrap())).collect()
 }
 
-fn fired(record: &RunRecord) -> BTreeMap<String, u64> {
+fn fired(record: &RunResult) -> BTreeMap<String, u64> {
     record.chaos.iter().map(|point| (point.point.clone(), point.fired)).collect()
 }
 

@@ -12,25 +12,22 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use ferret::{
-    cli,
-    cli::{Interrupt, exit},
-    internal::{RunRequest, Simulate, Simulated},
-};
-use ferret_bridge::internal::SupportError;
-use ferret_engine::progress::Progress;
+use ferret_app::Observations;
+use ferret_cli::{Interrupt, RunRequest, Simulate};
+use ferret_engine::{FinishedRun, progress::Progress};
 use ferret_events::{
     Event, EventKind, History, Nanos,
-    simulation::{LogLine, MachineId},
+    simulation::{LogLine, MachineId, TraceEvent, TraceKind},
 };
-use ferret_model::Scenario;
-use ferret_record::{FaultRecord, InvariantResult, RunRecord};
+use ferret_record::{FaultRecord, InvariantResult, RunResult};
 use ferret_reports::{
-    Latency, MessageCounts, Quantiles, RECORD_VERSION, ScenarioInfo, SometimesResult, Timeline, Verdict, WitnessEvent,
-    WitnessKind,
+    Latency, MessageCounts, Quantiles, RECORD_VERSION, SometimesResult, Timeline, Verdict, WitnessEvent, WitnessKind,
 };
-use ferret_run::Bare;
+use ferret_scenario::Scenario;
+use ferret_virtual_time::SupportError;
 use tempfile::TempDir;
+
+use crate::exit;
 
 pub const SCENARIO: &str = r#"version = 1
 name = "NAME"
@@ -89,9 +86,7 @@ impl Default for FakeSimulator {
 }
 
 impl Simulate for FakeSimulator {
-    type Event = String;
-
-    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, _: &Progress) -> Simulated<String> {
+    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, _: &Progress) -> FinishedRun<Option<Observations>> {
         let RunRequest { scenario, seed, options, .. } = request;
         assert!(!self.panics, "the script panics");
         self.ran.lock().expect("the mutex is not poisoned").push(seed);
@@ -132,19 +127,25 @@ impl Simulate for FakeSimulator {
         let mut trace = Vec::new();
         if options.record_trace {
             let wavers = self.nondeterministic && self.second.swap(true, Ordering::SeqCst);
-            let third = if wavers { "n1 sends to n3" } else { "n1 sends to n2" };
-            trace = ["n1 starts", "n2 starts", third, "n2 receives"].map(str::to_owned).to_vec();
+            let event = |kind, a| TraceEvent { at: Nanos(5), machine: None, kind, a, b: 0 };
+            let third = event(TraceKind::DiskWrite, if wavers { 3 } else { 2 });
+            trace = vec![
+                event(TraceKind::DiskRead, 1),
+                event(TraceKind::DiskRead, 2),
+                third,
+                event(TraceKind::DiskSynced, 2),
+            ];
         }
         let events = vec![Event { at: Nanos(5), kind: EventKind::LoadStopped }];
         let history = History { clients: vec!["pub-1".to_owned()], events, ..History::default() };
         if !scenario.uses_rabbitmq() {
-            return Simulated { trace, ..Simulated::of(record, history) };
+            return FinishedRun { trace, ..FinishedRun::new(record, history, None) };
         }
         record.replay = ferret_engine::replay_command(scenario, seed, options.sabotage, options.client);
         record.timeline.nodes = vec!["n1".to_owned()];
         let text = "process <0.1.0> crashed\n  reason: </script>".to_owned();
         let log = vec![LogLine { at: Nanos(14_205_000_000), machine: MachineId(0), level: "ERROR", text }];
-        Simulated { trace, log, machines: vec!["n1".to_owned()], ..Simulated::of(record, history) }
+        FinishedRun { trace, log, machines: vec!["n1".to_owned()], ..FinishedRun::new(record, history, None) }
     }
 
     fn installed_rabbitmq(&self, _: &Scenario) -> Result<String, SupportError> {
@@ -154,17 +155,9 @@ impl Simulate for FakeSimulator {
     fn check_rabbitmq(&self, _: &Scenario) -> Result<(), SupportError> {
         Ok(())
     }
-
-    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
-        None
-    }
-
-    fn describe(event: &String, _: &[String]) -> String {
-        event.clone()
-    }
 }
 
-fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
+fn passing_record(scenario: &Scenario, seed: u64) -> RunResult {
     let invariant = |name: &str, unit: &str, checked| {
         let mut result = InvariantResult::holding(name, "what is written stays", checked, unit);
         result.required = checked > 0;
@@ -177,15 +170,9 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         invariant("one-leader-per-term", "terms", 3),
         invariant("requeue-order", "requeues", 0),
     ]);
-    RunRecord {
+    RunResult {
         version: RECORD_VERSION,
-        scenario: ScenarioInfo {
-            name: scenario.name.clone(),
-            description: String::new(),
-            path: scenario.path.clone(),
-            text: scenario.text.clone(),
-            tags: scenario.tags.clone(),
-        },
+        scenario: ferret_engine::blank_record(scenario, seed, &Default::default()).scenario,
         seed,
         sabotage: None,
         client: None,
@@ -193,7 +180,6 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
         trace_hash: format!("{seed:016x}"),
         trace_events: 4,
         replay: format!("ferret run scenario.toml --seed {seed}"),
-        selected_rabbitmq: ferret_engine::blank_record(scenario, seed, &Default::default()).selected_rabbitmq,
         figures: None,
         coverage: None,
         cluster: None,
@@ -222,7 +208,7 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
     }
 }
 
-fn violate(record: &mut RunRecord, name: &str) {
+fn violate(record: &mut RunResult, name: &str) {
     let explanation = "message pub-1/417 was confirmed at 14.203 s by n1; n1 lost its unsynced log at 14.210 s; n2 was \
                        elected";
     let mut results = std::mem::take(&mut record.invariants).to_vec();
@@ -310,7 +296,7 @@ fn a_run_leaves_its_record_its_history_and_its_reports() {
     let call = run_verb("run", &[("a.toml", &named("first"))], &["--seed", "9"], &FakeSimulator::default());
     assert_eq!(call.code, 0);
     let text = |path: &str| fs::read_to_string(call.out_folder.join(path)).expect(path);
-    let record: RunRecord = serde_json::from_str(&text("first/seed-9/run.json")).expect("run.json is a record");
+    let record: RunResult = serde_json::from_str(&text("first/seed-9/run.json")).expect("run.json is a record");
     assert_eq!((record.seed, record.verdict()), (9, Verdict::Pass));
     for (file, holds) in [
         ("report.html", "<html"),
@@ -514,8 +500,8 @@ fn a_non_scenario_file_gets_a_short_error() {
 #[test]
 #[ignore = "second tier: slow"]
 fn the_help_of_each_command_matches_its_snapshot() {
-    let verbs = cli::verbs();
+    let verbs = ferret_cli::verbs();
     for verb in std::iter::once(None).chain(verbs.iter().map(|verb| Some(verb.as_str()))) {
-        insta::assert_snapshot!(format!("help_{}", verb.unwrap_or("ferret")), cli::help(verb));
+        insta::assert_snapshot!(format!("help_{}", verb.unwrap_or("ferret")), ferret_cli::help(verb));
     }
 }

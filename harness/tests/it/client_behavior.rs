@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{Change, ChangeOutcome, EventKind, PublishOutcome, Settle};
 use ferret_reports::Verdict;
 use warren::platform::Observation;
 
 use super::fixture::{SECOND, TestScenario, parse, run};
 
-fn play(clients: &'static str) -> RunOutput {
+fn play(clients: &'static str) -> FinishedRun {
     let output = TestScenario { clients, expect: "invariants = [\"all\"]", ..TestScenario::default() }.run();
     assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
     output
 }
 
-fn count(output: &RunOutput, wanted: impl Fn(&EventKind) -> bool) -> usize {
+fn count(output: &FinishedRun, wanted: impl Fn(&EventKind) -> bool) -> usize {
     output.history.events.iter().filter(|event| wanted(&event.kind)).count()
 }
 
@@ -89,7 +89,7 @@ fn a_close_is_detected_at_once_and_a_vanished_client_by_heartbeat() {
     let close = leaving("close");
     assert!(count(&close, |kind| matches!(kind, EventKind::ClosedInOrder { .. })) >= 8);
     // Nanoseconds from a client's departure until the broker detached its consumer.
-    let detach_delay = |output: &RunOutput| {
+    let detach_delay = |output: &FinishedRun| {
         let events = &output.history.events;
         let left = events.iter().position(|event| {
             matches!(&event.kind, EventKind::ChannelLost { reason, .. } if reason == "left" || reason.starts_with("its"))
@@ -204,7 +204,7 @@ fn a_consumer_timeout_closes_the_channel_and_is_reported() {
         let text = TestScenario { clients, ..TestScenario::default() }.text().replace("WORK", work);
         let output = run(&parse(&text.replace("nodes = 3", "nodes = 3\nconsumer-timeout = \"1s\"")), 1);
         assert_eq!(output.record.verdict(), Verdict::Pass, "{:?}", output.record.reason_texts());
-        ferret_reports::internal::remarks(&output.record)
+        ferret_reports::remarks(&output.record)
     };
     assert!(remarks_for("3s").is_some_and(|remarks| remarks.contains("closed by the consumer timeout")));
     assert_eq!(remarks_for("300ms"), None);

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use ferret_events::{Change, EventKind, Settle};
-use ferret_model::{Action, OnCancel, Request, Scenario};
 use ferret_reports::Verdict;
-use ferret_search::internal::scenario_of;
+use ferret_scenario::{Action, OnCancel, Request, Scenario};
+use ferret_search::scenario_of;
 
 use super::{
     fixture::{TestScenario, parse, run},

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{EventKind, PublishOutcome};
-use ferret_model::application::ProcessFault;
 use ferret_record::FaultRecord;
 use ferret_reports::Verdict;
 use ferret_run::faults::{CATALOGUE, TRIGGERS};
+use ferret_scenario::application::ProcessFault;
 use warren::platform::NodeId;
 
 use super::fixture::{
@@ -16,7 +16,7 @@ use super::fixture::{
 
 /// Returns the run's only fault, asserting that it had an effect and that its texts start with `description` and
 /// `effect`.
-fn assert_effect<'a>(output: &'a RunOutput, description: &str, effect: &str) -> &'a FaultRecord {
+fn assert_effect<'a>(output: &'a FinishedRun, description: &str, effect: &str) -> &'a FaultRecord {
     let (fault, ..) = fault(output);
     assert!(fault.description.starts_with(description), "{fault:?}");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
@@ -45,7 +45,7 @@ fn every_action_of_the_format_is_listed_with_an_example_of_it() {
         let steps = format!(r#"{{ at = "1s", kill = {{ node = "n1" }} }}, {}"#, listed.example);
         assert_eq!(parse(&scenario_of(&steps)).steps[1].action.kind(), listed.kind);
     }
-    let schema = serde_json::to_value(ferret_model::schema()).unwrap();
+    let schema = serde_json::to_value(ferret_scenario::schema()).unwrap();
     let steps = schema["$defs"]["StepTable"]["properties"].as_object().expect("the schema names the steps' keys");
     let about = ["name", "delay", "count", "until", "for", "may-miss", "outlasts-load", "max-retries"];
     let keys: BTreeSet<&str> = steps.keys().map(String::as_str).filter(|key| !about.contains(key)).collect();
@@ -81,11 +81,11 @@ fn invalid_fault_steps_are_reported() {
         (r#"rolling-restat = { node = "n1" }"#, "unknown key `rolling-restat`"),
     ] {
         let text = scenario_of(&format!(r#"{{ at = "1s", {step} }}"#));
-        let problems = ferret_model::Scenario::parse("play.toml", &text).expect_err(step);
+        let problems = ferret_scenario::Scenario::parse("play.toml", &text).expect_err(step);
         assert!(problems[0].message.starts_with(message), "{step}: {}", problems[0].message);
     }
     let ring = scenario_of(r#"{ at = "1s", partition = { ring = "all" } }"#).replace("nodes = 4", "nodes = 3");
-    let problems = ferret_model::Scenario::parse("play.toml", &ring).expect_err("a ring of three");
+    let problems = ferret_scenario::Scenario::parse("play.toml", &ring).expect_err("a ring of three");
     assert_eq!(problems[0].message, "a ring needs at least four nodes");
 }
 
@@ -94,7 +94,7 @@ fn invalid_fault_steps_are_reported() {
 fn a_filled_disk_blocks_publishers_until_the_space_is_freed() {
     let steps = r#"{ at = "1s", disk-fill = { node = "all", size = "52MiB" }, for = "3s" }"#;
     let unlimited = TestScenario { run: "duration = \"8s\"", steps, ..TestScenario::default() }.text();
-    let problems = ferret_model::Scenario::parse("play.toml", &unlimited).expect_err("the disks have no size");
+    let problems = ferret_scenario::Scenario::parse("play.toml", &unlimited).expect_err("the disks have no size");
     assert_eq!(problems[0].message, "`disk-fill` needs a disk size");
     let output = super::fixture::run(&parse(&unlimited.replace("disk = { ", "disk = { size = \"64MiB\", ")), 1);
     let fill = assert_effect(&output, "occupy 54,525,952 bytes on the disk of n1, n2, n3", "affected ");
@@ -324,7 +324,7 @@ fn rot_and_misdirection_are_counted() {
     assert_effect(&output, "misdirect 2 writes of n3 for 2s", "misdirected 2 sectors");
 }
 
-fn exits(output: &RunOutput, node: u64) -> bool {
+fn exits(output: &FinishedRun, node: u64) -> bool {
     let exit = EventKind::NodeDown { node: NodeId(node), how: ferret_events::NodeDown::Exited };
     output.history.events.iter().any(|event| event.kind == exit)
 }

@@ -5,8 +5,9 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use ferret::cli::exit;
 use tempfile::TempDir;
+
+use crate::exit;
 
 /// The program under test.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ferret");

@@ -2,21 +2,21 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
-use ferret_engine::{RunOptions, RunOutput, progress::Progress};
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
 use ferret_events::{EventKind, PublishOutcome};
-use ferret_model::Scenario;
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunResult};
 use ferret_reports::{InvariantVerdict, Verdict};
+use ferret_scenario::Scenario;
 
-use super::{fixture, fixture::TestScenario};
+use super::fixture::{self, TestScenario};
 
 const PARTITION: &str = r#"{ at = "1s..1.5s", partition = { isolate = "leader:orders" }, for = "2s" }"#;
 
-fn without_wall_time(record: RunRecord) -> RunRecord {
-    RunRecord { wall_seconds: 0.0, ..record }
+fn without_wall_time(record: RunResult) -> RunResult {
+    RunResult { wall_seconds: 0.0, ..record }
 }
 
-fn invariant<'a>(output: &'a RunOutput, name: &str) -> &'a InvariantResult {
+fn invariant<'a>(output: &'a FinishedRun, name: &str) -> &'a InvariantResult {
     output.record.invariants.iter().find(|result| result.name == name).expect("every invariant is judged")
 }
 
@@ -84,8 +84,8 @@ fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
     let play = TestScenario::with_steps(PARTITION);
     let stop = AtomicBool::new(true);
     let progress = Progress::default();
-    let output = ferret_run::internal::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
-    assert_eq!(output.record.verdict().exit_code(), 5);
+    let output = ferret_run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
+    assert_eq!(output.record.verdict(), Verdict::Incomplete);
     assert_eq!(output.record.reason_texts(), ["the run was stopped before its end"]);
     let fault = &output.record.faults[0];
     assert_eq!((fault.bit, fault.effect.as_str()), (false, "the run ended before this step began"));
@@ -103,14 +103,14 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     let mut scenario = play.scenario();
     scenario.run.drain = Duration::ZERO;
     let output = fixture::run(&scenario, 1);
-    assert_eq!(output.record.verdict().exit_code(), 102, "{:?}", output.record.reason_texts());
+    assert_eq!(output.record.verdict(), Verdict::Undecided, "{:?}", output.record.reason_texts());
     let liveness = invariant(&output, "liveness");
     assert_eq!(liveness.verdict(), InvariantVerdict::Undecided);
     assert!(liveness.explanation.as_deref().is_some_and(|reason| reason.contains("drain")), "{liveness:?}");
 }
 
 /// Runs a scenario in which 60 messages leave `q` for a dead-letter queue that takes one at a time.
-fn run_with_full_dead_letter_queue(keys: &str) -> RunOutput {
+fn run_with_full_dead_letter_queue(keys: &str) -> FinishedRun {
     let text = format!(
         "version = 1\nname = 'full'\ncluster.nodes = 1\nrun.duration = '2s'\n{keys}
          publishers = [{{ name = 'pub', queue = 'q', rate = 50, messages = 60 }}]
@@ -179,7 +179,7 @@ fn a_crossed_threshold_fails_the_run_with_its_measure() {
         ..TestScenario::default()
     };
     let output = play.run();
-    assert_eq!(output.record.verdict().exit_code(), 99);
+    assert_eq!(output.record.verdict(), Verdict::Threshold);
     let [threshold] = &output.record.thresholds[..] else { panic!("one threshold was asked for") };
     let measured = threshold.measured.as_deref().expect("messages were confirmed");
     assert_eq!(output.record.reason_texts(), [format!("confirm.p50 is {measured}, not < 1ms")]);
@@ -191,7 +191,7 @@ fn a_required_invariant_with_nothing_to_check_fails_the_run() {
     let play = TestScenario { expect: "invariants = [\"durability\"]", ..TestScenario::default() };
     let output = play.run();
     assert_eq!(invariant(&output, "durability").verdict(), InvariantVerdict::Vacuous);
-    assert_eq!(output.record.verdict().exit_code(), 104);
+    assert_eq!(output.record.verdict(), Verdict::Vacuous);
     assert_eq!(output.record.reason_texts(), ["durability had nothing to check"]);
 }
 

@@ -10,21 +10,18 @@ use std::{
     sync::{Mutex, atomic::AtomicBool},
 };
 
-use ferret::{
-    cli::exit,
-    internal::{RunRequest, Simulate, Simulated},
-};
+use ferret_app::Observations;
 use ferret_check::Invariant;
-use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
+use ferret_cli::{RunRequest, Simulate};
+use ferret_engine::{Clients, Evaluation, FinishedRun, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
 use ferret_events::{
     ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Settle, Stray,
 };
-use ferret_explain::internal::Narrator;
-use ferret_model::Scenario;
-use ferret_record::{FaultRecord, RunRecord};
+use ferret_record::{FaultRecord, RunResult};
 use ferret_reports::{ChaosRecord, InvariantVerdict, SometimesResult, ThresholdResult};
-use ferret_run::Bare;
+use ferret_scenario::Scenario;
+use ferret_search::explain::Narrator;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use tempfile::TempDir;
 use warren::{
@@ -32,7 +29,10 @@ use warren::{
     queue::Reason,
 };
 
-use crate::in_process::{capture, path_str};
+use crate::{
+    exit,
+    in_process::{capture, path_str},
+};
 
 const SCENARIO: &str = r#"version = 1
 name = "told"
@@ -50,25 +50,15 @@ const MS: u64 = 1_000_000;
 struct CannedHistories(Mutex<Vec<History>>);
 
 impl Simulate for CannedHistories {
-    type Event = String;
-
-    fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<String> {
+    fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> FinishedRun<Option<Observations>> {
         let history = self.0.lock().expect("the mutex is not poisoned").remove(0);
         let record = build_record(request.scenario, request.seed, &history);
-        Simulated::of(record, history)
-    }
-
-    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
-        None
-    }
-
-    fn describe(event: &String, _: &[String]) -> String {
-        event.clone()
+        FinishedRun::new(record, history, None)
     }
 }
 
 /// Runs the checkers on `history` and returns the run record.
-fn build_record(scenario: &Scenario, seed: u64, history: &History) -> RunRecord {
+fn build_record(scenario: &Scenario, seed: u64, history: &History) -> RunResult {
     let mut scenario = scenario.clone();
     scenario.path = "told.toml".to_owned();
     let fault = FaultRecord {
@@ -377,7 +367,7 @@ fn a_metadata_violation_omits_messages_and_queue_steps() {
 fn every_crossed_threshold_is_explained() {
     let runs = SavedRuns::of(vec![delivery()]);
     let file = runs.folder.path().join("run-1/told/seed-1/run.json");
-    let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
+    let mut record: RunResult = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
     for text in ["confirm.p99 is 2s, not < 1s", "disk.max is 9 MiB, not < 8MiB"] {
         let verdict = ferret_record::Verdict::Threshold;
         record.add_problem(ferret_record::Reason::Untyped { verdict, text: text.to_owned() });
@@ -401,7 +391,7 @@ fn a_diff_shows_the_first_different_event_and_changed_metrics() {
 fn a_diff_names_what_only_one_of_two_runs_has() {
     let runs = SavedRuns::of(vec![delivery(), delivery()]);
     let file = runs.folder.path().join("run-2/told/seed-1/run.json");
-    let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
+    let mut record: RunResult = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
     let mut added = record.invariants[0].clone();
     added.name = "newer".to_owned();
     record.invariants.push(added);
@@ -507,7 +497,7 @@ fn explain_picks_the_worst_run_and_diff_requires_exactly_one() {
         output.starts_with("ferret: DIR/. holds 2 runs; name one of them, such as DIR/./run-1/told/seed-1"),
         "{output}"
     );
-    let violated = |run: &RunRecord| run.invariants.iter().any(|one| one.verdict() == InvariantVerdict::Violated);
+    let violated = |run: &RunResult| run.invariants.iter().any(|one| one.verdict() == InvariantVerdict::Violated);
     let record = fs::read(runs.folder.path().join("run-1/told/seed-1/run.json")).expect("the run left its record");
     assert!(
         !violated(&serde_json::from_slice(&record).expect("it is a record")),
@@ -519,7 +509,7 @@ fn explain_picks_the_worst_run_and_diff_requires_exactly_one() {
 fn control_characters_in_a_record_are_escaped() {
     let runs = SavedRuns::of(vec![loss(), delivery()]);
     let file = runs.folder.path().join("run-1/told/seed-1/run.json");
-    let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("it is there")).expect("a record");
+    let mut record: RunResult = serde_json::from_slice(&fs::read(&file).expect("it is there")).expect("a record");
     let escapes = "\u{1b}[31m\u{1b}]0;pwn\u{7}\u{9b}2J\u{202e}";
     record.scenario.name += escapes;
     record.replay += escapes;

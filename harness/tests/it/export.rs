@@ -7,12 +7,13 @@ mod trace;
 
 use std::{fs, path::PathBuf};
 
-use ferret::cli::exit;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use tempfile::TempDir;
 
-use crate::in_process::path_str;
-use crate::in_process::{Captured, ferret};
+use crate::{
+    exit,
+    in_process::{Captured, ferret, path_str},
+};
 
 /// A two-second scenario with packet loss, packet duplication, a partition and a kill.
 const FAULTY_SCENARIO: &str = r#"
@@ -69,7 +70,7 @@ impl RunFixture {
     }
 
     /// Reads the run record of seed 1.
-    fn read_record(&self) -> RunRecord {
+    fn read_record(&self) -> RunResult {
         serde_json::from_slice(&fs::read(self.record_path()).expect("a record")).expect("a record is JSON")
     }
 

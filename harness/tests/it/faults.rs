@@ -250,7 +250,7 @@ fn a_fault_without_effect_fails_the_run_and_is_named() {
         [(began(&faults[0]), ended(&faults[0]), "killed")],
         "the other kill is void"
     );
-    assert_eq!(output.record.verdict().exit_code(), 104);
+    assert_eq!(output.record.verdict(), Verdict::Vacuous);
     assert_eq!(output.record.reason_texts().len(), 8);
     assert!(
         output

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret_engine::{RunOptions, RunOutput, progress::Progress};
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
 use ferret_events::{EventKind, Nanos, PublishOutcome};
-use ferret_model::Scenario;
 use ferret_record::FaultRecord;
 use ferret_reports::{ConnectionSpan, Verdict};
+use ferret_scenario::Scenario;
 
 pub const SECOND: u64 = 1_000_000_000;
 
@@ -69,7 +69,7 @@ steps = [{steps}]
         )
     }
 
-    pub fn run(&self) -> RunOutput {
+    pub fn run(&self) -> FinishedRun {
         run(&self.scenario(), self.seed)
     }
 }
@@ -78,12 +78,12 @@ pub fn parse(text: &str) -> Scenario {
     Scenario::parse("play.toml", text).unwrap_or_else(|problems| panic!("{problems:?}"))
 }
 
-pub fn run(scenario: &Scenario, seed: u64) -> RunOutput {
-    ferret_run::internal::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
+pub fn run(scenario: &Scenario, seed: u64) -> FinishedRun {
+    ferret_run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
 }
 
 /// Returns the run's only fault with its start and end time. Panics unless the fault has started and ended.
-pub fn fault(output: &RunOutput) -> (&FaultRecord, u64, u64) {
+pub fn fault(output: &FinishedRun) -> (&FaultRecord, u64, u64) {
     let [fault] = &output.record.faults[..] else { panic!("the timeline has one step: {:?}", output.record.faults) };
     (fault, began(fault), ended(fault))
 }
@@ -97,7 +97,7 @@ pub fn ended(fault: &FaultRecord) -> u64 {
 }
 
 /// Counts the confirms received in `from..to` (nanoseconds) by clients whose name starts with `client`.
-pub fn confirms(output: &RunOutput, client: &str, from: u64, to: u64) -> usize {
+pub fn confirms(output: &FinishedRun, client: &str, from: u64, to: u64) -> usize {
     let of = |name: &str| name.starts_with(client);
     let within = |at: Nanos| (from..to).contains(&at.0);
     let events = output.history.events.iter();
@@ -112,7 +112,7 @@ pub fn confirms(output: &RunOutput, client: &str, from: u64, to: u64) -> usize {
 }
 
 /// Returns the names of the workload clients connected to `node` at time `at`.
-pub fn connected(output: &RunOutput, node: &str, at: u64) -> Vec<String> {
+pub fn connected(output: &FinishedRun, node: &str, at: u64) -> Vec<String> {
     let lanes = output.record.timeline.clients.iter().filter(|lane| {
         let here =
             |span: &ConnectionSpan| span.node == node && span.from_ns < at && span.to_ns.is_none_or(|to| at <= to);
@@ -122,26 +122,26 @@ pub fn connected(output: &RunOutput, node: &str, at: u64) -> Vec<String> {
 }
 
 /// Returns the names of the workload clients that opened a connection in `from..to`.
-pub fn reconnected(output: &RunOutput, from: u64, to: u64) -> Vec<String> {
+pub fn reconnected(output: &FinishedRun, from: u64, to: u64) -> Vec<String> {
     let lanes = output.record.timeline.clients.iter();
     let matching = lanes.filter(|lane| lane.connections.iter().any(|span| (from..to).contains(&span.from_ns)));
     matching.map(|lane| lane.name.clone()).collect()
 }
 
 /// Returns the leader of `orders` with the highest term at time `at`.
-pub fn leader(output: &RunOutput, at: u64) -> &str {
+pub fn leader(output: &FinishedRun, at: u64) -> &str {
     let spans = output.record.timeline.leaders.iter();
     let leading = spans.filter(|span| span.group == "orders" && span.from_ns <= at);
     &leading.max_by_key(|span| span.term).expect("the queue had a leader by then").node
 }
 
 /// Returns the intervals in which `node` was down, as `(from, to, cause)`.
-pub fn down_intervals<'a>(output: &'a RunOutput, node: &str) -> Vec<(u64, u64, &'a str)> {
+pub fn down_intervals<'a>(output: &'a FinishedRun, node: &str) -> Vec<(u64, u64, &'a str)> {
     let spans = output.record.timeline.down.iter().filter(|span| span.node == node);
     spans.map(|span| (span.from_ns, span.to_ns.expect("every node is up at the end"), span.how.as_str())).collect()
 }
 
 #[track_caller]
-pub fn assert_passed(output: &RunOutput) {
+pub fn assert_passed(output: &FinishedRun) {
     assert_eq!(output.record.verdict(), Verdict::Pass, "{:?} {:?}", output.record.reasons(), output.record.faults);
 }

@@ -11,12 +11,13 @@ mod refusals;
 
 use std::{fs, path::Path};
 
-use ferret::cli::{Interrupt, Style, exit, render_problem};
+use ferret_cli::{Interrupt, Style, render_problem};
 use ferret_reports::{GateRecord, Verdict};
-use ferret_search::gate::Policy;
+use ferret_search::parse_policy;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     workspace::{CommandOutput, Workspace},
 };
 
@@ -245,7 +246,7 @@ fn verdicts_are_ordered_by_severity() {
         Verdict::Vacuous,
         Verdict::Pass,
     ];
-    assert_eq!(verdicts.map(Verdict::exit_code), worst_first);
+    assert_eq!(verdicts.map(|verdict| ferret_cli::Exit::from(verdict).code()), worst_first);
     assert!(verdicts.is_sorted_by(|one, other| one > other));
 }
 
@@ -254,7 +255,7 @@ fn policy_errors(good: &str, bad: &str) -> String {
     let workspace = workspace();
     assert!(POLICY.contains(good), "the policy has no {good:?}");
     let path = workspace.path("gate.toml");
-    let problems = Policy::parse(&path.to_string_lossy(), &POLICY.replacen(good, bad, 1)).expect_err("it is invalid");
+    let problems = parse_policy(&path.to_string_lossy(), &POLICY.replacen(good, bad, 1)).expect_err("it is invalid");
     let texts: Vec<String> = problems.iter().map(|problem| render_problem(problem, Style::PLAIN)).collect();
     let folder = workspace.path("");
     texts.join("\n").replace(&*folder.to_string_lossy(), "FOLDER/")
@@ -322,17 +323,16 @@ fn a_threshold_that_the_skipped_runs_could_have_measured_is_not_crossed() {
 fn the_policy_in_the_tree_is_valid_and_so_is_its_baseline() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/gate.toml");
     let text = fs::read_to_string(&path).expect("it can be read");
-    let policy = Policy::parse(&path.to_string_lossy(), &text).expect("the policy is valid");
+    let policy = parse_policy(&path.to_string_lossy(), &text).expect("the policy is valid").policy;
     let baseline = policy.baseline.expect("it has a baseline").what.file;
-    ferret_search::internal::parse_baseline(&fs::read_to_string(baseline).expect("it can be read"))
-        .expect("it is a baseline");
+    ferret_search::parse_baseline(&fs::read_to_string(baseline).expect("it can be read")).expect("it is a baseline");
     assert!(!policy.planted.is_empty(), "a gate that plants no bug may not be able to fail");
 }
 
 #[test]
 fn a_scenario_given_as_a_policy_gets_a_one_line_error() {
     let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\nqueues = [{ name = \"q\" }]\ncluster = { nodes = 1 }\n";
-    let problems = Policy::parse("a.toml", text).expect_err("it is a scenario");
+    let problems = parse_policy("a.toml", text).expect_err("it is a scenario");
     assert_eq!(problems.iter().map(|it| it.message.as_str()).collect::<Vec<_>>(), ["this is a scenario, not a policy"]);
 }
 

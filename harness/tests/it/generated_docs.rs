@@ -4,14 +4,14 @@
 
 use std::{collections::BTreeMap, env, fs, path::Path};
 
-use ferret::live::{Broker, Commands, Program};
 use ferret_engine::Support;
-use ferret_model::{
-    STEP_TRIGGER, Scenario, SwarmKind, TRIGGER_EVENTS,
+use ferret_live::{Broker, Commands, Program};
+use ferret_record::ExcuseKind;
+use ferret_scenario::{
+    Scenario, SwarmKind, TRIGGER_EVENTS,
     application::{LinkFault, ProcessFault},
     faults::{Capability, Fault, GROUPS, Overlap},
 };
-use ferret_record::ExcuseKind;
 use serde_json::Value;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p ferret --test it generated_docs";
@@ -215,7 +215,7 @@ fn support_table() -> String {
             add(format!("`{}` with `{}`", fault.key(), option.text), &needs);
         }
     }
-    for (event, _) in TRIGGER_EVENTS.into_iter().chain([STEP_TRIGGER]) {
+    for (event, _) in TRIGGER_EVENTS {
         add(format!("`{event}`"), &needs_of(&format!("when = '{}'", event.replace("NODE", "any")), "n1"));
     }
     for (target, _) in TARGETS {
@@ -249,7 +249,7 @@ fn triggers_and_targets() -> String {
     let mut text = "\n## Triggers\n\nA step begins `at` a time, repeats with `every`, begins `after` a count of \
                     messages, or begins `when` one of these events occurs:\n\n"
         .to_owned();
-    for (event, what) in TRIGGER_EVENTS.into_iter().chain([STEP_TRIGGER]) {
+    for (event, what) in TRIGGER_EVENTS {
         text += &format!("- `{event}`: {what}\n");
     }
     text += "\nNODE is a node such as `n1`, or `any`. QUEUE, CLIENTS and STEP are names from the scenario.\n";
@@ -324,7 +324,7 @@ struct Schema(Value);
 
 impl Schema {
     fn new() -> Self {
-        Self(ferret_model::schema().to_value())
+        Self(ferret_scenario::schema().to_value())
     }
 
     fn resolve<'a>(&'a self, value: &'a Value) -> &'a Value {

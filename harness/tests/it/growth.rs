@@ -1,6 +1,6 @@
 //! Tests for the measurement of memory, disk usage and queue depth, and for their thresholds.
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::EventKind;
 use ferret_reports::{Growth, Verdict};
 
@@ -12,7 +12,7 @@ const WITH_CONSUMER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\
                              [[consumers]]\nname = \"con\"\nqueue = \"orders\"";
 const LIMITS: &str = "thresholds = { \"memory.max\" = \"< 400KiB\", \"queue-depth.max\" = \"< 40 messages\" }";
 
-fn measure_growth(clients: &'static str) -> (RunOutput, Growth) {
+fn measure_growth(clients: &'static str) -> (FinishedRun, Growth) {
     let output = fixture::run(&TestScenario { clients, expect: LIMITS, ..TestScenario::default() }.scenario(), 1);
     let growth = output.record.growth.clone().expect("simulated runs measure growth");
     (output, growth)
@@ -40,7 +40,7 @@ fn consumed_messages_leave_memory() {
 }
 
 /// Runs a scenario that fans out 80 messages of 100 KiB to six queues within one second.
-fn run_flood(cluster: &str) -> RunOutput {
+fn run_flood(cluster: &str) -> FinishedRun {
     let play = TestScenario {
         run: "duration = \"1s\"",
         clients: r#"
@@ -66,10 +66,11 @@ body = "100KiB"
 fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
     let limited = run_flood("nodes = 3\nmemory = \"1MiB\"");
     let unlimited = run_flood("nodes = 3");
-    let stopped =
-        |output: &RunOutput| output.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }));
+    let stopped = |output: &FinishedRun| {
+        output.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }))
+    };
     assert!(stopped(&limited) && !stopped(&unlimited));
-    let held = |output: &RunOutput| output.record.growth.as_ref().and_then(|growth| growth.memory_max_bytes);
+    let held = |output: &FinishedRun| output.record.growth.as_ref().and_then(|growth| growth.memory_max_bytes);
     assert!(held(&limited) < Some(3 << 20) && held(&unlimited) > Some(6 << 20));
     assert_eq!(limited.record.verdict(), Verdict::Pass, "{:?}", limited.record.reason_texts());
 }

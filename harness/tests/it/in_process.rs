@@ -2,10 +2,7 @@
 
 use std::{ffi::OsString, iter, path::Path};
 
-use ferret::{
-    cli::{Interrupt, Streams, Style},
-    internal::{Simulate, Simulator, execute},
-};
+use ferret_cli::{Interrupt, Simulate, Simulator, Streams, Style, execute};
 
 pub struct Captured {
     pub code: u8,
@@ -31,14 +28,14 @@ pub fn ferret(args: &[&str]) -> Captured {
 }
 
 /// Runs `ferret ARGS`.
-pub fn capture(args: impl IntoIterator<Item: Into<OsString>>, simulate: &impl Simulate) -> Captured {
+pub fn capture(args: impl IntoIterator<Item: Into<OsString>>, simulate: &dyn Simulate) -> Captured {
     capture_until(args, simulate, &Interrupt::default())
 }
 
 /// Like [`capture`], for a command that the test may interrupt.
 pub fn capture_until(
     args: impl IntoIterator<Item: Into<OsString>>,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
 ) -> Captured {
     let line: Vec<OsString> = iter::once("ferret".into()).chain(args.into_iter().map(Into::into)).collect();

@@ -1,4 +1,4 @@
-//! Tests of `ferret init` and of the default scenario. `ferret-compose` tests the conversion itself.
+//! Tests of `ferret init` and of the default scenario. `ferret_app::compose` tests the conversion itself.
 
 use std::{
     fs,
@@ -72,7 +72,7 @@ configs: { c: { content: 'password: s3cret-of-file' } }";
 
     let scenario = with_examples(&workspace.read("ferret.toml"));
     assert!(!scenario.contains("s3cret"));
-    ferret_model::Scenario::parse("ferret.toml", &scenario).unwrap();
+    ferret_scenario::Scenario::parse("ferret.toml", &scenario).unwrap();
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_example_load_of_a_system_without_an_api_is_valid() {
 
     let scenario = with_examples(&workspace.read("ferret.toml"));
     assert!(scenario.contains("\npublish = "), "{scenario}");
-    ferret_model::Scenario::parse("ferret.toml", &scenario).unwrap();
+    ferret_scenario::Scenario::parse("ferret.toml", &scenario).unwrap();
 }
 
 /// Removes the comment signs from the examples of a load and a check.

@@ -2,9 +2,10 @@
 
 use std::{fs, path::Path};
 
-use ferret::cli::exit;
-
-use crate::workspace::{CommandOutput, Workspace};
+use crate::{
+    exit,
+    workspace::{CommandOutput, Workspace},
+};
 
 /// Counts the scenario files under `folder`, recursively.
 fn count_scenarios(folder: &Path) -> usize {
@@ -40,16 +41,6 @@ fn builtin_scenarios_match_the_repository() {
         run["trace_hash"].clone()
     });
     assert!(traces[0].is_string() && traces[0] == traces[1], "{traces:?}");
-}
-
-#[test]
-fn a_scenario_that_has_left_the_gate_keeps_its_path() {
-    let installed = Workspace::new(&[]);
-    let former = installed.spawn(&["check", "builtin:rabbitmq/gate/swarm-acks.toml"]);
-    assert_eq!(former.code, exit::PASS, "{}", former.err);
-
-    let current = installed.spawn(&["check", "builtin:rabbitmq/gate"]);
-    assert!(current.out.contains("swarm-3.toml") && !current.out.contains("swarm-acks"), "{}", current.out);
 }
 
 #[test]

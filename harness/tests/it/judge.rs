@@ -5,15 +5,10 @@ mod malformed;
 
 use std::{ffi::OsString, fs, sync::atomic::AtomicBool};
 
-use ferret::{
-    cli,
-    cli::{Interrupt, Streams, Style},
-    internal::{RunRequest, Simulate, Simulated, execute},
-};
-use ferret_engine::progress::Progress;
+use ferret_app::Observations;
+use ferret_cli::{Interrupt, RunRequest, Simulate, Streams, Style, execute};
+use ferret_engine::{FinishedRun, progress::Progress};
 use ferret_judge::{Format, ModelKind, Options, Verdict};
-use ferret_model::Scenario;
-use ferret_run::Bare;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -23,18 +18,8 @@ use crate::in_process::capture;
 struct NoSimulator;
 
 impl Simulate for NoSimulator {
-    type Event = String;
-
-    fn simulate(&self, _: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<String> {
+    fn simulate(&self, _: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> FinishedRun<Option<Observations>> {
         unreachable!("judging simulates nothing")
-    }
-
-    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
-        None
-    }
-
-    fn describe(event: &String, _: &[String]) -> String {
-        event.clone()
     }
 }
 
@@ -416,7 +401,7 @@ fn a_missing_file_and_a_wrong_option_have_their_exit_codes() {
 
 #[test]
 fn help_teaches_the_line_format() {
-    insta::assert_snapshot!(cli::help(Some("judge")));
+    insta::assert_snapshot!(ferret_cli::help(Some("judge")));
 }
 
 /// Returns a valid history of register reads and writes in which consecutive operations overlap.

@@ -11,11 +11,8 @@ use std::{
     time::Duration,
 };
 
+use ferret_clients::lapin::{self as lock_step, Connection, Options};
 use ferret_sim::{SimError, SimPlatform, TraceEvent, TraceMode, WorldConfig, first_difference, run_isolated};
-use ferret_workload::{
-    lapin as lock_step,
-    lapin::{Connection, Options},
-};
 use lapin::{
     Channel, ErrorKind, PublisherConfirm,
     options::{BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions},

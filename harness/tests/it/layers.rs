@@ -1,48 +1,43 @@
 //! Checks that each crate of the harness uses only the layers that ARCHITECTURE.md allows.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, fs};
 
 use crate::style::{files, workspace_root};
 
-/// Each folder of `harness/`, with the other folders that its crates may use.
-const LAYERS: [(&str, &[&str]); 8] = [
-    ("core", &[]),
-    ("simulation", &["core"]),
-    ("analysis", &["core"]),
-    ("application", &["core", "analysis"]),
-    ("virtual-time", &["core", "simulation", "analysis", "application"]),
-    ("real-time", &["core", "simulation", "analysis", "application"]),
-    ("campaigns", &["core", "simulation", "analysis"]),
-    ("cli", &["core", "simulation", "analysis", "application", "virtual-time", "real-time", "campaigns"]),
+/// Each layer, with its crates and the other layers that they may use.
+const LAYERS: [(&str, &[&str], &[&str]); 6] = [
+    ("core", &["events", "check", "scenario", "judge", "engine"], &[]),
+    ("application", &["analysis", "app"], &["core"]),
+    ("simulation", &["sim", "clients", "rabbitmq", "run"], &["core"]),
+    ("real programs", &["supervisor", "virtual-time", "live"], &["core", "application", "simulation"]),
+    ("many runs", &["search"], &["core", "application", "simulation"]),
+    ("program", &["cli", "upgrades"], &["core", "application", "simulation", "real programs", "many runs"]),
 ];
 
-struct Crate {
-    layer: String,
-    dependencies: Vec<String>,
-}
-
-/// Returns the crates below `harness/`, by name.
-fn crates() -> BTreeMap<String, Crate> {
+/// Returns the crates in the folders of `harness/`, each with those of them that it uses.
+fn crates() -> BTreeMap<String, Vec<String>> {
     let mut crates = BTreeMap::new();
-    for (path, text) in files("toml").into_iter().filter(|(path, _)| path.ends_with("Cargo.toml")) {
-        let Ok(below) = path.strip_prefix("harness") else { continue };
+    for (path, text) in files("toml") {
+        let Some(folder) = path.to_str().unwrap().strip_prefix("harness/") else { continue };
+        let Some(name) = folder.strip_suffix("/Cargo.toml") else { continue };
+
         let manifest: toml::Table = text.parse().unwrap();
-        let dependencies = manifest.get("dependencies").and_then(toml::Value::as_table);
-        let found = Crate {
-            layer: below.iter().next().unwrap().to_str().unwrap().to_owned(),
-            dependencies: dependencies.into_iter().flat_map(toml::Table::keys).cloned().collect(),
-        };
-        crates.insert(manifest["package"]["name"].as_str().unwrap().to_owned(), found);
+        let used = manifest["dependencies"].as_table().unwrap().keys().filter_map(|it| it.strip_prefix("ferret-"));
+        let used = used.filter(|name| !["record", "reports"].contains(name));
+        crates.insert(name.to_owned(), used.map(str::to_owned).collect());
     }
     crates
 }
 
-fn forbidden_edges(crates: &BTreeMap<String, Crate>) -> Vec<String> {
+fn forbidden_edges(crates: &BTreeMap<String, Vec<String>>) -> Vec<String> {
+    let layer_of = |name: &str| LAYERS.iter().find(|(_, crates, _)| crates.contains(&name)).expect("it has a layer");
+
     let mut forbidden = Vec::new();
-    for (name, user) in crates.iter().filter(|(name, it)| *name != "ferret" && it.layer != "tools") {
-        let (_, allowed) = LAYERS.iter().find(|(layer, _)| *layer == user.layer).expect("each crate is in a layer");
-        for (dependency, used) in user.dependencies.iter().filter_map(|name| crates.get_key_value(name)) {
-            if used.layer != user.layer && !allowed.contains(&used.layer.as_str()) {
+    for (name, dependencies) in crates {
+        let (own, _, allowed) = layer_of(name);
+        for dependency in dependencies {
+            let (used, ..) = layer_of(dependency);
+            if used != own && !allowed.contains(used) {
                 forbidden.push(format!("{name} uses {dependency}"));
             }
         }
@@ -55,15 +50,14 @@ fn a_crate_uses_only_the_layers_below_it() {
     let mut crates = crates();
     assert_eq!(forbidden_edges(&crates), [""; 0]);
 
-    crates.get_mut("ferret-app").unwrap().dependencies.push("ferret-sim".to_owned());
-    assert_eq!(forbidden_edges(&crates), ["ferret-app uses ferret-sim"]);
+    crates.get_mut("app").unwrap().push("sim".to_owned());
+    assert_eq!(forbidden_edges(&crates), ["app uses sim"]);
 }
 
 #[test]
-fn the_readme_of_each_layer_names_its_crates() {
-    for (name, found) in crates().iter().filter(|(name, _)| *name != "ferret") {
-        let readme = workspace_root().join(Path::new("harness").join(&found.layer).join("README.md"));
-        let short_name = name.strip_prefix("ferret-").unwrap();
-        assert!(std::fs::read_to_string(readme).unwrap().contains(&format!("`{short_name}`")), "{name}");
+fn the_architecture_names_each_crate() {
+    let page = fs::read_to_string(workspace_root().join("ARCHITECTURE.md")).unwrap();
+    for name in crates().keys() {
+        assert!(page.contains(&format!("| `harness/{name}` |")), "{name}");
     }
 }

@@ -5,8 +5,7 @@ mod shared_cluster;
 
 use std::{
     collections::BTreeMap,
-    fs,
-    fs::Permissions,
+    fs::{self, Permissions},
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     ops::{Deref, DerefMut},
@@ -17,24 +16,25 @@ use std::{
 };
 
 use amq_protocol::{protocol::BasicProperties, types::FieldTable};
-use ferret::cli::exit;
-use ferret_events::PublishOutcome;
-use ferret_model::QueueKind;
-use ferret_record::RunRecord;
-use ferret_workload::{
+use ferret_clients::{
     link::{LinkEvent, LinkSetup, Route},
     native::{NativeLink, Request},
 };
+use ferret_events::PublishOutcome;
+use ferret_record::RunResult;
+use ferret_scenario::QueueKind;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 use tokio_rustls::{
-    TlsConnector, rustls,
+    TlsConnector,
     rustls::{
-        ClientConfig, RootCertStore,
+        self, ClientConfig, RootCertStore,
         pki_types::{CertificateDer, ServerName, pem::PemObject},
     },
 };
 use warren::platform::{NodeId, real::RealPlatform};
+
+use crate::exit;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ferret");
 
@@ -102,7 +102,7 @@ fn a_killed_node_loses_nothing_and_no_process_is_left_running() {
     assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
     assert!(record.contains("killed the process of n"), "{record}");
-    let record: RunRecord = serde_json::from_str(&record).expect("a record");
+    let record: RunResult = serde_json::from_str(&record).expect("a record");
     let growth = record.growth.expect("growth is measured for managed nodes");
     assert!(growth.disk_max_bytes > 0 && growth.memory_max_bytes > Some(1 << 20), "{growth:?}");
     assert!(growth.queue_depth_max_queue.is_empty(), "live runs do not measure queue depth: {growth:?}");
@@ -307,7 +307,7 @@ fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
     let starts = fs::read_to_string(folder.path().join("starts")).expect("it was started");
     assert_eq!(starts.lines().count(), 3, "{starts}");
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
-    let record: RunRecord = serde_json::from_str(&record).expect("a record");
+    let record: RunResult = serde_json::from_str(&record).expect("a record");
     assert_eq!(record.faults[0].effect.matches("killed the process of").count(), 3, "{:?}", record.faults);
 }
 
@@ -392,7 +392,7 @@ fn a_broken_disk_ends_its_node_and_a_full_one_refuses_writes() {
     let output = live(folder.path(), &broken, &[]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
-    let RunRecord { faults, timeline, .. } = serde_json::from_str(&record).expect("a record");
+    let RunResult { faults, timeline, .. } = serde_json::from_str(&record).expect("a record");
     assert_eq!(faults[0].effect, "failed 1 disk operation");
     // A write of the optional file `peers` can fail before the log write that ends the node.
     assert!(faults[1].effect.starts_with("failed "), "{record}");

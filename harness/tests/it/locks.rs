@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{EventKind, Settle};
-use ferret_model::Scenario;
 use ferret_record::InvariantResult;
 use ferret_reports::{InvariantVerdict, Verdict};
+use ferret_scenario::Scenario;
 use warren::platform::Sabotage;
 
-use super::{fixture, fixture::TestScenario};
+use super::fixture::{self, TestScenario};
 
 const GETTERS: &str = r#"
 [[lockers]]
@@ -37,13 +37,13 @@ take = "consume"
 hold = "7s..8s"
 "#;
 
-fn result_of(output: &RunOutput, invariant: &str) -> InvariantResult {
+fn result_of(output: &FinishedRun, invariant: &str) -> InvariantResult {
     let found = output.record.invariants.iter().find(|result| result.name == invariant);
     found.expect("every invariant is judged").clone()
 }
 
 /// Returns the clients that acquired the lock and the methods (nack, reject) that released it.
-fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
+fn takers(output: &FinishedRun) -> (BTreeSet<String>, BTreeSet<String>) {
     let mut takers = BTreeSet::new();
     let mut ways = BTreeSet::new();
     let mut clients = std::collections::BTreeMap::new();

@@ -3,16 +3,19 @@
 
 use std::{fs, io::Read, sync::atomic::AtomicBool};
 
-use ferret::cli::exit;
 use ferret_check::{CheckConfig, Invariant};
-use ferret_engine::{RunOptions, RunOutput, progress::Progress};
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
 use ferret_events::{Event, EventKind, History, Nanos};
 use ferret_record::InvariantResult;
 use ferret_reports::{InvariantVerdict, Verdict};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
-use crate::{fixture, fixture::SECOND, in_process::ferret};
+use crate::{
+    exit,
+    fixture::{self, SECOND},
+    in_process::ferret,
+};
 
 const HOLD: usize = 5_000;
 
@@ -44,9 +47,9 @@ thresholds = {{ "throughput.min" = ">= 0", "unavailable.max" = "< 10s" }}
     )
 }
 
-fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> RunOutput {
+fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> FinishedRun {
     let options = RunOptions { hold, sabotage, ..RunOptions::default() };
-    ferret_run::internal::run(
+    ferret_run::run(
         &fixture::parse(&scenario_text(seconds)),
         1,
         &options,
@@ -60,7 +63,7 @@ fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<
 }
 
 fn violated(history: &History) -> Vec<String> {
-    let results = ferret_check::internal::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
+    let results = ferret_check::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
     results.filter(|result| result.verdict() == InvariantVerdict::Violated).map(|result| result.name).collect()
 }
 
@@ -96,7 +99,7 @@ fn an_early_violation_is_kept_and_pruning_continues() {
         let whole = run(100, None, Some(bug));
         let long = run(100, Some(HOLD), Some(bug));
         assert_eq!(whole.record.verdict(), Verdict::Violated, "{bug:?}");
-        let names = |output: &RunOutput| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
+        let names = |output: &FinishedRun| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
         assert_eq!(names(&whole), names(&long), "{bug:?}");
         assert!(long.history.events.len() * 3 < whole.history.events.len(), "{bug:?}");
     }
@@ -105,14 +108,14 @@ fn an_early_violation_is_kept_and_pruning_continues() {
 /// Asserts that the invariant is violated in both the full and the pruned history.
 fn assert_found_after_pruning(history: &History, name: Invariant) {
     assert!(violated(history).contains(&name.name().to_owned()));
-    let left = ferret_check::internal::pruned_history(history, &CheckConfig::default(), HOLD);
-    let result = ferret_check::internal::check(&left, &CheckConfig::default(), &[name]).remove(0);
+    let left = ferret_check::pruned_history(history, &CheckConfig::default(), HOLD);
+    let result = ferret_check::check(&left, &CheckConfig::default(), &[name]).remove(0);
     let printed = result.explanation.clone().unwrap_or_default();
     assert!(
         result.verdict() == InvariantVerdict::Violated && printed.contains("settled before"),
         "{name:?}: {printed}"
     );
-    let count = ferret_check::internal::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
+    let count = ferret_check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
     assert_eq!(count.verdict(), InvariantVerdict::Undecided, "the earlier requeue count was pruned");
 }
 
@@ -120,7 +123,7 @@ fn assert_found_after_pruning(history: &History, name: Invariant) {
 #[ignore = "second tier: slow"]
 fn a_pruned_message_that_reappears_is_a_violation() {
     let history = run(80, None, None).history;
-    assert_eq!(violated(&ferret_check::internal::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
+    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
     let from = |second: u64| history.events.partition_point(|event| event.at < Nanos(second * SECOND));
     let early = &history.events[from(12)..];
     let late = from(78);
@@ -166,10 +169,7 @@ timeline = { steps = [{ at = "30s", partition = { isolate = "leader:orders" }, f
 "#;
     let history = fixture::run(&fixture::parse(text), 1).history;
     assert_eq!(violated(&history), ["settle-applied"]);
-    assert_eq!(
-        violated(&ferret_check::internal::pruned_history(&history, &CheckConfig::default(), 1_000)),
-        ["settle-applied"]
-    );
+    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), 1_000)), ["settle-applied"]);
 }
 
 #[test]

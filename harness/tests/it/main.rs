@@ -14,6 +14,7 @@ mod degrading_faults;
 mod demo;
 mod doctor;
 mod end_to_end;
+mod exit;
 mod explain;
 mod export;
 mod faults;
@@ -36,6 +37,7 @@ mod manual;
 mod membership;
 mod migration;
 mod model_and_maintenance;
+mod on_turmoil;
 mod operations;
 mod out_of_memory;
 mod output_dir;
@@ -57,5 +59,5 @@ mod tutorials;
 mod user_files;
 mod warnings;
 mod workspace;
-#[path = "../../simulation/sim/tests/it/worlds.rs"]
+#[path = "../../sim/tests/it/worlds.rs"]
 mod worlds;

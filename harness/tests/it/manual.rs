@@ -7,8 +7,7 @@ use std::{
     process::Command,
 };
 
-use ferret_model::{Invariant, Metric, Sometimes, shape};
-use ferret_text::problem::Problems;
+use ferret_scenario::{Invariant, Metric, Sometimes, shape, text::problem::Problems};
 use serde_json::Value;
 
 /// Returns the text of every manual page, keyed by its path in the repository.
@@ -57,8 +56,8 @@ fn ferret_arguments(line: &str) -> Option<Vec<String>> {
 
 #[test]
 fn each_toml_example_is_a_part_of_a_scenario_or_a_policy() {
-    let scenario = ferret_model::schema().to_value();
-    let policy = ferret::gate::schema().to_value();
+    let scenario = ferret_scenario::schema().to_value();
+    let policy = ferret_search::gate::schema().to_value();
 
     let mut examples = 0;
     for (path, text) in pages() {
@@ -165,8 +164,8 @@ fn keys(schema: &Value) -> BTreeSet<&str> {
 #[test]
 fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let pages = pages();
-    let scenario = ferret_model::schema();
-    let policy = ferret::gate::schema();
+    let scenario = ferret_scenario::schema();
+    let policy = ferret_search::gate::schema();
     let names = Invariant::ALL.map(Invariant::name).into_iter().chain(Sometimes::ALL.map(Sometimes::name));
     let of_scenarios = keys(scenario.as_value()).into_iter().chain(names).chain(Metric::ALL.map(Metric::name));
     let of_scenarios: Vec<&str> = of_scenarios.collect();

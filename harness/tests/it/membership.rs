@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::{RunOptions, RunOutput};
+use ferret_engine::{FinishedRun, RunOptions};
 use ferret_events::EventKind;
-use ferret_model::{Action, Scenario, Target};
 use ferret_record::FaultRecord;
 use ferret_reports::Verdict;
+use ferret_scenario::{Action, Scenario, Target};
 use warren::platform::{GroupId, NodeId, Observation, Sabotage};
 
 use super::fixture::{SECOND, assert_passed, began, ended, leader, parse};
@@ -45,19 +45,19 @@ steps = [{steps}]
     )
 }
 
-fn play(size: u64, steps: &str) -> RunOutput {
+fn play(size: u64, steps: &str) -> FinishedRun {
     super::fixture::run(&parse(&scenario_text(size, steps)), 1)
 }
 
 /// Returns the first fault of `kind`, asserting that it had an effect whose description starts with `effect`.
-fn assert_effect<'a>(output: &'a RunOutput, kind: &str, effect: &str) -> &'a FaultRecord {
+fn assert_effect<'a>(output: &'a FinishedRun, kind: &str, effect: &str) -> &'a FaultRecord {
     let fault = output.record.faults.iter().find(|fault| fault.kind.name() == kind).expect("there is such a step");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
     fault
 }
 
 /// Returns the distinct voter lists that the nodes have for `orders` at time `at`.
-fn voters(output: &RunOutput, at: u64) -> BTreeSet<Vec<NodeId>> {
+fn voters(output: &FinishedRun, at: u64) -> BTreeSet<Vec<NodeId>> {
     let mut counted = std::collections::BTreeMap::new();
     for event in output.history.events.iter().take_while(|event| event.at.0 <= at) {
         if let EventKind::Observed { node, observation: Observation::Members { group: ORDERS, voters, .. } } =
@@ -155,7 +155,7 @@ fn a_partitioned_voter_can_be_removed() {
 }
 
 /// Returns the most recently observed voters and learners of the metadata group.
-fn cluster_members(output: &RunOutput) -> [Vec<NodeId>; 2] {
+fn cluster_members(output: &FinishedRun) -> [Vec<NodeId>; 2] {
     let newest = output.history.events.iter().rev().find_map(|event| match &event.kind {
         EventKind::Observed {
             observation: Observation::Members { group: GroupId::META, voters, learners, .. },
@@ -320,7 +320,7 @@ fn planted_membership_bugs_are_caught_without_false_positives() {
         let scenario = Scenario::parse(&path, &file).expect("it is valid");
         let violated = |sabotage: Option<Sabotage>, seed| {
             let options = RunOptions { sabotage, ..RunOptions::default() };
-            let output = ferret_run::internal::run(
+            let output = ferret_run::run(
                 &scenario,
                 seed,
                 &options,

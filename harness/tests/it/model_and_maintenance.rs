@@ -3,13 +3,13 @@
 use std::sync::atomic::AtomicBool;
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
-use ferret_run::internal::run;
+use ferret_run::run;
+use ferret_scenario::Scenario;
 use warren::platform::Sabotage;
 
-fn simulate(rest: &str, options: RunOptions) -> RunRecord {
+fn simulate(rest: &str, options: RunOptions) -> RunResult {
     let text = format!(
         "version = 1
          name = 'small'

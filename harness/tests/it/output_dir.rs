@@ -2,11 +2,12 @@
 
 use std::{fs, path::Path};
 
-use ferret::cli::{Interrupt, exit};
+use ferret_cli::Interrupt;
 use ferret_reports::Verdict;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     in_process::{capture_until, path_str},
     workspace::Workspace,
 };
@@ -109,7 +110,7 @@ fn skipped_runs_are_listed_with_seed_and_reason() {
     assert!(summary.contains("119 runs skipped"), "{summary}");
     let fails = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
     let (code, junit, summary) = run(&fails, &["--seeds", "1..4", "--max-fail", "1"]);
-    assert_eq!(code, Verdict::Violated.exit_code());
+    assert_eq!(code, exit::VIOLATED);
     assert!(junit.contains("not run: the failure limit was reached"), "{junit}");
     assert!(summary.contains("| first | 3 to 4 |") && summary.contains("| second | 2 to 4 |"), "{summary}");
     let (_, junit, summary) = run(&FakeSimulator::default(), &["--seeds", "1..2"]);

@@ -1,12 +1,13 @@
 //! Command-line tests for planted bugs: `ferret run --sabotage` and `ferret hunt`.
 
-use ferret::cli::{Interrupt, exit};
+use ferret_cli::Interrupt;
 use ferret_reports::Verdict;
 
 use super::{
     cli::{FakeSimulator, named, run_verb},
     workspace::Workspace,
 };
+use crate::exit;
 
 const MATCHING: [&str; 4] = ["--sabotage", "matching", "--jobs", "1"];
 

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{EventKind, PublishOutcome};
-use ferret_model::{Invariant, Scenario};
 use ferret_reports::{InvariantVerdict, Verdict};
+use ferret_scenario::{Invariant, Scenario};
 use warren::platform::{Observation, Sabotage};
 
 use super::fixture::{TestScenario, assert_passed, began, ended, fault, parse, run};
 
 /// Returns the close reasons of the channels lost during the run's only fault.
-fn close_reasons(output: &RunOutput) -> Vec<&str> {
+fn close_reasons(output: &FinishedRun) -> Vec<&str> {
     let (fault, ..) = fault(output);
     let ends = output.history.events.iter().filter(|event| (began(fault)..=ended(fault)).contains(&event.at.0));
     let reasons = ends.filter_map(|event| match &event.kind {
@@ -22,7 +22,7 @@ fn close_reasons(output: &RunOutput) -> Vec<&str> {
 }
 
 /// Returns the client socket address of each channel that pub-1 opened.
-fn sockets(output: &RunOutput) -> Vec<&str> {
+fn sockets(output: &FinishedRun) -> Vec<&str> {
     let opened = output.history.events.iter().filter_map(|event| match &event.kind {
         EventKind::Observed { observation: Observation::ChannelOpened { client, .. }, .. } => Some(client.as_str()),
         _ => None,
@@ -34,7 +34,7 @@ fn with_bug(scenario: Scenario, bug: Sabotage) -> Scenario {
     Scenario { sabotage: Some(bug), ..scenario }
 }
 
-fn verdict(output: &RunOutput, invariant: Invariant) -> InvariantVerdict {
+fn verdict(output: &FinishedRun, invariant: Invariant) -> InvariantVerdict {
     let mut results = output.record.invariants.iter();
     results.find(|result| result.name == invariant.name()).expect("each invariant has a result").verdict()
 }
@@ -133,7 +133,7 @@ fn backpressure_scenario(steps: &'static str, window: &str) -> Scenario {
 }
 
 /// Counts the publishes made during the disk stall.
-fn published_during_stall(output: &RunOutput) -> usize {
+fn published_during_stall(output: &FinishedRun) -> usize {
     let stall = &output.record.faults[0];
     let meanwhile = output.history.events.iter().filter(|event| (began(stall)..ended(stall)).contains(&event.at.0));
     meanwhile.filter(|event| matches!(event.kind, EventKind::Publish { .. })).count()

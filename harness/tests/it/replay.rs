@@ -1,12 +1,13 @@
 //! Tests the messages of `ferret replay` and `ferret shrink`, with a fake simulator. Only a passing run counts as
 //! evidence of a fix.
 
-use ferret::cli::{Interrupt, exit};
-use ferret_model::Scenario;
+use ferret_cli::Interrupt;
 use ferret_reports::Verdict;
+use ferret_scenario::Scenario;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     workspace::{CommandOutput, Workspace},
 };
 

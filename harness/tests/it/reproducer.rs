@@ -2,14 +2,14 @@
 
 use std::{fs, path::PathBuf, sync::atomic::AtomicBool};
 
-use ferret::cli::exit;
-use ferret_engine::{RunOptions, RunOutput, progress::Progress};
-use ferret_model::Scenario;
-use ferret_reports::Verdict;
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
+use ferret_scenario::Scenario;
 use tempfile::TempDir;
 
-use crate::in_process::ferret;
-use crate::in_process::path_str;
+use crate::{
+    exit,
+    in_process::{ferret, path_str},
+};
 
 const SCENARIO: &str = r#"
 version = 1
@@ -139,14 +139,14 @@ type RunSummary = (Vec<(Option<u64>, Vec<String>)>, String);
 fn concrete_and_drawn(text: &str, seed: u64) -> [RunSummary; 2] {
     let scenario = Scenario::parse("greedy.toml", text).expect("the scenario is valid");
     let run = |scenario: &Scenario| {
-        ferret_run::internal::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
+        ferret_run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
     };
     let drawn = run(&scenario);
     let concrete = scenario.concrete(seed, &drawn.history);
     assert_eq!(concrete.steps.len(), 2);
     let concrete = Scenario::parse("concrete.toml", &concrete.to_toml()).expect("it is valid");
     assert!(concrete.steps.iter().all(|step| step.at.min == step.at.max && step.trigger.is_none()));
-    let summarize = |output: RunOutput| {
+    let summarize = |output: FinishedRun| {
         let mut faults: Vec<_> = output.record.faults.into_iter().map(|fault| (fault.began_ns, fault.nodes)).collect();
         faults.sort();
         (faults, output.record.trace_hash)
@@ -190,7 +190,7 @@ fn system_entropy_in_the_broker_is_reported_as_nondeterminism() {
     let (code, printed) = twice(&[]);
     assert_eq!(code, exit::PASS, "{printed}");
     let (code, printed) = twice(&["--sabotage", "unseeded-election"]);
-    assert_eq!(code, Verdict::NotDeterministic.exit_code(), "{printed}");
+    assert_eq!(code, exit::NOT_DETERMINISTIC, "{printed}");
     assert!(printed.contains("the same seed gave two different runs: event "), "{printed}");
     let both = printed.lines().filter(|line| line.trim_start().starts_with("both ")).count();
     assert!(both >= 5, "what came before is shown: {printed}");

@@ -1,7 +1,7 @@
 //! Snapshot tests of scenario validation errors, one for each kind of error.
 
-use ferret::cli::{Style, render_problem};
-use ferret_model::Scenario;
+use ferret_cli::{Style, render_problem};
+use ferret_scenario::Scenario;
 
 const VALID: &str = r#"version = 1
 name = "sample"

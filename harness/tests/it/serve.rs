@@ -13,12 +13,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret::cli::exit;
 use ferret_reports::{PAGE_POLICY, Verdict};
 use tempfile::TempDir;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     in_process::capture,
 };
 

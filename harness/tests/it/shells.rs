@@ -6,8 +6,6 @@ use std::{
     process::{Command, Output},
 };
 
-use ferret::cli;
-
 use crate::in_process::ferret;
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
@@ -73,7 +71,7 @@ fn every_command_has_a_valid_man_page() {
         .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
         .collect();
     assert!(printed.starts_with(&format!("{} pages written to ", names.len())), "{printed}");
-    for verb in cli::verbs() {
+    for verb in ferret_cli::verbs() {
         assert!(names.contains(&format!("ferret-{verb}.1")), "{verb} in {names:?}");
     }
     assert!(names.contains(&"ferret.1".to_owned()) && names.contains(&"ferret-baseline-save.1".to_owned()));

@@ -73,34 +73,21 @@ fn included_files_are_inside_their_crate() {
     }
 }
 
-/// Returns whether the source uses a part of tokio that draws random numbers, which the simulation cannot seed.
-fn uses_tokio_randomness(text: &str) -> bool {
+/// Returns whether the source has a `select!` that polls its branches in a random order, which no seed controls.
+fn has_random_select(text: &str) -> bool {
     let code: String =
         text.lines().filter(|line| !line.trim().starts_with("//")).flat_map(str::split_whitespace).collect();
-    code.contains("watch::channel")
-        || code.contains("watch::Sender")
-        || code.split("select!{").skip(1).any(|branches| !branches.starts_with("biased;"))
+    code.split("select!{").skip(1).any(|branches| !branches.starts_with("biased;"))
 }
 
 #[test]
-fn simulated_code_does_not_use_tokio_randomness() {
-    assert!(
-        uses_tokio_randomness("select! {\n a = b => c }") && !uses_tokio_randomness("select! {\n biased; a = b => c }")
-    );
-    let not_simulated = [
-        "broker/src/process.rs",
-        "broker/src/process",
-        "harness/real-time/live",
-        "harness/cli/src",
-        "harness/tests/it/style.rs",
-    ];
+fn every_select_in_simulated_code_is_biased() {
+    assert!(has_random_select("select! {\n a = b => c }") && !has_random_select("select! {\n biased; a = b => c }"));
+    let not_simulated =
+        ["broker/src/process.rs", "broker/src/process", "harness/live", "harness/cli/src", "harness/tests/it/style.rs"];
     for (file, text) in files("rs") {
         let is_exempt = not_simulated.iter().any(|path| file.starts_with(path));
-        assert!(
-            is_exempt || !uses_tokio_randomness(&text),
-            "{}: use `select! {{ biased; … }}`, and no watch channel",
-            file.display()
-        );
+        assert!(is_exempt || !has_random_select(&text), "{}: use `select! {{ biased; … }}`", file.display());
     }
 }
 
@@ -156,26 +143,4 @@ fn each_binding_has_its_own_statement() {
         paired.extend(paired_bindings(&text).into_iter().map(|line| format!("{}:{line}", path.display())));
     }
     assert!(paired.is_empty(), "write one `let` for each binding: {}", paired.join(", "));
-}
-
-/// Returns whether a file uses a facade crate although it is neither a test nor part of the released interface.
-fn misuses_facade(path: &Path, text: &str) -> bool {
-    let is_facade =
-        ["harness/core/scenario", "harness/core/history", "harness/src/lib.rs"].iter().any(|own| path.starts_with(own));
-    let is_wrapper_or_test = path.with_extension("").iter().any(|part| part == "compat" || part == "tests");
-    let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let mut code = before_tests.lines().filter(|line| !line.trim_start().starts_with("//"));
-    let names_facade = code.any(|line| line.contains("ferret_scenario") || line.contains("ferret_history"));
-    names_facade && !is_facade && !is_wrapper_or_test
-}
-
-#[test]
-fn only_the_released_interface_uses_the_facade_crates() {
-    let import = "use ferret_history::History;";
-    assert!(misuses_facade(Path::new("harness/core/check/src/compatible.rs"), import));
-    assert!(!misuses_facade(Path::new("harness/core/check/src/compat.rs"), import));
-    assert!(!misuses_facade(Path::new("harness/core/check/src/compatible.rs"), "use ferret_events::History;"));
-    let wrong: Vec<PathBuf> =
-        files("rs").into_iter().filter(|(path, text)| misuses_facade(path, text)).map(|(path, _)| path).collect();
-    assert!(wrong.is_empty(), "use `ferret_model` and `ferret_events` in {wrong:?}");
 }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_model::{Action, AdminAction, MachineFault, Request, Scenario, SwarmKind, Target};
 use ferret_reports::Verdict;
+use ferret_scenario::{Action, AdminAction, MachineFault, Request, Scenario, SwarmKind, Target};
 
 use super::fixture::{TestScenario, parse, run};
 
@@ -20,7 +20,7 @@ pub(super) fn all_scenarios() -> Vec<Scenario> {
     let mut scenarios = Vec::new();
     for folder in fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
         for file in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-            if file.extension().is_some_and(|extension| extension == "toml") && !ferret_model::is_policy(&file) {
+            if file.extension().is_some_and(|extension| extension == "toml") && !ferret_scenario::is_policy(&file) {
                 let text = fs::read_to_string(&file).unwrap();
                 scenarios.push(Scenario::parse(&file.to_string_lossy(), &text).expect("the tree's files are valid"));
             }

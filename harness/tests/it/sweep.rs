@@ -1,15 +1,16 @@
 //! Tests for sweeps of many runs, with a fake simulator: filters, stored seeds, limits, partitions and merging.
 
-use std::{ffi::OsString, io, io::Write};
-
-use ferret::{
-    cli::{Interrupt, Streams, Style, exit},
-    internal::execute,
+use std::{
+    ffi::OsString,
+    io::{self, Write},
 };
+
+use ferret_cli::{Interrupt, Streams, Style, execute};
 use ferret_reports::{SweepRecord, Verdict};
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     workspace::{CommandOutput, Workspace},
 };
 

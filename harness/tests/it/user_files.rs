@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-use ferret::cli::exit;
 use ferret_reports::Verdict;
 use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_pcg::Pcg64;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     style::files,
     workspace::{CommandOutput, Workspace},
 };

@@ -2,15 +2,15 @@
 
 use std::{fs, process::Command, sync::atomic::AtomicBool};
 
-use ferret::cli::exit;
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
-use ferret_run::internal::run;
+use ferret_run::run;
+use ferret_scenario::Scenario;
 
 use crate::{
     cli::{FakeSimulator, run_verb},
+    exit,
     workspace::Workspace,
 };
 
@@ -26,7 +26,7 @@ fn scenario(queue: &str, dead: &str, consumer: Option<&str>) -> String {
     )
 }
 
-fn simulate(text: &str, hold: Option<usize>) -> RunRecord {
+fn simulate(text: &str, hold: Option<usize>) -> RunResult {
     let scenario = Scenario::parse("s.toml", text).unwrap();
     let options = RunOptions { hold, ..RunOptions::default() };
     run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default()).record
@@ -168,7 +168,7 @@ fn check_fails_for_a_finding_that_would_fail_every_run() {
         let text = scenario(queue, "", None) + "findings = { app-durability = 'fail', app-drops = 'fail' }";
         run_verb("check", &[("s.toml", &text)], &[], &FakeSimulator::default()).code
     };
-    assert_eq!((code("type = 'classic'"), code("ttl = '1s'")), (Verdict::Violated.exit_code(), exit::PASS));
+    assert_eq!((code("type = 'classic'"), code("ttl = '1s'")), (exit::VIOLATED, exit::PASS));
 }
 
 #[test]

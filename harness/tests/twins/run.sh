@@ -15,7 +15,7 @@ is_not_excused() {
   mkdir -p "$copy/rabbitmq"
   ln -s "$RABBITMQ_HOME/../erlang" "$copy/erlang"
   cp -RL "$RABBITMQ_HOME"/{sbin,plugins} "$copy/rabbitmq"
-  escript "$here/../../simulation/rabbitmq/src/planted/plant.escript" "$copy/rabbitmq/plugins" "$here/$1.erl"
+  escript "$here/../../rabbitmq/src/planted/plant.escript" "$copy/rabbitmq/plugins" "$here/$1.erl"
 
   RABBITMQ_HOME=$copy/rabbitmq "$ferret" run "$here/$2" --out "$copy/out" >"$copy/output" || code=$?
   if ((code != 100)) || grep -q "warning $1" "$copy/output"; then

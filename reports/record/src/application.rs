@@ -7,7 +7,6 @@ use crate::{ProcessStacks, WitnessEvent, WorkStory};
 
 /// The output has no control characters and no known passwords. Long output keeps only its first and last lines.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ApplicationRecord {
     pub processes: Vec<ProcessRecord>,
     pub checks: Vec<CheckRecord>,
@@ -27,14 +26,12 @@ pub struct ApplicationRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<ProcessStacks>,
     /// Not stored. An exploration reads it when the run ends.
-    #[doc(hidden)]
     #[serde(skip)]
     pub traffic: crate::traffic::Traffic,
 }
 
 /// A process or a setup command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ProcessRecord {
     pub name: String,
     /// One for each start. Empty for a setup command.
@@ -58,7 +55,6 @@ pub struct OutputLine {
 
 /// The last run of a check. Its verdict is that of the invariant of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct CheckRecord {
     pub name: String,
     /// How the check ended, such as "exited with status 1".
@@ -87,12 +83,6 @@ pub struct LinkedMessage {
     pub names: Vec<String>,
     /// Their publishes, confirms, deliveries and acks, in order.
     pub events: Vec<WitnessEvent>,
-}
-
-impl ProcessRecord {
-    pub fn new(name: String, lives: Vec<ProcessLife>, output: Vec<OutputLine>) -> Self {
-        Self { name, lives, output }
-    }
 }
 
 impl CheckRecord {

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Arrow, RunRecord};
+use crate::{Arrow, RunResult};
 
 /// The result of comparing the data of a run with that of runs without faults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DataComparison {
     /// The number of rows that were compared.
     pub rows: u64,
@@ -30,7 +29,6 @@ pub struct DataComparison {
 /// A row, a key, a line, a call or a message that differs. Secrets are masked, and long values are cut.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DataDifference {
     /// The store and the table, such as "postgres:accounts".
     pub table: String,
@@ -52,7 +50,6 @@ pub struct DataDifference {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DataRemark {
     /// Remarks of several runs that have the same subject are shown once.
     pub subject: String,
@@ -63,7 +60,6 @@ pub struct DataRemark {
 
 /// An entry of `ignore-data` that would accept a difference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DataLine {
     pub pattern: String,
     /// The pattern of the whole table, if this line names only a column.
@@ -79,7 +75,6 @@ pub struct DataLine {
 /// Sorts the lines for the reader. It does not decide a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum DataGuess {
     NotCompared,
     Bookkeeping,
@@ -122,7 +117,7 @@ impl DataLine {
     }
 
     /// Returns the lines of all these runs.
-    pub fn of_runs<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<Self> {
+    pub fn of_runs<'a>(runs: impl IntoIterator<Item = &'a RunResult>) -> Vec<Self> {
         let results = runs.into_iter().flat_map(|run| run.invariants.iter());
         Self::merged(results.flat_map(|result| &result.finding.data_lines).cloned())
     }
@@ -130,7 +125,6 @@ impl DataLine {
 
 impl DataComparison {
     /// Returns `None` if no column was masked.
-    #[doc(hidden)]
     pub fn describe_masked(columns: &[String]) -> Option<String> {
         let list = columns.join(", ");
         (!columns.is_empty()).then(|| format!("the values that vary without faults were not verified: {list}"))

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{AvailabilityByQueue, Quantiles};
+use crate::Quantiles;
 
 /// The events of one run. Each table is in time order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,8 +34,6 @@ pub struct PrunedSummary {
     /// The log is complete from this time on.
     pub until_ns: u64,
     pub events: u64,
-    /// Availability over the whole run, including the pruned part.
-    pub service: AvailabilityByQueue,
     /// The reason why pruning was suspended, if it was.
     pub objection: Option<String>,
     /// Delivery latency for each latency bucket of the record. `depths` has each group's peak message count per bucket;

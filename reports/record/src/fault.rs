@@ -51,7 +51,6 @@ impl FaultRecord {
 /// One line that ran with RabbitMQ's tools. Passwords are masked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CommandRecord {
     /// The node on whose machine it ran.
     pub node: String,

@@ -21,7 +21,6 @@ pub struct Figures {
     pub unwatched_queue: Option<String>,
     /// `None` without an application.
     pub standstill: Option<LongestStandstill>,
-    pub former: FormerFigures,
     /// The fate of every publish. For an application, it lacks the queues and the messages, which `ledger` has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<MessageLedger>,
@@ -135,12 +134,5 @@ pub struct LongestStandstill {
     pub is_unended: bool,
 }
 
-/// The metrics as Ferret 0.1.1 defined them. They serve only for the comparison with a baseline of that version.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct FormerFigures {
-    pub confirm: Option<Quantiles>,
-    pub end_to_end: Option<Quantiles>,
-    pub unavailable_max_ns: u64,
-    pub recovery_max_ns: Option<u64>,
-}
+/// Reports do not show shorter outages.
+pub const OUTAGE_MIN_NS: u64 = 200_000_000;

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ApplicationRecord, RunRecord};
+use crate::{ApplicationRecord, RunResult};
 
 /// How a message ended in a queue, or why it reached none. The most serious fate is last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Fate {
     Acked,
     Moved,
@@ -54,7 +53,6 @@ impl Fate {
 
 /// Accounts for every publish of a run. Fates that no message has are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct MessageLedger {
     pub publishes: u64,
     /// Counts each publish once, under the most serious fate in its queues. The sum is `publishes`.
@@ -74,7 +72,6 @@ pub struct MessageLedger {
 
 impl MessageLedger {
     /// Returns the counts of the whole run, without the queues and the messages.
-    #[doc(hidden)]
     #[must_use]
     pub fn totals(&self) -> Self {
         Self { queues: BTreeMap::new(), messages: Vec::new(), ..self.clone() }
@@ -95,8 +92,8 @@ pub struct MessageFate {
 #[schemars(rename = "RunRecord")]
 pub struct RunFile<'a> {
     #[serde(flatten)]
-    #[schemars(with = "crate::compat::StoredRecord")]
-    record: &'a RunRecord,
+    #[schemars(with = "crate::run_json::StoredRecord")]
+    record: &'a RunResult,
     /// Present only for runs of an application.
     #[serde(skip_serializing_if = "Option::is_none")]
     ledger: Option<&'a MessageLedger>,
@@ -107,7 +104,7 @@ pub struct RunFile<'a> {
 
 impl<'a> RunFile<'a> {
     /// The contents of `run.json`.
-    pub fn new(record: &'a RunRecord, ledger: Option<&'a MessageLedger>) -> Self {
+    pub fn new(record: &'a RunResult, ledger: Option<&'a MessageLedger>) -> Self {
         Self { record, ledger, application: None }
     }
 

@@ -13,6 +13,16 @@ pub fn count(n: u64) -> String {
     out
 }
 
+/// Formats a count with its noun, whose plural ends in `s`: `1 run`, `1,200 runs`.
+pub fn counted(n: u64, noun: &str) -> String {
+    format!("{} {noun}{}", count(n), plural_ending(n))
+}
+
+/// Returns the ending of a regular noun after this count.
+pub fn plural_ending(n: u64) -> &'static str {
+    if n == 1 { "" } else { "s" }
+}
+
 /// Bytes with three significant digits: `512 B`, `12.3 KiB`, `4.00 MiB`.
 pub fn size(bytes: u64) -> String {
     let value = bytes as f64;

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FaultRecord, Figures, FunctionCoverage, InvariantResult, Latency, Results, Timeline, violated};
 
-/// The format version of [`RunRecord`]. It increases when a field changes its meaning or is removed.
+/// The format version of [`RunResult`]. It increases when a field changes its meaning or is removed.
 pub const RECORD_VERSION: u32 = 1;
 
-/// The result of running one scenario with one seed.
+/// The typed result of running one scenario with one seed. [`crate::run_json`] has its form in a file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(from = "crate::compat::StoredRecord", into = "crate::compat::StoredRecord")]
-pub struct RunRecord {
+#[serde(from = "crate::run_json::StoredRecord", into = "crate::run_json::StoredRecord")]
+pub struct RunResult {
     /// [`RECORD_VERSION`].
     pub version: u32,
     pub scenario: ScenarioInfo,
@@ -25,8 +25,6 @@ pub struct RunRecord {
     pub client: Option<String>,
     /// The name and version of the broker in a live run. `None` in a simulation, whose scenario names the broker.
     pub broker: Option<String>,
-    /// A name such as `RabbitMQ 4.2.5`, if the scenario selects RabbitMQ for runs in virtual time.
-    pub selected_rabbitmq: Option<String>,
     /// A rolling hash of all simulation events, as 16 hexadecimal digits. Equal hashes mean identical runs.
     pub trace_hash: String,
     /// The number of hashed events.
@@ -77,7 +75,7 @@ pub struct Growth {
 /// The invariant name under which a failed assertion in the broker is reported.
 pub const PANIC: &str = "panic";
 
-impl RunRecord {
+impl RunResult {
     /// The violated invariants, including expected violations. See [`violated`] for the order.
     pub fn violated(&self) -> impl Iterator<Item = &InvariantResult> {
         violated(&self.invariants)
@@ -95,7 +93,7 @@ impl RunRecord {
 
     /// Returns a name such as `RabbitMQ 4.2.5` if the run had RabbitMQ nodes in virtual time.
     pub fn simulated_rabbitmq(&self) -> Option<String> {
-        if self.broker.is_some() { None } else { self.selected_rabbitmq.clone() }
+        if self.broker.is_some() { None } else { self.scenario.rabbitmq() }
     }
 
     /// Describes the broker for a report, such as `RabbitMQ 4.2.5, in virtual time, with Khepri`. `None` for simulated
@@ -119,7 +117,6 @@ impl RunRecord {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(transform = crate::compat::broker::describe_broker)]
 pub struct ScenarioInfo {
     pub name: String,
     pub description: String,
@@ -128,6 +125,20 @@ pub struct ScenarioInfo {
     /// The file's text.
     pub text: String,
     pub tags: Vec<String>,
+    /// `rabbitmq` if the scenario or `--broker` selects RabbitMQ for runs in virtual time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker: Option<String>,
+    /// The version of that RabbitMQ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker_version: Option<String>,
+}
+
+impl ScenarioInfo {
+    /// Returns a name such as `RabbitMQ 4.2.5`, if the scenario selects RabbitMQ for runs in virtual time.
+    pub fn rabbitmq(&self) -> Option<String> {
+        self.broker.as_ref()?;
+        Some(crate::rabbitmq_name(self.broker_version.as_deref()))
+    }
 }
 
 /// The counters of a chaos point: a place where the simulation can make the broker take a rare but valid code path.

@@ -1,10 +1,12 @@
-//! Turns the typed parts of a record into sentences. Only `compat` reads such sentences again.
+//! Turns the typed parts of a record into sentences. Only the reader of a stored file parses them again.
 
 use std::{fmt, time::Duration};
 
+use serde::{Deserialize, Serialize, Serializer};
+
 use crate::{
-    ExcuseEffect, FaultRecord, InvariantResult, InvariantVerdict, LostWrites, QuotedOutput, Reason, RunRecord,
-    Severity, WitnessEvent, grouped,
+    ExcuseEffect, FaultRecord, InvariantResult, InvariantVerdict, LostWrites, QuotedOutput, Reason, RunResult,
+    Severity, WitnessEvent, counted,
 };
 
 pub(crate) const OUTPUT_LINE_PREFIX: &str = "\n  | ";
@@ -13,7 +15,10 @@ pub(crate) const OUTPUT_TAIL: &str = ". Its last lines:";
 pub(crate) const NO_EFFECT: &str = "nothing: ";
 
 /// Ferret's own sentences, and the output of a process that they refer to. Each format shows the two differently.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+///
+/// A JSON file stores it as one string.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "StoredPassage")]
 pub struct Passage {
     pub prose: String,
     pub output: QuotedOutput,
@@ -51,6 +56,21 @@ impl From<String> for Passage {
     }
 }
 
+#[derive(Deserialize)]
+struct StoredPassage(String);
+
+impl From<StoredPassage> for Passage {
+    fn from(stored: StoredPassage) -> Self {
+        crate::run_json::parse_passage(&stored.0)
+    }
+}
+
+impl Serialize for Passage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 impl fmt::Display for Passage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.lead())?;
@@ -58,7 +78,7 @@ impl fmt::Display for Passage {
     }
 }
 
-impl RunRecord {
+impl RunResult {
     /// Describes the reasons for the verdict.
     pub fn reason_passages(&self) -> Vec<Passage> {
         self.reasons().iter().map(|reason| self.describe(reason)).filter(|passage| !passage.prose.is_empty()).collect()
@@ -283,8 +303,4 @@ impl fmt::Display for LostWrites {
 /// Returns a name such as `RabbitMQ 4.2.5`.
 pub fn rabbitmq_name(version: Option<&str>) -> String {
     version.map_or("RabbitMQ".to_owned(), |version| format!("RabbitMQ {version}"))
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }

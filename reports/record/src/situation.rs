@@ -66,7 +66,7 @@ impl Situation {
     }
 
     /// Returns the other name that a scenario may use.
-    pub fn alias(self) -> &'static str {
+    pub(crate) fn alias(self) -> &'static str {
         PointFault::Situation(self).alias()
     }
 

@@ -10,7 +10,6 @@ const IDLE_FUNCTIONS: [&str; 8] = ["accept", "poll", "read", "readexactly", "rea
 
 /// The stacks of one process and its descendants at one instant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ProcessStacks {
     pub process: String,
     /// The fault that began at this instant, as an index into the run's `faults`. Absent for the end of the run.
@@ -26,7 +25,6 @@ pub struct ProcessStacks {
 
 /// The threads or tasks that have the same frames.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Stack {
     pub kind: StackKind,
     /// One for each thread or task. A name can be empty.
@@ -39,7 +37,6 @@ pub struct Stack {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum StackKind {
     Thread,
     /// A task of asyncio, with all that it awaits.
@@ -50,7 +47,6 @@ pub enum StackKind {
 
 /// A function call. It displays as `billing.py:18 in bill`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct StackFrame {
     pub function: String,
     /// Relative to the application's folder if the file is there. The path of a library begins with its package.
@@ -62,7 +58,6 @@ pub struct StackFrame {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum FrameOrigin {
     Application,
     Library,
@@ -71,14 +66,12 @@ pub enum FrameOrigin {
 }
 
 impl ProcessStacks {
-    #[doc(hidden)]
     pub fn new(process: String, fault: Option<u32>, at_ns: u64) -> Self {
         Self { process, fault, at_ns, stacks: Vec::new(), notes: Vec::new() }
     }
 }
 
 impl Stack {
-    #[doc(hidden)]
     pub fn new(kind: StackKind, name: String, is_writing: bool) -> Self {
         Self { kind, names: vec![name], is_writing, frames: Vec::new() }
     }
@@ -113,13 +106,6 @@ impl StackKind {
             Self::Greenlet => "greenlet",
             Self::Goroutine => "goroutine",
         }
-    }
-}
-
-impl StackFrame {
-    #[doc(hidden)]
-    pub fn new(function: String, file: String, line: u32, origin: FrameOrigin) -> Self {
-        Self { function, file, line, origin }
     }
 }
 

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// The requests and messages of one piece of work, in this run and in the run without faults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WorkStory {
     /// The name of the work, such as "order-3" or "charge_order (web/3)".
     pub subject: String,
@@ -25,7 +24,6 @@ pub struct WorkStory {
 /// An id that a check printed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LinkedId {
     pub id: String,
     /// The first requests and messages of the whole run that contain the id.
@@ -35,7 +33,6 @@ pub struct LinkedId {
 /// A request, a message, or an event of one process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Arrow {
     pub at_ns: u64,
     pub from: String,
@@ -77,7 +74,6 @@ impl Arrow {
 /// The operation of an [`Arrow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ArrowOperation {
     Request,
     Publish,
@@ -93,7 +89,6 @@ pub enum ArrowOperation {
 /// How a run differs from the run without faults at an [`Arrow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum DifferenceKind {
     /// The write failed or was rolled back.
     NoEffect,
@@ -122,7 +117,6 @@ impl DifferenceKind {
 /// The meaning of an [`Arrow`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ArrowKind {
     /// A request that changes no data, such as a read, `BEGIN` or a savepoint.
     #[default]

@@ -1,7 +1,7 @@
 //! The AMQP connections, publishes and deliveries of the processes in a run.
 //!
 //! An exploration reads this to list the connections that no fault reached, and to choose a usual fix. It is not
-//! in `run.json`, and its types are not a stable interface.
+//! in `run.json`.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! The findings of runs that are reported and do not fail them.
 
-use crate::{InvariantResult, RunRecord};
+use crate::{InvariantResult, RunResult};
 
-impl RunRecord {
+impl RunResult {
     /// The findings that occurred and do not fail the run.
     pub fn warnings(&self) -> impl Iterator<Item = &InvariantResult> {
         self.invariants.iter().filter(|result| result.is_warning())
@@ -17,14 +17,14 @@ impl RunRecord {
 #[derive(Clone, Copy, Debug)]
 pub struct ScenarioWarning<'a> {
     /// The first run that has the warning.
-    pub run: &'a RunRecord,
+    pub run: &'a RunResult,
     pub result: &'a InvariantResult,
     seeds: usize,
 }
 
 impl<'a> ScenarioWarning<'a> {
     /// The warnings of `runs`, once for each scenario, in order of first occurrence.
-    pub fn all(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<Self> {
+    pub fn all(runs: impl IntoIterator<Item = &'a RunResult>) -> Vec<Self> {
         // Several warnings share a name such as `not-checked`. So the key includes the promise.
         let key = |it: &Self| (&it.run.scenario.path, &it.run.scenario.name, &it.result.name, &it.result.promise);
         let mut all: Vec<Self> = Vec::new();

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::{ClusterState, ClusterStates, ReportedNode, ReportedQueue, RunRecord};
+use ferret_record::{ClusterState, ClusterStates, ReportedNode, ReportedQueue, RunResult};
 use maud::{Markup, html};
-use warren_collections::CollectTree;
 
 /// A longer table scrolls.
 const ROWS_VISIBLE_MAX: usize = 12;
@@ -16,7 +15,7 @@ struct Row {
     end: Option<String>,
 }
 
-pub(super) fn section(run: &RunRecord) -> Markup {
+pub(super) fn section(run: &RunResult) -> Markup {
     let Some(ClusterStates { start, end: Some(end), repairs }) = &run.cluster else { return html! {} };
     let mut rows = node_rows(start, end);
     rows.extend(queue_rows(start, end));
@@ -54,7 +53,7 @@ fn table_row(row: &Row) -> Markup {
 }
 
 fn node_rows(start: &ClusterState, end: &ClusterState) -> Vec<Row> {
-    let names: BTreeSet<&String> = start.nodes.iter().chain(&end.nodes).map(|node| &node.name).collect_set();
+    let names: BTreeSet<&String> = start.nodes.iter().chain(&end.nodes).map(|node| &node.name).collect();
     let mut rows = Vec::new();
     for name in names {
         let describe = |state: &ClusterState| state.nodes.iter().find(|node| node.name == *name).map(describe_node);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::{FunctionCoverage, ModuleCoverage, RunRecord};
+use ferret_record::{FunctionCoverage, ModuleCoverage, RunResult};
 use maud::{Markup, html};
 
 use crate::coverage::{Reach, by_broker};
 
-pub(super) fn section(runs: &[&RunRecord]) -> Markup {
+pub(super) fn section(runs: &[&RunResult]) -> Markup {
     html! {
         @for (broker, coverage) in by_broker(runs) {
             section {

@@ -6,9 +6,8 @@
 //!
 //! With the built-in clients, the broker is under test, and the witness already has the faults that matter.
 
-use ferret_record::{FaultRecord, InvariantResult, Passage, Reason, RunRecord};
+use ferret_record::{FaultRecord, InvariantResult, Passage, Reason, RunResult};
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::application::{Application, Check, stack_summary};
 use crate::{
@@ -34,7 +33,7 @@ const FAULTS_MAX: usize = 4;
 const FINDINGS_MAX: usize = 3;
 const HEADING_CHARACTERS_MAX: usize = 200;
 
-pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -> Markup {
+pub(super) fn first_screen(run: &RunResult, application: Option<&Application>) -> Markup {
     let empty = ApplicationRecord::default();
     let record = application.map_or(&empty, |it| &it.record);
     let results = finding::by_severity(&run.invariants).into_iter().filter(|result| witness::has_section(result));
@@ -77,7 +76,7 @@ pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -
 }
 
 /// Returns the reasons that no finding on the page repeats.
-fn other_reasons(run: &RunRecord, findings: &[Finding<'_>]) -> Vec<Passage> {
+fn other_reasons(run: &RunResult, findings: &[Finding<'_>]) -> Vec<Passage> {
     if run.reason_passages().is_empty() {
         return if run.violated().next().is_none() { finding::reasons(run) } else { Vec::new() };
     }
@@ -86,7 +85,7 @@ fn other_reasons(run: &RunRecord, findings: &[Finding<'_>]) -> Vec<Passage> {
 }
 
 /// Selects the violation for the heading. A process that has given up explains the checks that fail after it.
-fn main_finding(run: &RunRecord, findings: &[Finding<'_>]) -> Option<usize> {
+fn main_finding(run: &RunResult, findings: &[Finding<'_>]) -> Option<usize> {
     // An expected violation is not among the reasons.
     let is_cause =
         |it: &Finding<'_>| run.verdict() == Verdict::Violated && run.reasons().iter().any(|reason| it.explains(reason));
@@ -105,18 +104,18 @@ struct FailurePoint<'a> {
 }
 
 impl<'a> FailurePoint<'a> {
-    fn new(run: &'a RunRecord, incidents: &[MessageIncident]) -> Self {
+    fn new(run: &'a RunResult, incidents: &[MessageIncident]) -> Self {
         let mut named: Vec<_> = (0..).zip(&run.faults).filter(|(_, fault)| fault.bit).collect();
         let coincides = |index: &u32| incidents.iter().any(|incident| incident.faults.contains(index));
         let effective = named.len();
         let is_narrowed = named.iter().any(|(index, _)| coincides(index));
         named.retain(|(index, _)| !is_narrowed || coincides(index));
-        named.shared_sort_by_key(|(_, fault)| fault.began_ns);
+        named.sort_by_key(|(_, fault)| fault.began_ns);
         named.truncate(FAULTS_MAX);
         Self { named, effective, is_narrowed }
     }
 
-    fn render(&self, run: &RunRecord) -> Markup {
+    fn render(&self, run: &RunResult) -> Markup {
         html! {
             @if run.faults.is_empty() { "None. The run had no faults." }
             @else if self.effective == 0 { "None. No fault had an effect." }
@@ -245,7 +244,7 @@ impl<'a> Finding<'a> {
         self.remedy.as_deref().into_iter().chain(self.incidents.iter().filter_map(|it| it.remedy.as_deref())).collect()
     }
 
-    fn section(&self, run: &RunRecord, is_open: bool) -> Markup {
+    fn section(&self, run: &RunResult, is_open: bool) -> Markup {
         html! {
             details.witness.(result_tone(self.result)) id=(witness::anchor(self.result, NUMBER)) open[is_open] {
                 summary { h3 { (self.title()) } p { (self.render_consequence(&self.consequence)) } }
@@ -254,7 +253,7 @@ impl<'a> Finding<'a> {
         }
     }
 
-    fn broker_facts(&self, run: &RunRecord) -> Markup {
+    fn broker_facts(&self, run: &RunResult) -> Markup {
         html! {
             (self.evidence(run, self.events, true))
             dt { "Next step" }
@@ -263,7 +262,7 @@ impl<'a> Finding<'a> {
         }
     }
 
-    fn application_facts(&self, run: &RunRecord, application: &Application) -> Markup {
+    fn application_facts(&self, run: &RunResult, application: &Application) -> Markup {
         let point = FailurePoint::new(run, self.incidents);
         let remedies =
             application.remedy.as_deref().or(self.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
@@ -295,7 +294,7 @@ impl<'a> Finding<'a> {
     }
 
     /// `is_main` says that the page's heading is this finding's consequence.
-    fn evidence(&self, run: &RunRecord, events: &[WitnessEvent], is_main: bool) -> Markup {
+    fn evidence(&self, run: &RunResult, events: &[WitnessEvent], is_main: bool) -> Markup {
         let evidence = html! {
             @if is_main && self.consequence.chars().count() > HEADING_CHARACTERS_MAX {
                 p { (self.render_consequence(&self.consequence)) }

@@ -1,6 +1,6 @@
 //! The page of an exploration: the causes of its failures, its warnings, the matrix, and what was not tested.
 
-use ferret_record::{RunRecord, compat::parse_passage};
+use ferret_record::RunResult;
 use maud::{Markup, html};
 
 use super::{LinkedRun, badge, column, icon, layout, overview, paragraph, prose::prose, run::sentence, tone, witness};
@@ -111,14 +111,14 @@ fn warning(record: &ExplorationRecord, warning: &ExplorationWarning, root: &str)
     html! {
         article.cause.warn {
             h3 { (prose(&warning.sentence)) }
-            @if !warning.explanation.is_empty() { (paragraph(&parse_passage(&warning.explanation))) }
+            @if !warning.explanation.prose.is_empty() { (paragraph(&warning.explanation)) }
             (overview::command("Reproduce", &warning.reproduce))
             (links(record, &points_at(record, &warning.points), "warning", root))
         }
     }
 }
 
-fn baseline_warnings(run: &RunRecord) -> Markup {
+fn baseline_warnings(run: &RunResult) -> Markup {
     html! {
         @if run.warnings().next().is_some() {
             section #warnings {

@@ -2,9 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use ferret_record::{RunRecord, compat::parse_passage};
+use ferret_record::RunResult;
 use maud::{Markup, html};
-use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     LinkedRun, against, badge, column, coverage, exploration, icon, layout, number_column,
@@ -33,12 +32,12 @@ pub fn render_gate_html(
     explorations: &[&ExplorationRecord],
 ) -> String {
     let GateFile { gate, queues, against } = *file;
-    let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
+    let records: Vec<&RunResult> = runs.iter().map(|run| run.record).collect();
     let listed = without_points(runs, explorations);
     let worst_run = records.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Pass);
     let (accepted, others): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|check| is_accepted_bug(check));
     let (passed, mut failed): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.verdict == Verdict::Pass);
-    failed.shared_sort_by_key(|check| Reverse(check.verdict));
+    failed.sort_by_key(|check| Reverse(check.verdict));
     let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, index == 0));
     let passed_cards = passed.iter().map(|check| check_card(gate, check, false));
     let headline = headline_sentences(gate, &records, queues)
@@ -92,9 +91,9 @@ fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
                         @else { (badge(check.verdict)) }
                         " " (check.name)
                     }
-                    span.times.preview { (prose(&parse_passage(&check.finding).prose)) }
+                    span.times.preview { (prose(&check.finding)) }
                 }
-                (paragraph(&parse_passage(&check.finding)))
+                (paragraph(&check.finding.clone().into()))
                 @if let Some(replay) = &check.replay { (overview::command("Reproduce", replay)) }
                 p.caption { "Required by " code { (gate.policy) ":" (check.line) } }
             }
@@ -134,7 +133,7 @@ fn change_row(change: &MetricMove) -> Markup {
 
 fn exploration_list(explorations: &[&ExplorationRecord]) -> Markup {
     let mut sorted = explorations.to_vec();
-    sorted.shared_sort_by_key(|record| record.causes.is_empty());
+    sorted.sort_by_key(|record| record.causes.is_empty());
     let cards = sorted.iter().enumerate().map(|(index, record)| exploration::gate_section(record, index == 0));
     html! {
         @if !sorted.is_empty() {
@@ -149,8 +148,7 @@ fn exploration_list(explorations: &[&ExplorationRecord]) -> Markup {
 
 /// Omits the runs of failure points, which the matrices summarise. Each would appear as a separate scenario.
 fn without_points<'a>(runs: &[LinkedRun<'a>], explorations: &[&ExplorationRecord]) -> Vec<LinkedRun<'a>> {
-    let points: BTreeSet<&str> =
-        explorations.iter().flat_map(|it| &it.points).map(|it| it.folder.as_str()).collect_set();
+    let points: BTreeSet<&str> = explorations.iter().flat_map(|it| &it.points).map(|it| it.folder.as_str()).collect();
     let is_point = |page: &str| page.rsplit_once('/').is_some_and(|(folder, _)| points.contains(folder));
     runs.iter().filter(|run| !is_point(run.page)).copied().collect()
 }

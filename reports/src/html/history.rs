@@ -1,7 +1,6 @@
 //! The page of `ferret judge`: the verdict, and the operations of each process with the offending ones marked.
 
 use maud::{Markup, PreEscaped, html};
-use warren_collections::SharedSort;
 
 use super::{
     icon, invariant_tone,
@@ -62,7 +61,7 @@ fn figure(operations: &[HistoryOperation]) -> Markup {
     // The x axis shows the rank of a timestamp, because durations can differ by orders of magnitude.
     let mut instants: Vec<u64> =
         operations.iter().flat_map(|operation| [Some(operation.start), operation.end]).flatten().collect();
-    instants.shared_sort();
+    instants.sort();
     instants.dedup();
     let step = (WIDTH - MARGIN) as f64 / (instants.len() + 1) as f64;
     let x = |at: u64| MARGIN as f64 + step * instants.partition_point(|instant| *instant < at) as f64;

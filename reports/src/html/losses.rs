@@ -8,7 +8,7 @@ use std::{
     fmt::Write,
 };
 
-use ferret_record::{Fate, InvariantResult, RunRecord};
+use ferret_record::{Fate, InvariantResult, RunResult};
 use maud::{Markup, html};
 
 use super::{column, excess, join, message_link, names, number_column, time_link};
@@ -26,7 +26,7 @@ const NAMED_MAX: usize = 60;
 /// The maximum number of truncations that are listed for one replica.
 const TRUNCATIONS_MAX: usize = 4;
 
-pub(super) fn map(run: &RunRecord, log: &EventLog) -> Markup {
+pub(super) fn map(run: &RunResult, log: &EventLog) -> Markup {
     let mut received = received(log);
     let has_other_fates = mark_other_fates(run, log, &mut received);
     let retained = log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _))));
@@ -71,7 +71,7 @@ pub(super) fn map(run: &RunRecord, log: &EventLog) -> Markup {
 /// Marks the messages that the account has found to be neither lost nor unchecked. Returns whether that added any.
 ///
 /// It marks none if the account has more of those than it lists.
-fn mark_other_fates(run: &RunRecord, log: &EventLog, received: &mut [bool]) -> bool {
+fn mark_other_fates(run: &RunResult, log: &EventLog, received: &mut [bool]) -> bool {
     let Some(account) = crate::account::of_run(run) else { return false };
     let is_open = |fate: Fate| matches!(fate, Fate::Lost | Fate::Unchecked);
     let listed = account.messages.iter().filter(|entry| is_open(entry.fate));
@@ -204,7 +204,7 @@ fn replicas(log: &EventLog) -> BTreeMap<(u32, u32), Replica> {
     found
 }
 
-fn replica_table(run: &RunRecord, log: &EventLog) -> Markup {
+fn replica_table(run: &RunResult, log: &EventLog) -> Markup {
     let mut found = replicas(log);
     let since = log.gaps.as_ref().map_or(0, |gaps| gaps.until_ns);
     found.values_mut().for_each(|replica| replica.truncations.retain(|truncation| truncation.at_ns >= since));

@@ -26,7 +26,7 @@ mod recovery;
 mod regions;
 mod run;
 mod stalls;
-mod store;
+pub(crate) mod store;
 mod story;
 mod sweep;
 mod tables;
@@ -40,10 +40,8 @@ pub use history::{is_history_html, render_history_html};
 pub use layout::POLICY;
 pub use load::render_load_html;
 use maud::{Markup, Render, html};
-pub(crate) use recovery::ServiceSummary;
-pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunResult};
 
 use crate::{
     ApplicationRecord, EventLog, InvariantVerdict, MessageLedger, Publish, SkippedRuns, Verdict, finding,
@@ -53,28 +51,13 @@ use crate::{
 /// A run in an overview, with the URL of its page relative to the overview.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkedRun<'a> {
-    pub record: &'a RunRecord,
+    pub record: &'a RunResult,
     pub page: &'a str,
-}
-
-/// Renders the page of one run, with its events embedded.
-pub fn render_run_html(run: &RunRecord, events: &EventLog) -> String {
-    RunPage { run, events, application: None, node_logs: &[] }.render()
-}
-
-/// Renders the page of an application's run. The ledger replaces the loss map, which ignores TTLs and length limits.
-pub fn render_application_html(
-    run: &RunRecord,
-    events: &EventLog,
-    ledger: &MessageLedger,
-    application: &ApplicationRecord,
-) -> String {
-    RunPage { run, events, application: Some((ledger, application)), node_logs: &[] }.render()
 }
 
 /// The contents of a run's page.
 pub struct RunPage<'a> {
-    pub run: &'a RunRecord,
+    pub run: &'a RunResult,
     pub events: &'a EventLog,
     pub application: Option<(&'a MessageLedger, &'a ApplicationRecord)>,
     /// In time order.
@@ -95,28 +78,28 @@ impl RunPage<'_> {
 
 /// Renders a run's page again after its verdict changed, reusing the events, processes and checks in `page`.
 ///
-/// Returns `None` if `page` does not have the structure that [`render_run_html`] produces.
-pub fn rejudge_run_html(page: &str, run: &RunRecord) -> Option<String> {
+/// Returns `None` if `page` does not have the structure that [`RunPage::render`] produces.
+pub fn rejudge_run_html(page: &str, run: &RunResult) -> Option<String> {
     let application = Application::embedded_in(page).ok()?;
     regions::refill(&run_page(run, &run::Events::default(), application.as_ref()), page)
 }
 
 /// Adds the remedy from an exploration to the page of a failed run.
 ///
-/// Returns `None` if `page` does not have the structure that [`render_application_html`] produces.
-pub fn add_remedy_html(page: &str, run: &RunRecord, remedy: &str) -> Option<String> {
+/// Returns `None` if `page` does not have the structure that [`RunPage::render`] produces.
+pub fn add_remedy_html(page: &str, run: &RunResult, remedy: &str) -> Option<String> {
     let application = Application { remedy: Some(remedy.to_owned()), ..Application::embedded_in(page).ok()?? };
     regions::refill(&run_page(run, &run::Events::default(), Some(&application)), page)
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.
 pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Verdict) -> String {
-    let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
+    let records: Vec<&RunResult> = runs.iter().map(|run| run.record).collect();
     let title = finding::overall(&records, unmade, verdict);
     layout::page(&title, layout::Kind::Overview, overview::overview(runs, unmade, verdict))
 }
 
-fn run_page(run: &RunRecord, events: &run::Events, application: Option<&Application>) -> String {
+fn run_page(run: &RunResult, events: &run::Events, application: Option<&Application>) -> String {
     let title = format!("{}: {}", run.verdict().word(), run.scenario.name);
     layout::page(&title, layout::Kind::Run, run::body(run, events, application))
 }
@@ -204,7 +187,7 @@ fn time_link(at_ns: u64) -> Markup {
 }
 
 /// A link that shows the events of a message.
-fn message_link(run: &RunRecord, publish: &Publish) -> Markup {
+fn message_link(run: &RunResult, publish: &Publish) -> Markup {
     let name = names::message(run, publish);
     html! { a href={ "#message=" (name) } { (name) } }
 }

@@ -1,11 +1,11 @@
 //! Resolves the indices in the event log to names.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 
 use crate::{EventLog, Publish};
 
 /// `pub-1/417`, or `pub-1/417.2` for the second attempt.
-pub(super) fn message(run: &RunRecord, publish: &Publish) -> String {
+pub(super) fn message(run: &RunResult, publish: &Publish) -> String {
     let client = client(run, publish.client);
     match publish.attempt {
         0 | 1 => format!("{client}/{}", publish.sequence),
@@ -14,7 +14,7 @@ pub(super) fn message(run: &RunRecord, publish: &Publish) -> String {
 }
 
 /// `pub-1/417`, or `pub-1/417 (attempt 2)`.
-pub(super) fn in_account(run: &RunRecord, publish: &Publish) -> String {
+pub(super) fn in_account(run: &RunResult, publish: &Publish) -> String {
     let client = client(run, publish.client);
     match publish.attempt {
         0 | 1 => format!("{client}/{}", publish.sequence),
@@ -22,20 +22,20 @@ pub(super) fn in_account(run: &RunRecord, publish: &Publish) -> String {
     }
 }
 
-pub(super) fn client(run: &RunRecord, client: u32) -> &str {
+pub(super) fn client(run: &RunResult, client: u32) -> &str {
     run.timeline.clients.get(client as usize).map_or("?", |lane| lane.name.as_str())
 }
 
-pub(super) fn node(run: &RunRecord, node: u32) -> &str {
+pub(super) fn node(run: &RunResult, node: u32) -> &str {
     run.timeline.nodes.get(node as usize).map_or("?", String::as_str)
 }
 
 /// The name of the client that owns the channel.
-pub(super) fn client_of<'a>(run: &'a RunRecord, log: &EventLog, channel: u32) -> &'a str {
+pub(super) fn client_of<'a>(run: &'a RunResult, log: &EventLog, channel: u32) -> &'a str {
     log.channels.get(channel as usize).map_or("?", |channel| client(run, channel.client))
 }
 
 /// The name of the node that the channel is connected to.
-pub(super) fn node_of<'a>(run: &'a RunRecord, log: &EventLog, channel: u32) -> &'a str {
+pub(super) fn node_of<'a>(run: &'a RunResult, log: &EventLog, channel: u32) -> &'a str {
     log.channels.get(channel as usize).map_or("?", |channel| node(run, channel.node))
 }

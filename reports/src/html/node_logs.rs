@@ -1,9 +1,8 @@
 //! The logs of RabbitMQ nodes on a run's page: a table, and the data from which the script draws a lane for each node.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
 use serde_json::{Value, json};
-use warren_collections::SharedSort;
 
 use super::time_link;
 use crate::{
@@ -16,7 +15,7 @@ const LINES_MAX: usize = 2_000;
 /// The report of a crash can have megabytes.
 const TEXT_CHARACTERS_MAX: usize = 1_000;
 
-pub(super) fn section(run: &RunRecord, all: &[NodeLine]) -> Markup {
+pub(super) fn section(run: &RunResult, all: &[NodeLine]) -> Markup {
     if all.is_empty() {
         return Markup::default();
     }
@@ -45,14 +44,14 @@ pub(super) fn section(run: &RunRecord, all: &[NodeLine]) -> Markup {
 fn select(all: &[NodeLine]) -> Vec<&NodeLine> {
     let is_wanted = |line: &NodeLine| line.at_ns > 0 || line.topic() == Some(Topic::Error);
     let mut lines: Vec<(usize, &NodeLine)> = all.iter().enumerate().filter(|(_, line)| is_wanted(line)).collect();
-    lines.shared_sort_by_cached_key(|(_, line)| (!line.is_notable(), line.topic()));
+    lines.sort_by_cached_key(|(_, line)| (!line.is_notable(), line.topic()));
     lines.truncate(LINES_MAX);
-    lines.shared_sort_by_key(|(position, _)| *position);
+    lines.sort_by_key(|(position, _)| *position);
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
 /// Describes a node like a process of an application: its lives, and a mark for each notable line.
-fn lane(run: &RunRecord, node: &str, shown: &[&NodeLine]) -> Value {
+fn lane(run: &RunResult, node: &str, shown: &[&NodeLine]) -> Value {
     let mut lives = Vec::new();
     let mut started = Some(0);
     for down in run.timeline.down.iter().filter(|down| down.node == node) {

@@ -2,9 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{column, excess, message_link, names, number_column};
 use crate::{
@@ -38,7 +37,7 @@ impl Resolution {
     }
 }
 
-pub(super) fn table(run: &RunRecord, log: &EventLog) -> Markup {
+pub(super) fn table(run: &RunResult, log: &EventLog) -> Markup {
     let first_receipt = first_receipts(log);
     let mut confirmed: BTreeMap<(u32, u64), u32> = BTreeMap::new();
     for publish in &log.publishes {
@@ -70,7 +69,7 @@ pub(super) fn table(run: &RunRecord, log: &EventLog) -> Markup {
         }
     };
     // List possibly missing messages first.
-    unknown.shared_sort_by_key(|row| Reverse(resolution(*row)));
+    unknown.sort_by_key(|row| Reverse(resolution(*row)));
     let mut counts: BTreeMap<Resolution, u64> = BTreeMap::new();
     counts.extend((pruned > 0).then_some((Resolution::Received, pruned)));
     for row in &unknown {
@@ -113,7 +112,7 @@ pub(super) fn table(run: &RunRecord, log: &EventLog) -> Markup {
     }
 }
 
-fn publish_row(run: &RunRecord, log: &EventLog, publish: &Publish, resolution: &str) -> Markup {
+fn publish_row(run: &RunResult, log: &EventLog, publish: &Publish, resolution: &str) -> Markup {
     let waited = match publish.outcome {
         Some((_, at)) => duration(at.saturating_sub(publish.at_ns)),
         None => "still open".to_owned(),

@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{Reason, RunRecord, ScenarioWarning};
+use ferret_record::{Reason, RunResult, ScenarioWarning};
 use maud::{Markup, html};
-use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     LinkedRun, badge, excess, join, layout, paragraph,
@@ -24,7 +23,7 @@ const CAUSES_SHOWN: usize = 5;
 const WARNINGS_SHOWN: usize = 2;
 
 pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Verdict) -> Markup {
-    let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
+    let records: Vec<&RunResult> = runs.iter().map(|run| run.record).collect();
     let is_empty = runs.is_empty() && verdict == Verdict::Pass;
     html! {
         (layout::bar("#top", html! { (plural(runs.len(), "run")) }, html! { span.search {} }, Markup::default()))
@@ -46,7 +45,7 @@ pub(super) fn skipped(unmade: &SkippedRuns) -> Markup {
 
 /// The causes, the warnings, the seeds and the coverage of `runs`.
 pub(super) fn sections(runs: &[LinkedRun<'_>]) -> Markup {
-    let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
+    let records: Vec<&RunResult> = runs.iter().map(|run| run.record).collect();
     html! {
         @if !runs.is_empty() {
             (causes(runs))
@@ -69,7 +68,7 @@ pub(super) fn fold_after(shown: usize, noun: &str, items: impl IntoIterator<Item
 }
 
 /// Lists each warning once per scenario.
-pub(super) fn warnings(runs: &[&RunRecord]) -> Markup {
+pub(super) fn warnings(runs: &[&RunResult]) -> Markup {
     let warnings = ScenarioWarning::all(runs.iter().copied());
     let cards = warnings.iter().map(|warning| {
         html! {
@@ -105,7 +104,7 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     if causes.is_empty() {
         return Markup::default();
     }
-    causes.shared_sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
+    causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
     html! {
         section #causes {
             h2 { "Failures by cause: " (plural(causes.len(), "cause")) }
@@ -141,7 +140,7 @@ fn cause_card(number: usize, cause: &Cause<'_>) -> Markup {
 }
 
 fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
-    let names: BTreeSet<&str> = runs.iter().map(|run| run.record.scenario.name.as_str()).collect_set();
+    let names: BTreeSet<&str> = runs.iter().map(|run| run.record.scenario.name.as_str()).collect();
     html! {
         (join(names.iter().take(NAMED_MAX), ", "))
         @if let Some(more) = excess(names.len(), NAMED_MAX) { " and " (count(more)) " more" }
@@ -162,7 +161,7 @@ fn chips(runs: &[LinkedRun<'_>]) -> Markup {
     fold_after(NAMED_MAX, "run", chips)
 }
 
-pub(super) fn replay(run: &RunRecord) -> Markup {
+pub(super) fn replay(run: &RunResult) -> Markup {
     command(run.replay_label(), &run.replay)
 }
 
@@ -179,7 +178,7 @@ pub(super) fn command(label: &str, command: &str) -> Markup {
 
 /// The grouping key of a failure: the first violated invariant, or else the kind of the first reason.
 /// Further violations are ignored, because they usually follow from the first.
-fn cause(run: &RunRecord) -> String {
+fn cause(run: &RunResult) -> String {
     if let Some(first) = run.violated().next() {
         return format!("{:?} {}", run.verdict(), first.name);
     }
@@ -205,16 +204,16 @@ fn title(cause: &Cause<'_>) -> String {
 }
 
 /// The page title without the verdict, which the badge shows.
-pub(super) fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
+pub(super) fn heading(runs: &[&RunResult], unmade: &SkippedRuns, verdict: Verdict) -> String {
     capitalize(&finding::tally(runs, unmade, verdict, ""))
 }
 
 /// Sums up `runs`. Only the scenarios of the `listed` runs are counted.
-pub(super) fn totals(runs: &[&RunRecord], listed: &[LinkedRun<'_>]) -> String {
+pub(super) fn totals(runs: &[&RunResult], listed: &[LinkedRun<'_>]) -> String {
     if runs.is_empty() {
         return "There are no results.".to_owned();
     }
-    let sum = |value: fn(&RunRecord) -> f64| {
+    let sum = |value: fn(&RunResult) -> f64| {
         runs.iter().map(|run| value(run)).filter(|v| v.is_finite()).fold(0.0, |sum, one| sum + one)
     };
     let simulated = sum(|run| run.virtual_seconds);
@@ -232,7 +231,7 @@ pub(super) fn totals(runs: &[&RunRecord], listed: &[LinkedRun<'_>]) -> String {
             format!("{} simulated in {}{ratio}", seconds(simulated), seconds(wall))
         }
     };
-    let scenarios: BTreeSet<&str> = listed.iter().map(|run| run.record.scenario.name.as_str()).collect_set();
+    let scenarios: BTreeSet<&str> = listed.iter().map(|run| run.record.scenario.name.as_str()).collect();
     format!(
         "{} over {}: {} published and {} confirmed under {}, {took}.",
         capitalize(&plural(scenarios.len(), "scenario")),

@@ -2,38 +2,32 @@
 
 use std::cmp::Reverse;
 
-use ferret_record::{FaultRecord, FaultRecovery, FindingName, OUTAGE_MIN_NS, Outage, RunRecord, Service};
+use ferret_record::{FaultRecord, FaultRecovery, FindingName, OUTAGE_MIN_NS, Outage, RunResult, Service};
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{column, fault_id, join, number_column, time_link};
-use crate::{
-    EventLog,
-    compat::outages::former_service,
-    quantity::{duration, instant},
-};
+use crate::quantity::{duration, instant};
 
 /// The row limit of the outage table, which keeps the longest.
 const OUTAGES_MAX: usize = 8;
 
 /// The outages of a run and its recoveries from faults, each in order.
+#[derive(Default)]
 pub(crate) struct ServiceSummary {
     pub(crate) outages: Vec<Outage>,
     pub(crate) recoveries: Vec<FaultRecovery>,
 }
 
 impl ServiceSummary {
-    pub(super) fn of(run: &RunRecord, log: &EventLog) -> Self {
-        match &run.figures {
-            Some(figures) => Self { outages: figures.outages.clone(), recoveries: figures.recoveries.clone() },
-            None => former_service(run, log),
-        }
+    pub(super) fn of(run: &RunResult) -> Self {
+        let Some(figures) = &run.figures else { return Self::default() };
+        Self { outages: figures.outages.clone(), recoveries: figures.recoveries.clone() }
     }
 
     /// Returns the outages for the timeline, in time order. One that lies within another is omitted.
     pub(super) fn outermost_outages(&self) -> Vec<&Outage> {
         let mut outages: Vec<&Outage> = self.outages.iter().collect();
-        outages.shared_sort_by_key(|outage| (outage.from_ns, Reverse(outage.to_ns)));
+        outages.sort_by_key(|outage| (outage.from_ns, Reverse(outage.to_ns)));
         let mut shown_until = 0;
         outages.retain(|outage| {
             let longer = outage.to_ns > shown_until;
@@ -44,14 +38,18 @@ impl ServiceSummary {
     }
 }
 
-pub(super) fn table(run: &RunRecord, service: &ServiceSummary, number: usize) -> Markup {
+pub(super) fn table(run: &RunResult, service: &ServiceSummary, number: usize) -> Markup {
     if run.latency.confirm.is_none() && service.outages.is_empty() {
         return Markup::default();
     }
+    if run.figures.is_none() {
+        return html! { p.caption { "The Ferret that made this run has not recorded its outages and recoveries." } };
+    }
+
     let mut longest: Vec<&Outage> = service.outages.iter().collect();
-    longest.shared_sort_by_key(|outage| Reverse(outage.length_ns()));
+    longest.sort_by_key(|outage| Reverse(outage.length_ns()));
     longest.truncate(OUTAGES_MAX);
-    longest.shared_sort_by_key(|outage| outage.from_ns);
+    longest.sort_by_key(|outage| outage.from_ns);
     html! {
         div.columns {
             section #silences { (outage_table(run, &longest, number)) }
@@ -60,7 +58,7 @@ pub(super) fn table(run: &RunRecord, service: &ServiceSummary, number: usize) ->
     }
 }
 
-fn outage_table(run: &RunRecord, outages: &[&Outage], number: usize) -> Markup {
+fn outage_table(run: &RunResult, outages: &[&Outage], number: usize) -> Markup {
     let unwatched = run.figures.as_ref().and_then(|figures| figures.unwatched_queue.as_ref());
     let unmeasured = html! {
         @if let Some(queue) = unwatched { p.caption { "Not measured for " (queue) ": no client waits for its replies." } }
@@ -107,7 +105,7 @@ fn outage_table(run: &RunRecord, outages: &[&Outage], number: usize) -> Markup {
 }
 
 /// For each fault, the time from its end until the slowest queue served its clients.
-fn recovery_table(run: &RunRecord, recoveries: &[FaultRecovery], number: usize) -> Markup {
+fn recovery_table(run: &RunResult, recoveries: &[FaultRecovery], number: usize) -> Markup {
     let ended: Vec<_> =
         (0..).zip(&run.faults).filter_map(|(index, fault)| Some((index, fault, fault.ended_ns?))).collect();
     if ended.is_empty() {
@@ -133,7 +131,7 @@ fn recovery_table(run: &RunRecord, recoveries: &[FaultRecovery], number: usize) 
     }
 }
 
-fn recovery_cells(run: &RunRecord, ended_ns: u64, recovery: Option<&FaultRecovery>) -> Markup {
+fn recovery_cells(run: &RunResult, ended_ns: u64, recovery: Option<&FaultRecovery>) -> Markup {
     let Some(FaultRecovery { queue, length_ns, is_finished, .. }) = recovery else {
         let is_after_load = run.timeline.load_stopped_ns.is_some_and(|stopped| ended_ns >= stopped);
         let reason = if is_after_load { "after the load" } else { "no wait depended on it" };
@@ -149,7 +147,7 @@ fn recovery_cells(run: &RunRecord, ended_ns: u64, recovery: Option<&FaultRecover
     }
 }
 
-fn overlapping_faults(run: &RunRecord, outage: &Outage, number: usize) -> Markup {
+fn overlapping_faults(run: &RunResult, outage: &Outage, number: usize) -> Markup {
     let overlapping = (1..).zip(&run.faults).filter(|(_, fault)| {
         let ended = fault.ended_ns.unwrap_or(u64::MAX);
         fault.began_ns.is_some_and(|began| began <= outage.to_ns) && ended >= outage.from_ns

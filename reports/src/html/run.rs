@@ -1,6 +1,6 @@
 //! The page of one run: verdict, witness, timeline, invariants, statistics and scenario.
 
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunResult};
 use maud::{Markup, PreEscaped, html};
 use serde_json::json;
 
@@ -37,9 +37,9 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn of(run: &RunRecord, log: &EventLog) -> Self {
+    pub(super) fn of(run: &RunResult, log: &EventLog) -> Self {
         let packed = Packed::new(log);
-        let service = recovery::ServiceSummary::of(run, log);
+        let service = recovery::ServiceSummary::of(run);
         let outages = service.outermost_outages();
         let outages: Vec<_> =
             outages.iter().map(|outage| json!([outage.from_ns, outage.to_ns, outage.queue])).collect();
@@ -62,7 +62,7 @@ impl Events {
 }
 
 /// Per-bucket chart data for the period in which events were pruned.
-fn pruned_summary(run: &RunRecord, gaps: &PrunedSummary) -> serde_json::Value {
+fn pruned_summary(run: &RunResult, gaps: &PrunedSummary) -> serde_json::Value {
     let quantiles = |of: &Option<Quantiles>| of.map(|of| [of.p50_ns, of.p99_ns, of.max_ns]);
     let buckets = || run.latency.buckets.iter();
     let objection =
@@ -87,7 +87,7 @@ fn pruned_summary(run: &RunRecord, gaps: &PrunedSummary) -> serde_json::Value {
     })
 }
 
-pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Application>) -> Markup {
+pub(super) fn body(run: &RunResult, events: &Events, application: Option<&Application>) -> Markup {
     html! {
         (bar(run))
         main.run #top {
@@ -128,7 +128,7 @@ pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Applic
 }
 
 /// The top bar, with the scenario, the seed and the message search.
-fn bar(run: &RunRecord) -> Markup {
+fn bar(run: &RunResult) -> Markup {
     let title = html! { (run.scenario.name) " " span.seed { "seed " (run.seed) } };
     let client = run.timeline.clients.first().map_or("pub-1", |client| &client.name);
     let search = html! {
@@ -145,7 +145,7 @@ fn bar(run: &RunRecord) -> Markup {
 }
 
 /// The timeline's controls, and the containers that the script draws into.
-fn timeline(run: &RunRecord) -> Markup {
+fn timeline(run: &RunResult) -> Markup {
     html! {
         section.timeline #timeline aria-label="Timeline of the run" tabindex="0" {
             div.tools {
@@ -167,7 +167,7 @@ fn timeline(run: &RunRecord) -> Markup {
 }
 
 /// The parameters of the run. `replayable` says whether a second simulation gave the same run.
-pub(super) fn parameters(run: &RunRecord, replayable: Option<bool>) -> Markup {
+pub(super) fn parameters(run: &RunResult, replayable: Option<bool>) -> Markup {
     html! {
         dl {
             div { dt { "Scenario" } dd { (run.scenario.name) } }
@@ -202,7 +202,7 @@ pub(super) fn parameters(run: &RunRecord, replayable: Option<bool>) -> Markup {
     }
 }
 
-fn invariants(run: &RunRecord) -> Markup {
+fn invariants(run: &RunResult) -> Markup {
     html! {
         section {
             @if run.invariants.is_empty() {
@@ -217,7 +217,7 @@ fn invariants(run: &RunRecord) -> Markup {
 }
 
 /// Lists everything that was found and did not count.
-fn excuses(run: &RunRecord) -> Markup {
+fn excuses(run: &RunResult) -> Markup {
     let results = run.invariants.iter().chain(run.invariants.set_aside());
     let used: Vec<_> = results.flat_map(|result| result.excuses().iter().map(move |excuse| (result, excuse))).collect();
     html! {
@@ -261,7 +261,7 @@ fn invariant(result: &InvariantResult) -> Markup {
     }
 }
 
-fn invariants_title(run: &RunRecord) -> String {
+fn invariants_title(run: &RunResult) -> String {
     let of = |verdict| run.invariants.iter().filter(|i| i.verdict() == verdict && !i.is_warning()).count();
     let parts: Vec<String> = [
         (of(InvariantVerdict::Violated), "violated"),
@@ -278,7 +278,7 @@ fn invariants_title(run: &RunRecord) -> String {
     format!("Invariants: {}", parts.join(", "))
 }
 
-fn describe_phases(run: &RunRecord) -> String {
+fn describe_phases(run: &RunResult) -> String {
     let timeline = &run.timeline;
     let mut parts = Vec::new();
     for (at, what) in [
@@ -295,7 +295,7 @@ fn describe_phases(run: &RunRecord) -> String {
 }
 
 /// The part of the record that the script needs to draw the lanes.
-fn lanes(run: &RunRecord) -> serde_json::Value {
+fn lanes(run: &RunResult) -> serde_json::Value {
     let timeline = &run.timeline;
     json!({
         "end": timeline.end_ns,

@@ -1,12 +1,12 @@
 //! The table of the longest stall of each client of an application.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
 
 use super::{column, number_column, time_link};
 use crate::quantity::{duration, instant};
 
-pub(super) fn table(run: &RunRecord) -> Markup {
+pub(super) fn table(run: &RunResult) -> Markup {
     let stalls = &run.timeline.standstills;
     if stalls.is_empty() {
         return Markup::default();

@@ -2,9 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunResult};
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{
     LinkedRun, column, icon, join, number_column, overview::fold_after, prose::plain, result_icon, result_tone, tone,
@@ -25,7 +24,7 @@ const DIGITS_SHOWN: usize = 80;
 struct ScenarioRuns<'a>(Vec<LinkedRun<'a>>);
 
 impl ScenarioRuns<'_> {
-    fn worst(&self) -> &RunRecord {
+    fn worst(&self) -> &RunResult {
         self.0[0].record
     }
 
@@ -57,11 +56,9 @@ fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
     for run in runs {
         groups.entry((&run.record.scenario.name, &run.record.scenario.path)).or_default().push(*run);
     }
-    groups
-        .values_mut()
-        .for_each(|runs| runs.shared_sort_by_key(|run| (Reverse(run.record.verdict()), run.record.seed)));
+    groups.values_mut().for_each(|runs| runs.sort_by_key(|run| (Reverse(run.record.verdict()), run.record.seed)));
     let mut all: Vec<_> = groups.into_values().map(ScenarioRuns).collect();
-    all.shared_sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict(), scenario.failed())));
+    all.sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict(), scenario.failed())));
     all
 }
 
@@ -172,7 +169,7 @@ impl Coverage {
 }
 
 /// The table of `sometimes` conditions, with one row per scenario.
-pub(super) fn coverage(runs: &[&RunRecord]) -> Markup {
+pub(super) fn coverage(runs: &[&RunResult]) -> Markup {
     let mut scenarios: BTreeMap<&str, BTreeMap<&str, Coverage>> = BTreeMap::new();
     for run in runs {
         for SometimesResult { name, required, count } in &run.sometimes {
@@ -187,11 +184,11 @@ pub(super) fn coverage(runs: &[&RunRecord]) -> Markup {
         return Markup::default();
     }
     let mut names: Vec<&str> = scenarios.values().flat_map(|coverage| coverage.keys().copied()).collect();
-    names.shared_sort();
+    names.sort();
     names.dedup();
     let missed = scenarios.values().flat_map(BTreeMap::values).filter(|it| it.is_missed()).count();
     let mut rows: Vec<_> = scenarios.iter().collect();
-    rows.shared_sort_by_key(|(_, coverage)| !coverage.values().any(Coverage::is_missed));
+    rows.sort_by_key(|(_, coverage)| !coverage.values().any(Coverage::is_missed));
     html! {
         section #sometimes {
             h2 { "Coverage of “sometimes” conditions" }

@@ -1,6 +1,6 @@
 //! The tables of a run: faults, chaos points, latency, messages, thresholds, `sometimes` conditions and the scenario.
 
-use ferret_record::{FaultRecord, FaultTarget, RunRecord};
+use ferret_record::{FaultRecord, FaultTarget, RunResult};
 use maud::{Markup, html};
 
 use super::{column, fault_id, icon, number_column, prose::prose};
@@ -13,7 +13,7 @@ use crate::{
 const FAULTS_VISIBLE_MAX: usize = 16;
 
 /// Lists each fault with its times and its measured effect.
-pub(super) fn faults(run: &RunRecord, number: usize) -> Markup {
+pub(super) fn faults(run: &RunResult, number: usize) -> Markup {
     if run.faults.is_empty() {
         return html! { section { h3 { "No faults were scripted" } } };
     }
@@ -103,7 +103,7 @@ fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
 }
 
 /// Lists how often each chaos point was reached and how often it fired.
-pub(super) fn chaos(run: &RunRecord) -> Markup {
+pub(super) fn chaos(run: &RunResult) -> Markup {
     if run.chaos.is_empty() {
         return Markup::default();
     }
@@ -135,7 +135,7 @@ pub(super) fn chaos(run: &RunRecord) -> Markup {
 }
 
 /// Latency over the whole run.
-pub(super) fn quantiles(run: &RunRecord) -> Markup {
+pub(super) fn quantiles(run: &RunResult) -> Markup {
     let latency = &run.latency;
     let due_to_confirm = run.figures.as_ref().and_then(|figures| figures.worst(|queue| queue.due_to_confirm));
     let has_several_queues = run.figures.as_ref().is_some_and(|figures| figures.queues.len() > 1);
@@ -188,7 +188,7 @@ fn quantile_row(name: &str, quantiles: Option<Quantiles>) -> Markup {
 }
 
 /// Peak disk usage, memory usage and queue depth.
-pub(super) fn growth(run: &RunRecord) -> Markup {
+pub(super) fn growth(run: &RunResult) -> Markup {
     let Some(growth) = &run.growth else { return Markup::default() };
     let row = |name: &str, peak: String, note: String| {
         html! { tr { th scope="row" { (name) } td.r { (peak) } td.faint { (note) } } }
@@ -216,7 +216,7 @@ pub(super) fn growth(run: &RunRecord) -> Markup {
 }
 
 /// Message counts by outcome.
-pub(super) fn messages(run: &RunRecord) -> Markup {
+pub(super) fn messages(run: &RunResult) -> Markup {
     let m = &run.messages;
     let rows: [(&str, u64, &str); 9] = [
         ("published", m.published, "attempts written to a socket"),
@@ -243,7 +243,7 @@ pub(super) fn messages(run: &RunRecord) -> Markup {
     }
 }
 
-pub(super) fn thresholds(run: &RunRecord) -> Markup {
+pub(super) fn thresholds(run: &RunResult) -> Markup {
     if run.thresholds.is_empty() {
         return Markup::default();
     }
@@ -272,7 +272,7 @@ pub(super) fn thresholds(run: &RunRecord) -> Markup {
     }
 }
 
-pub(super) fn sometimes(run: &RunRecord) -> Markup {
+pub(super) fn sometimes(run: &RunResult) -> Markup {
     if run.sometimes.is_empty() {
         return Markup::default();
     }
@@ -306,7 +306,7 @@ pub(super) fn sometimes(run: &RunRecord) -> Markup {
 }
 
 /// The source of the scenario, with links from its steps to the fault table.
-pub(super) fn scenario(run: &RunRecord, number: usize) -> Markup {
+pub(super) fn scenario(run: &RunResult, number: usize) -> Markup {
     let scenario = &run.scenario;
     html! {
         section.scenario {
@@ -320,7 +320,7 @@ pub(super) fn scenario(run: &RunRecord, number: usize) -> Markup {
     }
 }
 
-fn source_row(run: &RunRecord, line: u32, text: &str, number: usize) -> Markup {
+fn source_row(run: &RunResult, line: u32, text: &str, number: usize) -> Markup {
     let mut steps: Vec<_> = (1..).zip(&run.faults).filter(|(_, fault)| fault.line == line).collect();
     steps.dedup_by_key(|(_, fault)| fault.step);
     let marked = !steps.is_empty();

@@ -4,9 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::{InvariantResult, RunRecord};
+use ferret_record::{InvariantResult, RunResult};
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{column, fault_id, number_column, prose::prose};
 use crate::{
@@ -41,7 +40,7 @@ struct Lifeline<'a> {
 }
 
 /// The lifelines of a witness: clients first, then each node with its disk.
-fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Lifeline<'a>> {
+fn lines<'a>(run: &RunResult, witness: &'a [WitnessEvent]) -> Vec<Lifeline<'a>> {
     let mut lines: Vec<Lifeline<'a>> = Vec::new();
     let mut add = |who, disk| {
         let line = Lifeline { who, disk };
@@ -60,7 +59,7 @@ fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Lifeline<'a>> 
         }
     }
     let position = |who: &str| run.timeline.nodes.iter().position(|node| node == who).map_or(0, |index| index + 1);
-    lines.shared_sort_by_key(|line| (position(line.who), line.disk));
+    lines.sort_by_key(|line| (position(line.who), line.disk));
     if lines.len() > LINES_MAX {
         lines.clear();
     }
@@ -85,7 +84,7 @@ impl<'a> FaultState<'a> {
         }
     }
 
-    fn after(&mut self, run: &RunRecord, event: &'a WitnessEvent) {
+    fn after(&mut self, run: &RunResult, event: &'a WitnessEvent) {
         match event.kind {
             // A node that a fault stopped restarts when the fault ends.
             WitnessKind::FaultEnded(fault) => {
@@ -98,7 +97,7 @@ impl<'a> FaultState<'a> {
         }
     }
 
-    fn affects(&self, run: &RunRecord, who: &str) -> bool {
+    fn affects(&self, run: &RunResult, who: &str) -> bool {
         let targeted = |fault: &u32| run.faults.get(*fault as usize).is_some_and(|fault| targets(fault, who));
         self.faults.iter().any(targeted)
     }
@@ -109,7 +108,7 @@ fn targets(fault: &ferret_record::FaultRecord, who: &str) -> bool {
 }
 
 /// Renders the diagram. Faults link to the fault table of run `number`; pass `None` if the page has no such table.
-pub(super) fn diagram(run: &RunRecord, witness: &[WitnessEvent], number: Option<usize>) -> Markup {
+pub(super) fn diagram(run: &RunResult, witness: &[WitnessEvent], number: Option<usize>) -> Markup {
     if witness.is_empty() {
         return Markup::default();
     }
@@ -148,7 +147,7 @@ pub(super) fn diagram(run: &RunRecord, witness: &[WitnessEvent], number: Option<
 }
 
 fn row(
-    run: &RunRecord,
+    run: &RunResult,
     lines: &[Lifeline<'_>],
     state: &FaultState<'_>,
     event: &WitnessEvent,
@@ -186,7 +185,7 @@ fn row(
 }
 
 /// The symbol of an event on a lifeline. Empty if the event does not involve that lifeline.
-fn mark(run: &RunRecord, line: &Lifeline<'_>, event: &WitnessEvent) -> Markup {
+fn mark(run: &RunResult, line: &Lifeline<'_>, event: &WitnessEvent) -> Markup {
     let own = line.who == event.who;
     match event.kind {
         WitnessKind::Client if own => html! { i.client {} },
@@ -204,7 +203,7 @@ fn mark(run: &RunRecord, line: &Lifeline<'_>, event: &WitnessEvent) -> Markup {
 }
 
 /// The CSS class of a node's colour, which is consistent across the page.
-pub(super) fn node_class(run: &RunRecord, node: &str) -> String {
+pub(super) fn node_class(run: &RunResult, node: &str) -> String {
     match run.timeline.nodes.iter().position(|other| other == node) {
         Some(index) => format!("n{}", index % 7),
         None => "nx".to_owned(),

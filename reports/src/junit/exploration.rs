@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use quick_junit::{Property, TestCaseStatus};
 
 use super::{attribute, content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
@@ -12,11 +12,11 @@ use crate::{ExplorationRecord, ExplorationWarning, Verdict, matrix::PointOutcome
 ///
 /// A point that was not reached is skipped. The case `verdict` fails unless `verdict` is a pass, so an exploration
 /// that tested too little does not pass.
-pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
+pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunResult], verdict: Verdict) -> String {
     let title = format!("explore {}", record.scenario);
     let file = runs.first().map_or("", |run| &run.scenario.path);
-    let broker = runs.first().and_then(RunRecord::broker_label);
-    let case = |name: &str, run: Option<&RunRecord>, status| {
+    let broker = runs.first().and_then(RunResult::broker_label);
+    let case = |name: &str, run: Option<&RunResult>, status| {
         let mut case = test_case(&title, name, file, status);
         case.set_time(duration(run.map_or(0.0, |run| run.wall_seconds)));
         case.add_properties(broker.as_deref().map(|broker| Property::new("broker", attribute(broker))));
@@ -50,7 +50,7 @@ fn describe_warnings<'a>(warnings: impl Iterator<Item = &'a ExplorationWarning>)
     warnings.flat_map(|warning| ["Warning: ", &warning.sentence, "\n"]).collect()
 }
 
-fn point_status(record: &ExplorationRecord, index: usize, run: Option<&RunRecord>) -> TestCaseStatus {
+fn point_status(record: &ExplorationRecord, index: usize, run: Option<&RunResult>) -> TestCaseStatus {
     let point = &record.points[index];
     match record.outcome(index) {
         PointOutcome::Passed | PointOutcome::Warned => TestCaseStatus::success(),

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 use quick_junit::{NonSuccessKind, Property, Report, TestCase, TestCaseStatus, TestSuite, XmlString};
 
 pub use self::exploration::render_exploration_junit;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 
 use crate::{
     GateCheck, GateRecord, InvariantVerdict, SkippedRuns, Verdict, escape::show_controls, finding, title::Titles,
@@ -32,7 +32,7 @@ const TAB_PLACEHOLDER: &str = "\u{ffff}";
 #[derive(Clone, Copy)]
 struct Seed<'a> {
     seed: u64,
-    run: Option<&'a RunRecord>,
+    run: Option<&'a RunResult>,
 }
 
 /// The seeds of one scenario.
@@ -45,16 +45,16 @@ struct Suite<'a> {
 }
 
 /// Renders runs as JUnit XML, suites in order of first appearance. Times are seconds of wall time.
-pub fn render_junit(runs: &[RunRecord], unmade: &SkippedRuns) -> String {
+pub fn render_junit(runs: &[RunResult], unmade: &SkippedRuns) -> String {
     render(runs, unmade, None)
 }
 
 /// Renders runs like [`render_junit`], preceded by a suite with the checks of a gate.
-pub fn render_gate_junit(runs: &[RunRecord], unmade: &SkippedRuns, gate: &GateRecord) -> String {
+pub fn render_gate_junit(runs: &[RunResult], unmade: &SkippedRuns, gate: &GateRecord) -> String {
     render(runs, unmade, Some(gate))
 }
 
-fn render(runs: &[RunRecord], unmade: &SkippedRuns, gate: Option<&GateRecord>) -> String {
+fn render(runs: &[RunResult], unmade: &SkippedRuns, gate: Option<&GateRecord>) -> String {
     let titles = Titles::new(runs, unmade);
     let mut suites: Vec<Suite<'_>> = Vec::new();
     let mut add = |(name, path), seed| match suites.iter_mut().find(|suite| (suite.name, suite.path) == (name, path)) {
@@ -119,7 +119,7 @@ fn group_of(seed: u64) -> u64 {
 fn group_cases(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> Vec<TestCase> {
     let offset = group_of(group[0].seed);
     let mut name = format!("seeds {} to {}", offset + 1, offset.saturating_add(GROUP_SEEDS));
-    let runs: Vec<&RunRecord> = group.iter().filter_map(|seed| seed.run).collect();
+    let runs: Vec<&RunResult> = group.iter().filter_map(|seed| seed.run).collect();
 
     let mut cases = Vec::new();
     if let Some(first) = runs.first() {
@@ -139,7 +139,7 @@ fn group_cases(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> Vec<
 }
 
 /// Writes the first warning of each name to the case's output.
-fn add_warnings(case: &mut TestCase, runs: &[&RunRecord]) {
+fn add_warnings(case: &mut TestCase, runs: &[&RunResult]) {
     let mut lines = BTreeMap::new();
     for warning in runs.iter().flat_map(|run| run.warnings()) {
         lines.entry(&warning.name).or_insert_with(|| format!("Warning: {}\n", warning.summary()));
@@ -149,8 +149,8 @@ fn add_warnings(case: &mut TestCase, runs: &[&RunRecord]) {
     }
 }
 
-fn group_status(runs: &[&RunRecord]) -> TestCaseStatus {
-    let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| run.verdict() != Verdict::Pass).collect();
+fn group_status(runs: &[&RunResult]) -> TestCaseStatus {
+    let failed: Vec<&RunResult> = runs.iter().copied().filter(|run| run.verdict() != Verdict::Pass).collect();
     let Some(worst) = failed.iter().max_by_key(|run| run.verdict()) else {
         return TestCaseStatus::success();
     };
@@ -191,7 +191,7 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
     case
 }
 
-fn run_status(run: &RunRecord) -> TestCaseStatus {
+fn run_status(run: &RunResult) -> TestCaseStatus {
     match run.verdict() {
         Verdict::Pass => TestCaseStatus::success(),
         verdict => failure(verdict, &finding::headline(run), &details(run)),
@@ -199,7 +199,7 @@ fn run_status(run: &RunRecord) -> TestCaseStatus {
 }
 
 /// The body of a failure: the reasons, each invariant that did not hold with its witness, and the replay command.
-fn details(run: &RunRecord) -> String {
+fn details(run: &RunResult) -> String {
     let mut out = finding::brief_reasons(run).join("\n");
     for invariant in finding::by_severity(&run.invariants) {
         if matches!(invariant.verdict(), InvariantVerdict::Holds | InvariantVerdict::Vacuous) {

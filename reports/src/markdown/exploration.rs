@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use ferret_record::{RunRecord, compat::parse_passage};
-use warren_collections::CollectTree;
+use ferret_record::RunResult;
 
 use super::{
     MARKDOWN_BYTES_MAX, NOTES_BYTES, TEXT_CHARACTERS_MAX, cell, code, details, explained, gate_summary, push_while,
@@ -27,16 +26,16 @@ const GATE_BYTES_MAX: usize = 250_000;
 const PART_BYTES_MAX: usize = 30_000;
 
 /// Renders the whole summary of an exploration. `runs` begins with the run without faults, which is shown if it failed.
-pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
+pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunResult], verdict: Verdict) -> String {
     let baseline = runs.get(..1).unwrap_or_default();
     let unmade = SkippedRuns::default();
     let titles = Titles::new(baseline, &unmade);
     let mut out = format!("## {} {}\n", symbol(verdict), verdict.word());
-    if let Some(broker) = baseline.first().and_then(RunRecord::broker_label) {
+    if let Some(broker) = baseline.first().and_then(RunResult::broker_label) {
         let _ = writeln!(out, "\nBroker: {}.", cell(&broker));
     }
     out.push_str(&render_exploration_markdown(record));
-    let warnings: Vec<_> = baseline.iter().flat_map(RunRecord::warnings).collect();
+    let warnings: Vec<_> = baseline.iter().flat_map(RunResult::warnings).collect();
     if !warnings.is_empty() {
         out.push_str("\n#### ⚠️ Warnings without faults\n\n");
         let items = warnings.iter().map(|it| format!("- **{}**: {}\n", cell(&it.name), explained(&it.warning_text())));
@@ -51,7 +50,7 @@ pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord]
 
 /// Renders the summary of a gate, with a section for each exploration. `runs` includes the runs of the `explorations`.
 pub fn render_gate_summary(
-    runs: &[RunRecord],
+    runs: &[RunResult],
     unmade: &SkippedRuns,
     verdict: Verdict,
     file: &GateFile<'_>,
@@ -72,7 +71,7 @@ pub fn render_gate_summary(
     }
     // The sections have the warnings of the points. The first part of a point's folder is the name of its scenario.
     let points = explorations.iter().flat_map(|record| &record.points);
-    let explored: BTreeSet<&str> = points.filter_map(|point| point.folder.split('/').next()).collect_set();
+    let explored: BTreeSet<&str> = points.filter_map(|point| point.folder.split('/').next()).collect();
     render(runs, unmade, verdict, prefix, &|run| !explored.contains(run.scenario.name.as_str()))
 }
 
@@ -135,8 +134,8 @@ fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> Str
 
 fn warning(warning: &ExplorationWarning) -> String {
     let mut out = format!("\n**{}**\n\n", text(&warning.sentence));
-    if !warning.explanation.is_empty() {
-        let _ = writeln!(out, "Details: {}\n", explained(&parse_passage(&warning.explanation)));
+    if !warning.explanation.prose.is_empty() {
+        let _ = writeln!(out, "Details: {}\n", explained(&warning.explanation));
     }
     let _ = writeln!(out, "Seen at {}. Reproduce:\n", plural(warning.points.len(), "point"));
     out + &markdown_code_block(&clip(&warning.reproduce, TEXT_CHARACTERS_MAX))

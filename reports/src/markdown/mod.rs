@@ -6,11 +6,10 @@ mod queue_table;
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use ferret_record::{Passage, compat::parse_passage};
+use ferret_record::Passage;
 
 pub use self::exploration::{render_exploration_markdown, render_exploration_summary, render_gate_summary};
-use ferret_record::{RunRecord, ScenarioWarning};
-use warren_collections::set_of;
+use ferret_record::{RunResult, ScenarioWarning};
 
 use crate::{
     GateRecord, InvariantVerdict, SkippedRuns, Verdict,
@@ -50,16 +49,11 @@ const WITNESS_EVENTS_MAX: usize = 40;
 /// warnings, and the details of each failure.
 ///
 /// The result never exceeds [`MARKDOWN_BYTES_MAX`] bytes. Notes give the number of omitted items.
-pub fn render_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
+pub fn render_markdown(runs: &[RunResult], unmade: &SkippedRuns, verdict: Verdict) -> String {
     render(runs, unmade, verdict, String::new(), &|_| true)
 }
 
-/// Renders runs like [`render_markdown`], preceded by a gate's verdict, its checks and the changes from the baseline.
-pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, gate: &GateRecord) -> String {
-    render(runs, unmade, verdict, gate_summary(gate, runs, None), &|_| true)
-}
-
-fn gate_summary(gate: &GateRecord, runs: &[RunRecord], queues: Option<&QueueTable>) -> String {
+fn gate_summary(gate: &GateRecord, runs: &[RunResult], queues: Option<&QueueTable>) -> String {
     let runs = Vec::from_iter(runs);
     let total = gate.checks.len();
     let tally = match gate.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
@@ -78,8 +72,7 @@ fn gate_summary(gate: &GateRecord, runs: &[RunRecord], queues: Option<&QueueTabl
         let name = cell(&check.name);
         let (symbol, word) =
             if is_accepted_bug(check) { ("⚠️", "Accepted") } else { (symbol(check.verdict), check.verdict.word()) };
-        let _ =
-            writeln!(out, "| {symbol} | {name} | {word} | {}{replay} |", cell(&parse_passage(&check.finding).prose));
+        let _ = writeln!(out, "| {symbol} | {name} | {word} | {}{replay} |", cell(&check.finding));
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
     let moves = listed_moves(gate, queues);
@@ -121,7 +114,7 @@ fn not_run(unmade: &SkippedRuns, titles: &Titles<'_>) -> String {
     for run in &unmade.runs {
         match scenarios.iter_mut().find(|entry| (entry.0, entry.1) == (run.scenario.as_str(), run.path.as_str())) {
             Some(entry) => drop(entry.2.insert(run.seed)),
-            None => scenarios.push((&run.scenario, &run.path, set_of([run.seed]))),
+            None => scenarios.push((&run.scenario, &run.path, BTreeSet::from_iter([run.seed]))),
         }
     }
     let mut out = String::new();
@@ -140,7 +133,7 @@ fn not_run(unmade: &SkippedRuns, titles: &Titles<'_>) -> String {
 }
 
 /// Lists each warning once per scenario.
-fn warnings<'a>(runs: impl Iterator<Item = &'a RunRecord>, titles: &Titles<'_>) -> String {
+fn warnings<'a>(runs: impl Iterator<Item = &'a RunResult>, titles: &Titles<'_>) -> String {
     let warnings = ScenarioWarning::all(runs);
     if warnings.is_empty() {
         return String::new();
@@ -176,21 +169,21 @@ fn ranges(seeds: &BTreeSet<u64>) -> String {
 }
 
 fn render(
-    runs: &[RunRecord],
+    runs: &[RunResult],
     unmade: &SkippedRuns,
     verdict: Verdict,
     prefix: String,
-    lists_warnings_of: &dyn Fn(&RunRecord) -> bool,
+    lists_warnings_of: &dyn Fn(&RunResult) -> bool,
 ) -> String {
     let titles = Titles::new(runs, unmade);
-    let all: Vec<&RunRecord> = runs.iter().collect();
+    let all: Vec<&RunResult> = runs.iter().collect();
     // A gate or an exploration names its broker in `prefix`.
     let scope = if prefix.is_empty() { scope(&all) } else { None };
     let mut out = prefix;
     // A sweep without runs must not get the symbol of a pass.
     let shown = if runs.is_empty() { verdict.max(Verdict::Vacuous) } else { verdict };
     let _ = write!(out, "## {} {}\n\n", symbol(shown), markdown(&finding::overall(&all, unmade, verdict)));
-    let (failed, passed): (Vec<&RunRecord>, Vec<&RunRecord>) =
+    let (failed, passed): (Vec<&RunResult>, Vec<&RunResult>) =
         runs.iter().partition(|run| run.verdict() != Verdict::Pass);
 
     if let Some(account) = crate::account::account_summary(&all) {
@@ -235,7 +228,7 @@ fn push_while(out: &mut String, parts: impl Iterator<Item = String>, limit: usiz
     omitted
 }
 
-fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
+fn row(run: &RunResult, titles: &Titles<'_>) -> String {
     let title = titles.of(&run.scenario.name, &run.scenario.path);
     let name = match &run.sabotage {
         Some(sabotage) => format!("{title} (sabotage: {sabotage})"),
@@ -255,7 +248,7 @@ fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
     )
 }
 
-fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
+fn details(run: &RunResult, titles: &Titles<'_>) -> String {
     let mut out = format!(
         "\n### {} {}, seed {}: {}\n\n",
         symbol(run.verdict()),

@@ -1,10 +1,11 @@
 //! Arranges the points of an exploration in tables, rows and columns.
 
+use std::collections::BTreeSet;
+
 use ferret_record::PointFault;
-use warren_collections::{CollectTree, SharedSort};
 
 use super::{MatrixCell, PointOutcome};
-use crate::{ExplorationRecord, RequestRow, RowDetails, compat};
+use crate::{ExplorationRecord, RequestRow, RowDetails};
 
 /// The tables of events, situations and requests. They share few faults, so one table would be too wide.
 pub struct Matrix<'a> {
@@ -69,7 +70,7 @@ impl<'a> Matrix<'a> {
     /// Returns the outcomes that the cells show, for a legend. The worst comes first.
     pub(crate) fn outcomes(&self) -> Vec<PointOutcome> {
         let cells = self.tables.iter().flat_map(|table| &table.rows).flat_map(|row| &row.cells).flatten();
-        let outcomes = cells.map(|cell| cell.outcome).collect_set();
+        let outcomes = cells.map(|cell| cell.outcome).collect::<BTreeSet<_>>();
         outcomes.into_iter().rev().collect()
     }
 }
@@ -82,7 +83,7 @@ impl<'a> Table<'a> {
             own.map(|point| point.column.table()).max() == Some(kind)
         });
         if kind != TableKind::Events {
-            events.shared_sort_by_key(|event| record.planned_rows.iter().position(|row| row == event));
+            events.sort_by_key(|event| record.planned_rows.iter().position(|row| row == event));
         }
 
         let mut columns = Vec::new();
@@ -91,7 +92,7 @@ impl<'a> Table<'a> {
                 columns.push(point.column);
             }
         }
-        columns.shared_sort_by_key(|column| PointFault::all().position(|fault| *column == Column::Known(fault)));
+        columns.sort_by_key(|column| PointFault::all().position(|fault| *column == Column::Known(fault)));
 
         let mut rows = Vec::new();
         for event in events {
@@ -144,7 +145,13 @@ impl ExplorationRecord {
     pub(crate) fn column<'a>(&self, event: &str, alias: &'a str) -> Column<'a> {
         let names = self.details_of(event).into_iter().flat_map(|row| &row.columns);
         let fault = names.filter_map(|name| PointFault::from_name(name)).find(|fault| fault.alias() == alias);
-        fault.or_else(|| compat::matrix::fault_of(self, event, alias)).map_or(Column::Unknown(alias), Column::Known)
+
+        // A stored record may lack `row_details`. An alias of several faults, such as "cut", then stays as it is.
+        let candidates: Vec<PointFault> = PointFault::all().filter(|fault| fault.alias() == alias).collect();
+        match (fault, &candidates[..]) {
+            (Some(fault), _) | (None, &[fault]) => Column::Known(fault),
+            (None, _) => Column::Unknown(alias),
+        }
     }
 
     fn details_of(&self, event: &str) -> Option<&RowDetails> {

@@ -3,13 +3,17 @@
 use std::slice;
 
 use ferret_reports::{
-    ApplicationRecord, CheckRecord, InvariantResult, InvariantVerdict, LinkedMessage, LinkedRun, MessageIncident,
-    MessageLedger, OutputLine, ProcessLife, ProcessRecord, RunRecord, SkippedRuns, Verdict, WitnessEvent, WitnessKind,
-    add_remedy_html, rejudge_run_html, render_annotations, render_application_html, render_junit, render_markdown,
-    render_overview_html,
+    ApplicationRecord, CheckRecord, InvariantEntry, InvariantVerdict, LinkedMessage, MessageIncident, MessageLedger,
+    OutputLine, ProcessLife, ProcessRecord, RunRecord, SkippedRuns, Verdict, WitnessEvent, WitnessKind,
 };
 
-use crate::sample;
+use crate::{
+    sample,
+    stored::{
+        self, LinkedRun, add_remedy_html, rejudge_run_html, render_annotations, render_application_html, render_junit,
+        render_markdown, render_overview_html,
+    },
+};
 
 pub(crate) const HOSTILE: &str = "::error::x ##[error] </script><img src=x> <!--events--> ``` ]]> %0A \u{1b}[2J";
 const LOST: &str = "order-3 was never billed";
@@ -27,7 +31,7 @@ pub(crate) fn failed(output: &[&str]) -> (RunRecord, ApplicationRecord) {
     fault.began_ns = Some(20);
     fault.ended_ns = Some(20);
     let acked = event(10, WitnessKind::Client, "acked order-3");
-    run.invariants = vec![InvariantResult {
+    run.invariants = vec![InvariantEntry {
         name: "billed-once".into(),
         verdict: InvariantVerdict::Violated,
         lost: output.last().map(ToString::to_string),
@@ -35,18 +39,24 @@ pub(crate) fn failed(output: &[&str]) -> (RunRecord, ApplicationRecord) {
         witness: vec![acked.clone(), event(20, WitnessKind::FaultBegan(0), &fault.description)],
         ..run.invariants[0].clone()
     }];
-    run.reasons = vec![run.invariants[0].reason()];
+    run.reasons = vec![stored::reason(&run.invariants[0])];
 
     let line = |at_ns, text: &str| OutputLine { at_ns, text: text.into() };
     let life = |from_ns, to_ns| ProcessLife { from_ns, to_ns, end: to_ns.map(|_| "was killed".into()) };
     let message = LinkedMessage { id: "order-3".into(), names: vec!["orders#2/3".into()], events: vec![acked] };
     let output = output.iter().map(ToString::to_string).collect();
-    let mut application = ApplicationRecord::default();
-    application.checks = vec![CheckRecord::new("billed-once".into(), "exited".into(), output, vec![message])];
-    application.processes = vec![
-        ProcessRecord::new("billing".into(), vec![life(0, Some(20)), life(30, None)], vec![line(40, "resuming")]),
-        ProcessRecord::new("database".into(), vec![life(0, None)], vec![line(5, "listening")]),
-    ];
+    let application = ApplicationRecord {
+        checks: vec![CheckRecord::new("billed-once".into(), "exited".into(), output, vec![message])],
+        processes: vec![
+            ProcessRecord {
+                name: "billing".into(),
+                lives: vec![life(0, Some(20)), life(30, None)],
+                output: vec![line(40, "resuming")],
+            },
+            ProcessRecord { name: "database".into(), lives: vec![life(0, None)], output: vec![line(5, "listening")] },
+        ],
+        ..ApplicationRecord::default()
+    };
     (run, application)
 }
 
@@ -84,7 +94,7 @@ fn the_first_screen_has_each_part_of_a_failure_once() {
 fn a_finding_shows_its_own_remedy_and_its_first_case_once() {
     let (mut run, application) = failed(&[LOST]);
     run.invariants[0].explanation = Some("at 0.1 s, billing acked order-3. Use manual acks".into());
-    run.reasons = vec![run.invariants[0].reason()];
+    run.reasons = vec![stored::reason(&run.invariants[0])];
     let screen = first_screen(&page(&run, &application));
     assert_once_in_order(&screen, &[LOST, "acked order-3", "Usual fix", "Use manual acks"]);
 }
@@ -110,14 +120,8 @@ fn a_failed_process_precedes_a_failed_check() {
     let (mut run, application) = failed(&["9 of 10 billed", LOST]);
     let name = "app-command".into();
     let explanation = Some("billing gave up. Its output:\n  | a\n  |   b".into());
-    run.invariants.push(InvariantResult {
-        name,
-        explanation,
-        lost: None,
-        witness: vec![],
-        ..run.invariants[0].clone()
-    });
-    run.reasons.extend([run.invariants[1].reason(), "step 2 had no effect".into()]);
+    run.invariants.push(InvariantEntry { name, explanation, lost: None, witness: vec![], ..run.invariants[0].clone() });
+    run.reasons.extend([stored::reason(&run.invariants[1]), "step 2 had no effect".into()]);
     let screen = first_screen(&page(&run, &application));
     assert_once_in_order(&screen, &["billing gave up", "step 2 had no effect", "a\n  b", LOST]);
 }

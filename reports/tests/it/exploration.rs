@@ -1,23 +1,25 @@
 //! Tests of the page, the summary and the JUnit file of an exploration.
 
 use ferret_reports::{
-    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RowDetails, RunRecord, SkippedRuns,
+    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, GateFile, RowDetails, RunRecord, SkippedRuns,
     Verdict::{self, Incomplete, Pass, Undecided, Vacuous, Violated},
-    internal::{GateFile, render_gate_summary},
-    render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
+    render_exploration_markdown, render_gate_summary,
 };
 
 use crate::{
     application::{HOSTILE, assert_once_in_order, failed},
     gate::gate,
     sample,
+    stored::{self, LinkedRun, render_exploration_html, render_exploration_junit, render_exploration_summary},
 };
 
 /// An exploration of one event. The points at the indexes `failures` share a cause.
 pub(crate) fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> ExplorationRecord {
-    let mut record = ExplorationRecord::default();
-    record.scenario = "shop".into();
-    record.untested = vec!["nodes were not killed".into()];
+    let mut record = ExplorationRecord {
+        scenario: "shop".into(),
+        untested: vec!["nodes were not killed".into()],
+        ..ExplorationRecord::default()
+    };
     for (index, &(fault, verdict)) in points.iter().enumerate() {
         let event = "billing acks".into();
         let folder = format!("shop.{index}/seed-1");
@@ -60,7 +62,8 @@ fn causes_precede_the_matrix_and_the_untested_points() {
 #[test]
 fn every_format_names_a_simulated_rabbitmq() {
     let mut baseline = sample::passing(1);
-    baseline.scenario.text = "[cluster]\nbroker = 'rabbitmq'\nbroker-version = '4.2.5'".into();
+    baseline.scenario.broker = Some("rabbitmq".into());
+    baseline.scenario.broker_version = Some("4.2.5".into());
     for text in render(&explored(&[("crash", Pass)], &[]), baseline, Pass) {
         assert!(text.replace('\\', "").contains("RabbitMQ 4.2.5, in virtual time"), "{text}");
     }
@@ -88,12 +91,13 @@ fn points_that_were_not_tested_do_not_count_as_passes() {
 }
 
 fn warning(sentence: &str, points: &[usize]) -> ExplorationWarning {
-    let mut warning = ExplorationWarning::default();
-    warning.sentence = sentence.to_owned();
-    warning.explanation = sentence.to_owned();
-    warning.without_faults = points.is_empty();
-    warning.points = points.to_vec();
-    warning
+    ExplorationWarning {
+        sentence: sentence.to_owned(),
+        explanation: sentence.to_owned().into(),
+        without_faults: points.is_empty(),
+        points: points.to_vec(),
+        ..ExplorationWarning::default()
+    }
 }
 
 #[test]
@@ -118,7 +122,7 @@ fn the_summary_of_a_gate_has_the_matrix_and_states_a_warning_of_every_run_once()
     let mut baseline = sample::violated(1);
     baseline.verdict = Pass;
     baseline.invariants.truncate(1);
-    baseline.invariants[0].make_warning();
+    stored::make_warning(&mut baseline.invariants[0]);
     baseline.invariants[0].explanation = Some("queue q is classic".to_owned());
     let mut point = baseline.clone();
     point.scenario.name = "shop.0".to_owned();
@@ -204,22 +208,20 @@ fn pages_name_a_fault_as_its_step_does_and_junit_keeps_the_alias() {
     let mut record = explored(&[("cut", Violated), ("cut", Violated)], &[0, 1]);
     record.points[1].event = "billing publishes".into();
 
-    let mut stored_earlier = record.clone();
-    stored_earlier.points[0].steps = vec!["{ before = { acked = 1 }, lose-ack = {} }".into()];
+    let [_, stored_earlier, _] = render(&record, sample::passing(1), Violated);
+    assert!(stored_earlier.contains("| Event | cut |"), "{stored_earlier}");
 
-    let mut row = RowDetails::default();
-    row.event = "billing acks".into();
-    row.columns.insert("lose-ack".into());
-    record.row_details.push(row);
-
-    for record in [record, stored_earlier] {
-        let [page, summary, junit] = render(&record, sample::passing(1), Violated);
-        let parts = ["(lose-ack, reset)", "| reset | lose-ack |", "| billing acks |  | ❌ failed |", "**lose-ack**"];
-        assert_once_in_order(&summary.replace('\\', ""), &parts);
-        assert_once_in_order(&page, &["billing publishes: reset", ">lose-ack</th>", "<dt>lose-ack</dt>"]);
-        assert!(junit.contains("billing acks: cut (1)"), "{junit}");
-        assert_eq!(record.tables()[0].faults, ["cut"]);
+    for (event, column) in [("billing acks", "lose-ack"), ("billing publishes", "reset")] {
+        let mut row = RowDetails { event: event.into(), ..RowDetails::default() };
+        row.columns.insert(column.into());
+        record.row_details.push(row);
     }
+
+    let [page, summary, junit] = render(&record, sample::passing(1), Violated);
+    let parts = ["(lose-ack, reset)", "| reset | lose-ack |", "| billing acks |  | ❌ failed |", "**lose-ack**"];
+    assert_once_in_order(&summary.replace('\\', ""), &parts);
+    assert_once_in_order(&page, &["billing publishes: reset", ">lose-ack</th>", "<dt>lose-ack</dt>"]);
+    assert!(junit.contains("billing acks: cut (1)"), "{junit}");
 }
 
 #[test]

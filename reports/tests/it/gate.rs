@@ -2,10 +2,12 @@
 
 use ferret_reports::{
     GATE_VERSION, GateCheck, GateRecord, MARKDOWN_BYTES_MAX, MetricMove, RunRecord, SkippedRuns, Verdict,
-    render_annotations, render_gate_junit, render_gate_markdown, render_junit,
 };
 
-use crate::{hostile, sample};
+use crate::{
+    hostile, sample,
+    stored::{render_annotations, render_gate_junit, render_gate_markdown, render_junit},
+};
 
 pub(crate) fn gate(text: &str) -> GateRecord {
     let check = |verdict| GateCheck {

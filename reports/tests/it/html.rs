@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use ferret_reports::{
-    EventLog, HistoryOperation, HistoryRecord, InvariantResult, InvariantVerdict, LinkedRun, RunRecord, SkippedRun,
-    SkippedRuns, Verdict, WitnessEvent, WitnessKind, rejudge_run_html, render_history_html, render_overview_html,
-    render_run_html,
+    EventLog, HistoryOperation, HistoryRecord, InvariantEntry, InvariantVerdict, RunRecord, SkippedRun, SkippedRuns,
+    Verdict, WitnessEvent, WitnessKind, render_history_html,
 };
 
-use crate::{degenerate, hostile, sample};
+use crate::{
+    degenerate, hostile, sample,
+    stored::{self, LinkedRun, rejudge_run_html, render_overview_html, render_run_html},
+};
 
 fn page(run: &RunRecord) -> String {
     render_run_html(run, &sample::events())
@@ -67,10 +69,11 @@ fn the_earliest_violation_is_listed_first_everywhere() {
         let witness = vec![event(at_ns, "n1"), event(50, "faults"), event(60, "run")];
         let explanation = Some(format!("{} went wrong", result.name));
         *result =
-            InvariantResult { verdict: InvariantVerdict::Violated, required, witness, explanation, ..result.clone() };
+            InvariantEntry { verdict: InvariantVerdict::Violated, required, witness, explanation, ..result.clone() };
     }
     run.reasons.clear();
-    let order: Vec<&str> = run.violated().map(|result| result.name.as_str()).collect();
+    let opened = stored::open(&run);
+    let order: Vec<&str> = opened.violated().map(|result| result.name.as_str()).collect();
     assert_eq!(order, [&sooner, &later, &optional]);
     let first_of = |page: &str, from: &str| {
         let rest = &page[page.find(from).unwrap_or_else(|| panic!("no {from}: {page}"))..];
@@ -155,7 +158,7 @@ fn the_verdict_and_its_reason_come_before_everything_else() {
     let mut run = sample::violated(7);
     let result = run.invariants.iter_mut().find(|it| it.verdict == InvariantVerdict::Violated).unwrap();
     result.lost = Some("1 confirmed message was lost".into());
-    run.reasons = vec![result.reason()];
+    run.reasons = vec![stored::reason(result)];
     let page = page(&run);
     for once in ["1 confirmed message was lost", "pub-1/417 was confirmed at", "no-confirmed-loss is violated"] {
         assert_eq!(page.matches(once).count(), 1, "{once}");

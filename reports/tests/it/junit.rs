@@ -1,8 +1,8 @@
 //! Tests of the JUnit XML output.
 
-use ferret_reports::{RunRecord, SkippedRun, SkippedRuns, Verdict, render_junit};
+use ferret_reports::{RunRecord, SkippedRun, SkippedRuns, Verdict};
 
-use crate::{degenerate, hostile, sample};
+use crate::{degenerate, hostile, sample, stored::render_junit};
 
 #[test]
 fn a_suite_per_scenario_and_a_case_per_seed() {

@@ -9,6 +9,7 @@ mod markdown;
 mod overview;
 mod sample;
 mod schema;
+mod stored;
 mod story;
 mod warnings;
 

@@ -1,10 +1,8 @@
 //! Tests of the Markdown summary of a CI step.
 
-use ferret_reports::{
-    MARKDOWN_BYTES_MAX, RunRecord, SkippedRun, SkippedRuns, Verdict, WitnessEvent, WitnessKind, render_markdown,
-};
+use ferret_reports::{MARKDOWN_BYTES_MAX, RunRecord, SkippedRun, SkippedRuns, Verdict, WitnessEvent, WitnessKind};
 
-use crate::{degenerate, hostile, sample};
+use crate::{degenerate, hostile, sample, stored::render_markdown};
 
 #[test]
 fn a_table_of_all_runs_and_the_details_of_the_failed() {

@@ -1,12 +1,13 @@
 //! Tests of the order and the folding on the pages of a sweep and of a gate.
 
-use ferret_reports::{LinkedRun, RunRecord, SkippedRuns, Verdict, render_gate_html, render_overview_html};
+use ferret_reports::{RunRecord, SkippedRuns, Verdict};
 
 use crate::{
     application::{HOSTILE, assert_once_in_order},
     exploration::explored,
     gate::gate,
     sample,
+    stored::{LinkedRun, render_gate_html, render_overview_html},
 };
 
 fn seeds_section(runs: &[RunRecord]) -> String {

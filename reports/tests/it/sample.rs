@@ -62,6 +62,8 @@ pub(crate) fn passing(seed: u64) -> RunRecord {
     RunRecord {
         version: RECORD_VERSION,
         scenario: ScenarioInfo {
+            broker: None,
+            broker_version: None,
             name: "quorum-leader-loss".into(),
             description: "Confirmed messages survive a leader partition, a power loss and a disk stall".into(),
             path: "scenarios/smoke/quorum-leader-loss.toml".into(),
@@ -250,7 +252,7 @@ pub(crate) fn crowded() -> RunRecord {
     run.verdict = Verdict::Vacuous;
     run.scenario.name = "a-scenario-whose-name-is-longer-than-any-reasonable-person-would-make-it".into();
     run.faults = (1..=14_u32)
-        .map(|step| FaultRecord {
+        .map(|step| FaultEntry {
             step,
             line: 30 + step % 5,
             began_ns: (step != 9).then_some(u64::from(step) * 900_000_000),
@@ -305,7 +307,7 @@ impl Xorshift {
     }
 }
 
-fn invariants(confirmed: u64) -> Vec<InvariantResult> {
+fn invariants(confirmed: u64) -> Vec<InvariantEntry> {
     let rows: [(&str, u64, &str); 14] = [
         ("no-confirmed-loss", confirmed, "confirmed messages"),
         ("no-phantom", confirmed + 121, "deliveries"),
@@ -323,7 +325,7 @@ fn invariants(confirmed: u64) -> Vec<InvariantResult> {
         ("lock", 0, "locks"),
     ];
     rows.into_iter()
-        .map(|(name, checked, unit)| InvariantResult {
+        .map(|(name, checked, unit)| InvariantEntry {
             name: name.into(),
             promise: format!("the description of {name}"),
             verdict: if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds },
@@ -337,8 +339,8 @@ fn invariants(confirmed: u64) -> Vec<InvariantResult> {
         .collect()
 }
 
-fn faults() -> Vec<FaultRecord> {
-    let fault = |step, kind: &str, description: &str, from: u64, to: u64, nodes: &[&str], effect: &str| FaultRecord {
+fn faults() -> Vec<FaultEntry> {
+    let fault = |step, kind: &str, description: &str, from: u64, to: u64, nodes: &[&str], effect: &str| FaultEntry {
         step,
         line: 30 + step,
         kind: kind.into(),

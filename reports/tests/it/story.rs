@@ -1,22 +1,24 @@
 //! Tests of the story on the page of an application's run.
 
-use ferret_reports::{
-    ApplicationRecord, Arrow, ArrowKind, LinkedId, OutputLine, RunRecord, WorkStory, add_remedy_html,
-};
+use ferret_reports::{ApplicationRecord, Arrow, ArrowKind, LinkedId, OutputLine, RunRecord, WorkStory};
 
-use crate::application::{HOSTILE, assert_once_in_order, failed, page, text_between};
+use crate::{
+    application::{HOSTILE, assert_once_in_order, failed, page, text_between},
+    stored::add_remedy_html,
+};
 
 const SECOND: u64 = 1_000_000_000;
 const LINK: &str = "<a href=\"#id-1\">order-3</a>";
 
 fn arrow(at_ns: u64, to: &str, label: &str) -> Arrow {
-    let mut arrow = Arrow::default();
-    arrow.at_ns = at_ns;
-    arrow.from = "billing".into();
-    arrow.to = to.into();
-    arrow.kind = ArrowKind::Write;
-    arrow.label = label.into();
-    arrow
+    Arrow {
+        at_ns,
+        from: "billing".into(),
+        to: to.into(),
+        kind: ArrowKind::Write,
+        label: label.into(),
+        ..Arrow::default()
+    }
 }
 
 /// A charge at 10 s loses its reply, and is repeated at 12 s. `output` is printed in between.
@@ -29,17 +31,16 @@ fn double_charge(output: &[&str]) -> (RunRecord, ApplicationRecord) {
     let mut second = charge.clone();
     second.at_ns = 12 * SECOND;
     second.difference = Some("second time".into());
-    let mut linked = LinkedId::default();
-    linked.id = "order-3".into();
-    linked.occurrences = vec![arrow(SECOND, "database", "INSERT orders")];
+    let linked = LinkedId { id: "order-3".into(), occurrences: vec![arrow(SECOND, "database", "INSERT orders")] };
 
-    let mut story = WorkStory::default();
-    story.subject = "charge_order".into();
-    story.summary = "billing sent it twice".into();
-    story.participants = vec!["billing".into(), "payments".into()];
-    story.arrows = vec![first, second];
-    story.without_faults = vec![charge, arrow(10 * SECOND, "database", "COMMIT")];
-    story.ids = vec![linked];
+    let story = WorkStory {
+        subject: "charge_order".into(),
+        summary: "billing sent it twice".into(),
+        participants: vec!["billing".into(), "payments".into()],
+        arrows: vec![first, second],
+        without_faults: vec![charge, arrow(10 * SECOND, "database", "COMMIT")],
+        ids: vec![linked],
+    };
     application.story = Some(story);
     let line = |text: &&str| OutputLine { at_ns: 11 * SECOND, text: (*text).into() };
     application.processes[0].output.extend(output.iter().map(line));

@@ -1,18 +1,18 @@
 //! A warning is explained in every rendering, once for each scenario, and is never a violation.
 
-use ferret_reports::{
-    EventLog, LinkedRun, RunRecord, SkippedRuns, Verdict, render_annotations, render_markdown, render_overview_html,
-    render_run_html,
-};
+use ferret_reports::{EventLog, RunRecord, SkippedRuns, Verdict};
 
-use crate::sample;
+use crate::{
+    sample,
+    stored::{self, LinkedRun, render_annotations, render_markdown, render_overview_html, render_run_html},
+};
 
 fn warned(seed: u64) -> RunRecord {
     let mut run = sample::passing(seed);
     let result = &mut run.invariants[0];
     result.name = "app-drops".to_owned();
     result.explanation = Some("12 messages expired in <orders>".to_owned());
-    result.make_warning();
+    stored::make_warning(result);
     run
 }
 
@@ -41,5 +41,6 @@ fn in_json_a_warning_holds_and_is_marked() {
     assert_eq!(json["invariants"][0]["warning"], true);
     assert_eq!(json["invariants"][1].get("warning"), None);
     let read: RunRecord = serde_json::from_value(json).unwrap();
+    let read = stored::open(&read);
     assert_eq!((read.warnings().count(), read.violated().count()), (1, 0));
 }

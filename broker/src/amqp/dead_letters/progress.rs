@@ -9,8 +9,6 @@ use std::{
     time::Duration,
 };
 
-use warren_collections::CollectTree;
-
 use crate::{platform::GroupId, queue::MessageNumber};
 
 /// The maximum number of new dead letters in a round, and of retries for each target.
@@ -67,7 +65,7 @@ impl Progress {
     /// changed.
     pub(super) fn next_round(&mut self, now: Duration) -> BTreeSet<MessageNumber> {
         self.target_states.retain(|_, state| !state.sent.is_empty() || !state.waiting.is_empty());
-        let mut round = iter::from_fn(|| self.new.pop_first()).take(BATCH).collect_set();
+        let mut round = iter::from_fn(|| self.new.pop_first()).take(BATCH).collect::<BTreeSet<_>>();
         for (target, state) in &mut self.target_states {
             state.held = !state.sent.is_empty() || now < state.paused_until;
             for number in iter::from_fn(|| state.waiting.pop_first()).take(if state.held { 0 } else { BATCH }) {

@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, fmt};
 
 use serde_json::Value as Json;
-use warren_collections::CollectTree;
 
 use super::{
     Definitions,
@@ -71,7 +70,7 @@ impl Inventory {
         let objects = |list: List| {
             export[list.name()].as_array().into_iter().flatten().filter_map(move |json| Object::defined_by(list, json))
         };
-        Self(List::ALL.into_iter().flat_map(objects).collect_set())
+        Self(List::ALL.into_iter().flat_map(objects).collect::<BTreeSet<_>>())
     }
 }
 

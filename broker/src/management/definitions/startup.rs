@@ -6,8 +6,6 @@
 
 use std::{cell::Cell, collections::BTreeSet, convert::Infallible, time::Duration};
 
-use warren_collections::CollectTree;
-
 use super::{
     Definitions,
     apply::{apply_batch, batches},
@@ -32,7 +30,7 @@ impl<P: Platform> Management<P> {
     pub(crate) async fn import_at_start(&self, mut definitions: Definitions) -> Vec<Entry> {
         let cluster = &self.cluster;
         let server = &*self.server;
-        let users: BTreeSet<String> = cluster.meta().access().users().map(|(name, _)| name.to_owned()).collect_set();
+        let users: BTreeSet<String> = cluster.meta().access().users().map(|(name, _)| name.to_owned()).collect();
         definitions.entries.retain(|entry| match &entry.change {
             Change::User { name, .. } => !users.contains(name),
             Change::Meta(MetaOperation::Access(change)) => !users.contains(change.user()),
@@ -93,7 +91,7 @@ impl<P: Platform> Management<P> {
     }
 
     fn count_remaining(&self, remaining: &[Entry]) {
-        let delayed = remaining.iter().filter_map(Entry::defines).collect_set();
+        let delayed = remaining.iter().filter_map(Entry::defines).collect::<BTreeSet<_>>();
         let is_unresolved = |entry: &&Entry| {
             entry.references().iter().any(|object| !object.exists(&self.server) && !delayed.contains(object))
         };

@@ -60,9 +60,9 @@ macro_rules! plain_methods {
         plain_methods!($mode: drops_frame(peer: NodeId) -> bool);
         plain_methods!($mode: chance(point: Chaos) -> bool);
         plain_methods!($mode: sabotaged(sabotage: Sabotage) -> bool);
-        plain_methods!($mode: observe_message(message: super::internal::QueuedMessage<'_>));
-        plain_methods!($mode: loss_point() -> Option<super::internal::LossPoint>);
-        plain_methods!($mode: destroys(message: super::internal::QueuedMessage<'_>) -> bool);
+        plain_methods!($mode: observe_message(message: super::QueuedMessage<'_>));
+        plain_methods!($mode: loss_point() -> Option<super::LossPoint>);
+        plain_methods!($mode: destroys(message: super::QueuedMessage<'_>) -> bool);
     };
     (declare: $name:ident($($argument:ident: $type:ty)?) $(-> $output:ty)?) => {
         fn $name(&self $(, $argument: $type)?) $(-> $output)?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use warren_collections::CollectTree;
 
 use super::{Saved, SavedMessage};
 use crate::{
@@ -87,7 +86,11 @@ impl From<Saved1> for Saved2 {
             sessions: old.sessions,
             number_last: old.number_last,
             ticket_last: old.ticket_last,
-            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect_map(),
+            consumers: old
+                .consumers
+                .into_iter()
+                .map(|(key, consumer)| (key, consumer.into()))
+                .collect::<BTreeMap<_, _>>(),
             ready: old.ready.into_iter().map(SavedMessage2::from).collect(),
             held: old.held.into_iter().map(|(message, by, taker)| (message.into(), by, taker)).collect(),
             ended: false,
@@ -113,7 +116,11 @@ impl From<Saved2> for Saved {
             sessions: old.sessions,
             number_last: old.number_last,
             ticket_last: old.ticket_last,
-            consumers: old.consumers.into_iter().map(|(key, consumer)| (key, consumer.into())).collect_map(),
+            consumers: old
+                .consumers
+                .into_iter()
+                .map(|(key, consumer)| (key, consumer.into()))
+                .collect::<BTreeMap<_, _>>(),
             ready: old.ready.into_iter().map(SavedMessage::from).collect(),
             held: old.held.into_iter().map(|(message, by, taker)| (message.into(), by, taker)).collect(),
             ended: old.ended,

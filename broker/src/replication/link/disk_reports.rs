@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use warren_collections::CollectTree;
 
 use super::Links;
 use crate::{platform::NodeId, replication::wire::Frame};
@@ -52,7 +51,7 @@ impl Links {
     pub(crate) fn disk_reports(&self) -> BTreeMap<NodeId, DiskReport> {
         let peers = self.peers.borrow();
         let connected = peers.iter().filter(|(_, peer)| peer.incoming_count.get() > 0);
-        connected.filter_map(|(node, peer)| Some((*node, peer.disk_report.get()?))).collect_map()
+        connected.filter_map(|(node, peer)| Some((*node, peer.disk_report.get()?))).collect::<BTreeMap<_, _>>()
     }
 
     /// Returns the connected peers that report a nearly full disk.

@@ -5,7 +5,7 @@ use crate::platform::{NodeId, Platform};
 
 impl Links {
     /// Closes the links to a removed node and refuses its future connections. Idempotent.
-    pub fn dismiss<P: Platform>(&self, platform: &P, peer: NodeId) {
+    pub(crate) fn dismiss<P: Platform>(&self, platform: &P, peer: NodeId) {
         self.removed.borrow_mut().insert(peer);
         let Some(removed) = self.peers.borrow_mut().remove(&peer) else { return };
         if let Some(task) = removed.connect_task.take() {

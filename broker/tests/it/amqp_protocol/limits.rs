@@ -338,7 +338,9 @@ fn a_fanout_waits_until_the_smallest_disk_of_the_cluster_has_room() {
         for (node, disk) in nodes.into_iter().zip(disks.clone()) {
             let config = Config { disk_min: DISK_MIN, ..Config::new(node, format!("{node}:5672"), peers.clone()) };
             let platform = MemoryPlatform::new(node, world.clone(), disk);
-            platform.clone().spawn("node", async move { panic!("{:?}", node::run(platform, config).await.err()) });
+            platform.clone().spawn("node", async move {
+                panic!("{:?}", node::run_until(platform, config, std::future::pending::<()>()).await.err())
+            });
         }
         let machine = MemoryPlatform::new(NodeId(0), world, MemoryDisk::default());
         let stream = machine.connect_when_bound("n1:5672").await;

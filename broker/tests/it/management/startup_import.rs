@@ -25,7 +25,7 @@ async fn bindings(cluster: &Cluster) -> Option<usize> {
 #[test]
 fn a_failed_import_fails_the_health_checks_until_the_missing_queue_exists() {
     let configure = |config: &mut Config| {
-        config.definitions = Definitions::read(DANGLING).ok().filter(|_| config.node == NodeId(2));
+        config.definitions = Definitions::parse(DANGLING).ok().filter(|_| config.node == NodeId(2));
     };
     with_configured_cluster(configure, async |cluster| {
         assert_eq!(health(&cluster, 2).await, (503, vec!["The import of --definitions failed on n2".to_owned()]));
@@ -37,7 +37,7 @@ fn a_failed_import_fails_the_health_checks_until_the_missing_queue_exists() {
 
 #[test]
 fn a_skipped_binding_is_not_a_failure() {
-    let configure = |config: &mut Config| config.definitions = Definitions::read_supported(DANGLING, "/").ok();
+    let configure = |config: &mut Config| config.definitions = Definitions::parse_supported(DANGLING, "/").ok();
     with_configured_cluster(configure, async |cluster| {
         assert_eq!((health(&cluster, 2).await, bindings(&cluster).await), ((200, Vec::new()), Some(1)));
     });
@@ -51,7 +51,7 @@ fn a_node_is_ready_while_an_entry_waits_for_a_member_of_unknown_version() {
     with_cluster(async |cluster| {
         cluster.nodes[1..].iter().for_each(MemoryPlatform::kill);
         // After its restart, n2 does not know the version of n3.
-        cluster.restart(NodeId(2), |config| config.definitions = Definitions::read(FILE).ok());
+        cluster.restart(NodeId(2), |config| config.definitions = Definitions::parse(FILE).ok());
         let waiting = "The import of --definitions is incomplete on n2".to_owned();
         assert_eq!(health(&cluster, 2).await, (200, vec![waiting]));
         assert_eq!(cluster.get(2, "queues/shop/q").await["arguments"]["x-queue-type"], "quorum");
@@ -71,7 +71,7 @@ impl Cluster {
         configure(&mut config);
         let platform = self.nodes[node.0 as usize - 1].restarted();
         platform.clone().spawn("node", async move {
-            let end = node::run(platform, config).await;
+            let end = node::run_until(platform, config, std::future::pending::<()>()).await;
             panic!("{node} ended: {:?}", end.err());
         });
     }

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use ferret_record::counted;
 use ferret_reports::Verdict;
 use ferret_search::{
+    Results,
     gate::{Baseline, Tolerance, comparison::compare_runs},
-    internal::{Results, parse_percent},
+    parse_percent,
 };
 
 use crate::{
@@ -18,11 +20,10 @@ use crate::{
     exit_status::Exit,
     files::{
         reading::read_text,
-        stored_runs,
-        stored_runs::{StoredRuns, StoredRunsError},
+        stored_runs::{self, StoredRuns, StoredRunsError},
         writing::NamedFile,
     },
-    terminal::{escape::Shown, invalid::pluralize, outcome::verdict_name, streams::Streams},
+    terminal::{escape::Shown, outcome::verdict_name, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -132,7 +133,7 @@ fn describe_size(saved: &Baseline) -> String {
     let least = counts().min().unwrap_or(0);
     let most = counts().max().unwrap_or(0);
     let each = if least == most { most.to_string() } else { format!("{least} to {most}") };
-    format!("{}, {each} metrics each", pluralize(saved.runs.len() as u64, "run"))
+    format!("{}, {each} metrics each", counted(saved.runs.len() as u64, "run"))
 }
 
 #[cfg(test)]

@@ -1,17 +1,18 @@
 //! `ferret check`: validates scenario and policy files without running them.
 
-use std::path::{Path, PathBuf};
-
-use std::sync::atomic::AtomicBool;
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::atomic::AtomicBool,
+};
 
 use clap::Args;
-use ferret_app::internal::program_problems;
-use ferret_bridge::internal::{SupportError, left_out};
-use ferret_model::{Scenario, Setting, findings::Severity};
+use ferret_app::program_problems;
+use ferret_record::counted;
+use ferret_scenario::{Scenario, Setting, findings::Severity, text::visible};
 use ferret_search::gate;
-use ferret_text::visible;
-use warren_collections::set_of;
-use warren_types::text::quoted;
+use ferret_virtual_time::{SupportError, left_out};
+use warren_protocol::text::quoted;
 
 use crate::{
     commands::gate::{
@@ -27,7 +28,7 @@ use crate::{
     },
     terminal::{
         escape::Shown,
-        invalid::{pluralize, report_invalid},
+        invalid::report_invalid,
         streams::{MessageFormat, Streams},
         style::wrapped,
     },
@@ -60,7 +61,7 @@ pub(crate) struct CheckArgs {
     upgrade: UpgradeOption,
 }
 
-pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut Streams<'_>) -> CommandResult {
+pub(crate) fn check(args: &CheckArgs, simulate: &dyn Simulate, streams: &mut Streams<'_>) -> CommandResult {
     let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) = args.paths.iter().cloned().partition(|path| is_policy(path));
     let mut valid = true;
     for path in &policies {
@@ -92,8 +93,8 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
         if fails {
             exit = Exit::Violated;
         }
-        let steps = pluralize(scenario.steps.len() as u64, "step");
-        let nodes = pluralize(scenario.cluster.nodes, "node");
+        let steps = counted(scenario.steps.len() as u64, "step");
+        let nodes = counted(scenario.cluster.nodes, "node");
         writeln!(
             streams.out,
             "{}  {}  {nodes}, {}{steps}, {:?}",
@@ -136,7 +137,7 @@ pub(crate) fn check(args: &CheckArgs, simulate: &impl Simulate, streams: &mut St
 }
 
 /// Lists the reasons why this machine cannot run the scenario.
-fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &impl Simulate) -> Vec<Refusal> {
+fn obstacles(scenario: &Scenario, args: &CheckArgs, simulate: &dyn Simulate) -> Vec<Refusal> {
     let refusals = program_problems(scenario).into_iter().map(|problem| Refusal::from(SupportError::from(problem)));
     let mut obstacles: Vec<Refusal> = refusals.collect();
 
@@ -160,7 +161,7 @@ fn is_policy(path: &Path) -> bool {
 fn check_policy(
     path: &Path,
     broker: BrokerOption,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     streams: &mut Streams<'_>,
 ) -> Result<bool, CommandError> {
     match validate_policy(path, broker, simulate, streams) {
@@ -178,18 +179,18 @@ fn check_policy(
 fn validate_policy(
     path: &Path,
     broker: BrokerOption,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     streams: &mut Streams<'_>,
 ) -> Result<(), CommandError> {
     let options = GateOptions::with_broker(broker);
     let inputs = GateInputs::load(path, &options, simulate, &AtomicBool::new(false), ErrorOutput::PLAIN, streams)?;
 
-    let table = inputs.failure_plan.map(|plan| ferret_search::internal::queue_table(&plan, &[], &[]));
+    let table = inputs.failure_plan.map(|plan| ferret_search::queue_table(&plan, &[], &[]));
     for line in table.iter().flat_map(|table| &table.rows).flat_map(|row| row.note_lines()) {
         writeln!(streams.out, "note: {}", visible::escape_line(&line))?;
     }
 
-    let mut notes = set_of(table.iter().flat_map(|table| table.omissions()));
+    let mut notes = BTreeSet::from_iter(table.iter().flat_map(|table| table.omissions()));
     notes.extend(inputs.selection.scenarios.iter().flat_map(left_out));
     for note in notes {
         writeln!(streams.out, "note: left out: {}", visible::escape_line(&note))?;
@@ -200,7 +201,7 @@ fn validate_policy(
 /// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.
 fn describe_application(scenario: &Scenario) -> String {
     let application = &scenario.application;
-    let checks = pluralize(application.checks.len() as u64, "check");
+    let checks = counted(application.checks.len() as u64, "check");
     match application.processes.iter().map(|process| u64::from(process.count)).sum::<u64>() {
         0 if application.checks.is_empty() => String::new(),
         1 => format!("1 process, {checks}, "),

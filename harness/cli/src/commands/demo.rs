@@ -9,18 +9,18 @@ mod system;
 use std::{
     env,
     ffi::OsString,
-    fs, io,
-    io::Write,
+    fs,
+    io::{self, Write},
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use clap::Args;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
 use warren::platform::Sabotage;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use crate::{
     commands::options::budget_parser,
@@ -311,7 +311,7 @@ impl Demo<'_, '_> {
 }
 
 /// Reads the run records in `folder`, ordered by seed.
-fn read_records(folder: &Path) -> Result<Vec<RunRecord>, DemoError> {
+fn read_records(folder: &Path) -> Result<Vec<RunResult>, DemoError> {
     let runs = RunFolder::all(folder).map_err(|error| DemoError::Stage(StageError::Unreadable(error)))?;
     Ok(runs.into_iter().map(|run| run.record).collect())
 }

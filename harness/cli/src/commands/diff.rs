@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use ferret_engine::reading;
 use ferret_events::History;
-use ferret_explain::internal::Narrator;
-use ferret_model::Metric;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{Difference, Divergence, ThresholdResult, WitnessEvent, grouped};
+use ferret_scenario::Metric;
+use ferret_search::explain::Narrator;
 
 use crate::{
     error::CommandResult,
@@ -58,7 +58,7 @@ const EVENTS_AFTER: usize = 3;
 
 pub(crate) fn diff(
     args: &DiffArgs,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -84,8 +84,8 @@ pub(crate) fn difference(first: &LoadedRun, second: &LoadedRun) -> Difference {
     }
 }
 
-fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> String {
-    let line = |which: &str, record: &RunRecord| {
+fn heading(first: &RunResult, second: &RunResult, difference: &Difference) -> String {
+    let line = |which: &str, record: &RunResult| {
         let rabbitmq = record.simulated_rabbitmq().map(|broker| format!(" on {broker}")).unwrap_or_default();
         format!(
             "{which}  {} seed {}  {}  {}{}\n",
@@ -139,7 +139,7 @@ fn format_divergence(parting: &Divergence) -> String {
 }
 
 /// Returns a `[name, first value, second value]` row for each result or metric that differs between two runs.
-fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
+fn changed_metrics(first: &RunResult, second: &RunResult) -> Vec<[String; 3]> {
     let mut rows: Vec<[String; 3]> = Vec::new();
     let mut row = |name: &str, one: String, other: String| {
         if one != other {
@@ -147,14 +147,14 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         }
     };
     row("verdict", verdict_name(first.verdict()), verdict_name(second.verdict()));
-    let verdict_of = |record: &RunRecord, name: &str| {
+    let verdict_of = |record: &RunResult, name: &str| {
         let result = record.invariants.iter().find(|result| result.name == name);
         result.map_or("-", |result| result.word()).to_owned()
     };
     for name in union_of_names(first, second, |record| &record.invariants, |result| &result.name) {
         row(name, verdict_of(first, name), verdict_of(second, name));
     }
-    let measured = |record: &RunRecord, name: &str| {
+    let measured = |record: &RunResult, name: &str| {
         let result = record.thresholds.iter().find(|result| result.name == name);
         result.map_or("-".to_owned(), |ThresholdResult { limit, measured, held, .. }| {
             let measured = measured.as_deref().unwrap_or("not measured");
@@ -164,7 +164,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     for name in union_of_names(first, second, |record| &record.thresholds, |result| &result.name) {
         row(&format!("threshold {name}"), measured(first, name), measured(second, name));
     }
-    let counts = |record: &RunRecord| {
+    let counts = |record: &RunResult| {
         let of = &record.messages;
         [
             ("published", of.published),
@@ -194,7 +194,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         };
         row(metric.name(), one.map_or_else(nothing, millis), new);
     }
-    let reached = |record: &RunRecord, name: &str| {
+    let reached = |record: &RunResult, name: &str| {
         record.sometimes.iter().find(|result| result.name == name).map_or(0, |result| result.count)
     };
     for name in union_of_names(first, second, |record| &record.sometimes, |result| &result.name) {
@@ -202,7 +202,7 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         let other = reached(second, name);
         row(name, grouped(one), format_with_change(one, other, grouped));
     }
-    let fired = |record: &RunRecord, point: &str| {
+    let fired = |record: &RunResult, point: &str| {
         record.chaos.iter().find(|result| result.point == point).map_or(0, |result| result.fired)
     };
     for point in union_of_names(first, second, |record| &record.chaos, |result| &result.point) {
@@ -222,9 +222,9 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
 
 /// Returns the result names of both records without duplicates, starting with the names in `first`.
 fn union_of_names<'a, T: 'a>(
-    first: &'a RunRecord,
-    second: &'a RunRecord,
-    of: fn(&RunRecord) -> &[T],
+    first: &'a RunResult,
+    second: &'a RunResult,
+    of: fn(&RunResult) -> &[T],
     name: fn(&T) -> &String,
 ) -> Vec<&'a str> {
     let mut names: Vec<&str> = Vec::new();

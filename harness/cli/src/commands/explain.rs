@@ -4,12 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ferret_events::Nanos;
-use ferret_explain::{
-    Lifecycle, Replica,
-    internal::{Narrator, Story},
-};
-use ferret_reports::internal::NodeLine;
-use warren_collections::SharedSort;
+use ferret_reports::NodeLine;
+use ferret_search::explain::{Lifecycle, Narrator, Replica, Story};
 
 use crate::{
     error::{CommandResult, usage::UsageError},
@@ -64,7 +60,7 @@ pub(crate) struct ExplainArgs {
 
 pub(crate) fn explain(
     args: &ExplainArgs,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -178,7 +174,7 @@ fn replica_table(life: &Lifecycle) -> String {
         replica.fates.iter().map(|(at, fate)| (*at, replica.node, fate.clone())).collect()
     };
     let mut fates: Vec<_> = replicas.iter().flat_map(fates).collect();
-    fates.shared_sort_by_key(|(at, node, _)| (*at, *node));
+    fates.sort_by_key(|(at, node, _)| (*at, *node));
     for (at, node, fate) in fates {
         text += &line(at.0, &node.to_string(), &fate);
     }

@@ -10,16 +10,13 @@ use std::{
 };
 
 use clap::{Args, ValueHint, value_parser};
-use ferret_app::internal::{CodeVersion, check_programs};
-use ferret_live::{
-    Broker, Commands, HttpApi,
-    internal::{check_api, unsupported},
-};
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_app::{CodeVersion, check_programs};
+use ferret_live::{Broker, Commands, HttpApi, check_api, unsupported};
+use ferret_record::{RunResult, counted};
 use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRuns, Slice, SweepRecord, SweptScenario, Verdict};
-use ferret_search::{internal::results_hash, results};
-use warren_types::text::quoted;
+use ferret_scenario::Scenario;
+use ferret_search::{results, results_hash};
+use warren_protocol::text::quoted;
 
 use crate::{
     commands::{
@@ -54,7 +51,7 @@ use crate::{
         assertions,
         exploration::exploration,
         failure::failure,
-        invalid::{pluralize, require_valid},
+        invalid::require_valid,
         outcome,
         run_object::run_object,
         streams::{MessageFormat, Streams},
@@ -141,7 +138,7 @@ pub(crate) struct ExploreArgs {
 
 pub(crate) fn explore(
     args: &ExploreArgs,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -222,10 +219,10 @@ pub(super) fn print_result(
     let verdict = outcome::verdict_name(*verdict);
     let mut result = match counts.tested() {
         0 => "no point was tested".to_owned(),
-        tested => format!("{} of {} failed", counts.failed, pluralize(tested as u64, "point")),
+        tested => format!("{} of {} failed", counts.failed, counted(tested as u64, "point")),
     };
     if !record.provisional.is_empty() {
-        result += &format!("; {}", pluralize(record.provisional.len() as u64, "provisional difference"));
+        result += &format!("; {}", counted(record.provisional.len() as u64, "provisional difference"));
     }
     writeln!(streams.out, "{verdict}: {result}{}, in {effort}", record.qualifications())
 }
@@ -250,7 +247,7 @@ impl ExploreArgs {
         &self,
         scenario: &mut Scenario,
         virtual_broker: Option<BrokerOption>,
-        simulate: &impl Simulate,
+        simulate: &dyn Simulate,
         streams: &mut Streams<'_>,
     ) -> Result<Option<Broker>, CommandError> {
         if !scenario.has_processes() {
@@ -304,14 +301,14 @@ impl ExploreArgs {
         ferret_app::mask_command(&words)
     }
 
-    fn print_run(&self, run: &RunRecord, folder: &Path, has_faults: bool, streams: &mut Streams<'_>) -> io::Result<()> {
+    fn print_run(&self, run: &RunResult, folder: &Path, has_faults: bool, streams: &mut Streams<'_>) -> io::Result<()> {
         let style = streams.out_style;
         if self.message_format == MessageFormat::Json {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
         } else if !has_faults {
             let place = run.broker_label().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
             let verdict = outcome::verdict_name(run.verdict());
-            let messages = pluralize(run.messages.published, "message");
+            let messages = counted(run.messages.published, "message");
             writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
             write!(streams.out, "{}", failure(run, "", self.verbose, style))?;
         }
@@ -324,7 +321,7 @@ pub(super) fn sweep_record(Exploration { runs, verdict, .. }: &Exploration) -> S
     let plan: Vec<PlannedRun> =
         (0..).zip(runs).map(|(scenario, run)| PlannedRun { scenario, seed: run.seed }).collect();
     let folders: Vec<String> = runs.iter().map(|run| run.scenario.name.clone()).collect();
-    let entry = |RunRecord { scenario, .. }: &RunRecord| SweptScenario {
+    let entry = |RunResult { scenario, .. }: &RunResult| SweptScenario {
         name: scenario.name.clone(),
         path: scenario.path.clone(),
         text_hash: results::text_hash(&scenario.text),

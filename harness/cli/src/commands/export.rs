@@ -1,17 +1,14 @@
 //! `ferret export`: converts a run to the formats of other tools.
 
 use std::{
-    fs, io,
-    io::{BufWriter, Write},
+    fs,
+    io::{self, BufWriter, Write},
     path::{Path, PathBuf},
 };
 
 use clap::{Args, ValueEnum};
-use ferret_explain::{
-    export::pcap,
-    internal::{history, openmetrics, perfetto},
-};
 use ferret_reports::grouped;
+use ferret_search::explain::{history, openmetrics, pcap, perfetto};
 
 use crate::{
     error::{CommandResult, usage::UsageError},
@@ -95,9 +92,9 @@ enum Format {
     Report,
 }
 
-pub(crate) fn export<S: Simulate>(
+pub(crate) fn export(
     args: &ExportArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {

@@ -2,9 +2,9 @@
 //! scenario schema.
 
 use clap::Args;
-use ferret_model::{STEP_TRIGGER, TRIGGER_EVENTS, application::ProcessFault, schema};
 use ferret_record::PointFault;
 use ferret_run::faults::{CATALOGUE, CatalogueEntry, TRIGGERS};
+use ferret_scenario::{TRIGGER_EVENTS, application::ProcessFault, schema};
 use serde_json::Value;
 
 use crate::{
@@ -73,7 +73,7 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> CommandResult {
         writeln!(streams.out, "{}", wrapped(&format!("  {key:<16} "), &description, width))?;
     }
     writeln!(streams.out, "\nevents for `when` (the step starts at the first occurrence after the load begins)")?;
-    for (event, what) in TRIGGER_EVENTS.into_iter().chain([STEP_TRIGGER]) {
+    for (event, what) in TRIGGER_EVENTS {
         writeln!(streams.out, "  {event:<26} {what}")?;
     }
     writeln!(streams.out, "  NODE is a node such as n1, or any; QUEUE and CLIENTS are names defined in the scenario")?;

@@ -18,24 +18,19 @@ pub(crate) mod validated;
 use std::{borrow::Cow, io, path::PathBuf};
 
 use ferret_engine::RunOptions;
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
-use ferret_reports::{
-    SkippedRuns, Stopped, SweepRecord, Verdict,
-    internal::{GateFile, QueueTable},
-};
+use ferret_record::RunResult;
+use ferret_reports::{GateFile, QueueTable, SkippedRuns, Stopped, SweepRecord, Verdict};
+use ferret_scenario::Scenario;
 use ferret_search::{
+    Evidence, FailureComparison, PlantedBugResult, Results, Unit, check_queue_table,
     gate::{
         Baseline, Policy,
         baseline::BaselineRun,
         comparison::{Comparison, compare_runs},
-        judge::PlantedBugResult,
     },
-    internal::{
-        Evidence, FailureComparison, Results, Unit, check_queue_table, is_comparable, queue_table,
-        remove_unselected_failures,
-    },
+    is_comparable,
     plan::Seeds,
+    queue_table, remove_unselected_failures,
 };
 
 use self::arguments::Annotate;
@@ -70,9 +65,9 @@ use crate::{
     terminal::streams::{MessageFormat, Streams},
 };
 
-pub(crate) fn gate<S: Simulate>(
+pub(crate) fn gate(
     args: &GateArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -91,9 +86,9 @@ pub(crate) fn gate<S: Simulate>(
     result
 }
 
-fn run_gate<S: Simulate>(
+fn run_gate(
     args: &GateArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -120,7 +115,6 @@ fn run_gate<S: Simulate>(
     let GateInputs {
         policy,
         overrides,
-        thresholds,
         against,
         failure_plan,
         selection,
@@ -134,7 +128,7 @@ fn run_gate<S: Simulate>(
 
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
-    let stopping = thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
+    let stopping = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
     let failures_max = args.fail_fast.then_some(1).or(policy.max_fail);
     // A failing run may turn out to be an existing failure, so it stops nothing.
     let failing_runs_max = failures_max.filter(|_| against.is_none());
@@ -261,8 +255,8 @@ fn run_gate<S: Simulate>(
     let is_same_build = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
     let more = (is_same_build && can_change_verdict).then_some(&runner);
-    let limits: Vec<_> = thresholds.iter().map(|threshold| threshold.what.clone()).collect();
-    let table_of = |records: &[RunRecord]| {
+    let limits: Vec<_> = policy.thresholds.iter().map(|threshold| threshold.what.clone()).collect();
+    let table_of = |records: &[RunResult]| {
         let plan = failure_plan.as_deref()?;
         let mut table = queue_table(plan, records, &limits);
         remove_unselected_failures(&mut table, plan, &selection.scenarios);
@@ -287,7 +281,7 @@ fn run_gate<S: Simulate>(
     let unmatched = &selection.unmatched;
     let evidence =
         Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
-    let mut record = ferret_search::internal::judge(&policy, &thresholds, evidence, &units, &records, edits.as_ref());
+    let mut record = ferret_search::judge(&policy, evidence, &units, &records, edits.as_ref());
     if let Some(((against, programs), releases)) = against.as_ref().zip(programs.as_ref()).zip(releases.as_ref()) {
         against.amend(&mut record, releases, programs, &sweep_result);
     }
@@ -303,7 +297,7 @@ fn run_gate<S: Simulate>(
     // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
     let mut records = records;
     if !more.is_empty() {
-        whole.verdict = more.iter().map(RunRecord::verdict).fold(whole.verdict, Verdict::max);
+        whole.verdict = more.iter().map(RunResult::verdict).fold(whole.verdict, Verdict::max);
         whole.runs.extend(more_entries);
         records.to_mut().extend(more);
     }
@@ -323,7 +317,7 @@ fn run_gate<S: Simulate>(
 
 /// The simulated runs and the units of a gate, together.
 struct AllRuns<'a> {
-    records: Cow<'a, [RunRecord]>,
+    records: Cow<'a, [RunResult]>,
     whole: SweepRecord,
     /// The planned runs that were not made.
     skipped: SkippedRuns,
@@ -351,11 +345,11 @@ fn combine<'a>(
     AllRuns { records, whole, skipped }
 }
 
-fn compare<S: Simulate>(
+fn compare(
     policy: &Policy,
     baseline: &Baseline,
     runs: Vec<BaselineRun>,
-    more: Option<&MoreSeeds<'_, S>>,
+    more: Option<&MoreSeeds<'_>>,
     table: Option<&QueueTable>,
 ) -> FinalComparison {
     let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
@@ -386,7 +380,7 @@ fn evidence<'a>(
 }
 
 fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {
-    let ferret_model::Seeds { from, count } = scenario.run.seeds;
+    let ferret_scenario::Seeds { from, count } = scenario.run.seeds;
     match policy.seeds {
         Some(range) => range.seeds(stored),
         None => Seeds { stored: stored.to_vec(), first: from, count: Some(count) },

@@ -13,17 +13,16 @@ use std::{
 };
 
 use clap::Args;
-use ferret_model::Scenario;
 use ferret_reports::PlannedRun;
+use ferret_scenario::Scenario;
 use ferret_search::{
-    hunt,
-    hunt::{ControlSummary, HuntResult, Limits},
-    internal::{Run, control},
+    Run, control,
+    hunt::{self, ControlSummary, HuntResult, Limits},
     plan::{Order, Seeds, plan},
 };
 use serde_json::json;
 use warren::platform::Sabotage;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use self::bugs::Bug;
 use crate::{
@@ -167,9 +166,9 @@ enum Task {
     Control(u64),
 }
 
-pub(crate) fn hunt<S: Simulate>(
+pub(crate) fn hunt(
     args: &HuntArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -264,8 +263,8 @@ fn list(args: &HuntArgs, streams: &mut Streams<'_>) -> CommandResult {
 }
 
 /// The state shared by the worker threads.
-struct HuntState<'a, S> {
-    simulate: &'a S,
+struct HuntState<'a> {
+    simulate: &'a dyn Simulate,
     interrupt: &'a Interrupt,
     scenarios: &'a [Scenario],
     /// The runs to make, if not successive seeds.
@@ -274,7 +273,7 @@ struct HuntState<'a, S> {
     limits: Limits,
 }
 
-impl<S: Simulate> HuntState<'_, S> {
+impl HuntState<'_> {
     /// Runs `tasks` on `workers` threads. Calls `on_result` with each result and the number of finished tasks.
     fn run(
         &self,
@@ -298,9 +297,7 @@ impl<S: Simulate> HuntState<'_, S> {
     /// Runs one task. Returns `None` if the user interrupted the hunt.
     fn run_task(&self, task: Task) -> Option<HuntResult> {
         let hunted = match task {
-            Task::Bug(bug) => {
-                ferret_search::internal::hunt(bug.name(), self.limits, |seed| self.simulate(Some(bug), seed))
-            }
+            Task::Bug(bug) => ferret_search::hunt(bug.name(), self.limits, |seed| self.simulate(Some(bug), seed)),
             Task::Control(seed) => control(&self.simulate(None, seed)?),
         };
         (!self.interrupt.asked()).then_some(hunted)
@@ -316,7 +313,7 @@ impl<S: Simulate> HuntState<'_, S> {
                 let PlannedRun { scenario, seed } = plan[number as usize - 1];
                 RunRequest::new(&self.scenarios[scenario as usize], seed)
             }
-            None => RunRequest::new(ferret_search::internal::scenario_of(self.scenarios, number), number),
+            None => RunRequest::new(ferret_search::scenario_of(self.scenarios, number), number),
         };
         match bug {
             Some(Bug::Sabotage(bug)) => request.options.sabotage = Some(bug),

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
-use ferret_images::{Listed, Prune, Pruned, Store};
+use ferret_app::images::{Listed, Prune, Pruned, Store};
 use ferret_record::size;
 
 use crate::{

@@ -1,6 +1,7 @@
 //! `ferret init`: writes a scenario from a Compose file or a Procfile.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, Permissions},
     io::{self, ErrorKind, Write},
     os::unix::fs::PermissionsExt,
@@ -8,13 +9,14 @@ use std::{
 };
 
 use clap::{Args, ValueHint};
-use ferret_compose::internal::{Draft, LocalImage, Output, Request, UseImages};
-use ferret_images::{Config, Store, Wanted};
-use ferret_model::{Problem, Scenario};
+use ferret_app::{
+    compose::{Draft, LocalImage, Output, Request, UseImages},
+    images::{Config, Store, Wanted},
+};
+use ferret_record::counted;
+use ferret_scenario::{Problem, Scenario, text::visible::escape_line};
 use ferret_search::gate;
-use ferret_text::visible::escape_line;
-use warren_collections::CollectTree;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use crate::{
     commands::new::with_toml,
@@ -25,7 +27,7 @@ use crate::{
         reading::{read, read_text},
         writing::{io_context, make_folder},
     },
-    terminal::{escape::Shown, invalid::pluralize, streams::Streams},
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -102,11 +104,11 @@ pub(crate) fn init(args: &InitArgs, streams: &mut Streams<'_>) -> CommandResult 
         files: named_file.into_iter().chain(args.files.iter().cloned()).collect(),
         profiles: args.profiles.clone(),
         env_files: args.env_files.clone(),
-        environment: environment.collect_map(),
+        environment: environment.collect::<BTreeMap<_, _>>(),
         scenario_folder: folder.to_owned(),
         use_images: args.use_images(),
     };
-    let draft = ferret_compose::internal::read(&request, &find_local_image)?;
+    let draft = ferret_app::compose::read(&request, &find_local_image)?;
 
     // The scenario's paths lead through its folder.
     make_folder(folder)?;
@@ -144,7 +146,7 @@ fn valid_output(mut draft: Draft, path: &Path, secrets_path: &Path) -> Result<Ou
         let output = draft.render(&secrets_name);
         let text = output.scenario.clone();
         let parse = Scenario::parse_for_any_clients;
-        let Err(problems) = ferret_model::parse_with_definitions(&path.to_string_lossy(), text, read_text, parse)
+        let Err(problems) = ferret_scenario::parse_with_definitions(&path.to_string_lossy(), text, read_text, parse)
         else {
             return Ok(output);
         };
@@ -190,7 +192,7 @@ fn create(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
 
 fn report(output: &Output, path: &Path, secrets_path: &Path, streams: &mut Streams<'_>) -> io::Result<()> {
     writeln!(streams.out, "wrote {} from {}", path.shown(), escape_line(&output.sources.join(", ")))?;
-    writeln!(streams.out, "  cluster    {}", pluralize(output.nodes as u64, "node"))?;
+    writeln!(streams.out, "  cluster    {}", counted(output.nodes as u64, "node"))?;
     let on_host: Vec<String> = output.processes.iter().filter(|name| !output.images.contains(name)).cloned().collect();
     for (title, names) in [("services ", &output.services), ("processes", &on_host), ("images   ", &output.images)] {
         if !names.is_empty() {

@@ -1,8 +1,8 @@
 //! `ferret judge`: checks a history recorded by any tool against a model, such as a queue, a register or a lock.
 
 use std::{
-    fs, io,
-    io::{BufRead as _, BufReader, Read as _, Write},
+    fs,
+    io::{self, BufRead as _, BufReader, Read as _, Write},
     path::{Path, PathBuf},
 };
 
@@ -11,12 +11,10 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser},
 };
 use ferret_judge::{BUDGET, Format, History, Judgement, ModelKind, Options, Verdict};
-use ferret_model::Problem;
 use ferret_reports::{HistoryOperation, HistoryRecord, InvariantVerdict, grouped, render_history_html};
-use ferret_text::visible::error_line;
+use ferret_scenario::{Problem, text::visible::error_line};
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
-use warren_collections::SharedSort;
 
 use crate::{
     error::{CommandResult, argument::ArgumentError, usage::UsageError},
@@ -93,7 +91,7 @@ Jepsen's logs and Porcupine's test data (--format porcupine) are lines such as `
 is a value, or maps with a :key. Other lines are skipped, unless they look like operations that the
 log does not have. The verdict says how much was skipped.
 
-Files may be UTF-8 or UTF-16.
+Files may be UTF-8, or UTF-16 with a byte-order mark.
 
 Sets, lists, and queues and registers with distinct values are decided at any size. Other histories
 need a search. If the search exhausts its budget, the verdict is undecided, which is not a pass.
@@ -252,8 +250,8 @@ enum ReadHistoryError {
     RunOutput { run: String },
     #[error("it is compressed; write `{command} | ferret judge -`")]
     Compressed { command: String },
-    #[error("{error}; {}", error.help(file.as_deref()))]
-    NotText { error: warren::text::NotText, file: Option<PathBuf> },
+    #[error(transparent)]
+    NotText(warren::text::NotText),
 }
 
 fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, ReadHistoryError> {
@@ -270,8 +268,7 @@ fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, ReadHistoryError
         let command = if path.ends_with(".gz") { format!("gunzip -c {path}") } else { "gunzip -c".to_owned() };
         return Err(ReadHistoryError::Compressed { command });
     }
-    let file = (path != STANDARD_INPUT).then(|| PathBuf::from(path));
-    let text = warren::text::decode(bytes).map_err(|error| ReadHistoryError::NotText { error, file })?;
+    let text = warren::text::decode(&bytes).map_err(ReadHistoryError::NotText)?;
     let first = text.lines().next().unwrap_or_default();
     let is_run_record = first.trim() == "{" && is_run_output(text.as_bytes());
     if is_run_record || is_run_output(first.as_bytes()) {
@@ -412,7 +409,7 @@ fn report_record(path: &str, history: &History, judgement: &Judgement) -> Histor
             operation.key == key && overlaps
         });
         shown.extend(near.map(|(index, _)| index).take(SHOWN_MAX));
-        shown.shared_sort_by_key(|&index| (history.operations[index].start, index));
+        shown.sort_by_key(|&index| (history.operations[index].start, index));
         shown.dedup();
     }
     let operations = shown.into_iter().map(|index| {

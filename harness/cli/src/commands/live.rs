@@ -11,12 +11,11 @@ mod reproduce;
 use std::{collections::BTreeSet, io};
 
 use ferret_live::App;
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
-use ferret_search::internal::results_hash;
-use warren_collections::SharedSort;
-use warren_types::text::quoted;
+use ferret_scenario::Scenario;
+use ferret_search::results_hash;
+use warren_protocol::text::quoted;
 
 use crate::terminal::failure::failure;
 
@@ -59,7 +58,7 @@ use crate::{
 /// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.
 pub(crate) fn live(
     args: &LiveArgs,
-    find_seed: &dyn Fn(&Scenario, &RunRecord) -> Option<u64>,
+    find_seed: &dyn Fn(&Scenario, &RunResult) -> Option<u64>,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -126,7 +125,7 @@ pub(crate) fn live(
         // A closed stream is reported when the summary is printed.
         let _ = write!(streams.out, "{heading}{text}").and_then(|()| streams.out.flush());
     });
-    let records: Vec<RunRecord> = outcomes?.into_iter().map(|outcome| outcome.record).collect();
+    let records: Vec<RunResult> = outcomes?.into_iter().map(|outcome| outcome.record).collect();
     // The search needs the CPU, so it waits until no live run can be disturbed.
     for (run, record) in planned.iter().zip(&records) {
         if let Some(scenario) = &trials[run.scenario as usize].simulated
@@ -187,7 +186,7 @@ fn describe_run(run: &Outcome, width: usize, verbose: bool, style: Style) -> Str
     let Outcome { record, observations } = run;
     let mut text = outcome::run_line(record, width, style) + "\n";
     let mut faults: Vec<_> = record.faults.iter().filter(|fault| fault.bit).collect();
-    faults.shared_sort_by_key(|fault| fault.began_ns);
+    faults.sort_by_key(|fault| fault.began_ns);
     for fault in faults {
         let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
         text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);

@@ -4,13 +4,13 @@ use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
 use ferret_live::{
-    Commands,
-    internal::{Benchmark, run_benchmark},
+    Benchmark, Commands,
     load::{BODY_BYTES_MIN, Load, Subject},
+    run_benchmark,
 };
-use ferret_model::{QueueKind, parse_size};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
-use warren_types::table::align;
+use ferret_scenario::{QueueKind, parse_size};
+use warren_protocol::table::align;
 
 use super::{
     live::{broker_arg::BrokerArg, masked::Masked},

@@ -3,18 +3,19 @@
 mod exploration;
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
+use ferret_record::counted;
 use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
 use ferret_search::{
-    internal::{Unit, check_units, is_comparable, join_units, results_hash},
-    parts,
-    parts::Part,
+    Unit, check_units, is_comparable, join_units,
+    parts::{self, Part},
+    results_hash,
 };
-use warren_collections::CollectTree;
 
 use crate::{
     commands::gate::{against::verdict_without, table::format_checks, unit_files},
@@ -25,16 +26,13 @@ use crate::{
         layout::folder_names,
         planned_output::PlannedOutput,
         programs::FirstPass,
-        stored_runs,
-        stored_runs::{StoredRuns, StoredRunsError},
+        stored_runs::{self, StoredRuns, StoredRunsError},
     },
     runner::{detection::ExpectedDetection, sometimes, sweep},
     terminal::{
         escape::Shown,
         failure::failure,
-        invalid::pluralize,
-        outcome,
-        outcome::Listing,
+        outcome::{self, Listing},
         streams::{MessageFormat, Streams},
     },
 };
@@ -115,7 +113,7 @@ fn create_output(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<
     let runs = stored.iter().flat_map(|part| part.records.iter().chain(unit_files::runs(&part.units)));
     let planned = PlannedOutput {
         inputs: args.runs.iter().map(PathBuf::as_path).collect(),
-        names: runs.map(|run| run.scenario.name.as_str()).collect_set(),
+        names: runs.map(|run| run.scenario.name.as_str()).collect::<BTreeSet<_>>(),
         has_node_logs: true,
         has_differences: false,
     };
@@ -200,7 +198,7 @@ fn merge_sweep(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Streams<'_
         writeln!(
             streams.out,
             "{}: {}",
-            pluralize(parts.len() as u64, "part"),
+            counted(parts.len() as u64, "part"),
             outcome::summary(&records, records.len(), 0, style)
         )?;
     }

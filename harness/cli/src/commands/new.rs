@@ -3,10 +3,9 @@
 use std::path::{Component, Path, PathBuf, absolute};
 
 use clap::{Args, ValueEnum};
-use ferret_model::Scenario;
+use ferret_scenario::{Scenario, text::toml_writer};
 use ferret_search::gate;
-use ferret_text::internal::toml_writer;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use crate::{
     error::{CommandResult, usage::UsageError},
@@ -126,14 +125,20 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> CommandResult {
         Some(file) => {
             let definitions_path = path_from_folder(path.parent().unwrap_or(Path::new("")), file);
             let json = read_text(file).map_err(io_context("read", file))?;
-            match ferret_model::scenario_for(&name, &definitions_path.to_string_lossy(), &json, args.vhost.as_deref()) {
+            match ferret_scenario::scenario_for(
+                &name,
+                &definitions_path.to_string_lossy(),
+                &json,
+                args.vhost.as_deref(),
+            ) {
                 Ok(sketch) => (sketch.text, sketch.notes),
                 Err((why, help)) => return Err(UsageError::InvalidDefinitions { file: file.clone(), why, help }.into()),
             }
         }
     };
-    let whole =
-        ferret_model::expand_definitions("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
+    let whole = ferret_scenario::expand_definitions("", text.clone(), |_| {
+        read_text(args.definitions.as_deref().unwrap_or(&path))
+    });
     if let Err(problems) = whole.and_then(|text| Scenario::parse(&path.to_string_lossy(), &text)) {
         let problems = problems.iter().map(|problem| problem.message.clone()).collect();
         return Err(UsageError::InvalidName { problems }.into());

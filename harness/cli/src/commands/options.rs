@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use ferret_model::{ClientKind, Metric, Scenario, Threshold, budget, limit};
+use ferret_scenario::{ClientKind, Metric, Scenario, Threshold, budget, limit};
 use warren::platform::Sabotage;
 
 use crate::{

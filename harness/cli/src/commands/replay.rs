@@ -5,15 +5,13 @@ mod program;
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
-use ferret_app::internal::{present_images, programs_hash};
-use ferret_bridge::internal::Reuse;
-use ferret_engine::{RunOptions, progress::Progress};
+use ferret_app::{Observations, present_images, programs_hash};
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress};
 use ferret_events::Nanos;
-use ferret_explain::internal::Narrator;
-use ferret_model::Scenario;
-use ferret_model::{Repro, duration};
-use ferret_reports::{Verdict, internal::summarize_stacks};
-use warren_collections::SharedSort;
+use ferret_reports::{Verdict, summarize_stacks};
+use ferret_scenario::{Repro, Scenario, duration};
+use ferret_search::explain::Narrator;
+use ferret_virtual_time::Reuse;
 
 use crate::{
     error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
@@ -23,15 +21,14 @@ use crate::{
         broker::{self, BrokerOption, UpgradeOption},
         interrupt::Interrupt,
         run_thread::{simulate_and_time, simulate_on_new_thread},
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
         stacks::add_stacks,
     },
     terminal::{
         application::stack_lines,
         failure::failure,
         invalid::require_valid,
-        outcome,
-        outcome::{Listing, verdict_name},
+        outcome::{self, Listing, verdict_name},
         streams::{MessageFormat, Streams},
     },
 };
@@ -92,9 +89,9 @@ fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
 /// The number of events printed before the `--until` time if `--node` is not given.
 const LAST_EVENTS: usize = 30;
 
-pub(crate) fn replay<S: Simulate>(
+pub(crate) fn replay(
     args: &ReplayArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -202,7 +199,11 @@ impl OutsideChange {
 }
 
 /// Prints the requested events and log lines in time order.
-fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<()> {
+fn print_events(
+    args: &ReplayArgs,
+    simulated: &FinishedRun<Option<Observations>>,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
     let narrator = Narrator::new(&simulated.history);
     let mut lines: Vec<(Nanos, String)> = Vec::new();
     let shows_last_events = args.until.is_some() && !args.log;
@@ -223,18 +224,18 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
             lines.push((line.at, format!("{machine:<8}  {:<5} {}", line.level, line.text)));
         }
     }
-    lines.shared_sort_by_key(|(at, _)| *at);
+    lines.sort_by_key(|(at, _)| *at);
     for (at, line) in lines {
         writeln!(streams.out, "{:>12.6} s  {line}", at.seconds())?;
     }
     Ok(())
 }
 
-fn report_outcome<S>(
+fn report_outcome(
     repro: &Repro,
     text: &str,
     outside_change: Option<&OutsideChange>,
-    simulated: &Simulated<S>,
+    simulated: &FinishedRun<Option<Observations>>,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
     let record = &simulated.record;

@@ -2,8 +2,7 @@
 //! disk.
 
 use std::{
-    io,
-    io::Write,
+    io::{self, Write},
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,12 +13,13 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser},
 };
 use ferret_engine::RunOptions;
-use ferret_model::{ClientKind, Scenario};
 use ferret_reports::Slice;
+use ferret_scenario::{ClientKind, Scenario};
 use ferret_search::{
     filter::Filter,
-    internal::{parse_seed, seed_range},
+    parse_seed,
     plan::{SeedRange, Seeds},
+    seed_range,
 };
 use warren::platform::Sabotage;
 
@@ -46,8 +46,7 @@ use crate::{
         pool,
         run_thread::with_drawn_steps,
         simulate::Simulate,
-        sweep,
-        sweep::{Sweep, SweepResult},
+        sweep::{self, Sweep, SweepResult},
     },
     terminal::{
         invalid::require_valid,
@@ -191,7 +190,7 @@ pub(crate) struct RunArgs {
     /// Add a limit to each scenario, such as 'unavailable.max < 8s'; it can be repeated
     #[arg(long, value_name = "LIMIT", conflicts_with_all = ["swarm", "save_failures"])]
     #[arg(value_parser = super::options::threshold_parser)]
-    threshold: Vec<ferret_model::Threshold>,
+    threshold: Vec<ferret_scenario::Threshold>,
 
     #[command(flatten)]
     broker: BrokerOption,
@@ -286,16 +285,16 @@ impl RunArgs {
             (Some(seed), _) => Seeds { stored: Vec::new(), first: seed, count: Some(1) },
             (None, Some(range)) => range.seeds(stored),
             (None, None) => {
-                let ferret_model::Seeds { from, count } = scenario.run.seeds;
+                let ferret_scenario::Seeds { from, count } = scenario.run.seeds;
                 Seeds { stored: stored.to_vec(), first: from, count: Some(count) }
             }
         }
     }
 }
 
-pub(crate) fn run<S: Simulate>(
+pub(crate) fn run(
     args: &RunArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -418,7 +417,7 @@ fn check_scenarios(args: &RunArgs, scenarios: &[Scenario]) -> Result<(), UsageEr
 }
 
 /// If only some scenarios cannot be simulated, the error suggests a filter for the others.
-fn prepare_simulation(args: &RunArgs, scenarios: &mut [Scenario], simulate: &impl Simulate) -> Result<(), UsageError> {
+fn prepare_simulation(args: &RunArgs, scenarios: &mut [Scenario], simulate: &dyn Simulate) -> Result<(), UsageError> {
     let mut exclusions = Vec::new();
     let mut first_error = None;
     for scenario in &mut *scenarios {
@@ -437,12 +436,12 @@ fn prepare_simulation(args: &RunArgs, scenarios: &mut [Scenario], simulate: &imp
 
 /// Shrinks the first failing run of each scenario and writes a reproducer to its folder. Prints the reason if a run
 /// cannot be shrunk.
-fn shrink_failures<S: Simulate>(
+fn shrink_failures(
     args: &RunArgs,
     sweep: &Sweep<'_>,
     sweep_result: &SweepResult,
     artifacts: &Artifacts,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {

@@ -42,7 +42,7 @@ enum SchemaKind {
 
 pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> CommandResult {
     let text = match args.what {
-        SchemaKind::Scenario => serde_json::to_string_pretty(&ferret_model::editor_schema()),
+        SchemaKind::Scenario => serde_json::to_string_pretty(&ferret_scenario::editor_schema()),
         SchemaKind::Gate => serde_json::to_string_pretty(&ferret_search::gate::schema()),
         SchemaKind::Run => serde_json::to_string_pretty(&ferret_reports::run_file_schema()),
         SchemaKind::Sweep => serde_json::to_string_pretty(&schemars::schema_for!(SweepFile).to_value()),

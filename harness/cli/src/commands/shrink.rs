@@ -3,23 +3,19 @@
 mod reproducer_file;
 mod timeline;
 
-use std::{io, num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, io, num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::Args;
-use ferret_app::internal::ASSERTION_PREFIX;
-use ferret_model::{
+use ferret_app::ASSERTION_PREFIX;
+use ferret_record::{FindingName, RunResult};
+use ferret_reports::Verdict;
+use ferret_scenario::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds,
     findings::{Severity, is_finding},
+    text::problem::suggestion,
 };
-use ferret_record::{FindingName, RunRecord};
-use ferret_reports::Verdict;
-use ferret_search::{
-    internal::{Reproduction, explain_goal, goals_of, shrink_hints},
-    shrink::Goal,
-};
-use ferret_text::problem::suggestion;
+use ferret_search::{Reproduction, explain_goal, goals_of, shrink::Goal, shrink_hints};
 use warren::platform::Sabotage;
-use warren_collections::set_of;
 
 pub(crate) use self::reproducer_file::ReproducerFile;
 use crate::{
@@ -146,9 +142,9 @@ pub(crate) struct Search<'a> {
     pub(crate) found_by: &'a str,
 }
 
-pub(crate) fn shrink<S: Simulate>(
+pub(crate) fn shrink(
     args: &ShrinkArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -213,9 +209,9 @@ pub(crate) enum Shrunk {
 
 impl Search<'_> {
     /// Shrinks the scenario, prints the result, and writes the reproducer to `out`.
-    pub(crate) fn run<S: Simulate>(
+    pub(crate) fn run(
         &self,
-        simulate: &CpuMeter<'_, S>,
+        simulate: &CpuMeter<'_>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &ReproducerFile<'_>,
@@ -258,8 +254,8 @@ impl Search<'_> {
         });
         let exact = start.record.trace_hash == first.record.trace_hash;
         let before = start.size();
-        let mut best = ferret_search::internal::shrink(goal, start.clone(), &mut runner);
-        let stopped = if ferret_search::internal::Trials::over(&runner) { ", stopped early" } else { "" };
+        let mut best = ferret_search::shrink(goal, start.clone(), &mut runner);
+        let stopped = if ferret_search::Trials::over(&runner) { ", stopped early" } else { "" };
         if best.scenario.run.liveness != start.scenario.run.liveness {
             best = runner.smallest_with_liveness(start.scenario.run.liveness).unwrap_or(start);
         }
@@ -284,12 +280,12 @@ impl Search<'_> {
         if !exact {
             writeln!(streams.out, "  (the timing of the concrete timeline differs slightly from the original run)")?;
         }
-        writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&out.path().shown()))?;
+        writeln!(streams.out, "  replay: ferret replay {}", warren_protocol::text::quoted(&out.path().shown()))?;
         Ok(Shrunk::Written)
     }
 
     /// Explains why a run is not shrunk. `shown` lists the shrinkable failures that the run does have.
-    fn explain_not_shrunk(&self, record: &RunRecord, shown: &[Goal]) -> String {
+    fn explain_not_shrunk(&self, record: &RunResult, shown: &[Goal]) -> String {
         let wanted = match self.goal.and_then(Goal::from_name) {
             None => "nothing is violated".to_owned(),
             Some(Goal::Panics) => "nothing panics".to_owned(),
@@ -350,7 +346,7 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
     scenario.tags.clear();
     scenario.repro = None;
     // Naming these invariants changes the clients.
-    let named = set_of([Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel]);
+    let named = BTreeSet::from_iter([Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel]);
     let Expect { invariants, tolerated, severities, fates, accepted, only_tolerates, tolerated_losses, .. } =
         scenario.expect;
     scenario.expect = Expect {
@@ -368,7 +364,7 @@ fn prepare_reproducer(mut scenario: Scenario, goal: &str) -> Scenario {
 }
 
 /// Findings are shrunk only on RabbitMQ and for an application, whose runs are those with `app-command`.
-pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
+pub(crate) fn is_shrinkable(record: &RunResult) -> bool {
     let has_application =
         record.invariants.iter().any(|result| result.name == FindingName::Command && result.shown_checked() > 0);
     let shrinks_findings = || has_application || record.simulated_rabbitmq().is_some();
@@ -377,7 +373,7 @@ pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
 
 /// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is
 /// shrinkable.
-pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
+pub(crate) fn first_failures(records: &[RunResult]) -> Vec<usize> {
     let mut firsts: Vec<usize> = Vec::new();
     for (index, record) in records.iter().enumerate() {
         let shrinkable = is_shrinkable(record);
@@ -402,7 +398,7 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/rabbitmq/search/quorum.toml");
         let text = std::fs::read_to_string(path).expect("the scenario is in the tree");
         let mut scenario = Scenario::parse(path, &text).expect("the scenario is valid");
-        scenario.accept(&[ferret_model::KnownBug::UnsyncedAck].into());
+        scenario.accept(&[ferret_scenario::KnownBug::UnsyncedAck].into());
 
         assert!(prepare_reproducer(scenario, "quorum").to_toml().contains(r#"accept = ["ra-unsynced-ack"]"#));
     }

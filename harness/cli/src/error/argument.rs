@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use ferret_live::{VARIABLES, internal::EndpointError, load::BODY_BYTES_MIN};
-use ferret_search::internal::SeedError;
+use ferret_live::{EndpointError, VARIABLES, load::BODY_BYTES_MIN};
+use ferret_search::SeedError;
 
 use crate::runner::hold::EVENTS_MIN;
 

@@ -5,13 +5,10 @@ pub(crate) mod usage;
 
 use std::{io, path::PathBuf};
 
-use ferret_compose::internal::InitError;
-use ferret_live::{
-    LiveError,
-    internal::{LoadError, NodeError},
-};
+use ferret_app::compose::InitError;
+use ferret_live::{LiveError, LoadError, NodeError};
 use ferret_reports::Verdict;
-use ferret_text::visible::error_lines;
+use ferret_scenario::text::visible::error_lines;
 use serde_json::json;
 
 use self::usage::UsageError;
@@ -42,7 +39,7 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Load(LoadError),
     #[error(transparent)]
-    Image(#[from] ferret_images::Error),
+    Image(#[from] ferret_app::images::Error),
 
     /// The errors have been printed with their source lines, so this one is not printed.
     #[error("an input file is invalid")]
@@ -100,7 +97,9 @@ impl CommandError {
             Self::NothingFound | Self::NoMatch(_) | Self::NotOneScenario(_) => Exit::NothingSelected,
             Self::StoredRuns(_) | Self::NotMerged(_) | Self::Interrupted | Self::LoadInterrupted(_) => Exit::Incomplete,
             Self::OutOfMemory => Exit::Incomplete,
-            Self::Image(error) if matches!(error.problem(), ferret_images::Problem::Interrupted) => Exit::Incomplete,
+            Self::Image(error) if matches!(error.problem(), ferret_app::images::Problem::Interrupted) => {
+                Exit::Incomplete
+            }
             Self::Image(_) => Exit::Usage,
             Self::FailedBaselineRun { verdict, .. } => Exit::from(*verdict),
             Self::NotRepeated { .. } => Exit::NotDeterministic,

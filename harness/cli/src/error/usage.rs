@@ -2,8 +2,8 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
-use ferret_app::internal::ProgramError;
-use ferret_explain::internal::MessageError;
+use ferret_app::ProgramError;
+use ferret_search::explain::MessageError;
 
 use crate::{
     commands::live::brokers::BrokerError,

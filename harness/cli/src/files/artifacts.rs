@@ -18,8 +18,7 @@
 //! ```
 
 use std::{
-    fs,
-    fs::File,
+    fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::{
@@ -29,19 +28,17 @@ use std::{
 };
 
 use clap::ValueEnum;
-use ferret_app::internal::{Observations, ResultFile, mask_copy};
+use ferret_app::{Observations, ResultFile, mask_copy};
 use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
-use ferret_model::Scenario;
-use ferret_record::{Reason, RunFile, RunRecord};
+use ferret_record::{Reason, RunFile, RunResult, counted};
 use ferret_reports::{
-    ApplicationRecord, ExplorationRecord, MessageLedger, SkippedRuns, SweepRecord, SweptRun, Verdict,
-    internal::{
-        GateFile, LinkedRun, NodeLine, RunPage, add_remedy_html, rejudge_run_html, render_exploration_html,
-        render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit, render_gate_summary,
-        render_junit, render_markdown, render_overview_html,
-    },
+    ApplicationRecord, ExplorationRecord, GateFile, LinkedRun, MessageLedger, NodeLine, RunPage, SkippedRuns,
+    SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_exploration_html,
+    render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit, render_gate_summary,
+    render_junit, render_markdown, render_overview_html,
 };
+use ferret_scenario::Scenario;
 
 use crate::{
     commands::gate::unit_files::{StoredUnits, SweepFile},
@@ -49,21 +46,18 @@ use crate::{
     exit_status::Exit,
     files::{
         code_versions::CodeVersions,
-        layout,
         layout::{
-            DRAWN_FILE, EXPLORATION_FILE, GATE_FILE, HISTORY_FILE, JUNIT_FILE, MARKDOWN_FILE, NODES_FOLDER,
+            self, DRAWN_FILE, EXPLORATION_FILE, GATE_FILE, HISTORY_FILE, JUNIT_FILE, MARKDOWN_FILE, NODES_FOLDER,
             REPORT_FILE, REPRODUCER_EXTENSION, RUN_FILE, SWEEP_FILE, reproducer_stem,
         },
         node_logs,
         planned_output::PlannedOutput,
         reading::read_verbatim,
         sweep_options::SweepOptions,
-        writing,
-        writing::{OutputFolder, io_context},
+        writing::{self, OutputFolder, io_context},
     },
     terminal::{
         escape::Shown,
-        invalid::pluralize,
         streams::{MessageFormat, Streams},
     },
 };
@@ -71,7 +65,7 @@ use crate::{
 /// The contents of one run's files.
 #[derive(Clone, Copy)]
 pub(crate) struct RunFiles<'a> {
-    pub(crate) record: &'a RunRecord,
+    pub(crate) record: &'a RunResult,
     pub(crate) observations: Option<&'a Observations>,
     pub(crate) history: &'a History,
     /// All events, if some were evicted from `history`.
@@ -217,12 +211,12 @@ impl Artifacts {
     /// Writes the summary files of a sweep. `sweep` gives the folder of each run.
     pub(crate) fn write_summary(
         &self,
-        records: &[RunRecord],
+        records: &[RunResult],
         sweep: &SweepRecord,
         skipped: &SkippedRuns,
         summary: Summary<'_>,
     ) {
-        let mut reasons = records.iter().flat_map(RunRecord::reasons);
+        let mut reasons = records.iter().flat_map(RunResult::reasons);
         let is_refused = reasons.any(|reason| matches!(reason, Reason::SetupRefused { .. }));
         self.has_refused_setup.store(is_refused, Ordering::Relaxed);
 
@@ -231,7 +225,7 @@ impl Artifacts {
 
     fn try_write_summary(
         &self,
-        records: &[RunRecord],
+        records: &[RunResult],
         sweep: &SweepRecord,
         skipped: &SkippedRuns,
         summary: Summary<'_>,
@@ -285,7 +279,7 @@ impl Artifacts {
 
     /// Adds each cause's remedy to the report of its first point. `runs` has the run without faults, and then the run
     /// of each point.
-    pub(crate) fn add_remedies(&self, exploration: &ExplorationRecord, runs: &[RunRecord]) -> io::Result<()> {
+    pub(crate) fn add_remedies(&self, exploration: &ExplorationRecord, runs: &[RunResult]) -> io::Result<()> {
         for cause in exploration.causes.iter().filter(|cause| !cause.remedy.is_empty()) {
             let point = cause.points[0];
             let folder = self.folder().join(&exploration.points[point].folder);
@@ -318,12 +312,12 @@ impl Artifacts {
     }
 
     /// Updates a run's `run.json` and report after its verdict has changed.
-    pub(crate) fn update_record(&self, folder: &Path, record: &RunRecord) {
+    pub(crate) fn update_record(&self, folder: &Path, record: &RunResult) {
         let written = self.write_record(folder, record, read_observations(folder).as_ref());
         self.record_write(written.and_then(|()| self.update_report(folder, |page| rejudge_run_html(page, record))));
     }
 
-    fn write_record(&self, folder: &Path, record: &RunRecord, observations: Option<&Observations>) -> io::Result<()> {
+    fn write_record(&self, folder: &Path, record: &RunResult, observations: Option<&Observations>) -> io::Result<()> {
         let file = RunFile::new(record, observations.map(|it| &it.ledger));
         let json = serde_json::to_vec_pretty(&file.with_application(observations.map(|it| &it.application)))?;
         self.output.write(&folder.join(RUN_FILE), json)
@@ -403,7 +397,7 @@ fn clear(output: &OutputFolder, inputs: &[&Path], needed: &[PathBuf], streams: &
     let removed = output.clear(is_outdated, inputs, needed)?;
     let runs = removed.iter().filter(|file| file.ends_with(RUN_FILE)).count();
     if runs > 0 {
-        let runs = pluralize(runs as u64, "run");
+        let runs = counted(runs as u64, "run");
         writeln!(streams.err, "removed {runs} of an earlier invocation from {}", output.path().shown())?;
     }
     Ok(())
@@ -455,7 +449,7 @@ pub(crate) fn page_name(folder: &Path) -> &'static str {
 
 /// Renders the report of one run.
 pub(crate) fn render_report(
-    record: &RunRecord,
+    record: &RunResult,
     observations: Option<&Observations>,
     history: &History,
     node_logs: &[NodeLine],

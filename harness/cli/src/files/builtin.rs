@@ -5,14 +5,12 @@
 //! by running other scenarios.
 
 use std::{
-    io,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::OnceLock,
 };
 
 use ferret_search::gate;
-use warren_collections::SharedSort;
 
 use super::{cluster_options, overridden::is_overridden};
 
@@ -23,19 +21,6 @@ static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 /// The path and text of each built-in policy.
 static POLICIES: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
-/// Released commands and stored seeds name these scenarios, which are no longer in their folder.
-const FORMER: [(&str, &str); 9] = [
-    ("rabbitmq/gate/acks-restart.toml", include_str!("former_gate/acks-restart.toml")),
-    ("rabbitmq/gate/backlog-restart.toml", include_str!("former_gate/backlog-restart.toml")),
-    ("rabbitmq/gate/dead-letters-restart.toml", include_str!("former_gate/dead-letters-restart.toml")),
-    ("rabbitmq/gate/single-active-restart.toml", include_str!("former_gate/single-active-restart.toml")),
-    ("rabbitmq/gate/swarm.toml", include_str!("former_gate/swarm.toml")),
-    ("rabbitmq/gate/swarm-acks.toml", include_str!("former_gate/swarm-acks.toml")),
-    ("rabbitmq/gate/swarm-backlog.toml", include_str!("former_gate/swarm-backlog.toml")),
-    ("rabbitmq/gate/swarm-dead-letters.toml", include_str!("former_gate/swarm-dead-letters.toml")),
-    ("rabbitmq/gate/swarm-single-active.toml", include_str!("former_gate/swarm-single-active.toml")),
-];
-
 /// Registers the built-in scenarios, each as a path relative to `scenarios/` and its text. Call this once before
 /// running the command line; otherwise there are no built-in scenarios.
 pub fn register_builtin_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
@@ -43,7 +28,7 @@ pub fn register_builtin_scenarios(files: impl IntoIterator<Item = (&'static str,
     let files =
         files.into_iter().filter(|(path, _)| path.ends_with(".toml") && !path.starts_with("rabbitmq/migration/"));
     let (policies, mut scenarios): (Vec<_>, Vec<_>) = files.partition(|(path, _)| gate::is_policy(Path::new(path)));
-    scenarios.shared_sort();
+    scenarios.sort();
     // Ignore a second registration, because the first set of scenarios may be in use.
     let _ = SCENARIOS.set(scenarios);
     let _ = POLICIES.set(policies);
@@ -65,7 +50,7 @@ pub(crate) fn is_builtin(path: &Path) -> bool {
 /// Returns the text of the built-in scenario at `path`, if there is one.
 pub(crate) fn text(path: &Path) -> Option<&'static str> {
     let inner = strip_builtin_prefix(path)?;
-    scenarios().iter().chain(&FORMER).find(|(path, _)| *path == inner).map(|(_, text)| *text)
+    scenarios().iter().find(|(path, _)| *path == inner).map(|(_, text)| *text)
 }
 
 /// Returns the text of the policy `gate.toml` in a built-in folder, or `None` if `path` has no `builtin:` prefix.

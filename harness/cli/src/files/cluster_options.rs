@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Args;
-use ferret_model::{Threshold, failures};
+use ferret_scenario::{Threshold, failures};
 use toml::{Table, Value};
 
 use crate::{

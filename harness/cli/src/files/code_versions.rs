@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_app::internal::{CodeVersion, Difference, Observations};
+use ferret_app::{CodeVersion, Difference, Observations};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -9,10 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_record::RunRecord;
-use ferret_reports::internal::NodeLine;
+use ferret_record::RunResult;
+use ferret_reports::NodeLine;
 use ferret_sim::LogLine;
-use warren_collections::SharedSort;
 
 use crate::files::{layout::NODES_FOLDER, reading::read_verbatim, writing::OutputFolder};
 
@@ -22,7 +21,7 @@ const ERROR: &str = "ERROR";
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Returns the lines of the nodes in time order. It is empty unless the run had RabbitMQ nodes.
-pub(crate) fn of_run(record: &RunRecord, log: &[LogLine], machines: &[String]) -> Vec<NodeLine> {
+pub(crate) fn of_run(record: &RunResult, log: &[LogLine], machines: &[String]) -> Vec<NodeLine> {
     if log.is_empty() || record.simulated_rabbitmq().is_none() {
         return Vec::new();
     }
@@ -38,7 +37,7 @@ pub(crate) fn of_run(record: &RunRecord, log: &[LogLine], machines: &[String]) -
             None => lines.push(line),
         }
     }
-    lines.shared_sort_by_key(|line| line.at_ns);
+    lines.sort_by_key(|line| line.at_ns);
     lines
 }
 
@@ -61,13 +60,13 @@ pub(crate) fn write(output: &OutputFolder, run_folder: &Path, lines: &[NodeLine]
 }
 
 /// Reads the files of [`write`]. A missing file has no lines.
-pub(crate) fn read(run_folder: &Path, record: &RunRecord) -> Vec<NodeLine> {
+pub(crate) fn read(run_folder: &Path, record: &RunResult) -> Vec<NodeLine> {
     if record.simulated_rabbitmq().is_none() {
         return Vec::new();
     }
     let of_node = |node: String| parse(&node, &read_verbatim(&path(run_folder, &node)).unwrap_or_default());
     let mut lines: Vec<NodeLine> = node_names().flat_map(of_node).collect();
-    lines.shared_sort_by_key(|line| line.at_ns);
+    lines.sort_by_key(|line| line.at_ns);
     lines
 }
 

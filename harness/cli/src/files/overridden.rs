@@ -9,12 +9,12 @@ use std::{
     sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
 };
 
-use ferret_model::{
+use ferret_scenario::{
     Overrides, Problem, Scenario, ScenarioFiles, TableFiles,
     failures::{self, FailurePlan},
     parse_with_definitions,
 };
-use ferret_search::internal::parse_policy;
+use ferret_search::parse_policy;
 
 use super::{builtin, paths::read_source};
 use crate::runner::{simulate::Simulate, simulation::Simulator};

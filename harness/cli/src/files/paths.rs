@@ -6,11 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_app::internal::unmask_copy;
-use ferret_model::{Place, Problem, Scenario, ScenarioFiles, SimulatedBroker, Step};
-use ferret_search::{filter::Filter, gate, internal::unmatched_conditions, regressions};
-use ferret_text::visible::escape_line;
-use warren_collections::{CollectTree, SharedSort};
+use ferret_app::unmask_copy;
+use ferret_scenario::{Place, Problem, Scenario, ScenarioFiles, SimulatedBroker, Step, text::visible::escape_line};
+use ferret_search::{filter::Filter, gate, regressions, unmatched_conditions};
 
 use crate::{
     files::{builtin, reading::read_text},
@@ -59,7 +57,7 @@ impl Selection {
         Self::read_with(paths, |path, text| {
             // Errors must refer to the lines of the file.
             Scenario::parse_for_application(path, text)?;
-            Scenario::parse(path, &ferret_model::application::with_command(text, command, folder))
+            Scenario::parse(path, &ferret_scenario::application::with_command(text, command, folder))
         })
     }
 
@@ -95,7 +93,8 @@ impl Selection {
             }
             match read_scenario(&file) {
                 Ok(text) => {
-                    match ferret_model::parse_with_definitions(&file.to_string_lossy(), text, read_scenario, &parse) {
+                    match ferret_scenario::parse_with_definitions(&file.to_string_lossy(), text, read_scenario, &parse)
+                    {
                         Ok(scenario) => selection.add(scenario, &file),
                         Err(problems) => selection.invalid.push((file, problems)),
                     }
@@ -109,7 +108,7 @@ impl Selection {
     fn add(&mut self, mut scenario: Scenario, file: &Path) {
         let stored = regressions::path_for_broker(file, scenario.uses_rabbitmq());
         let entries = match read_text(&stored) {
-            Ok(text) => match regressions::parse_entries(&stored.to_string_lossy(), &text) {
+            Ok(text) => match regressions::parse(&stored.to_string_lossy(), &text) {
                 Ok(entries) => entries,
                 Err(problem) => return self.invalid.push((stored, vec![problem])),
             },
@@ -117,7 +116,8 @@ impl Selection {
             Err(error) if error.kind() == io::ErrorKind::NotFound || builtin::is_builtin(file) => Vec::new(),
             Err(error) => return self.unreadable.push((stored, error)),
         };
-        scenario.application.first_swarm_seeds = entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect_set();
+        scenario.application.first_swarm_seeds =
+            entries.iter().filter(|it| !it.aimed).map(|it| it.seed).collect::<BTreeSet<_>>();
         self.scenarios.push(scenario);
         self.regression_seeds.push(entries.iter().map(|entry| entry.seed).collect());
     }
@@ -214,7 +214,7 @@ impl NoMatch {
         Self {
             filter: filter.to_owned(),
             count: all.len(),
-            tags: all.into_iter().flat_map(|scenario| scenario.tags).collect_set(),
+            tags: all.into_iter().flat_map(|scenario| scenario.tags).collect::<BTreeSet<_>>(),
         }
     }
 }
@@ -254,7 +254,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     }
     let mut entries: Vec<PathBuf> =
         fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;
-    entries.shared_sort();
+    entries.sort();
     // Skip Ferret's output folder, which contains generated scenarios.
     for entry in entries.into_iter().filter(|entry| !entry.ends_with("target/ferret")) {
         let is_toml = entry.extension().is_some_and(|extension| extension == "toml");

@@ -6,8 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_model::Scenario;
-use warren_collections::{CollectTree, SharedSort};
+use ferret_scenario::Scenario;
 
 use crate::files::{
     layout::{DIFFERENCES_FOLDER, PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, scenario_folder, seed_of_folder},
@@ -43,7 +42,7 @@ impl<'a> PlannedOutput<'a> {
     pub(crate) fn paths_in(&self, out: &Path) -> Vec<PathBuf> {
         let mut paths: Vec<PathBuf> = SUMMARY_FILES.iter().map(|name| out.join(name)).collect();
 
-        let folders: BTreeSet<String> = self.names.iter().map(|name| scenario_folder(name)).collect_set();
+        let folders: BTreeSet<String> = self.names.iter().map(|name| scenario_folder(name)).collect();
         for scenario in entries(out) {
             let name = scenario.file_name().unwrap_or_default().to_string_lossy();
             if folders.contains(&*name) {
@@ -87,6 +86,6 @@ fn is_numbered(name: Option<&str>) -> bool {
 /// Lists a folder in the order of the names. Anything else has no entries.
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut entries: Vec<PathBuf> = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path()).collect();
-    entries.shared_sort();
+    entries.sort();
     entries
 }

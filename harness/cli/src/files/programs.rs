@@ -6,11 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_programs::{Program, Setup, SyntaxError};
-use ferret_reports::internal::ReleaseComparison;
-use ferret_search::internal::{FirstRuns, ProgramFinding};
+use ferret_reports::ReleaseComparison;
+use ferret_run::programs::{Program, Setup, SyntaxError};
+use ferret_search::{FirstRuns, ProgramFinding};
 use serde::{Deserialize, Serialize};
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use super::{
     layout::{DIFFERENCES_FOLDER, PROGRAMS_FILE},

@@ -15,10 +15,10 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// Reads a user-written text file, detecting its encoding.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let refused = |error: NotText| {
-        let message = format!("{error}; {}", error.help(Some(path)));
+        let message = error.to_string();
         io::Error::new(ErrorKind::InvalidData, message)
     };
-    decode(read(path)?).map_err(refused)
+    decode(&read(path)?).map_err(refused)
 }
 
 /// Reads a UTF-8 file without any conversion. Used for files that Ferret wrote or will modify.

@@ -7,12 +7,11 @@ use std::{
 };
 
 use ferret_events::{History, Publishing, QueueId, QueueRules, spool::parse_event};
-use ferret_explain::internal::Excerpt;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
+use ferret_search::explain::Excerpt;
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
-use warren_collections::SharedSort;
 
 use crate::{
     files::{
@@ -27,7 +26,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct RunFolder {
     pub(crate) path: PathBuf,
-    pub(crate) record: RunRecord,
+    pub(crate) record: RunResult,
 }
 
 /// An error from finding or loading a stored run.
@@ -145,7 +144,7 @@ impl RunFolder {
 }
 
 /// Fails if the history in `folder` belongs to another run, or is missing for a run with a violation.
-pub(crate) fn check_history(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsError> {
+pub(crate) fn check_history(folder: &Path, record: &RunResult) -> Result<(), StoredRunsError> {
     let path = folder.join(HISTORY_FILE);
     if !path.exists() {
         return if record.verdict() == Verdict::Violated { Err(StoredRunsError::MissingFile(path)) } else { Ok(()) };
@@ -193,7 +192,7 @@ struct HistoryHeader {
 }
 
 impl HistoryHeader {
-    fn trace_mismatch(&self, record: &RunRecord) -> Option<String> {
+    fn trace_mismatch(&self, record: &RunResult) -> Option<String> {
         let trace = self.trace_hash.as_ref().filter(|trace| **trace != record.trace_hash)?;
         Some(format!("its trace hash is {trace}, not {}", record.trace_hash))
     }
@@ -283,7 +282,7 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> io::Result<()> 
         .into_iter()
         .filter(|path| path.is_dir())
         .collect();
-    folders.shared_sort_by_key(|folder| natural_sort_key(folder));
+    folders.sort_by_key(|folder| natural_sort_key(folder));
     folders.iter().try_for_each(|folder| collect(folder, depth - 1, found))
 }
 

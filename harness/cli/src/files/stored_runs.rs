@@ -5,15 +5,16 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use ferret_record::RunRecord;
-use ferret_reports::{SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict, internal::QueueTable};
-use ferret_search::internal::{Unit, results_hash};
+use ferret_record::RunResult;
+use ferret_reports::{QueueTable, SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict};
+use ferret_search::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
 use crate::{
     commands::gate::unit_files::SweepFile,
     files::{
-        code_versions::CodeVersions, compat, layout, reading, run_folder::check_history, sweep_options::SweepOptions,
+        code_versions::CodeVersions, layout, reading, run_folder::check_history, stored_request,
+        sweep_options::SweepOptions,
     },
     terminal::escape::Shown,
 };
@@ -22,7 +23,7 @@ use crate::{
 pub(crate) struct StoredRuns {
     /// The simulated sweep. Its verdict and hash also cover `units`.
     pub(crate) sweep: SweepRecord,
-    pub(crate) records: Vec<RunRecord>,
+    pub(crate) records: Vec<RunResult>,
     /// A gate's live runs and explorations.
     pub(crate) units: Vec<Unit>,
     pub(crate) applications: CodeVersions,
@@ -111,7 +112,7 @@ pub(crate) fn check_no_overrides(folder: &Path, options: &SweepOptions) -> Resul
 /// `check_run` checks the folder of each run.
 fn read_with(
     folder: &Path,
-    check_run: fn(&Path, &RunRecord) -> Result<(), StoredRunsError>,
+    check_run: fn(&Path, &RunResult) -> Result<(), StoredRunsError>,
 ) -> Result<StoredRuns, StoredRunsError> {
     let sweep_file = folder.join(layout::SWEEP_FILE);
     let SweepFile { mut sweep, entries, applications, options } = read_json(&sweep_file)?;
@@ -120,7 +121,7 @@ fn read_with(
     }
     validate_references(&sweep, &sweep_file)?;
     let record = |run: &SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
-    let mut records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
+    let mut records: Vec<RunResult> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
     let modified = || StoredRunsError::Modified(folder.to_owned());
     if results_hash(&records) != sweep.results_hash {
         return Err(modified());
@@ -132,11 +133,11 @@ fn read_with(
     // No simulated run may refer to the scenario of a unit.
     validate_references(&sweep, &sweep_file)?;
 
-    let options = options.unwrap_or_else(|| compat::options_of_request(&sweep.request));
+    let options = options.unwrap_or_else(|| stored_request::options_of_request(&sweep.request));
     Ok(StoredRuns { sweep, records, units, applications, options })
 }
 
-fn check_run_files(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsError> {
+fn check_run_files(folder: &Path, record: &RunResult) -> Result<(), StoredRunsError> {
     let report = folder.join(layout::REPORT_FILE);
     if report.is_file() {
         return check_history(folder, record);

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_record::{Reason, RunRecord, Verdict};
+use ferret_record::{Reason, RunResult, Verdict};
 
 use super::{WATCH, Watch, allocation, release_free_memory};
 use crate::runner::{cutoff::mark_stopped, interrupt::Interrupt, run_thread::Timed};
@@ -47,7 +47,7 @@ impl Stop<'_> {
 }
 
 /// Calls `run` once, or twice if other runs may have taken its memory.
-pub(crate) fn run_within_memory<E>(interrupt: &Interrupt, run: impl Fn(&Stop<'_>) -> Timed<E>) -> Timed<E> {
+pub(crate) fn run_within_memory(interrupt: &Interrupt, run: impl Fn(&Stop<'_>) -> Timed) -> Timed {
     let Some(watch) = WATCH.get() else {
         return run(&Stop { own: interrupt.clone(), of_caller: interrupt, shortages: None });
     };
@@ -71,7 +71,7 @@ pub(crate) fn run_within_memory<E>(interrupt: &Interrupt, run: impl Fn(&Stop<'_>
     noted(attempt(watch, interrupt, &run).timed)
 }
 
-pub(crate) fn is_out_of_memory(record: &RunRecord) -> bool {
+pub(crate) fn is_out_of_memory(record: &RunResult) -> bool {
     record.reasons().contains(&Reason::OutOfMemory)
 }
 
@@ -84,20 +84,20 @@ pub(super) fn note_unfinished() {
     HAS_UNFINISHED.store(true, SeqCst);
 }
 
-fn noted<E>(timed: Timed<E>) -> Timed<E> {
+fn noted(timed: Timed) -> Timed {
     if is_out_of_memory(&timed.simulated.record) {
         note_unfinished();
     }
     timed
 }
 
-struct Attempt<E> {
-    timed: Timed<E>,
+struct Attempt {
+    timed: Timed,
     /// Whether the simulation has kept its memory. A repetition would have less, and take that of the other runs.
     is_abandoned: bool,
 }
 
-fn attempt<E>(watch: &'static Watch, interrupt: &Interrupt, run: &impl Fn(&Stop<'_>) -> Timed<E>) -> Attempt<E> {
+fn attempt(watch: &'static Watch, interrupt: &Interrupt, run: &impl Fn(&Stop<'_>) -> Timed) -> Attempt {
     let stop = Stop { own: Interrupt::default(), of_caller: interrupt, shortages: Some(watch.shortages.load(SeqCst)) };
     stop.update();
     let mut timed = run(&stop);

@@ -6,11 +6,10 @@
 use std::{io, num::NonZeroUsize, path::Path};
 
 use clap::{Args, ValueEnum};
-use ferret_bridge::internal::{PlantError, SupportError};
 use ferret_engine::Support;
-use ferret_live::internal::unsupported_thresholds;
-use ferret_model::{Scenario, SimulatedBroker};
-use ferret_text::visible;
+use ferret_live::unsupported_thresholds;
+use ferret_scenario::{Scenario, SimulatedBroker, text::visible};
+use ferret_virtual_time::{PlantError, SupportError};
 use warren::platform::Sabotage;
 
 use crate::{
@@ -112,7 +111,7 @@ impl BrokerOption {
 
     /// Checks that a selected scenario can be simulated here, and writes the installed version of RabbitMQ into it.
     /// Enable the swarm first, because it replaces the steps and the thresholds.
-    pub(crate) fn prepare(self, scenario: &mut Scenario, simulate: &impl Simulate) -> Result<(), Refusal> {
+    pub(crate) fn prepare(self, scenario: &mut Scenario, simulate: &dyn Simulate) -> Result<(), Refusal> {
         if !scenario.uses_rabbitmq() {
             return Ok(simulation::check_support(scenario)?);
         }
@@ -134,7 +133,7 @@ impl BrokerOption {
     pub(crate) fn prepare_for_exploration(
         self,
         scenario: &mut Scenario,
-        simulate: &impl Simulate,
+        simulate: &dyn Simulate,
     ) -> Result<(), Refusal> {
         scenario.steps.clear();
         self.prepare(scenario, simulate)

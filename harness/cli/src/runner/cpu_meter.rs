@@ -6,17 +6,17 @@ use std::{
     time::Duration,
 };
 
-use ferret_bridge::internal::{NodeSurvey, SupportError, SurveyError};
-use ferret_engine::progress::Progress;
-use ferret_model::{Scenario, failures::Questions};
-use ferret_run::Bare;
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, progress::Progress};
+use ferret_scenario::{Scenario, failures::Questions};
 use ferret_search::thread_cpu;
+use ferret_virtual_time::{NodeSurvey, SupportError, SurveyError};
 
-use crate::runner::simulate::{RunRequest, Simulate, Simulated};
+use crate::runner::simulate::{RunRequest, Simulate};
 
 /// Wraps a simulator, and counts every run that it makes, including the second run of a seed.
-pub(crate) struct CpuMeter<'a, S> {
-    simulate: &'a S,
+pub(crate) struct CpuMeter<'a> {
+    simulate: &'a dyn Simulate,
     total: Mutex<Total>,
 }
 
@@ -30,8 +30,8 @@ struct Total {
 #[derive(Clone, Copy)]
 pub(crate) struct CpuTime(pub(crate) Duration);
 
-impl<'a, S> CpuMeter<'a, S> {
-    pub(crate) fn new(simulate: &'a S) -> Self {
+impl<'a> CpuMeter<'a> {
+    pub(crate) fn new(simulate: &'a dyn Simulate) -> Self {
         Self { simulate, total: Mutex::default() }
     }
 
@@ -54,10 +54,13 @@ impl<'a, S> CpuMeter<'a, S> {
     }
 }
 
-impl<S: Simulate> Simulate for CpuMeter<'_, S> {
-    type Event = S::Event;
-
-    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<S::Event> {
+impl Simulate for CpuMeter<'_> {
+    fn simulate(
+        &self,
+        request: RunRequest<'_>,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> FinishedRun<Option<Observations>> {
         let simulated = self.simulate.simulate(request, stop, progress);
         // The calling thread is new, so all its time belongs to this run.
         let cpu = thread_cpu().unwrap_or_default() + simulated.cpu.unwrap_or_default();
@@ -82,20 +85,12 @@ impl<S: Simulate> Simulate for CpuMeter<'_, S> {
         Ok(survey)
     }
 
-    fn effort(&self) -> ferret_bridge::internal::Effort {
+    fn effort(&self) -> ferret_virtual_time::Effort {
         self.simulate.effort()
     }
 
     fn take_notes(&self) -> Vec<String> {
         self.simulate.take_notes()
-    }
-
-    fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {
-        self.simulate.bare(scenario, simulated)
-    }
-
-    fn describe(event: &S::Event, machines: &[String]) -> String {
-        S::describe(event, machines)
     }
 }
 

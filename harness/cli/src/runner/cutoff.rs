@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_record::{ExcuseKind, Reason, RunRecord, Verdict};
+use ferret_record::{ExcuseKind, Reason, RunResult, Verdict};
 
 use crate::runner::{interrupt::Interrupt, ticker::now};
 
@@ -50,12 +50,7 @@ impl Cutoff {
 
 /// Makes a run incomplete that was in progress at a stop. The stop kills processes and skips comparisons, so it can
 /// cause a violation and hide one. A run that had already ended with a failure keeps it.
-pub(crate) fn mark_interrupted(record: &mut RunRecord) {
-    mark_stopped(record, Reason::Stopped);
-}
-
-/// Like [`mark_interrupted`], with the reason for the stop.
-pub(crate) fn mark_stopped(record: &mut RunRecord, reason: Reason) {
+pub(crate) fn mark_stopped(record: &mut RunResult, reason: Reason) {
     let has_failed = matches!(record.verdict(), Verdict::Violated | Verdict::Threshold | Verdict::NotDeterministic);
     if has_failed && !record.reasons().contains(&Reason::Stopped) {
         return;
@@ -68,7 +63,7 @@ pub(crate) fn mark_stopped(record: &mut RunRecord, reason: Reason) {
 #[cfg(test)]
 mod tests {
     use ferret_engine::{RunOptions, blank_record};
-    use ferret_model::Scenario;
+    use ferret_scenario::Scenario;
 
     use super::*;
 
@@ -77,7 +72,7 @@ mod tests {
         let scenario = Scenario::parse("shop.toml", text).expect("the scenario is valid");
         let mut record = blank_record(&scenario, 1, &RunOptions::default());
         reasons.iter().for_each(|reason| record.add_problem(reason.clone()));
-        mark_interrupted(&mut record);
+        mark_stopped(&mut record, Reason::Stopped);
         record.verdict()
     }
 

@@ -1,8 +1,8 @@
 //! Checks that a bug planted with `--sabotage` was detected. A sweep that misses the bug is vacuous.
 
-use ferret_model::findings::is_finding;
-use ferret_record::{Reason, RunRecord};
+use ferret_record::{Reason, RunResult};
 use ferret_reports::Verdict;
+use ferret_scenario::findings::is_finding;
 use warren::platform::Sabotage;
 
 use crate::files::artifacts::Artifacts;
@@ -33,7 +33,7 @@ impl ExpectedDetection {
     }
 
     /// Marks a run as vacuous if every run must detect its planted bug and this run did not.
-    pub(crate) fn judge_run(self, record: &mut RunRecord) {
+    pub(crate) fn judge_run(self, record: &mut RunResult) {
         let has_missed_bug = !detected_bug(record) && record.verdict() != Verdict::Incomplete;
         if self == Self::EveryRun && has_missed_bug {
             let bug = record.sabotage.as_deref().unwrap_or("that the scenario names");
@@ -43,9 +43,9 @@ impl ExpectedDetection {
 
     /// Marks the last run as vacuous if at least one run had to detect the bug and none did. Returns whether the record
     /// changed.
-    pub(crate) fn judge_all(self, records: &mut [RunRecord]) -> bool {
+    pub(crate) fn judge_all(self, records: &mut [RunResult]) -> bool {
         let Self::AnyRun(bug) = self else { return false };
-        let is_incomplete = |record: &RunRecord| record.verdict() == Verdict::Incomplete;
+        let is_incomplete = |record: &RunResult| record.verdict() == Verdict::Incomplete;
         if records.iter().any(|record| detected_bug(record) || is_incomplete(record)) {
             return false;
         }
@@ -57,7 +57,7 @@ impl ExpectedDetection {
 
     /// Calls [`Self::judge_all`], and rewrites the last run's files if its record changed. `last` is the folder name of
     /// that run's scenario.
-    pub(crate) fn judge_all_and_save(self, records: &mut [RunRecord], last: &str, artifacts: &Artifacts) {
+    pub(crate) fn judge_all_and_save(self, records: &mut [RunResult], last: &str, artifacts: &Artifacts) {
         if self.judge_all(records)
             && let Some(record) = records.last()
         {
@@ -67,7 +67,7 @@ impl ExpectedDetection {
 
     /// Returns the sweep's verdict, given the `worst` verdict of its runs. If every run must detect a bug, violations
     /// are expected, and a single miss makes the sweep vacuous.
-    pub(crate) fn verdict(self, worst: Verdict, records: &[RunRecord]) -> Verdict {
+    pub(crate) fn verdict(self, worst: Verdict, records: &[RunResult]) -> Verdict {
         let missed = || records.iter().any(|record| !detected_bug(record));
         match worst {
             Verdict::Violated if self == Self::EveryRun && missed() => Verdict::Vacuous,
@@ -78,7 +78,7 @@ impl ExpectedDetection {
 
 /// Returns whether a run detected its planted bug, through an invariant violation, a failed assertion or
 /// nondeterminism.
-pub(crate) fn detected_bug(record: &RunRecord) -> bool {
+pub(crate) fn detected_bug(record: &RunResult) -> bool {
     record.violated().any(|result| !is_finding(&result.name))
         || matches!(record.verdict(), Verdict::Internal | Verdict::NotDeterministic)
 }

@@ -2,19 +2,20 @@
 
 use std::fmt::Display;
 
-use ferret_bridge::internal::{Reuse, mark_unreplayable};
-use ferret_engine::{RunOptions, progress::Progress, replay_command_with};
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, RunOptions, progress::Progress, replay_command_with};
 use ferret_events::{Event, History};
 use ferret_record::Reason;
 use ferret_reports::Verdict;
-use ferret_search::{hunt, internal::Run};
+use ferret_search::{Run, hunt};
+use ferret_virtual_time::{Reuse, mark_unreplayable};
 
 use crate::{
     memory::runs::is_out_of_memory,
     runner::{
         interrupt::Interrupt,
         run_thread::{Timed, simulate_and_time},
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
     },
 };
 
@@ -22,7 +23,7 @@ use crate::{
 const EVENTS_BEFORE: usize = 5;
 
 /// Runs a scenario with a planted bug, or as a control. Runs it twice if the bug shows only as nondeterminism.
-pub(crate) fn simulate_with_bug<S: Simulate>(simulate: &S, mut request: RunRequest<'_>, interrupt: &Interrupt) -> Run {
+pub(crate) fn simulate_with_bug(simulate: &dyn Simulate, mut request: RunRequest<'_>, interrupt: &Interrupt) -> Run {
     let twice = request.options.sabotage.is_some_and(hunt::needs_two_runs);
     request.options.record_trace = twice;
     let run = |request| simulate_and_time(simulate, request, interrupt, &Progress::default());
@@ -34,7 +35,7 @@ pub(crate) fn simulate_with_bug<S: Simulate>(simulate: &S, mut request: RunReque
         if is_out_of_memory(&second.simulated.record) {
             first.record.add_problem(Reason::OutOfMemory);
         } else if !interrupt.asked() {
-            compare::<S>(request, &mut first, &second.simulated);
+            compare(request, &mut first, &second.simulated);
         }
     }
     Run { record: first.record, cpu }
@@ -52,13 +53,13 @@ pub(crate) enum Verify {
 }
 
 /// Simulates a run, and repeats it as `verify` says.
-pub(crate) fn simulate_and_verify<S: Simulate>(
-    simulate: &S,
+pub(crate) fn simulate_and_verify(
+    simulate: &dyn Simulate,
     request: RunRequest<'_>,
     verify: Verify,
     interrupt: &Interrupt,
     progress: &Progress,
-) -> Simulated<S::Event> {
+) -> FinishedRun<Option<Observations>> {
     let options = RunOptions { record_trace: verify != Verify::Failures, ..request.options };
     let run = |request| simulate_and_time(simulate, request, interrupt, progress).simulated;
     let mut first = run(request.with_options(options));
@@ -83,7 +84,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
         return first;
     }
     if verify == Verify::Strictly || first.observations.is_none() {
-        compare::<S>(request, &mut first, &second);
+        compare(request, &mut first, &second);
     }
     if let Some(observations) = first.observations.as_mut().filter(|it| it.application.replayable != Some(false)) {
         observations.application.replayable = Some(true);
@@ -109,13 +110,13 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
 }
 
 /// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.
-pub(crate) fn compare<S: Simulate>(
+pub(crate) fn compare(
     request: RunRequest<'_>,
-    first: &mut Simulated<S::Event>,
-    second: &Simulated<S::Event>,
+    first: &mut FinishedRun<Option<Observations>>,
+    second: &FinishedRun<Option<Observations>>,
 ) {
     let machines = &first.machines;
-    let traces = difference(&first.trace, &second.trace, |event| S::describe(event, machines));
+    let traces = difference(&first.trace, &second.trace, |event| event.describe(machines));
     let histories = || history_difference(&first.history, &second.history);
     let reason = match traces {
         Some(trace) => {

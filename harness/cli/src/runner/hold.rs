@@ -3,14 +3,14 @@
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
-use ferret_bridge::internal::{NodeSurvey, SupportError, SurveyError};
-use ferret_engine::progress::Progress;
-use ferret_model::{Scenario, failures::Questions};
-use ferret_run::Bare;
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, progress::Progress};
+use ferret_scenario::{Scenario, failures::Questions};
+use ferret_virtual_time::{NodeSurvey, SupportError, SurveyError};
 
 use crate::{
     error::argument::ArgumentError,
-    runner::simulate::{RunRequest, Simulate, Simulated},
+    runner::simulate::{RunRequest, Simulate},
 };
 
 /// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
@@ -39,20 +39,23 @@ impl HoldArg {
     }
 
     /// Wraps `simulate` so that every run uses this event limit.
-    pub(crate) fn apply_to<S>(self, simulate: &S) -> WithEventLimit<'_, S> {
+    pub(crate) fn apply_to(self, simulate: &dyn Simulate) -> WithEventLimit<'_> {
         WithEventLimit { simulate, hold: self.events() }
     }
 }
 
-pub(crate) struct WithEventLimit<'a, S> {
-    simulate: &'a S,
+pub(crate) struct WithEventLimit<'a> {
+    simulate: &'a dyn Simulate,
     hold: Option<usize>,
 }
 
-impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
-    type Event = S::Event;
-
-    fn simulate(&self, mut request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<S::Event> {
+impl Simulate for WithEventLimit<'_> {
+    fn simulate(
+        &self,
+        mut request: RunRequest<'_>,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> FinishedRun<Option<Observations>> {
         request.options.hold = self.hold;
         self.simulate.simulate(request, stop, progress)
     }
@@ -69,19 +72,11 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
         self.simulate.survey(nodes, questions, stop)
     }
 
-    fn effort(&self) -> ferret_bridge::internal::Effort {
+    fn effort(&self) -> ferret_virtual_time::Effort {
         self.simulate.effort()
     }
 
     fn take_notes(&self) -> Vec<String> {
         self.simulate.take_notes()
-    }
-
-    fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {
-        self.simulate.bare(scenario, simulated)
-    }
-
-    fn describe(event: &S::Event, machines: &[String]) -> String {
-        S::describe(event, machines)
     }
 }

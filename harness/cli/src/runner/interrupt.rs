@@ -25,7 +25,7 @@ impl Interrupt {
     ///
     /// # Errors
     /// Fails if the thread or a signal handler cannot be created.
-    pub fn listen() -> io::Result<Self> {
+    pub(crate) fn listen() -> io::Result<Self> {
         let interrupt = Self::default();
         let asked = interrupt.asked.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
@@ -57,12 +57,12 @@ impl Interrupt {
         self.asked.store(true, Ordering::SeqCst);
     }
 
-    pub fn asked(&self) -> bool {
+    pub(crate) fn asked(&self) -> bool {
         self.asked.load(Ordering::SeqCst)
     }
 
     /// Returns the stop flag that running simulations poll.
-    pub fn flag(&self) -> &AtomicBool {
+    pub(crate) fn flag(&self) -> &AtomicBool {
         &self.asked
     }
 }

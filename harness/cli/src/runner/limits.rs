@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_model::Threshold;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{Stopped, Verdict};
-use ferret_search::internal::crosses_threshold;
+use ferret_scenario::Threshold;
+use ferret_search::crosses_threshold;
 
 /// The limits that stop a sweep early. Runs in progress still finish, unless a `Cutoff` interrupts them.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Limits {
     }
 
     /// Returns whether `run` counts towards the failure limit.
-    pub(crate) fn is_failure(&self, run: &RunRecord) -> bool {
+    pub(crate) fn is_failure(&self, run: &RunResult) -> bool {
         run.verdict() != Verdict::Pass || self.thresholds.iter().any(|threshold| crosses_threshold(threshold, run))
     }
 

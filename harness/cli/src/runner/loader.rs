@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use ferret_app::internal::{Observations, Secrets, mask_packets};
-use ferret_engine::RunOptions;
+use ferret_app::{Observations, Secrets, mask_packets};
+use ferret_engine::{FinishedRun, RunOptions};
 use ferret_events::History;
-use ferret_model::{ClientKind, Scenario};
-use ferret_record::RunRecord;
-use ferret_reports::internal::NodeLine;
+use ferret_record::RunResult;
+use ferret_reports::NodeLine;
+use ferret_scenario::{ClientKind, Scenario};
 use ferret_sim::Packet;
 use warren::platform::Sabotage;
 
@@ -24,7 +24,7 @@ use crate::{
         broker::{self, BrokerOption},
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
         simulation,
     },
     terminal::{
@@ -33,15 +33,15 @@ use crate::{
     },
 };
 
-pub(crate) struct Loader<'a, S> {
-    pub(crate) simulate: &'a S,
+pub(crate) struct Loader<'a> {
+    pub(crate) simulate: &'a dyn Simulate,
     pub(crate) interrupt: &'a Interrupt,
     /// Whether the packets are needed. They are never stored.
     pub(crate) packets: bool,
 }
 
 pub(crate) struct LoadedRun {
-    pub(crate) record: RunRecord,
+    pub(crate) record: RunResult,
     pub(crate) observations: Option<Observations>,
     pub(crate) history: History,
     pub(crate) packets: Vec<Packet>,
@@ -52,7 +52,7 @@ pub(crate) struct LoadedRun {
 
 impl LoadedRun {
     /// Creates a run without observations or packets.
-    pub(crate) fn new(record: RunRecord, history: History) -> Self {
+    pub(crate) fn new(record: RunResult, history: History) -> Self {
         Self { record, observations: None, history, packets: Vec::new(), machines: Vec::new(), node_logs: Vec::new() }
     }
 }
@@ -70,7 +70,7 @@ pub(crate) enum RepeatError {
     OtherTrace { new: String, old: String },
 }
 
-impl<S: Simulate> Loader<'_, S> {
+impl Loader<'_> {
     /// Simulates a scenario file, or loads the only or the worst run of a folder. `read` reads a stored history.
     pub(crate) fn load(
         &self,
@@ -124,7 +124,7 @@ impl<S: Simulate> Loader<'_, S> {
 
     fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, CommandError> {
         let options = RunOptions { packets: self.packets, ..options };
-        let Simulated { record, history, mut packets, machines, observations, log, .. } = simulate_on_new_thread(
+        let FinishedRun { record, history, mut packets, machines, observations, log, .. } = simulate_on_new_thread(
             self.simulate,
             RunRequest::new(scenario, seed).with_options(options),
             self.interrupt,
@@ -144,7 +144,7 @@ impl<S: Simulate> Loader<'_, S> {
         Ok(LoadedRun { record, observations, history, packets, machines, node_logs })
     }
 
-    fn repeat(&self, record: RunRecord) -> Result<LoadedRun, CommandError> {
+    fn repeat(&self, record: RunResult) -> Result<LoadedRun, CommandError> {
         let mismatch = |error| CommandError::NotRepeated { error, replay: record.replay.clone() };
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
             .map_err(|_| mismatch(RepeatError::InvalidScenario))?;
@@ -175,7 +175,7 @@ impl<S: Simulate> Loader<'_, S> {
 
 /// Returns whether the run can be repeated without starting a command. A record may come from another machine, and
 /// reading it must not run its programs.
-fn is_self_contained(record: &RunRecord) -> bool {
+fn is_self_contained(record: &RunResult) -> bool {
     let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text);
     record.broker.is_none() && scenario.is_ok_and(|scenario| !starts_programs(&scenario))
 }

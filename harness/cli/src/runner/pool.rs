@@ -9,10 +9,10 @@ use ferret_engine::{
     RunOptions,
     progress::{Progress, monitor::Stage},
 };
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::{Reason, RunResult};
 use ferret_reports::{Stopped, Verdict};
-use ferret_search::internal::slim;
+use ferret_scenario::Scenario;
+use ferret_search::slim;
 use warren::platform::Sabotage;
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
         node_logs,
     },
     runner::{
-        cutoff::{Cutoff, mark_interrupted},
+        cutoff::{Cutoff, mark_stopped},
         detection::ExpectedDetection,
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
@@ -55,8 +55,8 @@ pub(crate) struct Job<'a> {
 }
 
 /// The settings shared by all jobs of a sweep.
-pub(crate) struct Pool<'a, S> {
-    pub(crate) simulate: &'a S,
+pub(crate) struct Pool<'a> {
+    pub(crate) simulate: &'a dyn Simulate,
     pub(crate) request: RunOptions,
     /// Whether to check the `sometimes` conditions over the seeds of each scenario.
     pub(crate) sometimes: bool,
@@ -95,15 +95,15 @@ pub(crate) struct Running {
 pub(crate) struct Finished<'a> {
     /// The job of each record.
     pub(crate) jobs: Vec<&'a Job<'a>>,
-    pub(crate) records: Vec<RunRecord>,
+    pub(crate) records: Vec<RunResult>,
 }
 
 struct JobResult {
-    record: RunRecord,
+    record: RunResult,
     slowness: Option<Slowness>,
 }
 
-impl<S: Simulate> Pool<'_, S> {
+impl Pool<'_> {
     /// Runs the jobs and returns their records.
     ///
     /// Calls `report` for each job, in job order, with all runs so far. Unless an application is running, calls `tick`
@@ -191,7 +191,7 @@ impl<S: Simulate> Pool<'_, S> {
         let mut changed = false;
         if self.sometimes && jobs[last].last {
             let same = jobs.iter().zip(records.iter_mut()).filter(|(job, _)| job.group == jobs[last].group);
-            let mut seeds: Vec<&mut RunRecord> = same.map(|(_, record)| record).collect();
+            let mut seeds: Vec<&mut RunResult> = same.map(|(_, record)| record).collect();
             changed = sometimes::judge(&mut seeds);
         }
         if self.is_complete_sweep && records.len() == planned {
@@ -215,7 +215,7 @@ impl<S: Simulate> Pool<'_, S> {
 
         if stop.asked() && !self.interrupt.asked() {
             let _ = self.limits.stop_reason.set(Stopped::Budget);
-            mark_interrupted(&mut first.record);
+            mark_stopped(&mut first.record, Reason::Stopped);
             if self.is_open && first.record.verdict() == Verdict::Incomplete {
                 return None;
             }

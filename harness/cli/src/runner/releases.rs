@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use ferret_bridge::internal::{ClusterError, ProgramCluster, Release, Reuse, Sharing};
-use ferret_model::{Scenario, SimulatedBroker};
-use ferret_programs::{Features, Program, Setup, Store, Transcript};
-use ferret_reports::internal::ReleaseComparison;
-use ferret_search::internal::{Releases, Side};
+use ferret_reports::ReleaseComparison;
+use ferret_run::programs::{Features, Program, Setup, Store, Transcript};
+use ferret_scenario::{Scenario, SimulatedBroker};
+use ferret_search::{Releases, Side};
+use ferret_virtual_time::{ClusterError, ProgramCluster, Release, Reuse, Sharing};
 
 use crate::{
     error::{CommandError, usage::UsageError},
@@ -47,7 +47,7 @@ pub(crate) struct Clusters<'scope, 'env> {
 
 impl ComparedReleases {
     /// Finds both releases. A relative path in `older` refers to `folder`.
-    pub(crate) fn find(older: &str, folder: &Path, simulate: &impl Simulate) -> Result<Self, Refusal> {
+    pub(crate) fn find(older: &str, folder: &Path, simulate: &dyn Simulate) -> Result<Self, Refusal> {
         let version = |release: &Release| {
             let scenario = release.scenario(Setup::OneNode, Store::Default);
             let version = simulate.installed_rabbitmq(&scenario)?;

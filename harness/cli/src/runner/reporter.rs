@@ -4,26 +4,18 @@ use std::{
     cell::RefCell,
     collections::BTreeSet,
     fmt::Write as _,
-    io,
-    io::Write,
+    io::{self, Write},
     time::{Duration, Instant},
 };
 
-use ferret_model::Sometimes;
-use ferret_record::RunRecord;
-use ferret_reports::{
-    Verdict,
-    internal::{account_summary, lock_overlaps, summarize_stacks},
-};
-
-use ferret_record::DataLine;
-use warren_collections::CollectTree;
+use ferret_record::{DataLine, RunResult};
+use ferret_reports::{Verdict, account_summary, lock_overlaps, summarize_stacks};
+use ferret_scenario::Sometimes;
 
 use crate::{
     files::artifacts::read_observations,
     runner::{
         pool::{Finished, Job, Pool, Running},
-        simulate::Simulate,
         ticker::{Ticker, now},
     },
     terminal::{
@@ -48,8 +40,8 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// Runs the jobs, and prints one line per run followed by each scenario's metrics and invariants. Progress goes to
 /// standard error.
-pub(crate) fn run_with_text_output<'a, S: Simulate>(
-    pool: &Pool<'_, S>,
+pub(crate) fn run_with_text_output<'a>(
+    pool: &Pool<'_>,
     jobs: &'a [Job<'a>],
     streams: &mut Streams<'_>,
 ) -> io::Result<Finished<'a>> {
@@ -104,8 +96,8 @@ pub(crate) fn run_with_text_output<'a, S: Simulate>(
     screen.borrow_mut().clear(streams.err)?;
 
     // Also summarise scenarios that were only partly run when the sweep stopped.
-    let begun: BTreeSet<usize> = finished.jobs.iter().map(|job| job.group).collect_set();
-    let whole: BTreeSet<usize> = finished.jobs.iter().filter(|job| job.last).map(|job| job.group).collect_set();
+    let begun: BTreeSet<usize> = finished.jobs.iter().map(|job| job.group).collect();
+    let whole: BTreeSet<usize> = finished.jobs.iter().filter(|job| job.last).map(|job| job.group).collect();
     for group in begun.difference(&whole) {
         write!(streams.out, "{}", block(&finished, *group))?;
     }
@@ -115,7 +107,7 @@ pub(crate) fn run_with_text_output<'a, S: Simulate>(
 }
 
 /// Formats a run's failure. An application has also stored its stacks and the fates of its messages in its folder.
-fn run_details(job: &Job<'_>, record: &RunRecord, is_only_run: bool, verbose: bool, style: Style) -> String {
+fn run_details(job: &Job<'_>, record: &RunResult, is_only_run: bool, verbose: bool, style: Style) -> String {
     let observations = job.scenario.has_processes().then(|| read_observations(&job.folder)).flatten();
     let Some(observations) = observations else { return failure(record, "", verbose, style) };
 
@@ -137,7 +129,7 @@ fn scenario_block(
     style: Style,
 ) -> String {
     let all = jobs.iter().zip(records);
-    let records: Vec<&RunRecord> = all.filter(|(job, _)| job.group == group).map(|(_, record)| record).collect();
+    let records: Vec<&RunResult> = all.filter(|(job, _)| job.group == group).map(|(_, record)| record).collect();
     let mut text = String::new();
     if named && let Some(first) = records.first() {
         let passed = records.iter().filter(|record| record.verdict() == Verdict::Pass).count();
@@ -218,7 +210,7 @@ impl Tally {
         Self { planned, began, failed: 0, virtual_seconds: 0.0, reached: BTreeSet::new(), required: BTreeSet::new() }
     }
 
-    fn add(&mut self, record: &RunRecord) {
+    fn add(&mut self, record: &RunResult) {
         self.failed += usize::from(record.verdict() != Verdict::Pass);
         self.virtual_seconds += record.virtual_seconds;
         for result in record.sometimes.iter().filter(|result| is_builtin(&result.name)) {
@@ -261,8 +253,8 @@ fn elapsed_since(since: Instant) -> Duration {
 }
 
 /// Runs the jobs and prints one JSON object per run.
-pub(crate) fn run_with_json_output<'a, S: Simulate>(
-    pool: &Pool<'_, S>,
+pub(crate) fn run_with_json_output<'a>(
+    pool: &Pool<'_>,
     jobs: &'a [Job<'a>],
     streams: &mut Streams<'_>,
 ) -> io::Result<Finished<'a>> {

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
-use ferret_engine::progress::Progress;
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, progress::Progress};
 use ferret_events::History;
-use ferret_model::Scenario;
-use ferret_record::{Reason, RunRecord};
+use ferret_record::{Reason, RunResult};
+use ferret_scenario::Scenario;
 use ferret_search::thread_cpu;
 use ferret_sim::SimError;
 
@@ -19,7 +20,7 @@ use crate::{
     memory::runs::{Stop, UPDATE_INTERVAL, run_within_memory},
     runner::{
         interrupt::Interrupt,
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
     },
 };
 
@@ -27,17 +28,17 @@ use crate::{
 const STACK_BYTES: usize = 32 * 1024 * 1024;
 
 /// Runs one simulation on a new thread.
-pub(crate) fn simulate_on_new_thread<S: Simulate>(
-    simulate: &S,
+pub(crate) fn simulate_on_new_thread(
+    simulate: &dyn Simulate,
     request: RunRequest<'_>,
     interrupt: &Interrupt,
-) -> Simulated<S::Event> {
+) -> FinishedRun<Option<Observations>> {
     simulate_and_time(simulate, request, interrupt, &Progress::default()).simulated
 }
 
 /// Returns the scenario with the steps that its swarm draws for `seed`, and without the swarm.
-pub(crate) fn with_drawn_steps<S: Simulate>(
-    simulate: &S,
+pub(crate) fn with_drawn_steps(
+    simulate: &dyn Simulate,
     scenario: Scenario,
     seed: u64,
     interrupt: &Interrupt,
@@ -55,28 +56,23 @@ pub(crate) fn with_drawn_steps<S: Simulate>(
     Scenario { swarm: None, ..aimed.unwrap_or_else(|| scenario.drawn_by_swarm(seed)) }
 }
 
-pub(crate) struct Timed<E> {
-    pub(crate) simulated: Simulated<E>,
+pub(crate) struct Timed {
+    pub(crate) simulated: FinishedRun<Option<Observations>>,
     /// The CPU time of all the run's threads, or its wall time if the OS does not report CPU time.
     pub(crate) cpu: Duration,
 }
 
 /// Like [`simulate_on_new_thread`], but reports its progress and measures its cost.
-pub(crate) fn simulate_and_time<S: Simulate>(
-    simulate: &S,
+pub(crate) fn simulate_and_time(
+    simulate: &dyn Simulate,
     request: RunRequest<'_>,
     interrupt: &Interrupt,
     progress: &Progress,
-) -> Timed<S::Event> {
+) -> Timed {
     run_within_memory(interrupt, |stop| simulate_once(simulate, request, stop, progress))
 }
 
-fn simulate_once<S: Simulate>(
-    simulate: &S,
-    request: RunRequest<'_>,
-    stop: &Stop<'_>,
-    progress: &Progress,
-) -> Timed<S::Event> {
+fn simulate_once(simulate: &dyn Simulate, request: RunRequest<'_>, stop: &Stop<'_>, progress: &Progress) -> Timed {
     let result = thread::scope(|scope| {
         // Nothing is sent: the channel closes when the run returns or panics.
         let (running, ended) = mpsc::channel::<()>();
@@ -95,8 +91,9 @@ fn simulate_once<S: Simulate>(
         }
         thread.join().map_err(|panic| ThreadError::Panic(panic_message(&*panic)))
     });
-    let (simulated, spent) = result
-        .unwrap_or_else(|error| (Simulated::of(internal_error_record(request, &error), History::default()), None));
+    let (simulated, spent) = result.unwrap_or_else(|error| {
+        (FinishedRun::new(internal_error_record(request, &error), History::default(), None), None)
+    });
     let wall = Duration::try_from_secs_f64(simulated.record.wall_seconds).unwrap_or_default();
     Timed { simulated, cpu: spent.unwrap_or(wall) }
 }
@@ -115,10 +112,10 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Builds the record of a run that failed because of an error in the harness, or had no thread.
-fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRecord {
+fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunResult {
     let RunRequest { scenario, seed, options, .. } = request;
     let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
-    let mut record = RunRecord { trace_hash: "0".repeat(16), ..ferret_engine::blank_record(&scenario, seed, &options) };
+    let mut record = RunResult { trace_hash: "0".repeat(16), ..ferret_engine::blank_record(&scenario, seed, &options) };
     record.add_problem(match error {
         ThreadError::Spawn(SimError::OutOfMemory) => Reason::OutOfMemory,
         error => Reason::Internal { error: error.to_string() },

@@ -2,17 +2,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
 
-use ferret_app::internal::Judged;
-use ferret_bridge::internal::{Announcer, Effort, EffortMeter, NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
-use ferret_engine::{RunOutput, Support, progress::Progress};
-use ferret_model::{Scenario, failures::Questions};
-use ferret_run::{Bare, internal::ReleaseError};
-use ferret_sim::TraceEvent;
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, Support, progress::Progress};
+use ferret_run::ReleaseError;
+use ferret_scenario::{Scenario, failures::Questions};
+use ferret_virtual_time::{Announcer, Effort, EffortMeter, NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
 
-use crate::runner::simulate::{RunRequest, Simulate, Simulated};
-
-/// Simulates complete clusters. Most command-line tests use a scripted fake instead.
-pub struct Simulation;
+use crate::runner::simulate::{RunRequest, Simulate};
 
 /// Simulates the runs of one command. Those of an application share their start-up.
 pub struct Simulator {
@@ -34,7 +30,7 @@ impl Simulator {
         Self { shared: Some(Mutex::new(sharing)), effort: Arc::default() }
     }
 
-    pub fn without_snapshots() -> Self {
+    pub(crate) fn without_snapshots() -> Self {
         Self { shared: None, effort: Arc::default() }
     }
 
@@ -44,43 +40,36 @@ impl Simulator {
 }
 
 impl Simulate for Simulator {
-    type Event = TraceEvent;
-
-    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
+    fn simulate(
+        &self,
+        request: RunRequest<'_>,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> FinishedRun<Option<Observations>> {
         let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home, leaves_results, is_point } = request;
         let sharing =
             || self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse, leaves_results, ..it.clone() });
-        let (output, observations) = if scenario.has_processes() {
+        if scenario.has_processes() {
             let sharing = Sharing { effort: Arc::clone(&self.effort), is_point, ..sharing() };
-            let Judged { output, observations } = match stacks_at {
-                Some(point) => ferret_bridge::internal::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
-                None => ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress),
+            let run = match stacks_at {
+                Some(point) => ferret_virtual_time::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
+                None => ferret_virtual_time::run(scenario, seed, &options, &sharing, stop, progress),
             };
-            (output, Some(observations))
-        } else if scenario.uses_rabbitmq() {
-            (
-                ferret_bridge::internal::run_builtin(
-                    scenario,
-                    seed,
-                    &options,
-                    planted_home,
-                    &sharing(),
-                    stop,
-                    progress,
-                ),
-                None,
-            )
+            return run.map_observations(Some);
+        }
+
+        let run = if scenario.uses_rabbitmq() {
+            ferret_virtual_time::run_builtin(scenario, seed, &options, planted_home, &sharing(), stop, progress)
         } else {
-            (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
+            ferret_run::run(scenario, seed, &options, stop, progress)
         };
-        let RunOutput { record, trace, packets, machines, history, spool, log, cpu, work } = output;
-        Simulated { record, trace, packets, machines, history, spool, log, cpu, work, observations }
+        run.with_observations(None)
     }
 
     fn survey(&self, nodes: &Scenario, questions: &Questions, stop: &AtomicBool) -> Result<NodeSurvey, SurveyError> {
         let sharing =
             self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse: Reuse::Everything, ..it.clone() });
-        ferret_bridge::internal::survey(nodes, questions, &sharing, stop)
+        ferret_virtual_time::survey(nodes, questions, &sharing, stop)
     }
 
     fn effort(&self) -> Effort {
@@ -102,14 +91,6 @@ impl Simulate for Simulator {
         }
         notes
     }
-
-    fn bare(&self, scenario: &Scenario, simulated: Simulated<TraceEvent>) -> Option<Bare> {
-        ferret_run::internal::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
-    }
-
-    fn describe(event: &TraceEvent, machines: &[String]) -> String {
-        event.describe(machines)
-    }
 }
 
 /// Why this program, or this machine, cannot simulate a scenario.
@@ -126,7 +107,7 @@ pub(crate) enum CannotSimulate {
 }
 
 pub(crate) fn check_support(scenario: &Scenario) -> Result<(), CannotSimulate> {
-    ferret_run::internal::release_of(scenario)?;
+    ferret_run::release_of(scenario)?;
     for step in scenario.steps.iter().filter(|_| !scenario.uses_rabbitmq()) {
         if let Some(reason) = Support::simulated_warren().refusal(&step.needs()) {
             let path = scenario.path.clone();
@@ -134,7 +115,7 @@ pub(crate) fn check_support(scenario: &Scenario) -> Result<(), CannotSimulate> {
         }
     }
     if scenario.has_processes() || scenario.uses_rabbitmq() {
-        ferret_bridge::internal::check_support(scenario)?;
+        ferret_virtual_time::check_support(scenario)?;
     }
     Ok(())
 }

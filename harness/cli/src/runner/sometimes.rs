@@ -1,17 +1,17 @@
 //! Checks `sometimes` conditions, which must occur in at least one seed of a scenario, after its last seed finishes.
 
-use ferret_model::Sometimes;
-use ferret_record::{Reason, RunRecord};
+use ferret_record::{Reason, RunResult};
 use ferret_reports::{PlannedRun, Verdict};
+use ferret_scenario::Sometimes;
 
 use crate::files::artifacts::Artifacts;
 
 /// Checks the `sometimes` conditions of every scenario in a finished sweep, and rewrites changed records on disk.
 /// `records` is parallel to `plan`, and `folders` is indexed by scenario.
-pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders: &[String], artifacts: &Artifacts) {
+pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunResult], folders: &[String], artifacts: &Artifacts) {
     for (scenario, folder) in folders.iter().enumerate() {
         let same = plan.iter().zip(records.iter_mut()).filter(|(run, _)| run.scenario as usize == scenario);
-        let mut seeds: Vec<&mut RunRecord> = same.map(|(_, record)| record).collect();
+        let mut seeds: Vec<&mut RunResult> = same.map(|(_, record)| record).collect();
         if judge(&mut seeds)
             && let Some(last) = seeds.last()
         {
@@ -22,9 +22,9 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
 
 /// Marks the last run as vacuous if a required condition occurred in none of `seeds`, and returns whether it did so.
 /// Skips the check if any run ended prematurely.
-pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
+pub(crate) fn judge(seeds: &mut [&mut RunResult]) -> bool {
     let count = seeds.len();
-    let ended_early = |record: &&mut RunRecord| {
+    let ended_early = |record: &&mut RunResult| {
         matches!(record.verdict(), Verdict::Incomplete | Verdict::Internal) || record.panicked()
     };
     if seeds.iter().any(ended_early) {

@@ -1,22 +1,22 @@
 //! Adds stacks to a failed run of an application. Each instant needs one replay, which ends there.
 
-use ferret_app::internal::{StackPoint, points_of_failure};
-use ferret_bridge::internal::no_stacks_at;
-use ferret_engine::RunOptions;
-use ferret_model::Scenario;
+use ferret_app::{Observations, StackPoint, points_of_failure};
+use ferret_engine::{FinishedRun, RunOptions};
 use ferret_reports::ProcessStacks;
+use ferret_scenario::Scenario;
+use ferret_virtual_time::no_stacks_at;
 
 use crate::runner::{
     interrupt::Interrupt,
     run_thread::simulate_on_new_thread,
-    simulate::{RunRequest, Simulate, Simulated},
+    simulate::{RunRequest, Simulate},
 };
 
 /// `simulated` is the result of `request`. A run that has not failed stays as it is, and costs nothing.
-pub(crate) fn add_stacks<S: Simulate>(
-    simulate: &S,
+pub(crate) fn add_stacks(
+    simulate: &dyn Simulate,
     request: RunRequest<'_>,
-    simulated: &mut Simulated<S::Event>,
+    simulated: &mut FinishedRun<Option<Observations>>,
     interrupt: &Interrupt,
 ) {
     let Some(observations) = simulated.observations.as_mut().filter(|it| !it.stack_points.is_empty()) else { return };

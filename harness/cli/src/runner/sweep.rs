@@ -3,19 +3,17 @@
 
 use std::{collections::BTreeSet, io};
 
-use ferret_app::internal::CodeVersion;
+use ferret_app::CodeVersion;
 use ferret_engine::RunOptions;
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{
     PlannedRun, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun, SweptScenario, Verdict,
     grouped,
 };
+use ferret_scenario::Scenario;
 use ferret_search::{
-    internal::results_hash,
-    plan,
-    plan::{Order, Seeds},
-    results,
+    plan::{self, Order, Seeds},
+    results, results_hash,
 };
 use warren::platform::Sabotage;
 
@@ -87,7 +85,7 @@ pub(crate) struct Sweep<'a> {
 /// The results of a sweep.
 pub(crate) struct SweepResult {
     /// The run records in plan order. Records of passing runs may lack their chart data.
-    pub(crate) records: Vec<RunRecord>,
+    pub(crate) records: Vec<RunResult>,
     pub(crate) record: SweepRecord,
     /// The number of planned runs. For an open seed range, the number of finished runs.
     pub(crate) planned: usize,
@@ -113,9 +111,9 @@ impl Sweep<'_> {
     ///
     /// # Errors
     /// Returns the first error from printing. File errors are recorded in `artifacts` instead.
-    pub(crate) fn run<S: Simulate>(
+    pub(crate) fn run(
         &self,
-        simulate: &S,
+        simulate: &dyn Simulate,
         interrupt: &Interrupt,
         artifacts: &Artifacts,
         format: MessageFormat,
@@ -215,7 +213,7 @@ impl Sweep<'_> {
     /// open seed range. Prints any changed verdicts, because the runs have already been reported.
     fn judge_after_early_stop(
         &self,
-        records: &mut [RunRecord],
+        records: &mut [RunResult],
         planned: &[PlannedRun],
         folders: &[String],
         artifacts: &Artifacts,
@@ -263,7 +261,7 @@ impl Sweep<'_> {
     /// Builds the content of `sweep.json`. `records` corresponds to a prefix of `planned`.
     pub(crate) fn record(
         &self,
-        records: &[RunRecord],
+        records: &[RunResult],
         planned: &[PlannedRun],
         folders: &[String],
         stopped: Option<Stopped>,
@@ -335,8 +333,8 @@ pub(crate) fn scenario_entry(scenario: &Scenario) -> SweptScenario {
 }
 
 /// Builds the run entries of `sweep.json`. `records` corresponds to a prefix of `planned`.
-pub(crate) fn run_entries(records: &[RunRecord], planned: &[PlannedRun], folders: &[String]) -> Vec<SweptRun> {
-    let run = |(record, run): (&RunRecord, &PlannedRun)| SweptRun {
+pub(crate) fn run_entries(records: &[RunResult], planned: &[PlannedRun], folders: &[String]) -> Vec<SweptRun> {
+    let run = |(record, run): (&RunResult, &PlannedRun)| SweptRun {
         scenario: run.scenario,
         seed: run.seed,
         folder: run_folder(&folders[run.scenario as usize], run.seed),
@@ -347,7 +345,7 @@ pub(crate) fn run_entries(records: &[RunRecord], planned: &[PlannedRun], folders
 }
 
 /// Computes the verdict of a sweep, as described at [`SweepResult::verdict`].
-pub(crate) fn verdict(records: &[RunRecord], planned: usize, stopped: Option<Stopped>, open: bool) -> Verdict {
+pub(crate) fn verdict(records: &[RunResult], planned: usize, stopped: Option<Stopped>, open: bool) -> Verdict {
     // The budget is the normal end of an open seed range, provided that at least one run finished.
     let spent = open && stopped == Some(Stopped::Budget) && !records.is_empty();
     let intended_stop = stopped == Some(Stopped::Failures) || spent;
@@ -408,7 +406,7 @@ mod tests {
         }
     }
 
-    fn passed() -> RunRecord {
+    fn passed() -> RunResult {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                     queues = [{ name = \"q\" }]\npublishers = [{ name = \"pub\", queue = \"q\", rate = 1 }]\n";
         let scenario = Scenario::parse("a.toml", text).expect("the scenario is valid");

@@ -6,10 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
 use ferret_search::{
-    internal::{Reproduction, Trials, goals_of, shrink_hints},
+    Reproduction, Trials, goals_of,
     shrink::{Goal, Size},
+    shrink_hints,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,8 +29,8 @@ use crate::{
 const TICK: Duration = Duration::from_millis(50);
 
 /// Runs the shrinker's candidate scenarios on worker threads.
-pub(crate) struct TrialRunner<'a, 'b, S> {
-    pub(crate) simulate: &'a S,
+pub(crate) struct TrialRunner<'a, 'b> {
+    pub(crate) simulate: &'a dyn Simulate,
     pub(crate) interrupt: &'a Interrupt,
     pub(crate) streams: &'a mut Streams<'b>,
     pub(crate) goal: Goal,
@@ -46,9 +47,9 @@ pub(crate) struct TrialRunner<'a, 'b, S> {
     improvements: Vec<Scenario>,
 }
 
-impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
+impl<'a, 'b> TrialRunner<'a, 'b> {
     pub(crate) fn new(
-        simulate: &'a S,
+        simulate: &'a dyn Simulate,
         interrupt: &'a Interrupt,
         streams: &'a mut Streams<'b>,
         goal: Goal,
@@ -128,7 +129,7 @@ impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
     }
 }
 
-impl<S: Simulate> Trials for TrialRunner<'_, '_, S> {
+impl Trials for TrialRunner<'_, '_> {
     fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Reproduction> {
         // Round-trip each candidate through TOML, so that the run matches the reproducer file exactly.
         let fresh = proposals.into_iter().filter_map(|proposal| {
@@ -208,7 +209,7 @@ impl Drop for PanicSilencer {
 }
 
 /// Returns whether `scenario` still reproduces `goal` with its planted bug removed.
-fn fails_without_its_bug<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> bool {
+fn fails_without_its_bug(simulate: &dyn Simulate, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> bool {
     scenario.sabotage.is_some() && {
         let healthy = Scenario { sabotage: None, ..scenario.clone() };
         run_trial(simulate, &healthy, goal, stop).is_some()
@@ -216,7 +217,7 @@ fn fails_without_its_bug<S: Simulate>(simulate: &S, scenario: &Scenario, goal: G
 }
 
 /// Runs `scenario` once. Returns `None` if it does not reproduce `goal`.
-fn run_trial<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> Option<Reproduction> {
+fn run_trial(simulate: &dyn Simulate, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> Option<Reproduction> {
     let seed = scenario.run.seeds.from;
     let simulated = simulate_on_new_thread(simulate, RunRequest::new(scenario, seed), stop);
     // Discard an interrupted run: its history and trace are incomplete.

@@ -2,33 +2,25 @@
 
 use std::path::PathBuf;
 
-use ferret_app::internal::{Baseline, Observations, compare_runs};
-use ferret_bridge::internal::Effort;
-use ferret_engine::progress::Progress;
-use ferret_events::History;
-use ferret_flow::Flow;
-use ferret_live::{
-    App, Broker, LiveError, Runner,
-    internal::{LiveOutcome, LiveRun, supported_scenario},
-};
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
-use ferret_reports::internal::{NodeLine, summarize_stacks};
-use warren_collections::SharedSort;
+use ferret_analysis::flow::Flow;
+use ferret_app::{Baseline, Observations, compare_runs};
+use ferret_engine::{FinishedRun, progress::Progress};
+use ferret_live::{App, Broker, LiveError, LiveRun, Runner, supported_scenario};
+use ferret_record::{Reason, RunResult};
+use ferret_reports::summarize_stacks;
+use ferret_scenario::Scenario;
 
 use crate::{
     files::{
-        artifacts,
-        artifacts::{Artifacts, Keep, RunFiles},
+        artifacts::{self, Artifacts, Keep, RunFiles},
         node_logs,
     },
     runner::{
-        cutoff::{Cutoff, mark_interrupted},
+        cutoff::{Cutoff, mark_stopped},
         determinism::{Verify, simulate_and_verify},
-        interrupt::Interrupt,
         pool,
         run_thread::simulate_on_new_thread,
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
         stacks::add_stacks,
         workers::{Event, Queue, Workers},
     },
@@ -41,66 +33,10 @@ const WORKERS_MAX: usize = 512;
 /// A live run of an application mostly waits.
 const LIVE_RUNS_PER_CORE: usize = 3;
 
-/// A live or simulated run.
-pub(crate) struct FinishedRun {
-    pub(crate) record: RunRecord,
-    history: History,
-    pub(crate) observations: Option<Observations>,
-    node_logs: Vec<NodeLine>,
-}
-
-impl<E> From<Simulated<E>> for FinishedRun {
-    fn from(Simulated { record, history, observations, log, machines, .. }: Simulated<E>) -> Self {
-        let node_logs = node_logs::of_run(&record, &log, &machines);
-        Self { record, history, observations, node_logs }
-    }
-}
-
-/// [`Simulate`] without its type of events.
-pub(crate) trait TrialSimulator: Sync {
-    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun;
-
-    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun;
-
-    /// Adds the stacks to `run`, which is the result of `request`.
-    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun;
-
-    /// See [`Simulate::take_notes`].
-    fn notes(&self) -> Vec<String>;
-
-    /// See [`Simulate::effort`].
-    fn effort_so_far(&self) -> Effort;
-}
-
-impl<S: Simulate> TrialSimulator for S {
-    fn run_and_verify(&self, request: RunRequest<'_>, stop: &Interrupt, progress: &Progress) -> FinishedRun {
-        simulate_and_verify(self, request, Verify::Failures, stop, progress).into()
-    }
-
-    fn repeat(&self, request: RunRequest<'_>, stop: &Interrupt) -> FinishedRun {
-        simulate_on_new_thread(self, request, stop).into()
-    }
-
-    fn with_stacks(&self, request: RunRequest<'_>, run: FinishedRun, stop: &Interrupt) -> FinishedRun {
-        let FinishedRun { record, history, observations, node_logs } = run;
-        let mut simulated = Simulated { observations, ..Simulated::of(record, history) };
-        add_stacks(self, request, &mut simulated, stop);
-        FinishedRun { node_logs, ..simulated.into() }
-    }
-
-    fn notes(&self) -> Vec<String> {
-        self.take_notes()
-    }
-
-    fn effort_so_far(&self) -> Effort {
-        self.effort()
-    }
-}
-
 #[derive(Clone, Copy)]
 pub(crate) enum Backend<'a> {
     Live(&'a Broker),
-    Simulation(&'a dyn TrialSimulator),
+    Simulation(&'a dyn Simulate),
 }
 
 impl Backend<'_> {
@@ -145,7 +81,7 @@ pub(crate) struct Trials<'a> {
 }
 
 pub(crate) struct Outcome {
-    pub(crate) record: RunRecord,
+    pub(crate) record: RunResult,
     /// Present if the run had an application.
     pub(crate) observations: Option<Observations>,
 }
@@ -193,7 +129,7 @@ impl Trials<'_> {
             },
         )?;
 
-        results.shared_sort_by_key(|(index, _)| *index);
+        results.sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 
@@ -221,8 +157,8 @@ impl Trials<'_> {
     pub(crate) fn add_stacks(
         &self,
         trial: &Trial<'_, '_>,
-        record: &RunRecord,
-        kept: Option<FinishedRun>,
+        record: &RunResult,
+        kept: Option<FinishedRun<Option<Observations>>>,
     ) -> Option<Vec<String>> {
         let Backend::Simulation(simulator) = trial.backend else { return None };
         let Some(mut stored) = artifacts::read_observations(&trial.folder) else { return Some(Vec::new()) };
@@ -232,12 +168,14 @@ impl Trials<'_> {
 
         let stop = &self.cutoff.stop;
         let request = trial.request();
-        let run = kept.unwrap_or_else(|| simulator.repeat(request, stop));
+        let mut run = kept.unwrap_or_else(|| simulate_on_new_thread(simulator, request, stop));
         if run.record.trace_hash != record.trace_hash {
             return (!stop.asked()).then(|| vec!["no stack, because a replay differed".to_owned()]);
         }
 
-        let FinishedRun { history, observations, node_logs, .. } = simulator.with_stacks(request, run, stop);
+        add_stacks(simulator, request, &mut run, stop);
+        let FinishedRun { history, observations, log, machines, .. } = run;
+        let node_logs = node_logs::of_run(record, &log, &machines);
         stored.application.stacks = observations.unwrap_or_default().application.stacks;
         if stop.asked() && stored.application.stacks.is_empty() {
             return None;
@@ -255,10 +193,12 @@ impl Trials<'_> {
         trial: &Trial<'_, 'broker>,
         KeptRunner(kept): &mut KeptRunner<'broker>,
         progress: &Progress,
-    ) -> Result<FinishedRun, LiveError> {
+    ) -> Result<FinishedRun<Option<Observations>>, LiveError> {
         let stop = &self.cutoff.stop;
-        let FinishedRun { mut record, history, observations, node_logs } = match trial.backend {
-            Backend::Simulation(simulator) => simulator.run_and_verify(trial.request(), stop, progress),
+        let mut run = match trial.backend {
+            Backend::Simulation(simulator) => {
+                simulate_and_verify(simulator, trial.request(), Verify::Failures, stop, progress)
+            }
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
                 let (_, runner) = match kept {
@@ -278,32 +218,32 @@ impl Trials<'_> {
                 };
                 let outcome = runner.execute_and_clean_up(run);
                 self.artifacts.record_write(self.artifacts.output().take_back(&nodes));
-                let LiveOutcome { mut record, history, mut observations, .. } = outcome?;
-                if let Some(observations) = &mut observations {
+                let mut run = outcome?;
+                if let Some(observations) = &mut run.observations {
                     let baseline = trial.reference.map(|flow| Baseline { flow, data: None });
-                    compare_runs(&mut record, observations, &scenario, baseline);
+                    compare_runs(&mut run.record, observations, &scenario, baseline);
                 }
-                FinishedRun { record, history, observations, node_logs: Vec::new() }
+                run
             }
         };
 
         // Ctrl-C is a normal end of `ferret live`, which then reports what it has seen.
         if stop.asked() && (trial.exploration.is_some() || self.cutoff.time_left().is_some_and(|it| it.is_zero())) {
-            mark_interrupted(&mut record);
+            mark_stopped(&mut run.record, Reason::Stopped);
         }
         if let Some(name) = trial.exploration {
-            self.artifacts.code().add_run(name, observations.as_ref());
+            self.artifacts.code().add_run(name, run.observations.as_ref());
         }
 
-        record.replay.clone_from(&trial.command);
-        let run = RunFiles {
-            record: &record,
-            observations: observations.as_ref(),
-            history: &history,
+        run.record.replay.clone_from(&trial.command);
+        let files = RunFiles {
+            record: &run.record,
+            observations: run.observations.as_ref(),
+            history: &run.history,
             spool: None,
-            node_logs: &node_logs,
+            node_logs: &node_logs::of_run(&run.record, &run.log, &run.machines),
         };
-        self.artifacts.write_run(&trial.folder, run, self.keep);
-        Ok(FinishedRun { record, history, observations, node_logs })
+        self.artifacts.write_run(&trial.folder, files, self.keep);
+        Ok(run)
     }
 }

@@ -13,8 +13,6 @@ use std::{
     time::Duration,
 };
 
-use warren_collections::SharedSort;
-
 use crate::runner::ticker::Ticker;
 
 /// How often progress is shown.
@@ -73,7 +71,7 @@ impl Workers {
             }
         });
 
-        results.shared_sort_by_key(|(index, _)| *index);
+        results.sort_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
 

@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 
-use ferret_app::internal::Observations;
-use ferret_live::were;
-use ferret_record::{FindingName, InvariantResult, RunRecord};
+use ferret_app::{Observations, were};
+use ferret_record::{FindingName, InvariantResult, RunResult};
 use ferret_reports::{Fate, InvariantVerdict, MessageLedger, grouped, took};
-use ferret_text::visible::escape_line;
+use ferret_scenario::text::visible::escape_line;
 
 use crate::terminal::style::{Style, wrapped};
 
@@ -14,7 +13,7 @@ const STACK_LINES_MAX: usize = 8;
 
 /// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
 pub(crate) fn application_summary(
-    record: &RunRecord,
+    record: &RunResult,
     Observations { ledger, application, .. }: &Observations,
     verbose: bool,
     style: Style,

@@ -2,32 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use ferret_app::internal::ASSERTION_PREFIX;
-use ferret_model::Sometimes;
-use ferret_record::RunRecord;
+use ferret_app::ASSERTION_PREFIX;
+use ferret_record::{RunResult, counted};
 use ferret_reports::InvariantVerdict;
+use ferret_scenario::Sometimes;
 
-use crate::terminal::{
-    invalid::pluralize,
-    style::{Style, wrapped},
-};
+use crate::terminal::style::{Style, wrapped};
 
 /// Formats the lines of [`reached`] and the sentences of [`untested`].
-pub(crate) fn coverage(runs: &[&RunRecord], style: Style) -> String {
+pub(crate) fn coverage(runs: &[&RunResult], style: Style) -> String {
     let line = |note: String| style.warning(&wrapped("  not tested: ", &note, style.width)) + "\n";
     reached(runs, "  ", style) + &untested(runs).into_iter().map(line).collect::<String>()
 }
 
 /// Formats a line for each `sometimes` or `reachable` that some run has reached.
-pub(crate) fn reached(runs: &[&RunRecord], indent: &str, style: Style) -> String {
+pub(crate) fn reached(runs: &[&RunResult], indent: &str, style: Style) -> String {
     let lead = format!("{indent}reached: ");
-    let all = pluralize(runs.len() as u64, "run");
+    let all = counted(runs.len() as u64, "run");
     let reached = runs_by_condition(runs).into_iter().filter(|(_, count)| *count > 0);
     reached.map(|(name, count)| wrapped(&lead, &format!("{name} in {count} of {all}"), style.width) + "\n").collect()
 }
 
 /// Returns a sentence for each `sometimes`, `reachable` or `always` that is known, and that no run has reached.
-pub(crate) fn untested(runs: &[&RunRecord]) -> Vec<String> {
+pub(crate) fn untested(runs: &[&RunResult]) -> Vec<String> {
     // Only the result of an assertion that was not reached is vacuous. Its explanation names the assertion.
     let mut unreached = BTreeMap::<&str, Option<&str>>::new();
     for result in runs.iter().flat_map(|run| &run.invariants).filter(|it| it.name.starts_with(ASSERTION_PREFIX)) {
@@ -46,7 +43,7 @@ pub(crate) fn is_builtin(name: &str) -> bool {
 }
 
 /// Counts the runs that have reached each of the application's conditions.
-fn runs_by_condition<'a>(runs: &[&'a RunRecord]) -> BTreeMap<&'a str, usize> {
+fn runs_by_condition<'a>(runs: &[&'a RunResult]) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
     for result in runs.iter().flat_map(|run| &run.sometimes).filter(|result| !is_builtin(&result.name)) {
         *counts.entry(result.name.as_str()).or_default() += usize::from(result.count > 0);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_record::{DataGuess, DataLine};
-use ferret_text::{internal::toml_writer, visible::escape_line};
+use ferret_scenario::text::{toml_writer, visible::escape_line};
 
 /// Returns nothing if there are no lines. The comments are not wrapped, so that the block stays valid TOML.
 pub(crate) fn data_block(lines: &[DataLine]) -> String {

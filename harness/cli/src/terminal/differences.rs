@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use ferret_reports::internal::{DifferenceStanding, ReleaseComparison};
-use ferret_text::visible::escape_line;
+use ferret_reports::{DifferenceStanding, ReleaseComparison};
+use ferret_scenario::text::visible::escape_line;
 
 use super::style::Style;
 

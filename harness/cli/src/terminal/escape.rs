@@ -5,9 +5,12 @@
 //! output is unchanged, and human-readable output uses [`Printable::plain`]. [`Shown`] escapes paths for use in any
 //! text.
 
-use std::{io, io::Write, path::Path};
+use std::{
+    io::{self, Write},
+    path::Path,
+};
 
-use ferret_text::visible::{escape_char, escape_line};
+use ferret_scenario::text::visible::{escape_char, escape_line};
 
 /// The escape sequence that erases the progress line.
 pub(crate) const CLEAR_LINE: &str = "\r\x1b[K";

@@ -3,15 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::compat::parse_passage;
+use ferret_record::counted;
 use ferret_reports::{ExplorationRecord, ExplorationWarning, FailureCause};
-use ferret_text::visible::escape_line;
+use ferret_scenario::text::visible::escape_line;
 
 use crate::terminal::{
     application::stack_lines,
     data_lines::data_block,
     failure::escaped,
-    invalid::pluralize,
     matrix::matrix,
     style::{Style, wrapped},
 };
@@ -85,16 +84,16 @@ fn warning(warning: &ExplorationWarning, verbose: bool, style: Style) -> String 
     let mut text = style.warning(&paragraph("warning: ", &warning.sentence, style));
     match &warning.remedy {
         Some(remedy) if !verbose => text += &paragraph("   usual fix: ", remedy, style),
-        _ if warning.explanation.is_empty() => {}
+        _ if warning.explanation.prose.is_empty() => {}
         _ => {
-            let details = escaped(parse_passage(&warning.explanation), verbose);
+            let details = escaped(warning.explanation.clone(), verbose);
             text += &format!("{}\n", wrapped("     details: ", &details, style.width));
         }
     }
 
     if !warning.without_faults {
         if verbose {
-            text += &format!("     seen at: {}\n", pluralize(warning.points.len() as u64, "point"));
+            text += &format!("     seen at: {}\n", counted(warning.points.len() as u64, "point"));
         }
         text += &format!("   reproduce: {}\n", warning.reproduce);
     }
@@ -128,8 +127,10 @@ mod tests {
 
     #[test]
     fn a_pass_counts_the_gaps_that_do_not_fit() {
-        let mut record = ExplorationRecord::default();
-        record.untested = (1..=40).map(|number| format!("the connections of the process number {number}")).collect();
+        let record = ExplorationRecord {
+            untested: (1..=40).map(|number| format!("the connections of the process number {number}")).collect(),
+            ..ExplorationRecord::default()
+        };
 
         let text = exploration(&record, false, Style::PLAIN);
         let shown = text.matches("number").count();

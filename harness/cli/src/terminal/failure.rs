@@ -1,7 +1,7 @@
 //! Formats why a run has failed: the cause, the fix and the command that repeats it. The report has all details.
 
-use ferret_record::{InvariantResult, Passage, Reason, RunRecord, Verdict, WitnessEvent};
-use ferret_text::visible::escape_line;
+use ferret_record::{InvariantResult, Passage, Reason, RunResult, Verdict, WitnessEvent};
+use ferret_scenario::text::visible::escape_line;
 
 use crate::terminal::style::{Style, wrapped};
 
@@ -12,7 +12,7 @@ const OUTPUT_LINES_MAX: usize = 5;
 const EVIDENCE_LINES_MAX: usize = 12;
 
 /// Returns an empty string for a run that passes. `stacks` are lines about the user's code.
-pub(crate) fn failure(record: &RunRecord, stacks: &str, verbose: bool, style: Style) -> String {
+pub(crate) fn failure(record: &RunResult, stacks: &str, verbose: bool, style: Style) -> String {
     if record.verdict() == Verdict::Pass {
         return String::new();
     }
@@ -45,8 +45,8 @@ pub(crate) fn failure(record: &RunRecord, stacks: &str, verbose: bool, style: St
 }
 
 /// Repeats the first failure of a sweep, which later runs have moved off the screen.
-pub(crate) fn first_failure(records: &[RunRecord], style: Style) -> String {
-    let worst = records.iter().map(RunRecord::verdict).max().unwrap_or(Verdict::Pass);
+pub(crate) fn first_failure(records: &[RunResult], style: Style) -> String {
+    let worst = records.iter().map(RunResult::verdict).max().unwrap_or(Verdict::Pass);
     let is_on_screen = records.iter().rev().take(2).any(|record| record.verdict() == worst);
     match records.iter().find(|record| record.verdict() == worst) {
         Some(first) if !is_on_screen => {
@@ -61,7 +61,7 @@ pub(crate) fn first_failure(records: &[RunRecord], style: Style) -> String {
     }
 }
 
-fn describe(record: &RunRecord, reason: &Reason, with_evidence: bool) -> Passage {
+fn describe(record: &RunResult, reason: &Reason, with_evidence: bool) -> Passage {
     let result = reason.explained_result().and_then(|name| record.result(name));
     let heading = match (reason, result) {
         (Reason::Violated { .. }, Some(result)) => result.violation_heading(),

@@ -7,10 +7,12 @@ use std::{
     io::{self, IsTerminal},
 };
 
-use ferret_app::internal::set_image_loader;
-use ferret_images::{Progress, Step, Store};
+use ferret_app::{
+    images::{Progress, Step, Store},
+    set_image_loader,
+};
 use ferret_record::size;
-use ferret_text::visible::escape_line;
+use ferret_scenario::text::visible::escape_line;
 
 use crate::{Interrupt, Streams, Style};
 

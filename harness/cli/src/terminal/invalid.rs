@@ -5,11 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_model::{Problem, is_unrelated_file};
+use ferret_record::counted;
+use ferret_scenario::{Problem, is_unrelated_file, text::problem::PROBLEMS_MAX};
 use ferret_search::{gate, regressions};
-use ferret_text::problem::PROBLEMS_MAX;
 use serde_json::{Value, json};
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use crate::{
     error::CommandError,
@@ -60,7 +60,7 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
         for problem in problems.iter().take(shown) {
             writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;
         }
-        let mut mistakes = pluralize(problems.len() as u64, "mistake");
+        let mut mistakes = counted(problems.len() as u64, "mistake");
         if problems.len() >= PROBLEMS_MAX {
             mistakes = format!("at least {mistakes}");
         }
@@ -134,8 +134,4 @@ pub(crate) fn problem_messages(problems: &[Problem]) -> Vec<Value> {
     let to_json =
         |problem: &Problem| json!({ "line": problem.line(), "message": problem.message, "help": problem.help });
     problems.iter().map(to_json).collect()
-}
-
-pub(crate) fn pluralize(count: u64, noun: &str) -> String {
-    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }

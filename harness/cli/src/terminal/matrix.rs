@@ -2,11 +2,8 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use ferret_reports::{
-    ExplorationRecord,
-    internal::{Matrix, MatrixCell, PointOutcome, Row, Table},
-};
-use ferret_text::visible::escape_line;
+use ferret_reports::{ExplorationRecord, Matrix, MatrixCell, PointOutcome, Row, Table};
+use ferret_scenario::text::visible::escape_line;
 
 use crate::terminal::style::Style;
 
@@ -120,12 +117,12 @@ mod tests {
 
     #[test]
     fn the_heading_of_a_request_may_contain_a_colon() {
-        let mut request = RequestRow::default();
-        request.work = "worker in job: bill".to_owned();
-        request.label = "COMMIT to db".to_owned();
-        let mut row = RowDetails::default();
-        row.event = "worker in job: bill: COMMIT to db".to_owned();
-        row.request = Some(request);
+        let request = RequestRow { work: "worker in job: bill".to_owned(), label: "COMMIT to db".to_owned() };
+        let row = RowDetails {
+            event: "worker in job: bill: COMMIT to db".to_owned(),
+            request: Some(request),
+            ..RowDetails::default()
+        };
 
         let mut point = SkippedPoint::default();
         point.event.clone_from(&row.event);
@@ -153,21 +150,19 @@ mod tests {
             let event = "acks".to_owned();
             record.points.push(FailurePoint { event, fault: fault.into(), steps: vec![], verdict, folder: "".into() });
         }
-        let mut skipped = SkippedPoint::default();
-        skipped.event = "acks".to_owned();
-        skipped.fault = "cancel".to_owned();
+        let skipped = SkippedPoint { event: "acks".to_owned(), fault: "cancel".to_owned() };
         record.skipped_points.push(skipped);
-        let mut warning = ExplorationWarning::default();
-        warning.sentence = "If it is nacked, it stalls.".to_owned();
-        warning.points = vec![1];
+        let warning = ExplorationWarning {
+            sentence: "If it is nacked, it stalls.".to_owned(),
+            points: vec![1],
+            ..ExplorationWarning::default()
+        };
         record.warnings.push(warning);
 
         let text = matrix(&record, Style::PLAIN);
         let row = text.lines().find(|line| line.starts_with("acks")).unwrap();
         assert_eq!(row.split_whitespace().collect::<Vec<_>>(), ["acks", "ok", "warn", "?", "skip", "-", "part"]);
-        for explained in
-            ["ok", "warn", "?", "-", "part", "skip", "reset", "nack", "block", "stop", "kill node", "cancel"]
-        {
+        for explained in ["ok", "warn", "?", "-", "part", "skip", "nack", "block", "stop", "kill node", "cancel"] {
             assert!(text.contains(&format!("\n  {explained} ")), "the legend lacks {explained}: {text}");
         }
     }

@@ -2,14 +2,14 @@
 //! thresholds.
 
 use ferret_engine::{Measured, measured, unwatched_queue};
-use ferret_model::{Metric, Quantile};
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::ThresholdResult;
+use ferret_scenario::{Metric, Quantile};
 
 use crate::terminal::style::{Style, wrapped};
 
 /// Formats the worst value of each metric over `records`. Returns an empty string if nothing was measured.
-pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
+pub(crate) fn format_metrics(records: &[&RunResult], style: Style) -> String {
     let several = if records.len() > 1 { "at worst, " } else { "" };
     // An application has no schedule, so its latency counts from each publish.
     let has_schedule = worst(Metric::DueToConfirm(Quantile::P50), records).is_some();
@@ -46,7 +46,7 @@ pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
     text
 }
 
-fn worst(metric: Metric, records: &[&RunRecord]) -> Option<Measured> {
+fn worst(metric: Metric, records: &[&RunResult]) -> Option<Measured> {
     let values = records.iter().filter_map(|record| measured(metric, record));
     if metric == Metric::ThroughputMin {
         values.min_by_key(|measured| measured.amount)
@@ -57,7 +57,7 @@ fn worst(metric: Metric, records: &[&RunRecord]) -> Option<Measured> {
 
 /// Formats a threshold that all seeds met, with its worst value and its limit. Returns `None` if a seed crossed it,
 /// because that run has already reported the failure.
-fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> Option<String> {
+fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunResult]) -> Option<String> {
     let of_seeds = records.iter().flat_map(|record| &record.thresholds).filter(|one| one.name == threshold.name);
     if !of_seeds.clone().all(|one| one.held) {
         return None;
@@ -72,12 +72,12 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
 #[cfg(test)]
 mod tests {
     use ferret_engine::{RunOptions, blank_record};
-    use ferret_model::Scenario;
     use ferret_reports::Quantiles;
+    use ferret_scenario::Scenario;
 
     use super::*;
 
-    fn record(ms: u64) -> RunRecord {
+    fn record(ms: u64) -> RunResult {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                     queues = [{ name = \"q\" }]\npublishers = [{ name = \"p\", queue = \"q\", rate = 1 }]";
         let scenario = Scenario::parse("a.toml", text).expect("the scenario is valid");

@@ -6,16 +6,11 @@ use std::{
     fmt::Write,
 };
 
-use ferret_bridge::internal::REPLAYABLE;
-use ferret_check::{Invariant, internal::limit_without_internal_events};
-
-use ferret_record::{FindingName, InvariantResult, RunRecord, ScenarioWarning};
-use ferret_reports::{
-    InvariantVerdict, Verdict, grouped,
-    internal::{cannot_apply, remarks, simulated_brokers},
-};
-use ferret_text::visible;
-use warren_collections::CollectTree;
+use ferret_check::{Invariant, limit_without_internal_events};
+use ferret_record::{FindingName, InvariantResult, RunResult, ScenarioWarning};
+use ferret_reports::{InvariantVerdict, Verdict, cannot_apply, grouped, remarks, simulated_brokers};
+use ferret_scenario::text::visible;
+use ferret_virtual_time::REPLAYABLE;
 
 use crate::terminal::{
     assertions,
@@ -25,7 +20,7 @@ use crate::terminal::{
 
 /// Formats a run's result line: verdict, scenario, seed, trace hash, time and message count. A second line has any
 /// remarks that are not violations, such as overlapping lock holders.
-pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> String {
+pub(crate) fn run_line(record: &RunResult, name_width: usize, style: Style) -> String {
     let verdict = format!("{:<17}", verdict_name(record.verdict()));
     let verdict = match record.verdict() {
         Verdict::Pass => style.good(&verdict),
@@ -57,7 +52,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
 }
 
 /// Returns a line for each invariant that was not checked for some of the run's messages or stops.
-fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
+fn excuses(record: &RunResult) -> impl Iterator<Item = String> {
     let counting = [
         Invariant::NoConfirmedLoss,
         Invariant::DeadLetter,
@@ -82,11 +77,10 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
 
 /// Formats the worst verdict of each invariant over a scenario's seeds, grouped by verdict and followed by the
 /// warnings. Invariants that hold are only counted, unless `verbose` is set.
-pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) -> String {
+pub(crate) fn invariants(records: &[&RunResult], verbose: bool, style: Style) -> String {
     let mut worst: BTreeMap<&str, (u8, &InvariantResult, u64)> = BTreeMap::new();
     let mut order = Vec::new();
-    let warned: BTreeSet<&String> =
-        records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect_set();
+    let warned: BTreeSet<&String> = records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect();
     for result in records.iter().flat_map(|record| &record.invariants) {
         if result.verdict() == InvariantVerdict::Holds && warned.contains(&result.name) {
             continue;
@@ -139,8 +133,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         let _ = writeln!(text, "{}", if weight >= 4 { style.bad(&block) } else { block });
         if weight == NOT_RECOVERABLE {
             let excused = worst.values().filter(|(weight, ..)| *weight == NOT_RECOVERABLE);
-            let why: BTreeSet<String> =
-                excused.filter_map(|(_, result, _)| Some(result.evidence()?.prose)).collect_set();
+            let why: BTreeSet<String> = excused.filter_map(|(_, result, _)| Some(result.evidence()?.prose)).collect();
             for why in why {
                 let _ = writeln!(text, "{}", wrapped("    because       ", &why, style.width));
             }
@@ -154,14 +147,14 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
 }
 
 /// Names the invariants that hold only as far as the built-in clients can tell. `verbose` adds the limit of each.
-fn partly_checked(records: &[&RunRecord], verbose: bool, style: Style) -> String {
+fn partly_checked(records: &[&RunResult], verbose: bool, style: Style) -> String {
     let limits: BTreeMap<&str, &str> = records
         .iter()
         .filter(|record| record.broker.is_some() || record.simulated_rabbitmq().is_some())
         .flat_map(|record| &record.invariants)
         .filter(|result| result.verdict() == InvariantVerdict::Holds && result.explanation.is_some())
         .filter_map(|result| Some((&*result.name, limit_without_internal_events(Invariant::from_name(&result.name)?)?)))
-        .collect_map();
+        .collect();
     if limits.is_empty() {
         return String::new();
     }
@@ -184,7 +177,7 @@ pub(crate) enum Listing {
 }
 
 /// Formats each warning with its explanation, once per scenario.
-pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, listing: Listing, style: Style) -> String {
+pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunResult>, listing: Listing, style: Style) -> String {
     let mut text = String::new();
     for warning in ScenarioWarning::all(records) {
         let scenario =
@@ -201,9 +194,9 @@ pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, lis
 
 /// Names the warnings and notes of failed runs. Only a refused server, and the reason why a replay will differ, are
 /// shown in full.
-pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
+pub(crate) fn other_findings(records: &[&RunResult], style: Style) -> String {
     let results = records.iter().flat_map(|record| record.warnings().chain(record.notes()));
-    let in_full = [ferret_bridge::internal::OUTSIDE, REPLAYABLE];
+    let in_full = [ferret_virtual_time::OUTSIDE, REPLAYABLE];
     let (shown, others): (Vec<_>, Vec<_>) = results.partition(|result| in_full.contains(&result.name.as_str()));
 
     let mut text = String::new();
@@ -212,8 +205,7 @@ pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
         let _ = writeln!(text, "{}", style.warning(&wrapped("  warning: ", &lines, style.width)));
     }
 
-    let names: BTreeSet<String> =
-        others.iter().map(|result| format!("{} {}", result.word(), result.name)).collect_set();
+    let names: BTreeSet<String> = others.iter().map(|result| format!("{} {}", result.word(), result.name)).collect();
     if !names.is_empty() {
         let _ = writeln!(text, "{}", wrapped("  in the report: ", &Vec::from_iter(names).join(", "), style.width));
     }
@@ -221,7 +213,7 @@ pub(crate) fn other_findings(records: &[&RunRecord], style: Style) -> String {
 }
 
 /// Counts the findings that ask for no change. `verbose` describes the first of each.
-fn notes(records: &[&RunRecord], verbose: bool, style: Style) -> String {
+fn notes(records: &[&RunResult], verbose: bool, style: Style) -> String {
     let mut by_name: BTreeMap<&str, Vec<&InvariantResult>> = BTreeMap::new();
     for note in records.iter().flat_map(|record| record.notes()) {
         by_name.entry(&note.name).or_default().push(note);
@@ -242,7 +234,7 @@ fn notes(records: &[&RunRecord], verbose: bool, style: Style) -> String {
 }
 
 /// Formats how often each chaos point fired over all seeds. Returns an empty string if the runs have no chaos points.
-fn chaos(records: &[&RunRecord], style: Style) -> String {
+fn chaos(records: &[&RunResult], style: Style) -> String {
     let mut fired: BTreeMap<&str, u64> = BTreeMap::new();
     for point in records.iter().flat_map(|record| &record.chaos) {
         *fired.entry(&point.point).or_default() += point.fired;
@@ -274,7 +266,7 @@ fn severity_rank(result: &InvariantResult) -> u8 {
 
 /// Formats a sweep's final summary: the number of runs per verdict, the number run `twice`, and the simulation speed.
 /// For an open seed range, `planned` is the number of finished runs.
-pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style: Style) -> String {
+pub(crate) fn summary(records: &[RunResult], planned: usize, twice: usize, style: Style) -> String {
     let mut counts: BTreeMap<Verdict, usize> = BTreeMap::new();
     for record in records {
         *counts.entry(record.verdict()).or_default() += 1;
@@ -340,7 +332,7 @@ mod tests {
         let mut simulated = sample_record();
         simulated.messages.published = 100;
         simulated.messages.unknown = 27;
-        let live = RunRecord { broker: Some("Warren".to_owned()), ..simulated.clone() };
+        let live = RunResult { broker: Some("Warren".to_owned()), ..simulated.clone() };
         let records = [simulated, live];
         for record in &records {
             assert!(run_line(record, 0, Style::PLAIN).ends_with("100 messages, 27 with unknown outcome"));

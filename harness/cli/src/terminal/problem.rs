@@ -1,7 +1,7 @@
 //! Renders an error in an input file with its source line.
 
-use ferret_app::internal::mask_scenario_line;
-use ferret_model::Problem;
+use ferret_app::mask_scenario_line;
+use ferret_scenario::Problem;
 use miette::{GraphicalReportHandler, GraphicalTheme};
 
 use crate::terminal::style::Style;

@@ -2,11 +2,11 @@
 
 use std::iter;
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use serde_json::json;
 
 /// Builds the JSON summary of a run. `report` is the path of its HTML report.
-pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value {
+pub(crate) fn run_object(record: &RunResult, report: &str) -> serde_json::Value {
     let invariants: serde_json::Map<String, serde_json::Value> =
         record.invariants.iter().map(|result| (result.name.clone(), json!(result.verdict()))).collect();
     let mut faults = serde_json::Map::new();

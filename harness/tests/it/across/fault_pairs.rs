@@ -8,10 +8,10 @@ use std::{
     ops::Range,
 };
 
-use ferret_engine::RunOutput;
+use ferret_engine::FinishedRun;
 use ferret_events::{ChannelId, Event, EventKind, PublishOutcome};
-use ferret_model::faults::{Fault, Overlap};
 use ferret_record::FaultRecord;
+use ferret_scenario::faults::{Fault, Overlap};
 use warren_platform::{NodeId, Observation};
 
 use super::{all_faults, assert_no_problems, select};
@@ -26,7 +26,7 @@ const DURING: Range<u64> = 1200 * MS..3800 * MS;
 const TARGET: usize = 1;
 
 /// Returns whether the run shows the strong fault. A probe sets upper bounds, so further harm cannot fail it.
-type Probe = fn(&RunOutput) -> bool;
+type Probe = fn(&FinishedRun) -> bool;
 
 struct Case {
     key: &'static str,
@@ -130,7 +130,7 @@ impl Case {
 }
 
 /// Runs the steps. `restore` needs the backup, which is step 1.
-fn run_steps(steps: &str) -> RunOutput {
+fn run_steps(steps: &str) -> FinishedRun {
     let text = format!(
         "version = 1\nname = 'pair'\nrun = {{ duration = '4500ms', disk = {{ size = '64MiB' }} }}\n\
          cluster = {{ nodes = 3, spares = 1 }}\nqueues = [{{ name = 'q' }}]\n\
@@ -142,7 +142,7 @@ fn run_steps(steps: &str) -> RunOutput {
     run(&parse(&text), 1)
 }
 
-fn strong_record(run: &RunOutput) -> &FaultRecord {
+fn strong_record(run: &FinishedRun) -> &FaultRecord {
     run.record.faults.iter().find(|fault| fault.step == 2).expect("the strong fault is step 2")
 }
 
@@ -221,30 +221,30 @@ fn shortfalls(alone: &FaultRecord, together: &FaultRecord, adds_up: bool) -> Vec
     problems
 }
 
-fn target(run: &RunOutput) -> NodeId {
+fn target(run: &FinishedRun) -> NodeId {
     run.history.nodes[TARGET]
 }
 
-fn events_during(run: &RunOutput) -> impl Iterator<Item = &Event> {
+fn events_during(run: &FinishedRun) -> impl Iterator<Item = &Event> {
     run.history.events.iter().filter(|event| DURING.contains(&event.at.0))
 }
 
-fn is_cut_in(run: &RunOutput, period: Range<u64>) -> bool {
+fn is_cut_in(run: &FinishedRun, period: Range<u64>) -> bool {
     let samples = &run.history.samples;
     let to_n1 = samples.links.iter().filter(|link| (link.from, link.to) == (TARGET as u32, 0));
     to_n1.filter(|link| period.contains(&(link.sample * samples.every_ns))).all(|link| link.dropped >= link.sent)
 }
 
-fn is_cut(run: &RunOutput) -> bool {
+fn is_cut(run: &FinishedRun) -> bool {
     is_cut_in(run, DURING)
 }
 
-fn flaps(run: &RunOutput) -> bool {
+fn flaps(run: &FinishedRun) -> bool {
     is_cut_in(run, DURING.start..1800 * MS) && is_cut_in(run, 3200 * MS..DURING.end)
 }
 
 /// Returns whether no publish through the target was confirmed within 200 ms.
-fn confirms_late(run: &RunOutput) -> bool {
+fn confirms_late(run: &FinishedRun) -> bool {
     let mut channels: BTreeSet<ChannelId> = BTreeSet::new();
     let mut published = BTreeMap::new();
     for event in &run.history.events {
@@ -265,28 +265,28 @@ fn confirms_late(run: &RunOutput) -> bool {
     true
 }
 
-fn observations(run: &RunOutput) -> impl Iterator<Item = &Observation> {
+fn observations(run: &FinishedRun) -> impl Iterator<Item = &Observation> {
     events_during(run).filter_map(|event| match &event.kind {
         EventKind::Observed { node, observation } if *node == target(run) => Some(observation),
         _ => None,
     })
 }
 
-fn is_silent(run: &RunOutput) -> bool {
+fn is_silent(run: &FinishedRun) -> bool {
     observations(run).next().is_none()
 }
 
-fn persists_nothing(run: &RunOutput) -> bool {
+fn persists_nothing(run: &FinishedRun) -> bool {
     !observations(run).any(|observation| matches!(observation, Observation::Persisted { .. }))
 }
 
-fn syncs(run: &RunOutput) -> u64 {
+fn syncs(run: &FinishedRun) -> u64 {
     let samples = &run.history.samples;
     let of_target = samples.disks.iter().filter(|disk| disk.node == TARGET as u32);
     of_target.filter(|disk| DURING.contains(&(disk.sample * samples.every_ns))).map(|disk| disk.syncs).sum()
 }
 
-fn stays_slowed(run: &RunOutput) -> bool {
+fn stays_slowed(run: &FinishedRun) -> bool {
     let node = target(run);
     let before = run.history.events.iter().take_while(|event| event.at.0 < DURING.start);
     let changes = before.filter(|it| it.kind == EventKind::Slowed { node } || it.kind == EventKind::UpToSpeed { node });
@@ -295,7 +295,7 @@ fn stays_slowed(run: &RunOutput) -> bool {
 }
 
 /// Counts the moments at which the consumer received something.
-fn receipts(run: &RunOutput) -> usize {
+fn receipts(run: &FinishedRun) -> usize {
     let deliveries = events_during(run).filter(|event| matches!(event.kind, EventKind::Deliver { .. }));
     deliveries.map(|event| event.at).collect::<BTreeSet<_>>().len()
 }

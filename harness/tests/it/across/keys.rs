@@ -4,8 +4,8 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use ferret_engine::RunOutput;
-use ferret_model::{Scenario, application::ProcessFault};
+use ferret_engine::FinishedRun;
+use ferret_scenario::{Scenario, application::ProcessFault};
 use toml::{Table, Value};
 
 use super::{all_faults, assert_no_problems, key_cases::cases, keys_of, select};
@@ -36,7 +36,7 @@ const OF_OTHER_PROGRAMS: &str = "application processes services hosts load check
     cluster.password cluster.vhost timeline.steps.before timeline.steps.max-retries timeline.steps.outlasts-load \
     cluster.connect-through timeline.steps.runbook";
 
-pub type Measure = fn(&RunOutput) -> u64;
+pub type Measure = fn(&FinishedRun) -> u64;
 
 pub struct Case {
     /// The key with its tables, such as `run.net.loss`.

@@ -13,9 +13,9 @@ use std::{
 };
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_engine::{RunOptions, RunOutput, empty_history, progress::Progress, queue_id};
+use ferret_engine::{FinishedRun, RunOptions, empty_history, progress::Progress, queue_id};
 use ferret_events::{Event, EventKind, History, QueueId, QueueRules, Victim};
-use ferret_model::{Queue, QueueKind, Scenario};
+use ferret_scenario::{Queue, QueueKind, Scenario};
 use ferret_search::hunt::{needs_an_upgrade, needs_two_runs};
 use warren_platform::Sabotage;
 
@@ -82,7 +82,7 @@ fn for_rules(scenario: &mut Scenario, change: fn(&mut QueueRules)) {
 }
 
 fn add_queue(scenario: &mut Scenario, rules: QueueRules) {
-    scenario.queues.push(Queue { name: "unused".into(), kind: QueueKind::Quorum, group_size: 1, rules });
+    scenario.queues.push(Queue { rules, ..Queue::new("unused".into(), QueueKind::Quorum, 1) });
 }
 
 /// Gives a TTL and a dead-letter queue to each queue that never gives up a message.
@@ -169,7 +169,7 @@ fn hidden_violations(
 
 fn violated(scenario: &Scenario, history: &History, invariants: &[Invariant]) -> Vec<Invariant> {
     let config = CheckConfig { liveness_bound: scenario.run.liveness };
-    let results = ferret_check::internal::check(history, &config, invariants);
+    let results = ferret_check::check(history, &config, invariants);
     ferret_record::violated(&results).filter_map(|result| Invariant::from_name(&result.name)).collect()
 }
 
@@ -195,14 +195,14 @@ impl Hunt {
     }
 
     /// Returns a run of the hunt that catches the bug, and its scenario as the swarm drew it.
-    fn detect(&self, bug: Sabotage) -> Option<(Scenario, RunOutput)> {
+    fn detect(&self, bug: Sabotage) -> Option<(Scenario, FinishedRun)> {
         let options = RunOptions { sabotage: Some(bug), ..RunOptions::default() };
         let known = self.seeds.get(bug.name()).copied();
         known.into_iter().chain(1..=HUNT_SEEDS).find_map(|seed| {
-            let scenario = ferret_search::internal::scenario_of(&self.scenarios, seed);
+            let scenario = ferret_search::scenario_of(&self.scenarios, seed);
             let stop = AtomicBool::new(false);
-            let output = ferret_run::internal::run(scenario, seed, &options, &stop, &Progress::default());
-            let is_caught = output.record.violated().any(|result| !ferret_model::findings::is_finding(&result.name));
+            let output = ferret_run::run(scenario, seed, &options, &stop, &Progress::default());
+            let is_caught = output.record.violated().any(|result| !ferret_scenario::findings::is_finding(&result.name));
             if is_caught && known != Some(seed) {
                 println!("{} is caught with seed {seed}, not with the seed in the table", bug.name());
             }

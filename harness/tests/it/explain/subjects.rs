@@ -1,7 +1,7 @@
 //! Tests that an explanation follows from the subjects of a finding, and from its sentences only in an old record.
 
-use ferret_explain::internal::Story;
-use ferret_record::compat;
+use ferret_record::run_json;
+use ferret_search::explain::Story;
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn an_old_record_is_explained_from_its_sentences() {
         let record = record_of(&history);
         let expected = Told::of(&record, &history);
 
-        let mut old = stored(&compat::RunRecord::from(record));
+        let mut old = stored(&run_json::RunRecord::from(record));
         assert_eq!(Told::of(&old, &history), expected);
         assert_eq!(Told::of(&stored(&old), &history), expected, "after it is stored again");
 
@@ -49,7 +49,7 @@ struct Told {
 }
 
 impl Told {
-    fn of(record: &RunRecord, history: &History) -> Self {
+    fn of(record: &RunResult, history: &History) -> Self {
         let story = Story::explain(&Narrator::new(history), record, None);
         Self {
             messages: story.lives.iter().map(|life| life.name.to_string()).collect(),
@@ -78,7 +78,7 @@ fn miscounted() -> History {
 }
 
 /// Returns a record with only the violations that the histories above are made for.
-fn record_of(history: &History) -> RunRecord {
+fn record_of(history: &History) -> RunResult {
     let mut record = build_record(&Scenario::parse("told.toml", SCENARIO).expect("it is valid"), 1, history);
     let all = std::mem::take(&mut record.invariants);
     let is_kept = |name: &str| ["no-confirmed-loss", "delivery-count"].contains(&name);
@@ -86,7 +86,7 @@ fn record_of(history: &History) -> RunRecord {
     record
 }
 
-fn reword(record: &mut RunRecord) {
+fn reword(record: &mut RunResult) {
     record.invariants.amend(|result| {
         for text in result.explanation.iter_mut().chain(result.witness.iter_mut().map(|event| &mut event.what)) {
             *text = "n3 has other words for message 9 of meta".to_owned();
@@ -94,6 +94,6 @@ fn reword(record: &mut RunRecord) {
     });
 }
 
-fn stored(record: &impl serde::Serialize) -> RunRecord {
+fn stored(record: &impl serde::Serialize) -> RunResult {
     serde_json::from_slice(&serde_json::to_vec(record).expect("it is JSON")).expect("it is a record")
 }

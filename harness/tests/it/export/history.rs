@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{InvariantVerdict, Verdict};
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ fn an_exported_history_is_rejected_exactly_when_the_run_lost_messages() {
     for seed in ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"] {
         let run = RunFixture::run(&scenario_with_resets(), &["--sabotage", "get-settles", "--seed", seed]);
         let lost = fs::read_to_string(run.path(&format!("run/rough/seed-{seed}/run.json"))).expect("a record");
-        let record: RunRecord = serde_json::from_str(&lost).expect("a record is JSON");
+        let record: RunResult = serde_json::from_str(&lost).expect("a record is JSON");
         let lost = record
             .invariants
             .iter()

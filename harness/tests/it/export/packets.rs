@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, fs, sync::atomic::AtomicBool};
 
-use ferret::cli::exit;
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_scenario::Scenario;
 use ferret_sim::{PacketOutcome, TraceKind};
 
 use super::{Captured, FAULTY_SCENARIO, RunFixture, ferret, path_str};
+use crate::exit;
 
 type Address = [u8; 4];
 
@@ -202,7 +202,7 @@ fn capturing_changes_nothing_and_matches_the_trace() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let play = |packets: bool| {
         let options = RunOptions { packets, record_trace: true, ..RunOptions::default() };
-        ferret_run::internal::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
+        ferret_run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
     };
     let without = play(false);
     let with = play(true);

@@ -6,8 +6,8 @@ use std::{
 };
 
 use ferret_engine::{RunOptions, progress::Progress};
-use ferret_explain::internal::perfetto;
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
+use ferret_search::explain::perfetto;
 use ferret_sim::TraceKind;
 use serde_json::{Value, json};
 
@@ -199,7 +199,7 @@ fn the_exported_trace_is_valid_and_matches_the_run_record() {
 fn syncs_end_when_the_simulated_disks_have_synced() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let options = RunOptions { record_trace: true, ..RunOptions::default() };
-    let run = ferret_run::internal::run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default());
+    let run = ferret_run::run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default());
     let mut written = Vec::new();
     perfetto::write(&mut written, &run.record, &run.history).expect("writing to a Vec cannot fail");
     let trace: Value = serde_json::from_slice(&written).expect("the trace is JSON");

@@ -21,8 +21,8 @@ use std::{
 
 use ferret_engine::reading;
 use ferret_events::Event;
-use ferret_model::{Metric, Scenario};
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
+use ferret_scenario::{Metric, Scenario};
 use flate2::read::MultiGzDecoder;
 
 use self::draw::{Case, Platform};
@@ -32,7 +32,7 @@ use crate::across::assert_no_problems;
 struct Run {
     case: Case,
     scenario: Scenario,
-    record: RunRecord,
+    record: RunResult,
     events: Vec<Event>,
 }
 

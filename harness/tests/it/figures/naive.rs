@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, CloseReason, Delivery, EventKind, MessageId, PublishOutcome, Settle, nanos};
-use ferret_model::{AcquireMode, Publishers};
+use ferret_scenario::{AcquireMode, Publishers};
 
 use super::{Run, draw::Platform};
 

@@ -1,10 +1,10 @@
 //! Tests that limits reach every run, and that the output agrees with the history.
 
-use ferret::cli::exit;
 use ferret_reports::GateRecord;
 
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     workspace::Workspace,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{EventKind, PublishOutcome, nanos};
-use ferret_model::{Metric, Quantile};
+use ferret_scenario::{Metric, Quantile};
 use warren_platform::Observation;
 
 use super::{

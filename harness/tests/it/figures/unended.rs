@@ -1,8 +1,8 @@
 //! Tests that a wait for a confirm which never came meets no limit.
 
 use ferret_engine::{measured_for_policy, reading};
-use ferret_model::Metric;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
+use ferret_scenario::Metric;
 
 use crate::fixture;
 
@@ -11,7 +11,7 @@ use crate::fixture;
 const FILLS: &str = "queues = [{ name = 'q', max-length = 80, overflow = 'reject-publish' }]";
 
 /// Runs a load of 10 s without a consumer. `publisher` has further keys of the publisher.
-fn run(publisher: &str, metrics: &[&str], more: &str) -> RunRecord {
+fn run(publisher: &str, metrics: &[&str], more: &str) -> RunResult {
     fixture::run(&fixture::parse(&scenario(publisher, metrics, more)), 1).record
 }
 
@@ -25,7 +25,7 @@ fn scenario(publisher: &str, metrics: &[&str], more: &str) -> String {
     )
 }
 
-fn crossed(record: &RunRecord) -> Vec<&str> {
+fn crossed(record: &RunResult) -> Vec<&str> {
     let mut names: Vec<_> = record.thresholds.iter().filter(|it| !it.held).map(|it| it.name.as_str()).collect();
     names.sort_unstable();
     names

@@ -1,9 +1,8 @@
 //! Tests of `ferret gate --against`, and of the replay of a difference.
 
-use ferret::cli::exit;
 use serde_json::Value;
 
-use crate::workspace::Workspace;
+use crate::{exit, workspace::Workspace};
 
 const PROGRAMS: &str = "version = 1\nname = 'g'\nscenarios = ['builtin:rabbitmq/gate']\nfilter = 'tag(programs)'\n";
 

@@ -1,9 +1,8 @@
 //! Tests gates and runs with the user's definitions and `rabbitmq.conf`.
 
-use ferret::cli::exit;
 use serde_json::{Value, json};
 
-use crate::workspace::Workspace;
+use crate::{exit, workspace::Workspace};
 
 const SCENARIO: &str = r#"version = 1
 name = "s"

@@ -57,7 +57,6 @@ fn simulated_runs_do_not_satisfy_an_entry() {
     workspace.write("shop.toml", SERVICES);
     for (table, name) in [("live", "shop.warren"), ("explore", "shop.explore")] {
         let policy = format!("{POLICY}[[{table}]]\nscenarios = ['shop.toml']");
-        assert!(Policy::parse(&workspace.path("gate.toml").to_string_lossy(), &policy).is_err());
         workspace.write("gate.toml", &policy);
         assert_eq!(gate(&workspace, &["--from", "@base"], &good()).code, exit::INCOMPLETE);
         assert!(workspace.read("out/gate.json").contains("live runs and explorations are not compared"));

@@ -111,7 +111,7 @@ fn utf16_files_are_read_and_code_pages_are_diagnosed() {
     fs::write(workspace.path("s/a.toml"), bytes).expect("it can be written");
     let output = workspace.ferret(&["check", "@s"], &good());
     assert_eq!(output.code, exit::INVALID_SCENARIO);
-    for part in ["saved in a code page", "save it as UTF-8", "iconv -f WINDOWS-1252 -t UTF-8"] {
+    for part in ["is neither UTF-8", "save the file as UTF-8"] {
         assert!(output.err.contains(part), "{}", output.err);
     }
 }

@@ -1,9 +1,8 @@
 //! Tests that `ferret check` refuses the policies that `ferret gate` refuses, with the same words.
 
-use ferret::cli::exit;
-
 use crate::{
     cli::{FakeSimulator, named},
+    exit,
     workspace::Workspace,
 };
 

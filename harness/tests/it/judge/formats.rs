@@ -291,11 +291,9 @@ fn utf16_and_crlf_histories_are_read() {
     for history in [STALE_READ.to_owned(), events(2), JEPSEN.replace(":process 3}]", ":process 3}]\n")] {
         let (code, out, _) = judge_text(&history, &[]);
         let windows = history.replace('\n', "\r\n");
-        for text in [windows.clone(), format!("\u{feff}{windows}")] {
-            assert_eq!(judge_bytes(&wide(&text), &[]), (code, out.clone(), String::new()));
-        }
+        assert_eq!(judge_bytes(&wide(&format!("\u{feff}{windows}")), &[]), (code, out.clone(), String::new()));
     }
     let (code, _, err) =
         judge_bytes(&STALE_READ.replace("register", "r\u{e9}gister").chars().map(|c| c as u8).collect::<Vec<_>>(), &[]);
-    assert!(code == 3 && err.contains("iconv -f WINDOWS-1252 -t UTF-8"), "{err}");
+    assert!(code == 3 && err.contains("save the file as UTF-8"), "{err}");
 }

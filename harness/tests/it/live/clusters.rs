@@ -12,7 +12,7 @@ queues = [{ name = "orders" }]
 publishers = [{ name = "pub", queue = "orders", rate = 20 }]
 "#;
 
-fn record(folder: &Path) -> RunRecord {
+fn record(folder: &Path) -> RunResult {
     let text = fs::read_to_string(folder.join("out/short/seed-1/run.json")).expect("a record");
     serde_json::from_str(&text).expect("a record")
 }

@@ -2,13 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret::internal::{RunRequest, Simulate, Simulated, Simulator};
-use ferret_engine::progress::Progress;
-use ferret_model::Scenario;
-use ferret_record::{RunRecord, Source};
+use ferret_app::Observations;
+use ferret_cli::{RunRequest, Simulate, Simulator};
+use ferret_engine::{FinishedRun, progress::Progress};
+use ferret_record::{RunResult, Source};
 use ferret_reports::ExplorationRecord;
-use ferret_run::Bare;
-use ferret_sim::TraceEvent;
 
 use super::Shop;
 use crate::in_process::capture;
@@ -46,7 +44,7 @@ fn a_missing_key_is_one_cause_and_the_answer_is_short() {
 #[derive(Default)]
 struct Reworded(Simulator);
 
-fn reword(record: &mut RunRecord) {
+fn reword(record: &mut RunResult) {
     // Each run gets other words, so that equal sentences cannot group runs either.
     let word: String = record.trace_hash.bytes().map(|byte| char::from(b'a' + byte % 26)).collect();
     record.invariants.amend(|result| {
@@ -74,20 +72,15 @@ fn replace_all(texts: Vec<&mut String>, word: &str) {
 }
 
 impl Simulate for Reworded {
-    type Event = TraceEvent;
-
-    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
+    fn simulate(
+        &self,
+        request: RunRequest<'_>,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> FinishedRun<Option<Observations>> {
         let mut simulated = self.0.simulate(request, stop, progress);
         reword(&mut simulated.record);
         simulated
-    }
-
-    fn bare(&self, _: &Scenario, _: Simulated<TraceEvent>) -> Option<Bare> {
-        None
-    }
-
-    fn describe(event: &TraceEvent, machines: &[String]) -> String {
-        Simulator::describe(event, machines)
     }
 }
 

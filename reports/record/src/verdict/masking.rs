@@ -1,10 +1,10 @@
 //! Lists the texts of the typed results in which an application can have put a secret.
 
-use warren_collections::CollectTree;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Finding, FurtherViolation, InvariantResult, MessageReference, Reason, Results, RunRecord, Subjects};
+use crate::{Finding, FurtherViolation, InvariantResult, MessageReference, Reason, Results, RunResult, Subjects};
 
-impl RunRecord {
+impl RunResult {
     /// Passes the texts of the reasons, the results and the faults through `mask`.
     pub fn mask_results(&mut self, mask: &dyn Fn(&str) -> String) {
         let Results { all, circumstances, later, reasons, set_aside, .. } = &mut self.invariants;
@@ -82,13 +82,13 @@ impl InvariantResult {
         for text in texts {
             *text = mask(text);
         }
-        *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect_map();
+        *cases_by_queue = cases_by_queue.iter().map(|(queue, cases)| (mask(queue), *cases)).collect::<BTreeMap<_, _>>();
         for FurtherViolation { kind: _, queues, explanation } in further {
-            *queues = queues.iter().map(|name| mask(name)).collect_set();
+            *queues = queues.iter().map(|name| mask(name)).collect::<BTreeSet<_>>();
             *explanation = mask(explanation);
         }
         for names in [clients, nodes, queues] {
-            *names = names.iter().map(|name| mask(name)).collect_set();
+            *names = names.iter().map(|name| mask(name)).collect::<BTreeSet<_>>();
         }
     }
 }

@@ -14,16 +14,17 @@ mod tests;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::excuse::ExcuseEffect;
 pub(crate) use self::standing::Standing;
 pub use self::{
-    excuse::{Excuse, ExcuseEffect, ExcuseKind},
+    excuse::{Excuse, ExcuseKind},
     result::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, WitnessEvent, WitnessKind, violated},
     results::{Circumstances, Results},
     standing::{ClientOrigin, SeverityRules},
 };
-use crate::RunRecord;
+use crate::RunResult;
 
-impl RunRecord {
+impl RunResult {
     /// Returns the verdict of the worst reason. A run without a reason passes.
     pub fn verdict(&self) -> Verdict {
         Verdict::of(self.reasons())
@@ -139,7 +140,7 @@ impl Reason {
             Self::Threshold { metric: name }
             | Self::NotViolated { invariant: name }
             | Self::NeverHappened { condition: name, .. } => name.clone(),
-            Self::Untyped { text, .. } => crate::compat::without_numbers(text),
+            Self::Untyped { text, .. } => crate::run_json::without_numbers(text),
             _ => self.explained_result().unwrap_or_default().to_owned(),
         };
         format!("{:?} {subject}", std::mem::discriminant(self))
@@ -195,8 +196,7 @@ impl Verdict {
         Self::Internal,
     ];
 
-    #[doc(hidden)]
-    pub fn of(reasons: &[Reason]) -> Self {
+    pub(crate) fn of(reasons: &[Reason]) -> Self {
         reasons.iter().map(Reason::verdict).max().unwrap_or(Self::Pass)
     }
 
@@ -231,21 +231,6 @@ impl Verdict {
             Self::Violated => "Violated",
             Self::NotDeterministic => "Not deterministic",
             Self::Internal => "Internal error",
-        }
-    }
-
-    /// The process exit code for this verdict.
-    pub fn exit_code(self) -> u8 {
-        match self {
-            Self::Pass => 0,
-            Self::Vacuous => 104,
-            Self::Regression => 10,
-            Self::Threshold => 99,
-            Self::Incomplete => 5,
-            Self::Undecided => 102,
-            Self::Violated => 100,
-            Self::NotDeterministic => 103,
-            Self::Internal => 1,
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use warren_collections::SharedSort;
 
 use super::Standing;
 use crate::{Finding, FindingName, Severity};
@@ -50,7 +49,7 @@ pub fn violated(invariants: &[InvariantResult]) -> impl Iterator<Item = &Invaria
     let mut violated: Vec<_> =
         invariants.iter().filter(|result| result.verdict() == InvariantVerdict::Violated).collect();
     let is_internal = |result: &InvariantResult| REPLICATION_INVARIANTS.contains(&result.name.as_str());
-    violated.shared_sort_by_key(|result| {
+    violated.sort_by_key(|result| {
         (!result.required, result.name != crate::CLUSTER_STATE, is_internal(result), result.broken_ns())
     });
     violated.into_iter()

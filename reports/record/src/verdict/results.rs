@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, mem, ops::Deref};
 
-use warren_collections::SharedSort;
-
 use super::{Excuse, InvariantResult, InvariantVerdict, Reason, violated};
-use crate::RunRecord;
+use crate::RunResult;
 
 /// The results of a run. One can be added or excused, but not removed.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +34,7 @@ pub struct Circumstances {
     pub problems: Vec<Reason>,
 }
 
-impl RunRecord {
+impl RunResult {
     /// Enters the first results. The faults and the thresholds must be complete.
     pub fn judge(&mut self, results: Vec<InvariantResult>, mut circumstances: Circumstances) {
         assert!(self.invariants.is_empty() && self.reasons().is_empty(), "a run is judged once");
@@ -59,7 +57,6 @@ impl RunRecord {
     }
 
     /// Withdraws [`Reason::NothingPublished`], because the run has been judged by other evidence.
-    #[doc(hidden)]
     pub fn allow_no_publish(&mut self) {
         self.invariants.circumstances.problems.retain(|reason| !matches!(reason, Reason::NothingPublished));
         self.invariants.derive_reasons();
@@ -134,7 +131,7 @@ impl Results {
 
         // The wrong kind of an expected violation comes first.
         let mut violations: Vec<_> = violated(results).collect();
-        violations.shared_sort_by_key(|result| !expected.contains_key(&result.name));
+        violations.sort_by_key(|result| !expected.contains_key(&result.name));
         for result in violations {
             let kind = &result.finding.kind;
             let allows = |kinds: &Vec<String>| kinds.is_empty() || kind.is_empty() || kinds.contains(kind);
@@ -159,7 +156,7 @@ impl Results {
         }
 
         reasons.extend(problems.iter().cloned());
-        reasons.shared_sort_by_key(|reason| !matches!(reason, Reason::Internal { .. }));
+        reasons.sort_by_key(|reason| !matches!(reason, Reason::Internal { .. }));
         if *has_failed_to_start {
             reasons = reasons.into_iter().rev().max_by_key(Reason::verdict).into_iter().collect();
         }
@@ -167,7 +164,7 @@ impl Results {
 
         // A reason keeps its place, and a new one comes last. Only a difference between two runs explains all others.
         let place = |reason: &Reason| self.reasons.iter().position(|known| known == reason).unwrap_or(usize::MAX);
-        reasons.shared_sort_by_cached_key(|reason| (!matches!(reason, Reason::RunsDiffer { .. }), place(reason)));
+        reasons.sort_by_cached_key(|reason| (!matches!(reason, Reason::RunsDiffer { .. }), place(reason)));
         self.reasons = reasons;
     }
 }

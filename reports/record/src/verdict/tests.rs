@@ -1,19 +1,19 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{FindingName, Severity, compat::tests::empty_record};
+use crate::{FindingName, Severity, run_json::tests::empty_record};
 
 fn violation(name: impl AsRef<str>) -> InvariantResult {
     InvariantResult::holding(name, "", 1, "messages").violated("1 was lost".to_owned(), "it never came".to_owned())
 }
 
-fn judged(results: Vec<InvariantResult>, circumstances: Circumstances) -> RunRecord {
+fn judged(results: Vec<InvariantResult>, circumstances: Circumstances) -> RunResult {
     let mut record = empty_record();
     record.judge(results, circumstances);
     record
 }
 
-fn stored(record: &RunRecord) -> RunRecord {
+fn stored(record: &RunResult) -> RunResult {
     serde_json::from_value(serde_json::json!(record)).unwrap()
 }
 

@@ -1,6 +1,6 @@
 //! The section of the user's checks: the output of each, and the events of the messages that it names.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
 
 use crate::{
@@ -20,7 +20,7 @@ pub(in crate::html) struct Check<'a> {
     ids: Ids<'a>,
 }
 
-pub(in crate::html) fn checks(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+pub(in crate::html) fn checks(run: &RunResult, application: &ApplicationRecord) -> Markup {
     html! {
         @if !application.checks.is_empty() {
             section #checks { h3 { "Checks" } @for check in Check::all(application) { (check.article(run)) } }
@@ -57,7 +57,7 @@ impl<'a> Check<'a> {
         format!("{}-message-{}", self.anchor(), index + 1)
     }
 
-    fn article(self, run: &RunRecord) -> Markup {
+    fn article(self, run: &RunResult) -> Markup {
         let CheckRecord { name, outcome, output, messages, .. } = self.record;
         let result = run.invariants.iter().find(|result| result.name == *name);
         html! {
@@ -74,7 +74,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn message(self, run: &RunRecord, index: usize, message: &LinkedMessage) -> Markup {
+    fn message(self, run: &RunResult, index: usize, message: &LinkedMessage) -> Markup {
         let names = message.names.iter().map(|name| html! { a href={ "#message=" (url_component(name)) } { (name) } });
         html! {
             details.message id=(self.message_anchor(index)) {

@@ -1,8 +1,7 @@
 //! The log of a run: the output, starts and exits of all processes, and the faults, in time order.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use crate::{
     ApplicationRecord, ProcessRecord,
@@ -29,7 +28,7 @@ struct Entry<'a> {
 }
 
 /// The script folds the log on a narrow screen.
-pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+pub(in crate::html) fn log(run: &RunResult, application: &ApplicationRecord) -> Markup {
     if application.processes.is_empty() {
         return Markup::default();
     }
@@ -40,7 +39,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
         .flat_map(|(number, process)| process_entries(number, process, Ids::of(application)))
         .collect();
     entries.extend(fault_entries(run));
-    entries.shared_sort_by_key(|entry| (entry.at_ns, entry.kind));
+    entries.sort_by_key(|entry| (entry.at_ns, entry.kind));
     let lines = application.processes.iter().map(|process| process.output.len()).sum();
     html! {
         section { details.fold #log open {
@@ -70,7 +69,7 @@ fn process_entries<'a>(number: usize, process: &'a ProcessRecord, ids: Ids<'_>) 
     entries
 }
 
-fn fault_entries(run: &RunRecord) -> Vec<Entry<'_>> {
+fn fault_entries(run: &RunResult) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     for fault in &run.faults {
         let Some(began) = fault.began_ns else { continue };

@@ -1,6 +1,6 @@
 //! The section with all stacks of a failed run.
 
-use ferret_record::{FrameOrigin, ProcessStacks, RunRecord, Stack, StackFrame};
+use ferret_record::{FrameOrigin, ProcessStacks, RunResult, Stack, StackFrame};
 use maud::{Markup, html};
 
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 
 const NAMES_SHOWN: usize = 20;
 
-pub(in crate::html) fn stacks(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+pub(in crate::html) fn stacks(run: &RunResult, application: &ApplicationRecord) -> Markup {
     html! {
         @if !application.stacks.is_empty() {
             section #stacks {
@@ -44,7 +44,7 @@ pub(in crate::html) fn stack_summary(lines: &[String]) -> Markup {
     }
 }
 
-fn of_process(run: &RunRecord, process: &ProcessStacks) -> Markup {
+fn of_process(run: &RunResult, process: &ProcessStacks) -> Markup {
     let fault = process.fault.and_then(|index| Some((index as usize, run.faults.get(index as usize)?)));
     let shown = shown(process);
     html! {

@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{
     super::{
@@ -16,7 +15,7 @@ use super::{
     report_link, scenario_link, verdict_link,
 };
 use crate::{
-    Difference, Divergence, StoreDetails, StoredInvocation, StoredRun, Verdict, WitnessEvent,
+    Difference, Divergence, StoredInvocation, StoredRun, Verdict, WitnessEvent,
     escape::url_component,
     html::prose::prose,
     quantity::{count, duration, plural},
@@ -34,39 +33,18 @@ fn index_runs(call: &StoredInvocation) -> RunIndex<'_> {
     index
 }
 
-/// Renders two invocations side by side: a row for each run that both have, and counts of the other runs.
+/// Returns `None` if either run is live, because only a simulation has a trace.
+fn have_same_trace(one: &StoredRun, other: &StoredRun) -> Option<bool> {
+    (one.live_broker.is_none() && other.live_broker.is_none()).then(|| one.trace_hash == other.trace_hash)
+}
+
+/// Renders the comparison of two invocations.
 pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) -> String {
-    calls_page(first, second, &StoreDetails::default())
-}
-
-impl StoreDetails {
-    /// Renders the page of [`render_calls_html`] with these details.
-    pub fn render_calls(&self, first: &StoredInvocation, second: &StoredInvocation) -> String {
-        calls_page(first, second, self)
-    }
-
-    /// Renders the page of [`render_difference_html`] with these details.
-    pub fn render_difference(
-        &self,
-        first: &StoredRun,
-        second: &StoredRun,
-        difference: Result<&Difference, &str>,
-    ) -> String {
-        difference_page(first, second, difference, self)
-    }
-
-    /// Returns `None` if either run is live, because only a simulation has a trace.
-    fn have_same_trace(&self, one: &StoredRun, other: &StoredRun) -> Option<bool> {
-        self.live_run(one).or(self.live_run(other)).is_none().then(|| one.trace_hash == other.trace_hash)
-    }
-}
-
-fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &StoreDetails) -> String {
     let one = index_runs(first);
     let other = index_runs(second);
     let mut both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
-    both.shared_sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
-    let same = both.iter().filter(|(one, other)| details.have_same_trace(one, other) == Some(true)).count();
+    both.sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
+    let same = both.iter().filter(|(one, other)| have_same_trace(one, other) == Some(true)).count();
     let unmatched =
         |mine: &RunIndex<'_>, theirs: &RunIndex<'_>| mine.keys().filter(|key| !theirs.contains_key(*key)).count();
     let body = html! {
@@ -76,7 +54,7 @@ fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &Sto
                 h1 { (plural(both.len(), "run")) " in both" }
                 dl.sides {
                     @for (label, call) in [("first", first), ("second", second)] {
-                        (side(label, &call.id, call.page, call.verdict, &call.request, broker_lines(call, details)))
+                        (side(label, &call.id, call.page, call.verdict, &call.request, broker_lines(call)))
                     }
                 }
                 p.why {
@@ -92,7 +70,7 @@ fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &Sto
                         (number_column("confirm p99")) (number_column("unavailable")) (number_column("recovery"))
                         (column(""))
                     } }
-                    tbody { @for (one, other) in both { (pair_row(one, other, details)) } }
+                    tbody { @for (one, other) in both { (pair_row(one, other)) } }
                 } }
             }
         }
@@ -100,7 +78,7 @@ fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &Sto
     layout::page("Two invocations compared", Kind::Store, body)
 }
 
-fn pair_row(first: &StoredRun, second: &StoredRun, details: &StoreDetails) -> Markup {
+fn pair_row(first: &StoredRun, second: &StoredRun) -> Markup {
     let p99 = |run: &StoredRun| run.latency.confirm.map(|confirm| confirm.p99_ns);
     let url = format!("/compare?a={}&b={}", url_component(&first.folder), url_component(&second.folder));
     html! {
@@ -109,7 +87,7 @@ fn pair_row(first: &StoredRun, second: &StoredRun, details: &StoreDetails) -> Ma
             td.r { (first.seed) }
             td { (verdict_link(first)) }
             td { (verdict_link(second)) }
-            td { (details.have_same_trace(first, second).map_or("live", |same| if same { "same" } else { "differs" })) }
+            td { (have_same_trace(first, second).map_or("live", |same| if same { "same" } else { "differs" })) }
             td.r { (change(p99(first), p99(second))) }
             td.r { (change(Some(first.latency.unavailable_max_ns), Some(second.latency.unavailable_max_ns))) }
             td.r { (change(first.latency.recovery_max(), second.latency.recovery_max())) }
@@ -137,18 +115,8 @@ fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &st
     }
 }
 
-/// Renders the result of `ferret diff`. If the histories are unavailable, `difference` is an `Err` with the reason.
 pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference: Result<&Difference, &str>) -> String {
-    difference_page(first, second, difference, &StoreDetails::default())
-}
-
-fn difference_page(
-    first: &StoredRun,
-    second: &StoredRun,
-    difference: Result<&Difference, &str>,
-    details: &StoreDetails,
-) -> String {
-    let broker = |run: &StoredRun| broker_line(run, details);
+    let broker = |run: &StoredRun| broker_line(run);
     let title = |run: &StoredRun| format!("{} seed {}", run.scenario.name, run.seed);
     let one = title(first);
     let other = title(second);

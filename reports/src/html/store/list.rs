@@ -5,9 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_record::compat::parse_passage;
 use maud::{Markup, Render, html};
-use warren_collections::{CollectTree, SharedSort};
 
 use super::{
     super::{
@@ -20,7 +18,7 @@ use super::{
     ROWS_MAX, bar, broker_line, compare_bar, compare_checkbox, report_link, run_chip, scenario_link, timestamp,
 };
 use crate::{
-    GateCheck, StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict,
+    GateCheck, StoreFilter, StoredInvocation, StoredRun, Verdict,
     escape::{clip, url_component},
     html::prose::prose,
     quantity::{count, plural, seconds},
@@ -32,35 +30,18 @@ const NAMED_MAX: usize = 4;
 const LINES_SHOWN: usize = 2;
 const INVOCATIONS_SHOWN: usize = 20;
 
-/// Renders the invocations that match `filter`. `calls` must be the whole store, newest first.
-pub fn render_store_html(store: &str, calls: &[StoredInvocation], filter: &StoreFilter) -> String {
-    StoreDetails::default().render_list(store, calls, filter, false)
-}
-
-impl StoreDetails {
-    /// Renders the page of [`render_store_html`] with these details. `failed_only` omits the invocations that pass.
-    pub fn render_list(
-        &self,
-        store: &str,
-        calls: &[StoredInvocation],
-        filter: &StoreFilter,
-        failed_only: bool,
-    ) -> String {
-        page(store, calls, self, filter, failed_only)
-    }
-}
-
-fn page(
+/// Renders the list of a store. `failed_only` omits the invocations that pass.
+pub fn render_store_html(
     store: &str,
     calls: &[StoredInvocation],
-    details: &StoreDetails,
+    unsearched_folders: &[String],
     filter: &StoreFilter,
     failed_only: bool,
 ) -> String {
     let candidates = calls.iter().filter(|call| !failed_only || call.verdict != Verdict::Pass);
-    let shown: Vec<&StoredInvocation> = candidates.filter(|call| filter.matches(call, details)).collect();
+    let shown: Vec<&StoredInvocation> = candidates.filter(|call| filter.matches(call)).collect();
     let (newest, older) = shown[..shown.len().min(ROWS_MAX)].split_at(shown.len().min(INVOCATIONS_SHOWN));
-    let list = |calls: &[&StoredInvocation]| html! { ol.calls { @for call in calls { (item(call, details)) } } };
+    let list = |calls: &[&StoredInvocation]| html! { ol.calls { @for call in calls { (item(call)) } } };
     let body = html! {
         (bar("", Some(&filter.text)))
         main.overview #top {
@@ -72,7 +53,7 @@ fn page(
                 }
             }
             (filter_chips(calls, filter, failed_only))
-            (unsearched(&details.unsearched))
+            (unsearched(unsearched_folders))
             @if calls.is_empty() {
                 p.why {
                     "No results found. Type " code { "ferret demo" } " or " code { "ferret run scenarios/smoke" }
@@ -127,7 +108,7 @@ fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter, failed_only: b
         }
     }
     let mut tags: BTreeSet<&str> =
-        calls.iter().flat_map(|call| &call.runs).flat_map(|run| &run.scenario.tags).map(String::as_str).collect_set();
+        calls.iter().flat_map(|call| &call.runs).flat_map(|run| &run.scenario.tags).map(String::as_str).collect();
     tags.extend(filter.tag.as_deref());
     let mut tagged = Vec::new();
     for tag in tags {
@@ -162,7 +143,7 @@ fn list_url(filter: &StoreFilter, failed_only: bool) -> String {
     if parts.is_empty() { "/".to_owned() } else { format!("/?{}", parts.join("&")) }
 }
 
-fn item(call: &StoredInvocation, details: &StoreDetails) -> Markup {
+fn item(call: &StoredInvocation) -> Markup {
     let failed: Vec<&StoredRun> = call.runs.iter().filter(|run| run.verdict != Verdict::Pass).collect();
     let wall: f64 =
         call.runs.iter().map(|run| run.wall_seconds).filter(|wall| wall.is_finite()).fold(0.0, |sum, one| sum + one);
@@ -185,9 +166,9 @@ fn item(call: &StoredInvocation, details: &StoreDetails) -> Markup {
                     (scenario_links(&without_points(call)))
                     " " span.faint { (seeds) " · " (outcome) " · " (seconds(wall)) " of runs" }
                 }
-                (broker_lines(call, details))
-                @if let Some(checks) = details.checks.get(&call.id) { (failed_checks(checks)) }
-                (failures(&failed, details))
+                (broker_lines(call))
+                (failed_checks(&call.checks))
+                (failures(&failed))
                 @if let Some(reason) = call.unreadable.first() {
                     p.state.warn {
                         (plural(call.unreadable.len(), "record")) " cannot be relied on: " (prose(&clip(reason, 200)))
@@ -209,28 +190,28 @@ fn without_points(call: &StoredInvocation) -> Vec<&StoredRun> {
 }
 
 /// The command of each live scenario, and each broker other than simulated Warren.
-pub(super) fn broker_lines(call: &StoredInvocation, details: &StoreDetails) -> Markup {
+pub(super) fn broker_lines(call: &StoredInvocation) -> Markup {
     let mut runs = without_points(call);
     let mut seen = BTreeSet::new();
     runs.retain(|run| {
         // The commands of one scenario differ only in their seed.
-        let command = details.live_run(run).map(|_| &run.scenario.name);
-        details.broker(run).is_some_and(|broker| seen.insert((broker, command)))
+        let command = run.live_broker.as_ref().map(|_| &run.scenario.name);
+        run.broker().is_some_and(|broker| seen.insert((broker, command)))
     });
-    fold_after(LINES_SHOWN, "command", runs.into_iter().map(|run| broker_line(run, details)))
+    fold_after(LINES_SHOWN, "command", runs.into_iter().map(broker_line))
 }
 
 fn failed_checks(checks: &[GateCheck]) -> Markup {
     let mut failed: Vec<_> = checks.iter().filter(|check| check.verdict != Verdict::Pass).collect();
-    failed.shared_sort_by_key(|check| Reverse(check.verdict));
+    failed.sort_by_key(|check| Reverse(check.verdict));
     let line = |check: &GateCheck| {
-        html! { p.failed { b { (check.name) } ": " (clip(&parse_passage(&check.finding).prose, 160)) } }
+        html! { p.failed { b { (check.name) } ": " (clip(&check.finding, 160)) } }
     };
     fold_after(LINES_SHOWN, "failed check", failed.into_iter().map(line))
 }
 
 fn scenario_links(runs: &[&StoredRun]) -> Markup {
-    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect_set();
+    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
     html! {
         (join(names.iter().copied().take(NAMED_MAX).map(scenario_link), ", "))
         @if let Some(more) = excess(names.len(), NAMED_MAX) { ", " (more) " more" }
@@ -239,7 +220,7 @@ fn scenario_links(runs: &[&StoredRun]) -> Markup {
 
 /// Summarizes seeds: `seed 7`, `seeds 1 to 20`, `12 seeds between 3 and 417`.
 fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
-    let seeds: BTreeSet<u64> = seeds.collect_set();
+    let seeds: BTreeSet<u64> = seeds.collect();
     match (seeds.first(), seeds.last()) {
         (Some(first), Some(last)) if first == last => format!("seed {first}"),
         (Some(first), Some(last)) if last - first == seeds.len() as u64 - 1 => format!("seeds {first} to {last}"),
@@ -249,10 +230,10 @@ fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
 }
 
 /// Links to the failed runs, grouped by cause, the worst first.
-fn failures(failed: &[&StoredRun], details: &StoreDetails) -> Markup {
+fn failures(failed: &[&StoredRun]) -> Markup {
     let mut causes: BTreeMap<_, Vec<&StoredRun>> = BTreeMap::new();
     for run in failed {
-        let failure = details.failure(run);
+        let failure = &run.failure;
         let cause = match (&failure.violated[..], &failure.reason) {
             ([], Some(reason)) => clip(reason, 110),
             ([], None) => run.verdict.word().to_lowercase(),

@@ -12,7 +12,7 @@ pub use self::{
     over_time::render_scenario_html,
 };
 use super::{layout, tone, verdict_icon};
-use crate::{StoreDetails, StoredRun, escape::url_component};
+use crate::{StoredRun, escape::url_component};
 
 /// The row limit of a list. The oldest rows are omitted.
 const ROWS_MAX: usize = 200;
@@ -42,11 +42,11 @@ fn compare_checkbox(folder: &str) -> Markup {
 }
 
 /// Names the broker of a run, unless that is simulated Warren.
-fn broker_line(run: &StoredRun, details: &StoreDetails) -> Markup {
-    match (details.live_run(run), details.broker(run)) {
-        (Some(live), _) => html! { p.live { "Live on " b { (live.broker) } " " code { (live.command) } } },
-        (None, Some(broker)) => html! { p.live { "On " b { (broker) } ", in virtual time" } },
-        (None, None) => Markup::default(),
+fn broker_line(run: &StoredRun) -> Markup {
+    match (run.live_broker.is_some(), run.broker()) {
+        (true, Some(broker)) => html! { p.live { "Live on " b { (broker) } " " code { (run.replay) } } },
+        (false, Some(broker)) => html! { p.live { "On " b { (broker) } ", in virtual time" } },
+        (_, None) => Markup::default(),
     }
 }
 

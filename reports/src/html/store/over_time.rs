@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::{
     super::{
@@ -16,26 +15,15 @@ use super::{
     ROWS_MAX, bar, broker_line, compare_bar, compare_checkbox, report_link, timestamp, verdict_link,
 };
 use crate::{
-    StoreDetails, StoredRun, Verdict,
+    StoredRun, Verdict,
     escape::clip,
     html::prose::prose,
     quantity::{count, duration, plural},
 };
 
-/// Renders one scenario over time. `runs` pairs each run with the Unix time of its invocation, oldest first.
+/// Renders the runs of one scenario over time. Each run comes with the Unix time of its invocation.
 pub fn render_scenario_html(name: &str, runs: &[(u64, &StoredRun)]) -> String {
-    page(name, runs, &StoreDetails::default())
-}
-
-impl StoreDetails {
-    /// Renders the page of [`render_scenario_html`] with these details.
-    pub fn render_scenario(&self, name: &str, runs: &[(u64, &StoredRun)]) -> String {
-        page(name, runs, self)
-    }
-}
-
-fn page(name: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails) -> String {
-    let chart = |title: &str, value: Metric| chart(title, runs, details, value);
+    let chart = |title: &str, value: Metric| chart(title, runs, value);
     let description = runs.last().map_or("", |(_, run)| run.scenario.description.as_str());
     let failed = runs.iter().filter(|(_, run)| run.verdict != Verdict::Pass).count();
     let body = html! {
@@ -57,7 +45,7 @@ fn page(name: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails) -> Strin
                     (chart("longest recovery", |run| run.latency.recovery_max()))
                     (chart("length of the run", |run| Some((run.virtual_seconds.max(0.0) * 1e9) as u64)))
                 }
-                (table(runs, details))
+                (table(runs))
             }
         }
         (compare_bar())
@@ -100,7 +88,7 @@ fn data_point(run: &StoredRun, value: &str, shape: Markup) -> Markup {
     report_link(&run.folder, run.page, None, content)
 }
 
-fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value: Metric) -> Markup {
+fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
     let points: Vec<(f64, u64, &StoredRun)> = runs
         .iter()
         .enumerate()
@@ -111,11 +99,11 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value:
     let last = points.last().map_or(0, |(_, value, _)| *value);
     // Runs with a planted bug are not comparable, so the lines skip them.
     let healthy = || points.iter().filter(|(.., run)| run.sabotage.is_none());
-    let series = |run: &StoredRun| (run.seed, details.broker(run));
+    let series = |run: &StoredRun| (run.seed, run.broker());
     let mut times: BTreeMap<_, usize> = BTreeMap::new();
     healthy().for_each(|(.., run)| *times.entry(series(run)).or_default() += 1);
-    let mut seeds: Vec<_> = times.keys().copied().collect();
-    seeds.shared_sort_by_key(|seed| std::cmp::Reverse(times[seed]));
+    let mut seeds: Vec<_> = times.keys().cloned().collect();
+    seeds.sort_by_key(|seed| std::cmp::Reverse(times[seed]));
     seeds.truncate(LINES_MAX);
     let hue = |run: &StoredRun| {
         let index = seeds.iter().position(|known| *known == series(run));
@@ -143,9 +131,9 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value:
 }
 
 /// Lists the runs, failures first and then newest first.
-fn table(runs: &[(u64, &StoredRun)], details: &StoreDetails) -> Markup {
+fn table(runs: &[(u64, &StoredRun)]) -> Markup {
     let mut rows: Vec<_> = runs.iter().rev().collect();
-    rows.shared_sort_by_key(|(_, run)| run.verdict == Verdict::Pass);
+    rows.sort_by_key(|(_, run)| run.verdict == Verdict::Pass);
     html! {
         section {
             h2 { "Runs, failures first" }
@@ -155,14 +143,14 @@ fn table(runs: &[(u64, &StoredRun)], details: &StoreDetails) -> Markup {
                     (number_column("Published")) (number_column("confirm p99")) (number_column("unavailable"))
                     (column("Details"))
                 } }
-                tbody { @for (time, run) in rows.into_iter().take(ROWS_MAX) { (row(*time, run, details)) } }
+                tbody { @for (time, run) in rows.into_iter().take(ROWS_MAX) { (row(*time, run)) } }
             } }
             @if runs.len() > ROWS_MAX { p.caption { (plural(runs.len() - ROWS_MAX, "more run")) " not shown." } }
         }
     }
 }
 
-fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
+fn row(time: u64, run: &StoredRun) -> Markup {
     html! {
         tr {
             td { (compare_checkbox(&run.folder)) }
@@ -173,13 +161,13 @@ fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
             td.r { (run.latency.confirm.map_or("–".to_owned(), |confirm| duration(confirm.p99_ns))) }
             td.r { (duration(run.latency.unavailable_max_ns)) }
             td.what {
-                @let failure = details.failure(run);
+                @let failure = &run.failure;
                 (join(failure.violated.iter().map(String::as_str), ", "))
                 @if let ([], Some(reason)) = (&failure.violated[..], &failure.reason) {
                     (prose(&clip(reason, 110)))
                 }
                 @if let Some(bug) = &run.sabotage { " " code { (bug) } }
-                (broker_line(run, details))
+                (broker_line(run))
             }
         }
     }

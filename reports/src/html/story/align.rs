@@ -1,6 +1,6 @@
 //! Aligns the arrows of two runs, as a diff aligns lines, and decides which arrows are folded.
 
-use crate::{Arrow, ArrowKind, compat::step_name};
+use crate::{Arrow, ArrowKind};
 
 /// About this many rows fit on the first screen of a laptop.
 const ROWS_MAX: usize = 18;
@@ -122,20 +122,24 @@ fn is_same_step(left: &Arrow, right: &Arrow) -> bool {
     has_same_ends && left.operation == right.operation && step_name(left) == step_name(right)
 }
 
+/// Returns the name of an arrow's request or message. An arrow that an earlier version stored has only its label.
+fn step_name(arrow: &Arrow) -> &str {
+    if arrow.operation.is_some() { &arrow.name } else { &arrow.label }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ArrowOperation::{Ack, Publish};
+    use ferret_record::ArrowOperation::{Ack, Publish};
 
     /// Each word is an arrow. A lower-case word is minor, `!` marks a fault, and `+` marks a difference.
     fn arrows(text: &str) -> Vec<Arrow> {
-        let arrow = |word: &str| {
-            let mut arrow = Arrow::default();
-            arrow.label = word.trim_end_matches(['!', '+']).to_owned();
-            arrow.kind = if word.starts_with(char::is_lowercase) { ArrowKind::Minor } else { ArrowKind::Write };
-            arrow.fault = word.ends_with('!').then(String::new);
-            arrow.difference = word.ends_with('+').then(String::new);
-            arrow
+        let arrow = |word: &str| Arrow {
+            label: word.trim_end_matches(['!', '+']).to_owned(),
+            kind: if word.starts_with(char::is_lowercase) { ArrowKind::Minor } else { ArrowKind::Write },
+            fault: word.ends_with('!').then(String::new),
+            difference: word.ends_with('+').then(String::new),
+            ..Arrow::default()
         };
         text.split_whitespace().map(arrow).collect()
     }

@@ -1,10 +1,9 @@
 //! The rows in which the data of a run differs from that of a run without faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_record::{DataComparison, DataDifference};
 use maud::{Markup, PreEscaped, html};
-use warren_collections::set_of;
 
 use super::{Ids, diagram::marks};
 use crate::{
@@ -58,7 +57,7 @@ fn article(difference: &DataDifference, ids: Ids<'_>) -> Markup {
 /// Each row of the data is a column of the table, so that a wide row fits a narrow screen.
 fn rows(difference: &DataDifference, ids: Ids<'_>) -> Markup {
     let DataDifference { table, rows, without_faults, columns, .. } = difference;
-    let names = set_of(rows.iter().chain(without_faults).flat_map(BTreeMap::keys));
+    let names = BTreeSet::from_iter(rows.iter().chain(without_faults).flat_map(BTreeMap::keys));
     let is_wrong = |copy: usize, name: &String| {
         if columns.is_empty() { copy >= without_faults.len() } else { columns.contains(name) }
     };

@@ -2,7 +2,7 @@
 //!
 //! Both sides have the same rows of one CSS grid. `story.css` places an arrow from the numbers of its lifelines.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
 
 use super::{
@@ -42,7 +42,7 @@ struct Diagram<'a> {
     ids: Ids<'a>,
 }
 
-pub(super) fn sides(run: &RunRecord, story: &WorkStory, ids: Ids<'_>) -> Markup {
+pub(super) fn sides(run: &RunResult, story: &WorkStory, ids: Ids<'_>) -> Markup {
     let rows = align::rows(&story.arrows, &story.without_faults);
     let lifelines = lifelines(story);
     let diagram = |side| Diagram { side, lifelines: &lifelines, ids };
@@ -69,7 +69,7 @@ fn lifelines(story: &WorkStory) -> Vec<&str> {
     names
 }
 
-fn heading(run: &RunRecord) -> Markup {
+fn heading(run: &RunResult) -> Markup {
     let faults: Vec<_> = (1..).zip(&run.faults).filter(|(_, fault)| fault.bit).collect();
     html! {
         "This run"

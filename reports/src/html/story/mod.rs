@@ -10,20 +10,20 @@ mod output;
 use maud::{Markup, html};
 
 pub(super) use self::ids::Ids;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 
 use super::{prose::prose_with, run::sentence};
 use crate::ApplicationRecord;
 
 /// The part of the first screen that shows the differing rows and the story. Empty without them.
-pub(super) fn section(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+pub(super) fn section(run: &RunResult, application: &ApplicationRecord) -> Markup {
     html! {
         @if let Some(data) = &application.data { (data::section(data, Ids::of(application))) }
         (story(run, application))
     }
 }
 
-fn story(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+fn story(run: &RunResult, application: &ApplicationRecord) -> Markup {
     let Some(story) = application.story.as_ref().filter(|story| !story.arrows.is_empty()) else {
         return Markup::default();
     };

@@ -1,8 +1,7 @@
 //! The output of the processes near the fault. A traceback is shown whole or not at all; the log has every line.
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use maud::{Markup, html};
-use warren_collections::SharedSort;
 
 use super::Ids;
 use crate::{
@@ -34,7 +33,7 @@ struct Entry<'a> {
     lines: &'a [OutputLine],
 }
 
-pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[ProcessRecord], ids: Ids<'_>) -> Markup {
+pub(super) fn near_fault(run: &RunResult, story: &WorkStory, processes: &[ProcessRecord], ids: Ids<'_>) -> Markup {
     let fault_ns = fault_time(run, story);
     let last_ns = story.arrows.last().map_or(0, |arrow| arrow.at_ns);
     let centre_ns = fault_ns.unwrap_or(last_ns);
@@ -44,7 +43,7 @@ pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[Proces
 
     let differences = story.arrows.iter().filter(|arrow| arrow.difference.is_some()).map(|arrow| arrow.at_ns);
     let moments_ns: Vec<u64> = differences.chain([centre_ns]).collect();
-    near.shared_sort_by_cached_key(|entry| {
+    near.sort_by_cached_key(|entry| {
         let has_id = entry.lines.iter().any(|line| ids.occur_in(&line.text));
         let distance_ns = moments_ns.iter().map(|at| at.abs_diff(entry.at_ns())).min();
         (!entry.is_traceback(), !has_id, distance_ns)
@@ -52,7 +51,7 @@ pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[Proces
     let mut room = LINES_MAX;
     near.retain(|entry| room.checked_sub(entry.lines.len()).inspect(|rest| room = *rest).is_some());
     near.truncate(ENTRIES_MAX);
-    near.shared_sort_by_key(|entry| (entry.at_ns(), entry.process, entry.position));
+    near.sort_by_key(|entry| (entry.at_ns(), entry.process, entry.position));
     html! {
         @if total > 0 {
             div.nearby {
@@ -65,7 +64,7 @@ pub(super) fn near_fault(run: &RunRecord, story: &WorkStory, processes: &[Proces
 }
 
 /// The time of the first arrow with a fault, or else of the fault that is nearest to the first difference.
-fn fault_time(run: &RunRecord, story: &WorkStory) -> Option<u64> {
+fn fault_time(run: &RunResult, story: &WorkStory) -> Option<u64> {
     let first = |is_wanted: fn(&Arrow) -> bool| story.arrows.iter().find(|it| is_wanted(it)).map(|it| it.at_ns);
     let reference_ns = first(|arrow| arrow.difference.is_some()).or_else(|| first(|_| true))?;
     let starts = run.faults.iter().filter(|fault| fault.bit).filter_map(|fault| fault.began_ns);

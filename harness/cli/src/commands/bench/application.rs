@@ -8,12 +8,11 @@ use std::{
     time::Duration,
 };
 
-use ferret_bridge::internal::{Effort, Reuse};
-use ferret_live::internal::output_of;
-use ferret_model::Scenario;
+use ferret_live::output_of;
 use ferret_reports::Verdict;
-use ferret_search::internal::Planner;
-use ferret_text::internal::toml_writer;
+use ferret_scenario::{Scenario, text::toml_writer};
+use ferret_search::Planner;
+use ferret_virtual_time::{Effort, Reuse};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -83,8 +82,8 @@ struct Measurement {
 }
 
 /// The settings that all runs share.
-struct Bench<'a, S> {
-    simulate: &'a S,
+struct Bench<'a> {
+    simulate: &'a dyn Simulate,
     interrupt: &'a Interrupt,
     seed: u64,
     /// The path of the interpreter.
@@ -97,7 +96,7 @@ struct Application {
     _folder: TempDir,
 }
 
-pub(crate) fn measure<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrupt) -> Result<Measurements, Skipped> {
+pub(crate) fn measure(seed: u64, simulate: &dyn Simulate, interrupt: &Interrupt) -> Result<Measurements, Skipped> {
     // A version manager's `python3` is a script that takes longer than the application.
     let mut command = Command::new("python3");
     command.args(["-I", "-c", "import sys; print(sys.executable)"]);
@@ -115,7 +114,7 @@ pub(crate) fn measure<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrup
     })
 }
 
-impl<S: Simulate> Bench<'_, S> {
+impl Bench<'_> {
     fn copy(&self, text: &str) -> Result<Application, Skipped> {
         let folder = tempfile::tempdir()?;
         PROGRAMS.into_iter().try_for_each(|(name, program)| fs::write(folder.path().join(name), program))?;

@@ -1,6 +1,6 @@
 //! The supervisor's work for each kind of system call. These counts do not depend on the machine's load.
 
-use ferret_bridge::internal::{CallCost, CallKind, take_call_costs};
+use ferret_virtual_time::{CallCost, CallKind, take_call_costs};
 use serde_json::{Value, json};
 
 /// The supervisor and a program share one CPU, so a stop switches to the former and back.

@@ -38,10 +38,8 @@ Benchmarks:
   retry       scenarios/services/demo/retry.toml: a Python worker waits for an hour
 
 A ratio of 20x is 20 virtual seconds in one second of wall time; a run's wall time includes
-checking its history, but not writing its files. The `engine` column gives the ratio of
-the turmoil library on the same machines and packets, without brokers and clients. Memory is the
-peak resident size of this process. All benchmarks except those with two jobs run on one core,
-one at a time. Use an idle machine and a release build.
+checking its history, but not writing its files. Memory is the peak resident size of this
+process. All benchmarks except those with two jobs run on one core, one at a time. Use an idle machine and a release build.
 
 The table `work` counts executed ticks, polls of tasks, timers, packets and recorded events. Those
 counts are the same on every machine.
@@ -72,9 +70,9 @@ enum MessageFormat {
     Json,
 }
 
-pub(crate) fn bench<S: Simulate>(
+pub(crate) fn bench(
     args: &BenchArgs,
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
@@ -86,15 +84,11 @@ pub(crate) fn bench<S: Simulate>(
     let mut exit = Exit::Pass;
     // Run the simulations first: later steps need more memory and would distort the peak.
     let figures = simulation::benchmarks();
-    let mut measurements = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
+    let measurements = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
     if human {
         print_row(simulation::table_header())?;
     }
-    for measured in &mut measurements {
-        if interrupt.asked() {
-            return Ok(Exit::Incomplete);
-        }
-        measured.measure_engine(simulate, interrupt);
+    for measured in &measurements {
         if interrupt.asked() {
             return Ok(Exit::Incomplete);
         }

@@ -1,15 +1,15 @@
-//! Simulation benchmarks: complete runs, the engine without brokers and clients, and two runs in parallel.
+//! Simulation benchmarks: complete runs, and two runs in parallel.
 
 use std::{
     thread,
     time::{Duration, Instant},
 };
 
-use ferret_engine::RunOptions;
-use ferret_model::{ClientKind, Scenario};
-use ferret_record::RunRecord;
+use ferret_app::Observations;
+use ferret_engine::{FinishedRun, RunOptions};
+use ferret_record::RunResult;
 use ferret_reports::{Verdict, grouped};
-use ferret_run::Bare;
+use ferret_scenario::{ClientKind, Scenario};
 use serde_json::{Value, json};
 
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     runner::{
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
     },
     terminal::outcome::verdict_name,
 };
@@ -59,51 +59,37 @@ fn parse_scenario(file: ScenarioFile) -> Scenario {
 /// The result of running a benchmark with one seed.
 pub(crate) struct Measurement<'a> {
     figure: &'a Benchmark,
-    record: RunRecord,
+    record: RunResult,
     peak_bytes: Option<u64>,
-    bare: Option<Bare>,
     pub(super) work: Work,
 }
 
 impl Benchmark {
-    pub(crate) fn measure<S: Simulate>(&self, seed: u64, simulate: &S, interrupt: &Interrupt) -> Measurement<'_> {
+    pub(crate) fn measure(&self, seed: u64, simulate: &dyn Simulate, interrupt: &Interrupt) -> Measurement<'_> {
         let reset = memory::reset_peak();
-        let run = self.run(seed, false, simulate, interrupt);
+        let run = self.run(seed, simulate, interrupt);
         let work = Work::of(self.label(), &run);
-        Measurement { figure: self, record: run.record, peak_bytes: memory::peak().filter(|_| reset), bare: None, work }
+        Measurement { figure: self, record: run.record, peak_bytes: memory::peak().filter(|_| reset), work }
     }
 
     fn label(&self) -> String {
         format!("{}, {}", self.name, self.client.name())
     }
 
-    fn run<S: Simulate>(
-        &self,
-        seed: u64,
-        record_trace: bool,
-        simulate: &S,
-        interrupt: &Interrupt,
-    ) -> Simulated<S::Event> {
-        let options = RunOptions { client: Some(self.client), record_trace, ..RunOptions::default() };
+    fn run(&self, seed: u64, simulate: &dyn Simulate, interrupt: &Interrupt) -> FinishedRun<Option<Observations>> {
+        let options = RunOptions { client: Some(self.client), ..RunOptions::default() };
         simulate_on_new_thread(simulate, RunRequest::new(&self.scenario, seed).with_options(options), interrupt)
     }
 }
 
 pub(crate) fn table_header() -> String {
     format!(
-        "{:<16}{:>6}{:>10}{:>9}{:>9}{:>9}{:>10}{:>12}{:>9}  verdict",
-        "simulation", "tick", "virtual", "wall", "ratio", "engine", "messages", "messages/s", "memory"
+        "{:<16}{:>6}{:>10}{:>9}{:>9}{:>10}{:>12}{:>9}  verdict",
+        "simulation", "tick", "virtual", "wall", "ratio", "messages", "messages/s", "memory"
     )
 }
 
 impl Measurement<'_> {
-    /// Measures the engine's own cost: repeats the run to record its packets, then replays them without brokers or
-    /// clients.
-    pub(crate) fn measure_engine<S: Simulate>(&mut self, simulate: &S, interrupt: &Interrupt) {
-        let run = self.figure.run(self.record.seed, true, simulate, interrupt);
-        self.bare = simulate.bare(&self.figure.scenario, run);
-    }
-
     pub(crate) fn failed(&self) -> bool {
         self.record.verdict() == Verdict::Internal
     }
@@ -113,24 +99,18 @@ impl Measurement<'_> {
         self.record.virtual_seconds / self.record.wall_seconds
     }
 
-    /// Returns the virtual seconds per second of wall time for the engine alone, if measured.
-    fn engine_ratio(&self) -> Option<f64> {
-        self.bare.map(|bare| self.record.virtual_seconds / bare.wall.as_secs_f64())
-    }
-
     fn messages_per_second(&self) -> f64 {
         self.record.messages.published as f64 / self.record.wall_seconds
     }
 
     pub(crate) fn row(&self) -> String {
-        let RunRecord { virtual_seconds, wall_seconds, messages, .. } = &self.record;
+        let RunResult { virtual_seconds, wall_seconds, messages, .. } = &self.record;
         let verdict = &self.record.verdict();
         format!(
-            "{:<16}{:>6}{virtual_seconds:>8.1} s{wall_seconds:>7.2} s{:>8.1}x{:>9}{:>10}{:>12}{:>9}  {}",
+            "{:<16}{:>6}{virtual_seconds:>8.1} s{wall_seconds:>7.2} s{:>8.1}x{:>10}{:>12}{:>9}  {}",
             self.figure.label(),
             format!("{:?}", self.figure.scenario.run.tick),
             self.ratio(),
-            self.engine_ratio().map_or("unknown".to_owned(), |ratio| format!("{ratio:.1}x")),
             grouped(messages.published),
             grouped(self.messages_per_second().round() as u64),
             memory::format_megabytes(self.peak_bytes),
@@ -147,9 +127,6 @@ impl Measurement<'_> {
             "virtual_seconds": self.record.virtual_seconds,
             "wall_seconds": self.record.wall_seconds,
             "ratio": self.ratio(),
-            "engine_packets": self.bare.map(|bare| bare.packets),
-            "engine_wall_seconds": self.bare.map(|bare| bare.wall.as_secs_f64()),
-            "engine_ratio": self.engine_ratio(),
             "messages": self.record.messages.published,
             "messages_per_wall_second": self.messages_per_second(),
             "peak_memory_bytes": self.peak_bytes,
@@ -170,11 +147,11 @@ const RUNS: u64 = 4;
 
 /// Times several seeds of the sample scenario, first on one thread and then on two.
 #[expect(clippy::disallowed_methods, reason = "this command measures wall time")]
-pub(crate) fn two_jobs<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrupt) -> TwoJobs {
+pub(crate) fn two_jobs(seed: u64, simulate: &dyn Simulate, interrupt: &Interrupt) -> TwoJobs {
     let sample = Benchmark { name: "sample", scenario: parse_scenario(SAMPLE), client: ClientKind::Native };
     let runs = |seeds: std::ops::Range<u64>| {
         for seed in seeds {
-            sample.run(seed, false, simulate, interrupt);
+            sample.run(seed, simulate, interrupt);
         }
     };
     let half = seed + RUNS / 2;

@@ -2,9 +2,9 @@
 //!
 //! Unlike times, these counts do not depend on the machine or on its load.
 
+use ferret_app::Observations;
+use ferret_engine::FinishedRun;
 use serde_json::Value;
-
-use crate::runner::simulate::Simulated;
 
 const NAMES: [&str; 5] = ["ticks", "polls", "timers", "packets", "events"];
 
@@ -22,7 +22,7 @@ pub(super) fn table_header() -> String {
 }
 
 impl Work {
-    pub(super) fn of<E>(benchmark: String, run: &Simulated<E>) -> Self {
+    pub(super) fn of(benchmark: String, run: &FinishedRun<Option<Observations>>) -> Self {
         let work = run.work;
         Self {
             benchmark,

@@ -1,10 +1,10 @@
 //! `ferret demo --application`: finds, shrinks and replays a mistake in a Python application.
 
-use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_scenario::Scenario;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::runner::{simulation, simulation::CannotSimulate};
+use crate::runner::simulation::{self, CannotSimulate};
 
 const SCENARIO: &str = include_str!("../../../scenarios/services/demo/shop.toml");
 const SHOP: &str = include_str!("../../../scenarios/services/demo/shop.py");

@@ -7,13 +7,12 @@ use std::{
     process::Command,
 };
 
-use ferret_bridge::internal::{
+use ferret_app::services::{Installation, install_command};
+use ferret_live::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
+use ferret_scenario::{Scenario, catalog::Store};
+use ferret_virtual_time::{
     NoLayer, ProbeError, check_support, installed_rabbitmq, probe_image, probe_isolation, probe_snapshots,
 };
-use ferret_catalog::Store;
-use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
-use ferret_model::Scenario;
-use ferret_services::{Installation, install_command};
 
 use super::{Diagnosis, Feature, machine::Machine, remedies};
 
@@ -73,7 +72,7 @@ fn simulation() -> Result<Diagnosis, Failure> {
 
 fn virtual_time(machine: &Machine) -> Result<Diagnosis, Failure> {
     temporary_folder()?;
-    let caveats = ferret_bridge::internal::probe().map_err(|why| Failure::new(why, remedies::for_tracing(machine)))?;
+    let caveats = ferret_virtual_time::probe().map_err(|why| Failure::new(why, remedies::for_tracing(machine)))?;
     if caveats.is_empty() {
         return Ok(ok("a program slept for an hour of virtual time"));
     }
@@ -129,7 +128,7 @@ fn images(machine: &Machine) -> Result<Diagnosis, Failure> {
     }
 
     let remedy = remedies::for_image_cache(machine);
-    let store = ferret_images::Store::of_user().map_err(|why| Failure::new(why, remedy))?;
+    let store = ferret_app::images::Store::of_user().map_err(|why| Failure::new(why, remedy))?;
     let mounted = store.with_trial_root(probe_image).map_err(|why| Failure::new(why, remedy))?;
     mounted.map_err(|why| Failure::new(why, remedy))?;
     Ok(ok("a folder of the image cache was mounted as a container (no engine or registry was asked)"))

@@ -1,6 +1,6 @@
 //! Chooses the remedy for a kernel feature that this kind of machine refuses.
 
-use ferret_bridge::internal::ALLOW_OVERLAYS;
+use ferret_virtual_time::ALLOW_OVERLAYS;
 
 use super::machine::{Container, Machine, NamespaceLimit, Wsl};
 

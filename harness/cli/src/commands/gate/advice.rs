@@ -2,19 +2,16 @@
 
 use std::{io, path::Path};
 
-use ferret_bridge::internal::SurveyError;
 use ferret_engine::RunOptions;
-use ferret_model::{
+use ferret_record::{RunResult, counted};
+use ferret_reports::QueueTable;
+use ferret_scenario::{
     OverrideError, Overrides, Problem, Scenario, Threshold,
     failures::{ChangedFiles, FailurePlan},
     parse_with_definitions,
 };
-use ferret_record::RunRecord;
-use ferret_reports::internal::QueueTable;
-use ferret_search::{
-    gate::Policy,
-    internal::{AdviceRound, AdviceSearch, queue_table, slim},
-};
+use ferret_search::{AdviceRound, AdviceSearch, gate::Policy, queue_table, slim};
+use ferret_virtual_time::SurveyError;
 
 use super::more_seeds::MoreSeeds;
 use crate::{
@@ -25,18 +22,18 @@ use crate::{
     runner::{
         broker::{BrokerOption, Refusal},
         run_thread::simulate_on_new_thread,
-        simulate::{RunRequest, Simulate},
+        simulate::RunRequest,
         workers::Workers,
     },
-    terminal::{invalid::pluralize, streams::Streams},
+    terminal::streams::Streams,
 };
 
 /// Tests the advice of one gate.
-pub(super) struct Adviser<'a, S> {
+pub(super) struct Adviser<'a> {
     pub(super) policy: &'a Policy,
     pub(super) overrides: &'a Overrides,
     pub(super) thresholds: &'a [Threshold],
-    pub(super) runner: &'a MoreSeeds<'a, S>,
+    pub(super) runner: &'a MoreSeeds<'a>,
     /// Whether the options allow further runs.
     pub(super) is_wanted: bool,
 }
@@ -60,7 +57,7 @@ enum RoundError {
     Io(#[from] io::Error),
 }
 
-impl<S: Simulate> Adviser<'_, S> {
+impl Adviser<'_> {
     /// Adds the advice that has helped to the failed rows. The cells stay those of the user's files.
     pub(super) fn advise(&self, plan: &FailurePlan, table: &mut QueueTable, streams: &mut Streams<'_>) {
         if let Err(error) = self.search(plan, table, streams) {
@@ -133,8 +130,8 @@ impl<S: Simulate> Adviser<'_, S> {
             jobs.extend((seeds.first..).take(seeds.count.unwrap_or(1) as usize).map(|seed| (scenario, seed)));
         }
 
-        writeln!(streams.err, "testing a change for the failed cells: {}", pluralize(jobs.len() as u64, "more run"))?;
-        let records: Vec<RunRecord> = Workers::new(workers, jobs.len()).map(may_start, |index| {
+        writeln!(streams.err, "testing a change for the failed cells: {}", counted(jobs.len() as u64, "more run"))?;
+        let records: Vec<RunResult> = Workers::new(workers, jobs.len()).map(may_start, |index| {
             let (scenario, seed) = jobs[index];
             let request = RunRequest::new(scenario, seed).with_options(RunOptions::default());
             slim(simulate_on_new_thread(simulate, request, interrupt).record)

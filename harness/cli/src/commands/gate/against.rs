@@ -11,18 +11,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_bridge::internal::Release;
-use ferret_model::Scenario;
-use ferret_programs::{Setup, Store};
-use ferret_record::RunRecord;
-use ferret_reports::{GateRecord, SkippedRuns, Stopped, SweepRecord, Verdict, internal::ReleaseComparison};
+use ferret_record::{RunResult, counted};
+use ferret_reports::{GateRecord, ReleaseComparison, SkippedRuns, Stopped, SweepRecord, Verdict};
+use ferret_run::programs::{Setup, Store};
+use ferret_scenario::Scenario;
 use ferret_search::{
-    gate::Policy,
-    internal::{
-        FailureComparison, ParsedPolicy, RUNS_CHECK, Side, check_failures, check_other_runs, check_programs,
-        is_comparable, unmatched_conditions,
-    },
+    FailureComparison, ParsedPolicy, RUNS_CHECK, Side, check_failures, check_other_runs, check_programs, gate::Policy,
+    is_comparable, unmatched_conditions,
 };
+use ferret_virtual_time::Release;
 
 pub(super) use self::programs::Programs;
 use super::inputs::{ErrorOutput, select_all};
@@ -42,7 +39,7 @@ use crate::{
         trial_runner::PanicSilencer,
         workers::Workers,
     },
-    terminal::{invalid::pluralize, streams::Streams},
+    terminal::streams::Streams,
 };
 
 const SWARM: &str = "builtin:rabbitmq/gate/swarm-3.toml";
@@ -80,7 +77,7 @@ impl Against {
     pub(crate) fn of(
         option: Option<&String>,
         parsed: &mut ParsedPolicy,
-        simulate: &impl Simulate,
+        simulate: &dyn Simulate,
     ) -> Result<Option<Self>, CommandError> {
         let policy = &mut parsed.policy;
         let (older, folder, line) = match (option, &parsed.against) {
@@ -141,9 +138,9 @@ impl Against {
     /// Runs the plans of the failing runs again, until each failure is decided or `failures_max` are new.
     pub(super) fn compare_failures(
         &self,
-        runs: &[RunRecord],
+        runs: &[RunResult],
         failures_max: Option<usize>,
-        simulate: &impl Simulate,
+        simulate: &dyn Simulate,
         resources: Resources<'_>,
         streams: &mut Streams<'_>,
     ) -> io::Result<FailureComparison> {
@@ -154,7 +151,7 @@ impl Against {
             writeln!(
                 streams.err,
                 "repeating the plans of {}, to see what is new",
-                pluralize(failing as u64, "failing run")
+                counted(failing as u64, "failing run")
             )?;
         }
 
@@ -179,7 +176,7 @@ impl Against {
             );
             round.iter().zip(&records).for_each(|(repeat, record)| comparison.add(repeat, record));
             made += records.len();
-            writeln!(streams.err, "{} so far", pluralize(made as u64, "further run"))?;
+            writeln!(streams.err, "{} so far", counted(made as u64, "further run"))?;
         }
         Ok(comparison)
     }
@@ -197,7 +194,7 @@ impl Against {
             checks = check_programs(comparison, programs.missing_seeds(), &self.accepted, self.line);
         }
 
-        let others: Vec<RunRecord> = sweep.records.iter().filter(|run| !is_comparable(run)).cloned().collect();
+        let others: Vec<RunResult> = sweep.records.iter().filter(|run| !is_comparable(run)).cloned().collect();
         let compared = sweep.records.len() - others.len();
         if let Some(index) = record.checks.iter().position(|check| check.name == RUNS_CHECK) {
             let mut check = record.checks.remove(index);
@@ -217,12 +214,12 @@ impl Against {
 
 /// Returns the verdict that a sweep would have if the runs that are `left_out` had passed.
 pub(crate) fn verdict_without(
-    left_out: impl Fn(&RunRecord) -> bool,
-    records: &[RunRecord],
+    left_out: impl Fn(&RunResult) -> bool,
+    records: &[RunResult],
     sweep: &SweepRecord,
     skipped: &SkippedRuns,
 ) -> Verdict {
-    let others = records.iter().filter(|run| !left_out(run)).map(RunRecord::verdict);
+    let others = records.iter().filter(|run| !left_out(run)).map(RunResult::verdict);
     let lacks_runs = !skipped.runs.is_empty() && sweep.stopped != Some(Stopped::Failures);
     others.chain(lacks_runs.then_some(Verdict::Incomplete)).max().unwrap_or(Verdict::Pass)
 }

@@ -6,9 +6,8 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
-use ferret_bridge::internal::names_rabbitmq;
 use ferret_reports::Slice;
-use ferret_search::{internal::seed_range, plan::SeedRange};
+use ferret_search::{plan::SeedRange, seed_range};
 use warren::platform::Sabotage;
 
 use crate::{
@@ -182,13 +181,12 @@ impl GateArgs {
         self.message_format
     }
 
-    /// A `--from` that names an older RabbitMQ is a released spelling of `--upgrade-from`.
     pub(super) fn stored_runs(&self) -> Option<&Path> {
-        self.from.as_deref().filter(|from| !names_rabbitmq(from))
+        self.from.as_deref()
     }
 
     pub(super) fn older_version(&self) -> Option<&Path> {
-        self.upgrade_from.as_deref().or(self.from.as_deref().filter(|from| names_rabbitmq(from)))
+        self.upgrade_from.as_deref()
     }
 
     pub(super) fn check_options_of_stored_runs(&self) -> Result<(), UsageError> {

@@ -2,23 +2,18 @@
 
 use std::path::Path;
 
-use ferret_app::internal::{CodeVersion, program_problems};
-use ferret_live::{
-    Broker, Commands,
-    internal::{unsupported, unsupported_thresholds},
-};
-use ferret_model::Scenario;
+use ferret_app::{CodeVersion, program_problems};
+use ferret_live::{Broker, Commands, unsupported, unsupported_thresholds};
 use ferret_reports::FileError;
+use ferret_scenario::{Scenario, text::visible::escape_line};
 use ferret_search::{
+    Unit, UnitState,
     gate::{
         Policy,
         entry::{Entry, EntryBroker, Mode},
-        unit::UnitState,
     },
-    internal::Unit,
     results::text_hash,
 };
-use ferret_text::visible::escape_line;
 use serde_json::json;
 
 use crate::{
@@ -96,7 +91,7 @@ pub(super) fn load(
 pub(super) fn brokers(
     policy: &Policy,
     tasks: &mut [Task],
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> Result<Vec<Broker>, CommandError> {
@@ -234,7 +229,7 @@ fn live_obstacles(scenario: &Scenario, command: &[String], broker: &Broker) -> V
         _ => {}
     }
     found.extend(scenario.steps.iter().filter_map(|step| {
-        let why = ferret_live::internal::refusal(scenario, step, broker, !command.is_empty())?;
+        let why = ferret_live::refusal(scenario, step, broker, !command.is_empty())?;
         Some(format!("{}: not possible with this broker: {why}. Remove the step", place_of_step(scenario, step)))
     }));
     if scenario.swarm.is_some() {

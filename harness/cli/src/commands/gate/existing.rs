@@ -6,15 +6,11 @@ use std::{
     path::Path,
 };
 
-use ferret_app::internal::{CodeVersion, Difference};
-use ferret_model::Scenario;
+use ferret_app::{CodeVersion, Difference};
 use ferret_reports::SweptScenario;
-use ferret_search::{
-    gate::{Policy, unit::UnitState},
-    internal::Unit,
-    results,
-};
-use warren_types::text::quoted;
+use ferret_scenario::Scenario;
+use ferret_search::{Unit, UnitState, gate::Policy, results};
+use warren_protocol::text::quoted;
 
 use super::{entries::Task, unit_files};
 use crate::{
@@ -22,12 +18,11 @@ use crate::{
         artifacts::Artifacts,
         build_id,
         layout::{DRAWN_FILE, folder_names},
-        stored_runs,
-        stored_runs::{StoredRuns, StoredRunsError},
+        stored_runs::{self, StoredRuns, StoredRunsError},
     },
     runner::{
-        sometimes, sweep,
-        sweep::{Sweep, SweepResult},
+        sometimes,
+        sweep::{self, Sweep, SweepResult},
     },
     terminal::escape::Shown,
 };
@@ -126,7 +121,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     let mut unmade = sweep.skipped_runs(&missing, earlier.stopped);
     let edited: Vec<String> = edited.into_iter().collect();
     if !edited.is_empty() {
-        let since = ferret_search::gate::judge::edited_since(&edited);
+        let since = ferret_search::edited_since(&edited);
         unmade.why = match earlier.stopped {
             Some(_) => format!("{}; {since}", unmade.why),
             None => since,

@@ -7,14 +7,18 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use ferret_bridge::internal::{SurveyError, left_out};
-use ferret_model::{Overrides, Problem, failures::FailurePlan};
 use ferret_reports::{FileError, render_file_errors};
-use ferret_search::{
-    gate::{Baseline, Policy},
-    internal::{BaselineError, ParsedPolicy, parse_baseline, parse_policy},
+use ferret_scenario::{
+    Overrides, Problem,
+    failures::FailurePlan,
+    text::{visible::escape_line, write_own_commands},
 };
-use ferret_text::{internal::write_own_commands, visible::escape_line};
+use ferret_search::{
+    BaselineError, ParsedPolicy,
+    gate::{Baseline, Policy},
+    parse_baseline, parse_policy,
+};
+use ferret_virtual_time::{SurveyError, left_out};
 use serde_json::json;
 
 use crate::{
@@ -65,7 +69,7 @@ pub(crate) fn read_policy(
     };
     match parse_policy(&path.to_string_lossy(), &text) {
         Ok(parsed) => {
-            for threshold in &parsed.thresholds {
+            for threshold in &parsed.policy.thresholds {
                 if let Some(warning) = threshold.what.reversal() {
                     writeln!(streams.err, "warning: {}:{}: {}", path.shown(), threshold.line, escape_line(&warning))?;
                 }
@@ -91,7 +95,7 @@ pub(crate) fn read_policy(
 /// about the definitions, and returns the plan.
 pub(crate) fn apply_overrides(
     parsed: &mut ParsedPolicy,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     stop: &AtomicBool,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
@@ -110,7 +114,7 @@ pub(crate) fn apply_overrides(
 fn plan_table(
     policy: &Path,
     overrides: &Overrides,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     stop: &AtomicBool,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,

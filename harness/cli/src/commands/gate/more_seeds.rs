@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 
 use ferret_engine::RunOptions;
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
-use ferret_reports::{PlannedRun, SweptRun, internal::QueueTable};
+use ferret_record::RunResult;
+use ferret_reports::{PlannedRun, QueueTable, SweptRun};
+use ferret_scenario::Scenario;
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
         baseline::{BaselineRun, name_in_baseline},
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    internal::{measure_cells, measure_run, scenario_of_entry, slim},
+    measure_cells, measure_run, scenario_of_entry, slim,
 };
 
 use crate::{
@@ -46,15 +46,15 @@ pub(crate) struct FinalComparison {
 
 #[derive(Default)]
 pub(crate) struct ExtraRuns {
-    pub(crate) records: Vec<RunRecord>,
+    pub(crate) records: Vec<RunResult>,
     /// The folder of each record.
     pub(crate) entries: Vec<SweptRun>,
 }
 
 /// The scenarios and resources that a gate uses to run extra seeds.
-pub(crate) struct MoreSeeds<'a, S> {
+pub(crate) struct MoreSeeds<'a> {
     pub(crate) scenarios: &'a [Scenario],
-    pub(crate) simulate: &'a S,
+    pub(crate) simulate: &'a dyn Simulate,
     pub(crate) interrupt: &'a Interrupt,
     pub(crate) limits: &'a Limits,
     pub(crate) workers: usize,
@@ -62,7 +62,7 @@ pub(crate) struct MoreSeeds<'a, S> {
     pub(crate) keep: Keep,
 }
 
-impl<S: Simulate> MoreSeeds<'_, S> {
+impl MoreSeeds<'_> {
     /// Compares `runs` with the baseline, and runs extra seeds until each suspected regression is confirmed or ruled
     /// out. The extra seeds follow the highest seed in `runs`, so the gate is reproducible.
     pub(crate) fn compare_until_decided(
@@ -128,7 +128,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
 
     /// Runs `jobs` in parallel, writes their files, and returns their records in order. Jobs that did not finish within
     /// the budget are omitted.
-    fn run(&self, jobs: &[PlannedRun]) -> Vec<(SweptRun, RunRecord)> {
+    fn run(&self, jobs: &[PlannedRun]) -> Vec<(SweptRun, RunResult)> {
         let names: Vec<&str> = self.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
         let folders = folder_names(&names);
         let may_start = || !self.interrupt.asked() && !self.limits.is_past_deadline();

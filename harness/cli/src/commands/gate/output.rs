@@ -2,16 +2,10 @@
 
 use std::io;
 
-use ferret_record::RunRecord;
-use ferret_reports::{
-    GATE_VERSION, GateRecord,
-    internal::{GateFile, render_annotations},
-};
-use ferret_search::{
-    gate::Policy,
-    internal::{Unit, check_units, warning_examples},
-};
-use ferret_text::{internal::write_own_commands, visible::escape_line};
+use ferret_record::RunResult;
+use ferret_reports::{GATE_VERSION, GateFile, GateRecord, render_annotations};
+use ferret_scenario::text::{visible::escape_line, write_own_commands};
+use ferret_search::{Unit, check_units, gate::Policy, warning_examples};
 use serde_json::json;
 
 use super::{Annotate, GateArgs, table, unit_files};
@@ -23,8 +17,7 @@ use crate::{
     terminal::{
         differences::differences,
         exploration::exploration,
-        outcome,
-        outcome::Listing,
+        outcome::{self, Listing},
         streams::{MessageFormat, Streams},
     },
 };
@@ -63,7 +56,7 @@ pub(super) fn print_verdict(
             if let Some(comparison) = file.against.filter(|comparison| !comparison.differences.is_empty()) {
                 write!(streams.out, "\n{}", differences(comparison, streams.out_style))?;
             }
-            let runs: Vec<&RunRecord> = simulated.records.iter().chain(unit_files::runs(units)).collect();
+            let runs: Vec<&RunResult> = simulated.records.iter().chain(unit_files::runs(units)).collect();
             write!(streams.out, "\n{}", table::table(file, &runs, streams.out_style))?;
             if file.queues.is_some() && !args.verbose {
                 write!(streams.out, "{}", outcome::other_findings(&runs, streams.out_style))?;
@@ -126,7 +119,7 @@ fn print_for_programs(
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     if args.annotate == Some(Annotate::Github) {
-        let mut runs: Vec<RunRecord> = listed_runs(simulated, units).cloned().collect();
+        let mut runs: Vec<RunResult> = listed_runs(simulated, units).cloned().collect();
         runs.extend(units.iter().filter_map(|unit| Some(warning_examples(unit.exploration()?, &unit.runs))).flatten());
         write_own_commands(streams.out, &render_annotations(&runs, Some(record)))?;
     }
@@ -135,6 +128,6 @@ fn print_for_programs(
 }
 
 /// Omits the runs of failure points, because the causes summarise them.
-fn listed_runs<'a>(simulated: &'a SweepResult, units: &'a [Unit]) -> impl Iterator<Item = &'a RunRecord> {
+fn listed_runs<'a>(simulated: &'a SweepResult, units: &'a [Unit]) -> impl Iterator<Item = &'a RunResult> {
     simulated.records.iter().chain(units.iter().filter_map(|unit| unit.runs.first()))
 }

@@ -3,12 +3,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ferret_engine::RunOptions;
-use ferret_model::Scenario;
 use ferret_reports::Stopped;
-use ferret_search::{
-    gate::{judge, judge::PlantedBugResult, policy::Planted},
-    internal::catch,
-};
+use ferret_scenario::Scenario;
+use ferret_search::{PlantedBugResult, catch, gate::policy::Planted};
 
 use crate::{
     runner::{
@@ -38,9 +35,9 @@ struct HuntContext<'a> {
 
 /// Hunts the planted bugs on `workers` threads, within the budget of `limits`. Returns the results in the order of
 /// `bugs`.
-pub(crate) fn hunt_all<S: Simulate>(
+pub(crate) fn hunt_all(
     bugs: &[HuntTarget<'_>],
-    simulate: &S,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     limits: &Limits,
     workers: usize,
@@ -81,7 +78,7 @@ pub(crate) fn hunt_all<S: Simulate>(
 }
 
 /// Runs seeds until the bug is caught. Each seed is tried in every scenario before the next seed.
-fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntContext<'_>) -> PlantedBugResult {
+fn hunt_bug(bug: &HuntTarget<'_>, simulate: &dyn Simulate, context: &HuntContext<'_>) -> PlantedBugResult {
     let mut result = PlantedBugResult::default();
     let last = bug.planted.seeds.last.unwrap_or(u64::MAX);
     for seed in bug.planted.seeds.first..=last {
@@ -101,7 +98,7 @@ fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntConte
             result.runs += 1;
             context.runs.fetch_add(1, Ordering::Relaxed);
             let Some(catch) = catch(&record) else { continue };
-            if judge::is_expected_catch(bug.planted, &catch) {
+            if ferret_search::is_expected_catch(bug.planted, &catch) {
                 result.catch = Some(catch);
                 return result;
             }

@@ -1,10 +1,7 @@
 //! Formats the table of queues and failures for the terminal.
 
-use ferret_reports::{
-    Verdict,
-    internal::{QueueCell, QueueRow, QueueTable},
-};
-use ferret_text::visible::escape_line;
+use ferret_reports::{QueueCell, QueueRow, QueueTable, Verdict};
+use ferret_scenario::text::visible::escape_line;
 
 use crate::terminal::style::{Style, wrapped};
 

@@ -2,16 +2,12 @@
 
 use std::fmt::Write;
 
-use ferret_record::RunRecord;
-use ferret_reports::{
-    GateCheck, MetricMove, Verdict,
-    internal::{GateFile, gate_headline, is_accepted_bug, listed_moves, scope},
-};
-use ferret_text::visible::escape_line;
-use warren_types::table::align;
+use ferret_record::{RunResult, counted};
+use ferret_reports::{GateCheck, GateFile, MetricMove, Verdict, gate_headline, is_accepted_bug, listed_moves, scope};
+use ferret_scenario::text::visible::escape_line;
+use warren_protocol::table::align;
 
 use crate::terminal::{
-    invalid::pluralize,
     outcome::verdict_name,
     style::{Style, wrapped},
 };
@@ -20,12 +16,12 @@ use crate::terminal::{
 const CHANGES_MAX: usize = 20;
 
 /// Formats the gate's verdict, its table of queues, the result of each check, and the changed metrics.
-pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunRecord], style: Style) -> String {
+pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunResult], style: Style) -> String {
     let record = file.gate;
     let total = record.checks.len();
     let tally = match record.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
-        0 => format!("{total} of {}", pluralize(total as u64, "check")),
-        failed => format!("{failed} of {} failed", pluralize(total as u64, "check")),
+        0 => format!("{total} of {}", counted(total as u64, "check")),
+        failed => format!("{failed} of {} failed", counted(total as u64, "check")),
     };
     let headline = format!("gate {}: {}", record.name, verdict_name(record.verdict));
     let headline = if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) };

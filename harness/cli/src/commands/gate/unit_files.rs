@@ -5,12 +5,9 @@
 
 use std::path::Path;
 
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::{SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
-use ferret_search::{
-    internal::{Unit, results_hash},
-    results::text_hash,
-};
+use ferret_search::{Unit, results::text_hash, results_hash};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -56,7 +53,7 @@ impl StoredUnits {
 
     /// Moves the units' runs out of `sweep` and `records`. The sweep keeps its overall verdict. Returns `None` if the
     /// file was modified.
-    pub(crate) fn detach(mut self, sweep: &mut SweepRecord, records: &mut Vec<RunRecord>) -> Option<Vec<Unit>> {
+    pub(crate) fn detach(mut self, sweep: &mut SweepRecord, records: &mut Vec<RunResult>) -> Option<Vec<Unit>> {
         let mut is_intact = self.hash == self.compute_hash();
         for (unit, count) in self.units.iter_mut().zip(self.run_counts).rev() {
             unit.runs = records.split_off(records.len().checked_sub(count)?);
@@ -68,7 +65,7 @@ impl StoredUnits {
 }
 
 /// Adds `units` to the `simulated` sweep and writes `sweep.json`. `records` has the runs of both.
-pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunRecord], to: &Artifacts) -> SweepRecord {
+pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunResult], to: &Artifacts) -> SweepRecord {
     let mut sweep = simulated.clone();
     if units.is_empty() {
         return sweep;
@@ -101,7 +98,7 @@ pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunRecor
     sweep
 }
 
-pub(crate) fn runs(units: &[Unit]) -> impl Iterator<Item = &RunRecord> {
+pub(crate) fn runs(units: &[Unit]) -> impl Iterator<Item = &RunResult> {
     units.iter().flat_map(|unit| &unit.runs)
 }
 
@@ -136,7 +133,7 @@ pub(crate) fn copy(unit: &Unit, from: &Path, to: &Artifacts) {
 pub(crate) fn judge_sometimes(units: &mut [Unit], artifacts: &Artifacts) {
     let groups = units.chunk_by_mut(|one, next| one.name == next.name);
     for group in groups.filter(|group| group.iter().all(|unit| !unit.is_exploration && !unit.runs.is_empty())) {
-        let mut runs: Vec<&mut RunRecord> = group.iter_mut().flat_map(|unit| &mut unit.runs).collect();
+        let mut runs: Vec<&mut RunResult> = group.iter_mut().flat_map(|unit| &mut unit.runs).collect();
         if sometimes::judge(&mut runs)
             && let Some(last) = runs.last()
         {
@@ -145,6 +142,6 @@ pub(crate) fn judge_sometimes(units: &mut [Unit], artifacts: &Artifacts) {
     }
 }
 
-fn folder_of(run: &RunRecord) -> String {
+fn folder_of(run: &RunResult) -> String {
     run_folder(&run.scenario.name, run.seed)
 }

@@ -10,14 +10,11 @@ use std::{
 };
 
 use ferret_live::{App, Broker, LiveError};
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
-use ferret_search::{
-    gate::{entry::Mode, unit::UnitState},
-    internal::Unit,
-};
-use warren_types::text::quoted;
+use ferret_scenario::Scenario;
+use ferret_search::{Unit, UnitState, gate::entry::Mode};
+use warren_protocol::text::quoted;
 
 use crate::{
     commands::gate::entries::Task,
@@ -45,8 +42,8 @@ use crate::{
     },
 };
 
-pub(super) struct UnitRunner<'a, S> {
-    pub(super) simulate: &'a S,
+pub(super) struct UnitRunner<'a> {
+    pub(super) simulate: &'a dyn Simulate,
     /// The simulated runs. The units share their limits and their partition.
     pub(super) sweep: &'a Sweep<'a>,
     pub(super) interrupt: &'a Interrupt,
@@ -57,7 +54,7 @@ pub(super) struct UnitRunner<'a, S> {
     pub(super) failed: AtomicUsize,
 }
 
-impl<S: Simulate> UnitRunner<'_, S> {
+impl UnitRunner<'_> {
     /// Runs the units of `task` that are in this partition, and stores their results in `units`.
     pub(super) fn run(
         &self,
@@ -200,7 +197,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
         self.failed.fetch_add(usize::from(is_failure), Ordering::Relaxed);
     }
 
-    fn print_run(&self, run: &RunRecord, folder: &Path, streams: &mut Streams<'_>) {
+    fn print_run(&self, run: &RunResult, folder: &Path, streams: &mut Streams<'_>) {
         let style = streams.out_style;
         let text = match self.format {
             MessageFormat::Json => format!("{}\n", run_object(run, &folder.join(REPORT_FILE).to_string_lossy())),

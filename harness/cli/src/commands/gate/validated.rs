@@ -8,11 +8,11 @@ use std::{
 };
 
 use ferret_live::Broker;
-use ferret_model::{Overrides, Scenario, Threshold, failures::FailurePlan};
 use ferret_reports::PlannedRun;
+use ferret_scenario::{Overrides, Scenario, failures::FailurePlan};
 use ferret_search::{
-    gate::{Baseline, Policy, policy::WithLine},
-    internal::ParsedPolicy,
+    ParsedPolicy,
+    gate::{Baseline, Policy},
     plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
@@ -83,7 +83,6 @@ impl<'a> GateOptions<'a> {
 pub(crate) struct GateInputs {
     pub(super) policy: Policy,
     pub(super) overrides: Overrides,
-    pub(super) thresholds: Vec<WithLine<Threshold>>,
     pub(super) against: Option<Against>,
     /// The plan of the table of queues and failures.
     pub(crate) failure_plan: Option<Arc<FailurePlan>>,
@@ -107,7 +106,7 @@ impl GateInputs {
     pub(crate) fn load(
         path: &Path,
         options: &GateOptions<'_>,
-        simulate: &impl Simulate,
+        simulate: &dyn Simulate,
         stop: &AtomicBool,
         error_output: ErrorOutput,
         streams: &mut Streams<'_>,
@@ -116,7 +115,7 @@ impl GateInputs {
         options.check(&parsed)?;
         let mut against = Against::of(options.against, &mut parsed, simulate)?;
         let failure_plan = apply_overrides(&mut parsed, simulate, stop, error_output, streams)?;
-        let ParsedPolicy { policy, mut entries, overrides, thresholds, .. } = parsed;
+        let ParsedPolicy { policy, mut entries, overrides, .. } = parsed;
         let mut policy = Policy { seeds: options.seeds.or(policy.seeds), ..policy };
         if options.sabotage.is_some() && !entries.is_empty() {
             writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
@@ -157,7 +156,6 @@ impl GateInputs {
         let mut inputs = Self {
             policy,
             overrides,
-            thresholds,
             against,
             failure_plan,
             selection,
@@ -215,7 +213,7 @@ impl GateInputs {
 fn prepare(
     mut selection: Selection,
     broker: BrokerOption,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> Result<Selection, CommandError> {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use ferret_bridge::internal::{PATCHES, Patch, plant};
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
+use ferret_virtual_time::{PATCHES, Patch, plant};
 use warren::platform::Sabotage;
 
 use crate::{

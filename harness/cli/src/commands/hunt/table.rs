@@ -4,7 +4,6 @@ use std::{fmt::Write as _, io, path::Path};
 
 use ferret_search::hunt::{ControlSummary, HuntResult};
 use warren::platform::Sabotage;
-use warren_collections::SharedSort;
 
 use crate::files::{reading::read_verbatim, writing::rewrite};
 
@@ -76,7 +75,7 @@ pub(crate) struct CpuSeconds {
 impl CpuSeconds {
     pub(crate) fn of(caught: &[HuntResult]) -> Self {
         let mut costs: Vec<f64> = caught.iter().map(|one| one.cpu_seconds).collect();
-        costs.shared_sort_by(f64::total_cmp);
+        costs.sort_by(f64::total_cmp);
         let median = costs.get(costs.len() / 2).copied().unwrap_or_default();
         Self { median, worst: costs.last().copied().unwrap_or_default() }
     }

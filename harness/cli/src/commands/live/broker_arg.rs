@@ -3,7 +3,7 @@
 use std::fmt;
 
 use ferret_live::NodeEndpoint;
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
 
 use crate::error::argument::ArgumentError;
 

@@ -3,11 +3,10 @@
 use std::{io, path::PathBuf};
 
 use ferret_live::{
-    Broker, Commands, Program,
-    internal::{ApiCheckError, check_api, supported_scenario, unsupported, unsupported_thresholds},
+    ApiCheckError, Broker, Commands, Program, check_api, supported_scenario, unsupported, unsupported_thresholds,
 };
-use ferret_model::{Action, Scenario, Step};
-use warren_types::text::quoted;
+use ferret_scenario::{Action, Scenario, Step};
+use warren_protocol::text::quoted;
 
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
 use crate::{files::paths::place_of_step, terminal::escape::Shown};
@@ -136,7 +135,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
         }
         for scenario in scenarios.iter().filter(|it| !args.brokers.is_empty() || broker_arg.is_default_for(it)) {
             impossible.extend(scenario.steps.iter().filter_map(|step| {
-                let why = ferret_live::internal::refusal(scenario, step, &broker, has_app)?;
+                let why = ferret_live::refusal(scenario, step, &broker, has_app)?;
                 Some(format!("  {}: {why}", place_of_step(scenario, step)))
             }));
             let limits = unsupported_thresholds(scenario);

@@ -1,11 +1,10 @@
 //! `ferret node`: the hidden command that `ferret live` uses to start one Warren node.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use clap::Args;
-use ferret_live::{NodePlan, internal::run_node};
+use ferret_live::{NodePlan, run_node};
 use warren::platform::NodeId;
-use warren_collections::CollectTree;
 
 use crate::{
     error::{CommandResult, argument::ArgumentError},
@@ -42,7 +41,7 @@ fn parse_peer(text: &str) -> Result<(NodeId, String), ArgumentError> {
 
 pub(crate) fn node(args: NodeArgs) -> CommandResult {
     let NodeArgs { node, clients, cluster, peers, data, definitions, consumer_timeout, memory } = args;
-    let peers = peers.into_iter().collect_map();
+    let peers = peers.into_iter().collect::<BTreeMap<_, _>>();
     let consumer_timeout = consumer_timeout.map(Duration::from_millis);
     let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
     run_node(plan)?;

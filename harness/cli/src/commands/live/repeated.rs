@@ -3,18 +3,17 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use ferret_engine::reading;
-use ferret_model::{Metric, Quantile};
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
 use ferret_reports::Verdict;
-use warren_collections::SharedSort;
-use warren_types::text::quoted;
+use ferret_scenario::{Metric, Quantile};
+use warren_protocol::text::quoted;
 
 use crate::terminal::escape::Shown;
 
 /// Formats a line for each scenario that ran more than once: the failure count, the violated invariants, and the median
 /// and worst metrics. `folder` returns a run's output folder.
-pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecord) -> PathBuf) -> String {
-    let mut scenarios: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
+pub(super) fn summarize_repeats(records: &[RunResult], folder: impl Fn(&RunResult) -> PathBuf) -> String {
+    let mut scenarios: BTreeMap<&str, Vec<&RunResult>> = BTreeMap::new();
     records.iter().for_each(|record| scenarios.entry(&record.scenario.name).or_default().push(record));
     scenarios.retain(|_, records| records.len() > 1);
     let width = scenarios.keys().map(|name| name.len()).max().unwrap_or(0);
@@ -31,7 +30,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
         parts.extend(figures.into_iter().filter_map(|(what, metric)| {
             let mut amounts: Vec<u64> =
                 records.iter().filter_map(|record| Some(reading(metric, record)?.amount)).collect();
-            amounts.shared_sort();
+            amounts.sort();
             let worst = *amounts.last()?;
             let median = amounts[amounts.len() / 2];
             let [median, worst] = [median, worst].map(Duration::from_nanos);
@@ -42,7 +41,7 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
         if let Some(failed) = one(true)
             && let Some(passed) = one(false)
         {
-            let folder = |record: &RunRecord| quoted(&folder(record).shown());
+            let folder = |record: &RunResult| quoted(&folder(record).shown());
             text += &format!("  what differs: ferret diff {} {}\n", folder(failed), folder(passed));
         }
     }
@@ -69,7 +68,7 @@ mod tests {
         };
         let records = [(Verdict::Pass, 2), (Verdict::Violated, 9), (Verdict::Pass, 1)].map(record);
         let figures = "median 2.0s, worst 9.0s";
-        let folder = |record: &RunRecord| format!("out/{}", record.latency.unavailable_max_ns / 1_000_000_000).into();
+        let folder = |record: &RunResult| format!("out/{}", record.latency.unavailable_max_ns / 1_000_000_000).into();
         let line = format!("s  1 of 3 failed; without service: {figures}; confirm p99: {figures}");
         assert_eq!(summarize_repeats(&records, folder), format!("{line}\n  what differs: ferret diff out/9 out/2\n"));
         assert_eq!(summarize_repeats(&records[..1], folder), "");

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use ferret_model::Scenario;
-use ferret_record::RunRecord;
+use ferret_record::RunResult;
+use ferret_scenario::Scenario;
 
 use crate::runner::{
     interrupt::Interrupt,
@@ -17,10 +17,10 @@ const BUDGET: Duration = Duration::from_secs(20);
 
 /// Returns the first seed for which the simulation violates an invariant that the `live` run violated.
 #[expect(clippy::disallowed_methods, reason = "the search budget is wall time")]
-pub(crate) fn find_reproducing_seed<S: Simulate>(
-    simulate: &S,
+pub(crate) fn find_reproducing_seed(
+    simulate: &dyn Simulate,
     scenario: &Scenario,
-    live: &RunRecord,
+    live: &RunResult,
     interrupt: &Interrupt,
 ) -> Option<u64> {
     let violated: Vec<&str> = live.violated().map(|result| result.name.as_str()).collect();
@@ -41,12 +41,12 @@ mod tests {
     use ferret_events::History;
     use ferret_record::InvariantResult;
 
-    use ferret_run::Bare;
+    use ferret_app::Observations;
+    use ferret_engine::FinishedRun;
 
     use super::*;
-    use crate::runner::simulate::Simulated;
 
-    fn violating(scenario: &Scenario, name: &str) -> RunRecord {
+    fn violating(scenario: &Scenario, name: &str) -> RunResult {
         let mut record = blank_record(scenario, 1, &RunOptions::default());
         record.invariants.push(InvariantResult::holding(name, "", 1, "").violated(None, String::new()));
         record
@@ -56,22 +56,12 @@ mod tests {
     struct Lossy;
 
     impl Simulate for Lossy {
-        type Event = ();
-
-        fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<()> {
+        fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> FinishedRun<Option<Observations>> {
             let RunRequest { scenario, seed, options, .. } = request;
             let lost = seed.is_multiple_of(3);
             let record =
                 if lost { violating(scenario, "no-confirmed-loss") } else { blank_record(scenario, seed, &options) };
-            Simulated::of(record, History::default())
-        }
-
-        fn bare(&self, _: &Scenario, _: Simulated<()>) -> Option<Bare> {
-            None
-        }
-
-        fn describe((): &(), _: &[String]) -> String {
-            String::new()
+            FinishedRun::new(record, History::default(), None)
         }
     }
 

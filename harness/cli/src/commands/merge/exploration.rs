@@ -10,15 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_app::internal::mask_scenario;
-use ferret_model::Scenario;
-use ferret_record::{RunRecord, Verdict};
+use ferret_app::mask_scenario;
+use ferret_record::{RunResult, Verdict, counted};
 use ferret_reports::{Slice, SweepRecord};
+use ferret_scenario::Scenario;
 use ferret_search::{
-    internal::Point,
+    Point,
     parts::{self, Part},
 };
-use warren_collections::SharedSort;
 
 use super::{MergeArgs, MergeFailure, create_output, join_code};
 use crate::{
@@ -37,7 +36,6 @@ use crate::{
     terminal::{
         escape::Shown,
         failure::failure,
-        invalid::pluralize,
         streams::{MessageFormat, Streams},
     },
 };
@@ -98,7 +96,7 @@ pub(super) fn merge(args: &MergeArgs, stored: &[StoredRuns], streams: &mut Strea
     write_result(&exploration, &sweep, &artifacts);
 
     write!(streams.out, "{}", failure(&exploration.runs[0], "", false, streams.out_style))?;
-    print_result(&exploration, false, &pluralize(stored.len() as u64, "part"), streams)?;
+    print_result(&exploration, false, &counted(stored.len() as u64, "part"), streams)?;
     artifacts.finish(exploration.verdict, MessageFormat::Human, streams)
 }
 
@@ -136,7 +134,7 @@ fn join(folders: &[PathBuf], stored: &[StoredRuns]) -> Result<Joined, MergeFailu
     // A part that stopped in its run without faults has no plan. Its points count as not run.
     let mut parts: Vec<_> = folders.iter().zip(stored).collect();
     parts.retain(|(_, part)| part.records.first().is_some_and(|run| run.verdict() != Verdict::Incomplete));
-    parts.shared_sort_by_key(|(_, part)| part.sweep.slice);
+    parts.sort_by_key(|(_, part)| part.sweep.slice);
     let (first_folder, first_part) = *parts.first().ok_or(PartsError::NoPlan)?;
 
     let mut sources = BTreeMap::new();
@@ -171,7 +169,7 @@ fn read_evidence(folder: &Path, part: &StoredRuns) -> Result<Evidence, StoredRun
 }
 
 /// Returns the explored scenario with its secrets, if this machine has its unchanged file.
-fn find_original(run: &RunRecord, recorded: Option<&Scenario>) -> Option<Scenario> {
+fn find_original(run: &RunResult, recorded: Option<&Scenario>) -> Option<Scenario> {
     let mut scenario = Selection::read_for_any_clients(&[PathBuf::from(&run.scenario.path)]).scenarios.pop()?;
     if let Some(recorded) = recorded
         && scenario.broker != recorded.broker
@@ -185,7 +183,7 @@ fn find_original(run: &RunRecord, recorded: Option<&Scenario>) -> Option<Scenari
 
 /// Makes a copied run repeatable from `folder`. Its saved scenario has paths that are relative to its old folder.
 fn relocate(
-    run: &mut RunRecord,
+    run: &mut RunResult,
     point: Option<&Point>,
     original: &Scenario,
     folder: &Path,

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use ferret_programs::Program;
-use ferret_reports::{Verdict, internal::DifferenceStanding};
-use ferret_search::internal::{Releases, Side, annotated_steps, replay};
-use ferret_text::visible::escape_line;
+use ferret_reports::{DifferenceStanding, Verdict};
+use ferret_run::programs::Program;
+use ferret_scenario::text::visible::escape_line;
+use ferret_search::{Releases, Side, annotated_steps, replay};
 
 use crate::{
     error::CommandResult,
@@ -21,7 +21,7 @@ pub(super) fn replay_program(
     path: &Path,
     against: &str,
     program: &Program,
-    simulate: &impl Simulate,
+    simulate: &dyn Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {

@@ -2,7 +2,10 @@
 
 use std::{borrow::Cow, path::Path};
 
-use ferret_reports::{StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict};
+use ferret_reports::{
+    StoreFilter, StoredInvocation, StoredRun, Verdict, render_calls_html, render_difference_html, render_scenario_html,
+    render_store_html,
+};
 use hyper::StatusCode;
 
 use crate::{
@@ -79,13 +82,13 @@ fn list<'q>(store: &Store, parameter: impl Fn(&str) -> Option<Cow<'q, str>>) -> 
         verdict,
         tag: parameter("tag").map(Cow::into_owned),
     };
-    let (calls, details) = store.sweeps();
-    Page::html(details.render_list(&store.name, &calls, &filter, failed_only))
+    let (calls, unsearched) = store.sweeps();
+    Page::html(render_store_html(&store.name, &calls, &unsearched, &filter, failed_only))
 }
 
 /// Renders the comparison of two sweeps or two runs. A sweep with a single run is treated as that run.
 fn compare(store: &Store, first: &str, second: &str) -> Page {
-    let (calls, details) = store.sweeps();
+    let (calls, _) = store.sweeps();
     let call = |id: &str| calls.iter().find(|call| call.id == id);
     let run_of = |id: &str| match call(id) {
         Some(StoredInvocation { runs, .. }) if runs.len() == 1 => Some(runs[0].folder.clone()),
@@ -94,7 +97,7 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
     };
     match (run_of(first), run_of(second), call(first), call(second)) {
         (Some(first), Some(second), ..) => compare_runs(store, &first, &second),
-        (_, _, Some(first), Some(second)) => Page::html(details.render_calls(first, second)),
+        (_, _, Some(first), Some(second)) => Page::html(render_calls_html(first, second)),
         _ => Page::not_found(
             "A sweep of several runs cannot be compared with a single run. Choose two sweeps or two runs.",
         ),
@@ -102,10 +105,9 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
 }
 
 fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
-    let mut details = StoreDetails::default();
     let missing = || Page::not_found("There is no such run in the store.");
-    let Some((first_folder, first)) = store.run(first, &mut details) else { return missing() };
-    let Some((second_folder, second)) = store.run(second, &mut details) else { return missing() };
+    let Some((first_folder, first)) = store.run(first) else { return missing() };
+    let Some((second_folder, second)) = store.run(second) else { return missing() };
     let read = |folder: &Path| {
         let run = RunFolder::only(folder)?;
         let file = folder.join(HISTORY_FILE);
@@ -118,11 +120,11 @@ fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
     };
     let difference = read(&first_folder).and_then(|first| Ok(difference(&first, &read(&second_folder)?)));
     let difference = difference.map_err(|error| error.to_string());
-    Page::html(details.render_difference(&first, &second, difference.as_ref().map_err(String::as_str)))
+    Page::html(render_difference_html(&first, &second, difference.as_ref().map_err(String::as_str)))
 }
 
 fn scenario(store: &Store, name: &str) -> Page {
-    let (calls, details) = store.sweeps();
+    let (calls, _) = store.sweeps();
     let mut all: Vec<(u64, &StoredRun)> = Vec::new();
     for call in calls.iter().rev() {
         all.extend(call.runs.iter().filter(|run| run.scenario.name == name).map(|run| (call.time, run)));
@@ -130,7 +132,7 @@ fn scenario(store: &Store, name: &str) -> Page {
     if all.is_empty() {
         return Page::not_found("The store has no run of that scenario.");
     }
-    Page::html(details.render_scenario(name, &all))
+    Page::html(render_scenario_html(name, &all))
 }
 
 fn file(store: &Store, address: &str) -> Page {

@@ -10,14 +10,10 @@ use std::{
 };
 
 use ferret_app::mask_command;
-use ferret_record::RunRecord;
-use ferret_reports::{
-    GateRecord, StoreDetails, StoredInvocation, StoredLiveRun, StoredRun, SweepRecord, SweptRun, Verdict,
-    internal::RunFailure,
-};
+use ferret_record::RunResult;
+use ferret_reports::{GateRecord, RunFailure, StoredInvocation, StoredRun, SweepRecord, SweptRun, Verdict};
 use percent_encoding::percent_decode_str;
-use serde::{Deserialize, de::DeserializeOwned};
-use warren_collections::SharedSort;
+use serde::de::DeserializeOwned;
 
 use super::search::{ENTRIES_MAX, Search, relative};
 use crate::{
@@ -49,7 +45,7 @@ struct FileStamp {
 }
 
 /// A parsed run record, or the error from reading it.
-type CachedRun = Result<Rc<RunSummary>, Rc<ReadError>>;
+type CachedRun = Result<Rc<StoredRun>, Rc<ReadError>>;
 
 /// Why a JSON file of the store cannot be shown. `name` is its path in the store.
 #[derive(Debug, thiserror::Error)]
@@ -62,38 +58,19 @@ enum ReadError {
     Malformed { name: String, error: serde_json::Error },
 }
 
-/// The part of a `run.json` that the pages show.
-struct RunSummary {
-    run: StoredRun,
-    broker: BrokerFields,
-    failure: Option<RunFailure>,
-}
+/// Reads the part of a `run.json` that the pages show.
+fn parse_summary(json: &[u8]) -> serde_json::Result<StoredRun> {
+    let mut run: StoredRun = serde_json::from_slice(json)?;
+    run.live_broker = run.live_broker.as_deref().map(mask_command);
+    run.replay = mask_command(&run.replay);
 
-/// The fields about the broker. They are read separately, because [`StoredRun`] is released and cannot grow.
-#[derive(Deserialize)]
-struct BrokerFields {
-    #[serde(rename = "broker")]
-    live: Option<String>,
-    #[serde(default)]
-    replay: String,
-    scenario: ScenarioBroker,
-}
-
-#[derive(Deserialize)]
-struct ScenarioBroker {
-    /// Set only for RabbitMQ.
-    broker: Option<String>,
-    broker_version: Option<String>,
-}
-
-impl RunSummary {
-    fn parse(json: &[u8]) -> serde_json::Result<Self> {
-        let run: StoredRun = serde_json::from_slice(json)?;
-
-        // Most runs pass, and the whole record is slow to read.
-        let typed = if run.reasons.is_empty() { None } else { serde_json::from_slice::<RunRecord>(json).ok() };
-        Ok(Self { run, broker: serde_json::from_slice(json)?, failure: typed.as_ref().map(RunFailure::of) })
+    // Most runs pass, and the whole record is slow to read.
+    if !run.reasons.is_empty()
+        && let Ok(result) = serde_json::from_slice::<RunResult>(json)
+    {
+        run.failure = RunFailure::of(&result);
     }
+    Ok(run)
 }
 
 impl Store {
@@ -103,28 +80,26 @@ impl Store {
         Ok(Self { name: folder.shown(), root, cache: RefCell::default() })
     }
 
-    /// Returns all invocations in the store, newest first.
-    pub(crate) fn sweeps(&self) -> (Vec<StoredInvocation>, StoreDetails) {
+    /// Returns all invocations in the store, newest first, and the folders that were not searched, with the reasons.
+    pub(crate) fn sweeps(&self) -> (Vec<StoredInvocation>, Vec<String>) {
         let search = Search::run(&self.root, ENTRIES_MAX);
-        let mut details = StoreDetails::default();
-        details.unsearched = search.unsearched;
-        let mut calls: Vec<_> = search.sweeps.iter().map(|folder| self.read_sweep(folder, &mut details)).collect();
-        calls.extend(search.unfinished.iter().map(|(folder, runs)| self.read_unfinished(folder, runs, &mut details)));
-        calls.shared_sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
-        (calls, details)
+        let mut calls: Vec<_> = search.sweeps.iter().map(|folder| self.read_sweep(folder)).collect();
+        calls.extend(search.unfinished.iter().map(|(folder, runs)| self.read_unfinished(folder, runs)));
+        calls.sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
+        (calls, search.unsearched)
     }
 
     /// Lists runs that have no `sweep.json`. The plan is unknown, so they cannot count as a pass.
-    fn read_unfinished(&self, folder: &Path, runs: &[PathBuf], details: &mut StoreDetails) -> StoredInvocation {
+    fn read_unfinished(&self, folder: &Path, runs: &[PathBuf]) -> StoredInvocation {
         let mut call = self.empty_invocation(folder);
         call.unreadable.push(format!("{SWEEP_FILE} is missing. {UNFINISHED}"));
         for run in runs {
-            match self.read_run(run, details) {
+            match self.read_run(run) {
                 Ok(run) => call.runs.push(run),
                 Err(error) => call.unreadable.push(error.to_string()),
             }
         }
-        call.runs.shared_sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
+        call.runs.sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
         call.verdict = call.runs.iter().map(|run| run.verdict).fold(Verdict::Incomplete, Verdict::max);
         call
     }
@@ -142,12 +117,13 @@ impl Store {
             verdict: Verdict::Internal,
             request: String::new(),
             gate: None,
+            checks: Vec::new(),
             runs: Vec::new(),
             unreadable: Vec::new(),
         }
     }
 
-    fn read_sweep(&self, folder: &Path, details: &mut StoreDetails) -> StoredInvocation {
+    fn read_sweep(&self, folder: &Path) -> StoredInvocation {
         let mut call = self.empty_invocation(folder);
         let file = folder.join(SWEEP_FILE);
         let sweep: SweepRecord = match self.read_json(&file) {
@@ -164,7 +140,7 @@ impl Store {
             Some(Ok(gate)) => {
                 call.verdict = gate.verdict;
                 call.gate = Some(gate.name);
-                details.checks.insert(call.id.clone(), gate.checks);
+                call.checks = gate.checks;
             }
             Some(Err(error)) => call.unreadable.push(error.to_string()),
             // A gate writes `sweep.json` before its other checks, and the summaries after them.
@@ -184,7 +160,7 @@ impl Store {
                 call.unreadable.push(format!("{}: no such folder in the store", run.folder));
                 continue;
             };
-            match self.read_run(&place, details) {
+            match self.read_run(&place) {
                 Ok(record) => {
                     if let Some(why) = describe_mismatch(&run, &record) {
                         call.unreadable.push(format!("{}: {why}", record.folder));
@@ -202,23 +178,11 @@ impl Store {
         call
     }
 
-    /// Reads the run in `folder`, and adds its broker and failure to `details`. `folder` must be a canonical path.
-    fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, Rc<ReadError>> {
+    /// Reads the run in `folder`, which must be a canonical path.
+    fn read_run(&self, folder: &Path) -> Result<StoredRun, Rc<ReadError>> {
         let summary = self.read_cached(folder)?;
         let name = relative(&self.root, folder).to_string_lossy().into_owned();
-        let BrokerFields { live, replay, scenario } = &summary.broker;
-        if let Some(broker) = live {
-            let live = StoredLiveRun { broker: mask_command(broker), command: mask_command(replay) };
-            details.live.insert(name.clone(), live);
-        } else if scenario.broker.is_some() {
-            let broker = format!("RabbitMQ {}", scenario.broker_version.as_deref().unwrap_or_default());
-            details.simulated_brokers.insert(name.clone(), broker.trim_end().to_owned());
-        }
-
-        if let Some(failure) = &summary.failure {
-            details.failures.insert(name.clone(), failure.clone());
-        }
-        Ok(StoredRun { folder: name, page: self.has_page(folder), ..summary.run.clone() })
+        Ok(StoredRun { folder: name, page: self.has_page(folder), ..StoredRun::clone(&summary) })
     }
 
     fn read_cached(&self, folder: &Path) -> CachedRun {
@@ -231,15 +195,15 @@ impl Store {
         {
             return run.clone();
         }
-        let run = self.read_with(&file, RunSummary::parse).map(Rc::new).map_err(Rc::new);
+        let run = self.read_with(&file, parse_summary).map(Rc::new).map_err(Rc::new);
         self.cache.borrow_mut().insert(file, (stamp, run.clone()));
         run
     }
 
     /// Returns the folder and record of the run at `name`, a path relative to the store.
-    pub(crate) fn run(&self, name: &str, details: &mut StoreDetails) -> Option<(PathBuf, StoredRun)> {
+    pub(crate) fn run(&self, name: &str) -> Option<(PathBuf, StoredRun)> {
         let folder = self.resolve_relative(name)?;
-        let run = self.read_run(&folder, details).ok()?;
+        let run = self.read_run(&folder).ok()?;
         Some((folder, run))
     }
 

@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_app::internal::unmask_copy;
-use ferret_model::Repro;
+use ferret_app::unmask_copy;
+use ferret_scenario::Repro;
 use ferret_search::results::text_hash;
 
 use crate::files::{

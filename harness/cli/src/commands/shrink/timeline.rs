@@ -7,14 +7,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_app::internal::{mask_copy, present_images, programs_hash, unmask_copy};
-use ferret_model::{Invariant, KnownBug, Repro, Scenario};
+use ferret_app::{Observations, mask_copy, present_images, programs_hash, unmask_copy};
+use ferret_engine::FinishedRun;
+use ferret_record::counted;
 use ferret_reports::Verdict;
-use ferret_search::internal::{
+use ferret_scenario::{Invariant, KnownBug, Repro, Scenario, text::toml_writer};
+use ferret_search::{
     ShrunkScenario, ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline, shrink_with_few_runs,
 };
-use ferret_text::internal::toml_writer;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use super::{ReproducerFile, Search, Shrunk, prepare_reproducer, unshrinkable_reason};
 use crate::{
@@ -23,19 +24,19 @@ use crate::{
         cpu_meter::CpuMeter,
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
-        simulate::{RunRequest, Simulate, Simulated},
+        simulate::{RunRequest, Simulate},
         ticker::now,
         workers::Workers,
     },
-    terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
+    terminal::{escape::Shown, streams::Streams, style::wrapped},
 };
 
 impl Search<'_> {
     /// Like [`Self::run`]. `first` is the scenario's run.
-    pub(super) fn shrink_timeline<S: Simulate>(
+    pub(super) fn shrink_timeline(
         &self,
-        first: Simulated<S::Event>,
-        simulate: &CpuMeter<'_, S>,
+        first: FinishedRun<Option<Observations>>,
+        simulate: &CpuMeter<'_>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &ReproducerFile<'_>,
@@ -78,7 +79,7 @@ impl Search<'_> {
         writeln!(
             streams.out,
             "shrunk            {name}  seed {seed}: {} → {}{} ({} runs in {:.0} s{}{})",
-            pluralize(self.scenario.steps.len() as u64, "fault"),
+            counted(self.scenario.steps.len() as u64, "fault"),
             steps.len(),
             describe_load(self.scenario, &scenario),
             runner.runs + 1,
@@ -104,7 +105,7 @@ impl Search<'_> {
     }
 
     /// `first` has failed.
-    fn search<S: Simulate>(&self, mut first: TimelineRun, runner: &mut Runner<'_, S>) -> io::Result<ShrunkScenario> {
+    fn search(&self, mut first: TimelineRun, runner: &mut Runner<'_>) -> io::Result<ShrunkScenario> {
         let invalid = |problems| io::Error::other(format!("a shrunk scenario is not valid: {problems:?}"));
         if self.scenario.has_processes() {
             let ShrunkTimeline { steps, failure } =
@@ -145,7 +146,7 @@ impl Search<'_> {
             text += &format!("images.{} = \"{}\"\n", toml_writer::string(name), image.id);
         }
 
-        let faults = pluralize(scenario.steps.len() as u64, "fault");
+        let faults = counted(scenario.steps.len() as u64, "fault");
         let text = mask_copy(&text, scenario, folder);
         // The hash is that of the text as it is loaded, with its secrets.
         let loaded = unmask_copy(text.clone(), out.path(), crate::files::paths::read_source);
@@ -184,8 +185,8 @@ fn describe_load(before: &Scenario, after: &Scenario) -> String {
 }
 
 /// Runs the candidates of the search in parallel, until the budget is spent.
-struct Runner<'a, S> {
-    simulate: &'a S,
+struct Runner<'a> {
+    simulate: &'a dyn Simulate,
     interrupt: &'a Interrupt,
     goal: &'a str,
     seed: u64,
@@ -197,14 +198,14 @@ struct Runner<'a, S> {
     has_stopped: bool,
 }
 
-impl<S: Simulate> Runner<'_, S> {
+impl Runner<'_> {
     fn run_one(&self, scenario: &Scenario) -> TimelineRun {
         let request = RunRequest::new(scenario, self.seed);
         timeline_run(self.goal, simulate_on_new_thread(self.simulate, request, self.interrupt))
     }
 }
 
-impl<S: Simulate> TimelineRunner for Runner<'_, S> {
+impl TimelineRunner for Runner<'_> {
     fn width(&self) -> usize {
         self.workers
     }
@@ -223,7 +224,10 @@ impl<S: Simulate> TimelineRunner for Runner<'_, S> {
     }
 }
 
-fn timeline_run<E>(goal: &str, Simulated { record, observations, .. }: Simulated<E>) -> TimelineRun {
+fn timeline_run(
+    goal: &str,
+    FinishedRun { record, observations, .. }: FinishedRun<Option<Observations>>,
+) -> TimelineRun {
     let observations = observations.unwrap_or_default();
     TimelineRun::new(goal, &record, observations.events, observations.flow.load_began_ns)
 }

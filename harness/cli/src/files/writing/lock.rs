@@ -7,17 +7,15 @@
 use std::{
     env,
     ffi::OsString,
-    fs,
-    fs::{File, OpenOptions, TryLockError},
-    io,
-    io::{ErrorKind, Read},
+    fs::{self, File, OpenOptions, TryLockError},
+    io::{self, ErrorKind, Read},
     os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process,
 };
 
 use ferret_live::mask_passwords;
-use warren_types::text::quoted;
+use warren_protocol::text::quoted;
 
 use super::{Conflict, io_context};
 

@@ -5,11 +5,15 @@
 
 use std::{path::Path, sync::Arc, time::Instant};
 
-use ferret_engine::progress::{Progress, monitor::Stage};
-use ferret_flow::Flow;
+use ferret_analysis::flow::Flow;
+use ferret_app::Observations;
+use ferret_engine::{
+    FinishedRun,
+    progress::{Progress, monitor::Stage},
+};
 use ferret_live::LiveError;
-use ferret_model::Scenario;
-use ferret_record::{RunRecord, Verdict};
+use ferret_record::{RunResult, Verdict};
+use ferret_scenario::Scenario;
 use ferret_search::plan::RUNS_MAX;
 
 use super::{Explorer, examples::Examples, record::Evidence, save, search::Search};
@@ -17,14 +21,14 @@ use crate::{
     runner::{
         status::{Count, Slowness, StatusDisplay},
         ticker::now,
-        trials::{Backend, FinishedRun, KeptRunner},
+        trials::{Backend, KeptRunner},
         workers::Event,
     },
     terminal::streams::Streams,
 };
 
 /// Receives each finished run and its folder. The run without faults is the first.
-pub(crate) type Report<'a> = dyn FnMut(&RunRecord, &Path, &mut Streams<'_>) + 'a;
+pub(crate) type Report<'a> = dyn FnMut(&RunResult, &Path, &mut Streams<'_>) + 'a;
 
 /// With several workers, the stacks are taken once each worker has fewer points than this left.
 const LAST_POINTS: usize = 3;
@@ -52,12 +56,12 @@ struct Job {
 enum Task {
     WithoutFaults,
     Point { index: usize, reference: Option<Arc<Flow>> },
-    Stacks { index: usize, record: Box<RunRecord>, kept: Option<Box<FinishedRun>> },
+    Stacks { index: usize, record: Box<RunResult>, kept: Option<Box<FinishedRun<Option<Observations>>>> },
 }
 
 enum Done {
-    WithoutFaults(FinishedRun),
-    Point { index: usize, run: FinishedRun },
+    WithoutFaults(FinishedRun<Option<Observations>>),
+    Point { index: usize, run: FinishedRun<Option<Observations>> },
     Stacks { index: usize, lines: Option<Vec<String>> },
 }
 
@@ -187,7 +191,7 @@ impl Execution<'_> {
         report: &mut Report<'_>,
     ) {
         if let Backend::Simulation(simulator) = self.explorer.backend {
-            simulator.notes().iter().for_each(|note| self.display.note(note));
+            simulator.take_notes().iter().for_each(|note| self.display.note(note));
         }
         if job == 0 && self.explorer.trials.cutoff.stop.asked() {
             self.display.explain_stop(job);
@@ -209,7 +213,7 @@ impl Execution<'_> {
         }
     }
 
-    fn explain_cost(&mut self, job: usize, run: &FinishedRun) {
+    fn explain_cost(&mut self, job: usize, run: &FinishedRun<Option<Observations>>) {
         let Some(observations) = &run.observations else { return };
         let is_first = job <= self.explorer.trials.workers;
         if let Some(slowness) = Slowness::of(self.explorer.scenario, &run.record, observations, is_first) {
@@ -217,7 +221,7 @@ impl Execution<'_> {
         }
     }
 
-    fn add_baseline(&mut self, run: FinishedRun) {
+    fn add_baseline(&mut self, run: FinishedRun<Option<Observations>>) {
         let has_virtual_time = matches!(self.explorer.backend, Backend::Simulation(_));
         self.search.add_baseline(&run.record, run.observations.unwrap_or_default(), has_virtual_time);
         if let Some(slice) = self.explorer.slice {
@@ -229,7 +233,7 @@ impl Execution<'_> {
         self.points_began = now();
     }
 
-    fn add_point(&mut self, index: usize, mut run: FinishedRun) {
+    fn add_point(&mut self, index: usize, mut run: FinishedRun<Option<Observations>>) {
         let verdict = run.record.verdict();
         self.search.add_run(index, &run.record, run.observations.get_or_insert_default());
         self.examples.add_duration(&run.record);

@@ -1,7 +1,7 @@
 //! Refuses an exploration whose hundreds of crashes would hit the user's own files.
 
-use ferret_bridge::internal::{NoLayer, ProbeError, probe_isolation};
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
+use ferret_virtual_time::{NoLayer, ProbeError, probe_isolation};
 
 use crate::{
     commands::doctor::{machine::Machine, remedies},

@@ -9,15 +9,14 @@ mod search;
 
 use std::{io, path::Path};
 
-use ferret_bridge::internal::Effort;
-use ferret_flow::Flow;
-use ferret_live::{LiveError, internal::unsupported_thresholds};
-use ferret_model::{Scenario, faults::Capability};
-use ferret_record::RunRecord;
+use ferret_analysis::flow::Flow;
+use ferret_live::{LiveError, unsupported_thresholds};
+use ferret_record::RunResult;
 use ferret_reports::{ExplorationRecord, Slice, Verdict};
-use ferret_search::internal::Point;
-use ferret_text::problem::Problem;
-use warren_types::text::quoted;
+use ferret_scenario::{Scenario, faults::Capability, text::problem::Problem};
+use ferret_search::Point;
+use ferret_virtual_time::Effort;
+use warren_protocol::text::quoted;
 
 use self::{execution::Report, record::Scope};
 use crate::{
@@ -49,7 +48,7 @@ pub(crate) struct Explorer<'a> {
 pub(crate) struct Exploration {
     pub(crate) record: ExplorationRecord,
     /// The run without faults, and then the run of each point. The name of a run's scenario is that of its folder.
-    pub(crate) runs: Vec<RunRecord>,
+    pub(crate) runs: Vec<RunResult>,
     pub(crate) verdict: Verdict,
 }
 
@@ -88,7 +87,7 @@ impl<'a> Explorer<'a> {
     fn effort(&self) -> Option<Effort> {
         match self.backend {
             Backend::Live(_) => None,
-            Backend::Simulation(simulator) => Some(simulator.effort_so_far()),
+            Backend::Simulation(simulator) => Some(simulator.effort()),
         }
     }
 
@@ -153,7 +152,7 @@ pub(crate) fn derive(scenario: &Scenario, name: String, point: Option<&Point>, s
 
 /// Writes the scenario of a run into its folder.
 pub(crate) fn save(scenario: &Scenario, folder: &Path, artifacts: &Artifacts) {
-    let point = ferret_text::visible::escape_line(&scenario.description);
+    let point = ferret_scenario::text::visible::escape_line(&scenario.description);
     artifacts.write_drawn(folder, &format!("# Written by `ferret explore`: {point}.\n\n"), scenario);
 }
 

@@ -4,7 +4,7 @@
 //! schedule of the whole exploration is replayed here, and each of its points takes the result that a part has stored.
 
 use ferret_record::Verdict;
-use ferret_search::internal::{Point, Schedule};
+use ferret_search::{Point, Schedule};
 
 use super::record::{Evidence, Plan, PlannedPoint};
 

@@ -2,17 +2,16 @@
 
 use std::{collections::BTreeSet, io};
 
-use ferret_model::{Scenario, application::Application};
-use ferret_record::{ApplicationRecord, DataLine, RunRecord, traffic::Traffic};
+use ferret_record::{ApplicationRecord, DataLine, RunResult, traffic::Traffic};
 use ferret_reports::{
     CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, Verdict,
 };
-use ferret_search::internal::{
+use ferret_scenario::{Scenario, application::Application};
+use ferret_search::{
     Coverage, DataCoverage, Diagnosis, Explored, Point, PointResult, causes, row_details, step_after_failed_start,
     step_without_remedy, warnings,
 };
 use serde::{Deserialize, Serialize};
-use warren_collections::{CollectTree, SharedSort};
 
 use super::Exploration;
 use crate::{files::layout::run_folder, terminal::assertions};
@@ -24,7 +23,7 @@ const NO_STACKS: &str = "no stack was taken: the command that reproduces the fai
 pub(crate) struct Evidence {
     pub(crate) plan: Plan,
     #[serde(skip)]
-    pub(crate) without_faults: Option<RunRecord>,
+    pub(crate) without_faults: Option<RunResult>,
     /// In the order of the schedule.
     pub(crate) points: Vec<PlannedPoint>,
     /// Describes the points that the schedule has left out.
@@ -54,7 +53,7 @@ pub(crate) struct PlannedPoint {
     pub(crate) point: Point,
     /// `None` if the run was not made, or was interrupted.
     #[serde(skip)]
-    pub(crate) run: Option<RunRecord>,
+    pub(crate) run: Option<RunResult>,
     /// Stands for `run` in a stored part.
     run_name: Option<String>,
     pub(super) result: PointResult,
@@ -82,7 +81,7 @@ struct Tried<'a> {
     /// An index into [`Evidence::points`].
     index: usize,
     planned: &'a PlannedPoint,
-    run: &'a RunRecord,
+    run: &'a RunResult,
 }
 
 impl PlannedPoint {
@@ -115,12 +114,12 @@ impl Evidence {
         self.add_gaps(&mut record, &scenario.application, scope);
         let shortfall = note_untested_points(&mut record, self.without_faults.as_ref(), scope);
 
-        self.points.shared_sort_by_key(|planned| planned.point.row_order());
+        self.points.sort_by_key(|planned| planned.point.row_order());
         let with_faults = self.points.into_iter().filter_map(|planned| planned.run);
-        let runs: Vec<RunRecord> = self.without_faults.into_iter().chain(with_faults).collect();
+        let runs: Vec<RunResult> = self.without_faults.into_iter().chain(with_faults).collect();
         record.untested.extend(assertions::untested(&Vec::from_iter(&runs)));
 
-        let verdict = runs.iter().map(RunRecord::verdict).fold(shortfall, Verdict::max);
+        let verdict = runs.iter().map(RunResult::verdict).fold(shortfall, Verdict::max);
         Exploration { record, runs, verdict }
     }
 
@@ -143,7 +142,7 @@ impl Evidence {
     }
 
     /// Gives a stored part its runs. Returns false unless they are exactly the runs that it names.
-    pub(crate) fn attach(&mut self, runs: &[RunRecord]) -> bool {
+    pub(crate) fn attach(&mut self, runs: &[RunResult]) -> bool {
         let Some((without_faults, with_faults)) = runs.split_first() else { return false };
         self.without_faults = Some(without_faults.clone());
         for run in with_faults {
@@ -159,19 +158,19 @@ impl Evidence {
         let points = self.points.iter().enumerate();
         let mut tried: Vec<_> =
             points.filter_map(|(index, planned)| Some(Tried { index, planned, run: planned.run.as_ref()? })).collect();
-        tried.shared_sort_by_key(|it| it.planned.point.row_order());
+        tried.sort_by_key(|it| it.planned.point.row_order());
         tried
     }
 
     fn matrix(&self) -> ExplorationRecord {
         let mut record = ExplorationRecord::default();
-        let rows = self.points.iter().map(|it| (it.point.row_order(), &it.point.event)).collect_set();
+        let rows = self.points.iter().map(|it| (it.point.row_order(), &it.point.event)).collect::<BTreeSet<_>>();
         record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
         record.row_details = row_details(self.points.iter().map(|it| &it.point));
         record.points = self.tried().iter().map(|it| failure_point(&it.planned.point, it.run)).collect();
 
         let mut skipped: Vec<&Point> = self.points.iter().filter(|it| it.run.is_none()).map(|it| &it.point).collect();
-        skipped.shared_sort_by_key(|point| point.row_order());
+        skipped.sort_by_key(|point| point.row_order());
         record.skipped = (skipped.len() + usize::from(self.without_faults.is_none())) as u64;
         record.skipped_points = skipped.into_iter().map(skipped_point).collect();
         record
@@ -240,9 +239,11 @@ fn causes_of(tried: &[Tried<'_>]) -> Vec<FailureCause> {
 
 fn cause_details(index: usize, Tried { planned, run, .. }: &Tried<'_>) -> CauseDetails {
     let PlannedPoint { point, diagnosis, .. } = planned;
-    let mut details = CauseDetails::default();
-    details.point = index;
-    details.remedy = diagnosis.advice.as_ref().map(|advice| advice.remedy.clone());
+    let mut details = CauseDetails {
+        point: index,
+        remedy: diagnosis.advice.as_ref().map(|advice| advice.remedy.clone()),
+        ..CauseDetails::default()
+    };
     details.observations.clone_from(&diagnosis.observations);
     details.next_step = diagnosis.advice.is_none().then(|| step_without_remedy(point, run));
     details
@@ -255,7 +256,7 @@ fn skipped_point(point: &Point) -> SkippedPoint {
     skipped
 }
 
-fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
+fn failure_point(point: &Point, run: &RunResult) -> FailurePoint {
     let is_unreached = run.verdict() == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
     FailurePoint {
         event: point.event.clone(),
@@ -267,7 +268,7 @@ fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
 }
 
 /// Notes the points that were not tested. Returns a verdict other than a pass if they matter.
-fn note_untested_points(record: &mut ExplorationRecord, without_faults: Option<&RunRecord>, scope: Scope) -> Verdict {
+fn note_untested_points(record: &mut ExplorationRecord, without_faults: Option<&RunResult>, scope: Scope) -> Verdict {
     let ExplorationRecord { points, untested, skipped, .. } = record;
     let is_reached = |point: &&FailurePoint| point.verdict != Verdict::Vacuous;
     let unreached = points.len() - points.iter().filter(is_reached).count();

@@ -1,10 +1,10 @@
 //! Plans the points of an exploration from its finished runs, and collects their evidence.
 
-use ferret_app::internal::Observations;
-use ferret_flow::Flow;
-use ferret_model::{Scenario, application::Application};
-use ferret_record::{FindingName, RunRecord, Verdict};
-use ferret_search::internal::{
+use ferret_analysis::flow::Flow;
+use ferret_app::Observations;
+use ferret_record::{FindingName, RunResult, Verdict};
+use ferret_scenario::{Scenario, application::Application};
+use ferret_search::{
     FailedRun, Failover, KnownTraffic, Observed, Planner, Point, PointResult, Reaction, Schedule, SituationPlanner,
 };
 
@@ -42,7 +42,7 @@ impl<'a> Search<'a> {
     }
 
     /// Records the run without faults, and plans the first points.
-    pub(super) fn add_baseline(&mut self, run: &RunRecord, observations: Observations, has_virtual_time: bool) {
+    pub(super) fn add_baseline(&mut self, run: &RunResult, observations: Observations, has_virtual_time: bool) {
         if run.verdict() != Verdict::Pass {
             return;
         }
@@ -86,7 +86,7 @@ impl<'a> Search<'a> {
     }
 
     /// Records the run of the point `index`. Runs may be added in any order.
-    pub(super) fn add_run(&mut self, index: usize, run: &RunRecord, observations: &Observations) {
+    pub(super) fn add_run(&mut self, index: usize, run: &RunResult, observations: &Observations) {
         let application = self.application;
         let events = &observations.events;
         let PlannedPoint { point, diagnosis, coverage, application: stored, .. } = &mut self.evidence.points[index];
@@ -123,7 +123,7 @@ impl<'a> Search<'a> {
         self.schedule.add_result(index, result);
     }
 
-    fn result_of(&self, point: &Point, run: &RunRecord, observations: &Observations) -> PointResult {
+    fn result_of(&self, point: &Point, run: &RunResult, observations: &Observations) -> PointResult {
         if run.verdict() != Verdict::Pass || run.faults.iter().any(|fault| !fault.bit) {
             let never_reconnects = run.violated().any(|result| result.name == FindingName::Returns);
             return PointResult {

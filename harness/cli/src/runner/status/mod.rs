@@ -17,7 +17,7 @@ use std::{
 };
 
 use ferret_engine::progress::monitor::{Monitor, Notice};
-use ferret_text::visible::escape_line;
+use ferret_scenario::text::visible::escape_line;
 
 pub(crate) use self::{lines::Count, slowness::Slowness};
 use crate::{

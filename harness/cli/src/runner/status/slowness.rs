@@ -2,9 +2,9 @@
 
 use std::{fmt, time::Duration};
 
-use ferret_app::internal::{Observations, ProcessCost};
-use ferret_model::{Scenario, application::Role};
-use ferret_record::RunRecord;
+use ferret_app::{Observations, ProcessCost};
+use ferret_record::RunResult;
+use ferret_scenario::{Scenario, application::Role};
 
 /// A run is slow if its processes use this much CPU time.
 const SLOW: Duration = Duration::from_secs(3);
@@ -47,7 +47,7 @@ impl Slowness {
     /// does not count.
     pub(crate) fn of(
         scenario: &Scenario,
-        run: &RunRecord,
+        run: &RunResult,
         observations: &Observations,
         is_first: bool,
     ) -> Option<Self> {
@@ -89,7 +89,7 @@ impl Slowness {
     }
 }
 
-fn longest_phase(scenario: &Scenario, run: &RunRecord, observations: &Observations) -> (Duration, Kind) {
+fn longest_phase(scenario: &Scenario, run: &RunResult, observations: &Observations) -> (Duration, Kind) {
     let whole = Duration::try_from_secs_f64(run.virtual_seconds).unwrap_or_default();
     let after_start = whole.saturating_sub(Duration::from_nanos(observations.load_began_ns));
     let faults = run.faults.iter().filter_map(|fault| fault.ended_ns?.checked_sub(fault.began_ns?));

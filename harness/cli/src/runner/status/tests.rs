@@ -1,8 +1,8 @@
 //! Tests of the progress display, at given times.
 
-use ferret_app::internal::{Observations, ProcessCost};
+use ferret_app::{Observations, ProcessCost};
 use ferret_engine::{RunOptions, blank_record, progress::monitor::NotReady};
-use ferret_model::Scenario;
+use ferret_scenario::Scenario;
 
 use super::*;
 use crate::Style;

@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use ferret_bridge::internal::ClusterError;
-use ferret_programs::programs_of_seed;
-use ferret_reports::{
-    Slice,
-    internal::{DifferenceStanding, ReleaseComparison},
-};
-use ferret_search::internal::{FirstRuns, Investigation, Suspect, accepts, compare_once, investigate};
-use warren_collections::SharedSort;
+use ferret_record::counted;
+use ferret_reports::{DifferenceStanding, ReleaseComparison, Slice};
+use ferret_run::programs::programs_of_seed;
+use ferret_search::{FirstRuns, Investigation, Suspect, accepts, compare_once, investigate};
+use ferret_virtual_time::ClusterError;
 
 use super::{Against, Resources};
 use crate::{
@@ -22,7 +19,7 @@ use crate::{
         releases::Clusters,
         workers::{Event, Workers},
     },
-    terminal::{invalid::pluralize, streams::Streams},
+    terminal::streams::Streams,
 };
 
 /// As many would take months. The limit keeps their list small.
@@ -99,7 +96,7 @@ impl<'a> Programs<'a> {
         comparison.varying = self.found.varying;
         comparison.unrepeated = self.found.unrepeated;
 
-        self.found.findings.shared_sort_by_cached_key(|finding| {
+        self.found.findings.sort_by_cached_key(|finding| {
             let difference = &finding.difference;
             (difference.standing == DifferenceStanding::Accepted, difference.rank, difference.name.clone())
         });
@@ -134,9 +131,9 @@ impl<'a> Programs<'a> {
 
         // The longest jobs start first, so that all workers end together.
         let mut jobs = Vec::from_iter(by_effect.into_values());
-        jobs.shared_sort_by_key(|suspects| usize::MAX - suspects.len());
+        jobs.sort_by_key(|suspects| usize::MAX - suspects.len());
         if !jobs.is_empty() {
-            let kinds = pluralize(jobs.len() as u64, "kind");
+            let kinds = counted(jobs.len() as u64, "kind");
             writeln!(streams.err, "repeating and shrinking the programs that have differed, of {kinds}")?;
         }
         // No seed of the first pass has this timing.

@@ -1,0 +1,438 @@
+//! Compares a judged run with runs without faults. That adds the finding `app-effects`, and the report's story.
+//!
+//! `inputs` decides whether the runs can be compared, and `ferret_analysis::outcome` compares their data. `finding` and
+//! `rows` describe the result, and `causes` names the request or the message behind it. `lost_messages` lowers the
+//! findings that the data refutes, with the help of `wake_ups`. `requests` has the rules for the servers whose data
+//! cannot be read, and `failed_load` those for a test suite that has given up.
+
+mod causes;
+pub(crate) mod failed_load;
+mod finding;
+mod inputs;
+mod lost_messages;
+mod requests;
+mod rows;
+pub(crate) mod wake_ups;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ferret_analysis::{
+    findings::{counted, holds},
+    flow::{Call, Flow, advice::Runs, effects, script::Script, story::Evidence},
+    outcome::{Gap, Judgement, Measurements, Parked, Runs as _, Variant},
+};
+use ferret_engine::severity_rules;
+use ferret_record::{
+    Advice, DataComparison, ExcuseKind, FindingName, InvariantResult, InvariantVerdict, RunResult, SeverityRules,
+    Source, Verdict,
+};
+use ferret_scenario::{Scenario, application::Role, findings::Severity, text::wildcard};
+
+use self::{
+    causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, inputs::RunInputs, requests::blocked_until,
+};
+pub use self::{failed_load::is_failure_of_load, lost_messages::written_queues};
+use crate::run::{NotCompared, Observations, RunData};
+
+/// An explanation describes at most this many differences.
+const SHOWN: usize = 3;
+
+/// The application's run without faults.
+#[derive(Clone, Copy)]
+pub struct Baseline<'a> {
+    pub flow: &'a Flow,
+    /// Its data, and the source of further runs.
+    pub data: Option<(&'a RunData, &'a dyn ferret_analysis::outcome::Runs)>,
+}
+
+/// Returns whether the runs of a scenario need their data. A command after `--` is usually a test with its own checks.
+pub fn compares_data(scenario: &Scenario) -> bool {
+    match effects_severity(scenario) {
+        Some(severity) => severity != Severity::Off,
+        None => scenario.has_processes() && !scenario.application.has_command_line,
+    }
+}
+
+/// Returns the severity that the scenario gives to `app-effects`, if it gives one.
+pub fn effects_severity(scenario: &Scenario) -> Option<Severity> {
+    let configured = scenario.expect.severities.get(&FindingName::Effects).copied();
+    configured.or(scenario.application.data.is_exact.then_some(Severity::Fail))
+}
+
+/// Returns whether [`compare_runs`] has a use for a run without faults.
+pub fn needs_reference(record: &RunResult, observations: &Observations, scenario: &Scenario) -> bool {
+    let flow = &observations.flow;
+    let has_server = scenario.application.processes.iter().any(|it| it.role == Role::Helper || it.port.is_some());
+    let may_have_lost_calls = blocked_until(record).is_some() || (has_server && !flow.changes.is_empty());
+    let has_data = matches!(observations.data, Some(Ok(_))) && !is_decided(record);
+    (has_data || !flow.calls.is_empty() || may_have_lost_calls) && has_faults(record)
+}
+
+/// Completes the results of a run.
+pub fn compare_runs(
+    record: &mut RunResult,
+    observations: &mut Observations,
+    scenario: &Scenario,
+    baseline: Option<Baseline<'_>>,
+) {
+    if record.invariants.is_empty() || record.verdict() == Verdict::Incomplete {
+        return;
+    }
+
+    let baseline = baseline.filter(|_| has_faults(record));
+    let mut comparison =
+        Comparison { observations, scenario, baseline, writes: Vec::new(), data: None, may_hide_loss: false };
+    let has_calls = comparison.calls().next().is_some();
+    if has_faults(record) {
+        comparison.judge(record);
+    } else if has_calls {
+        let runs = Runs::new(&observations.flow, &observations.flow);
+        advise_failed_checks(record, |_| runs.advice_without_faults());
+    }
+
+    let Comparison { writes, data, .. } = comparison;
+    let Observations { flow, application, .. } = observations;
+    let rows = Vec::from_iter(data.iter().flat_map(|data| data.differences.iter().take(SHOWN).rev()));
+    if (has_calls || !rows.is_empty()) && (has_faults(record) || record.verdict() != Verdict::Pass) {
+        let has_failed = |name: &String| record.violated().any(|result| result.name == *name);
+        let of_checks = application.checks.iter().filter(|it| has_failed(&it.name)).flat_map(|check| &check.output);
+        // A plain number in a row is more often an amount than an id.
+        let of_rows = rows.iter().flat_map(|row| row.identity.rsplit(' ')).filter(|word| word.parse::<f64>().is_err());
+        let lines = Vec::from_iter(of_rows.chain(of_checks.map(String::as_str)));
+        let without_faults = baseline.map(|baseline| baseline.flow);
+        let faults = &record.faults;
+        application.story =
+            Evidence { flow, without_faults, faults, check_lines: &lines, differences: &writes }.story();
+    }
+
+    application.notes.extend(data.iter().flat_map(|data| &data.remarks).map(|remark| remark.text.clone()));
+    application.notes.extend(data.iter().filter_map(|data| DataComparison::describe_masked(&data.masked)));
+    application.data = data;
+    if application.data.is_some() {
+        crate::secrets::mask_comparison(&observations.secrets, record, application);
+    }
+
+    // An exploration keeps the observations of many runs.
+    observations.data = None;
+}
+
+struct Comparison<'a> {
+    observations: &'a Observations,
+    scenario: &'a Scenario,
+    baseline: Option<Baseline<'a>>,
+    /// The writes that were repeated or omitted on the wire.
+    writes: Vec<effects::Difference>,
+    data: Option<DataComparison>,
+    /// See [`Judgement::may_hide_loss`].
+    may_hide_loss: bool,
+}
+
+impl<'a> Comparison<'a> {
+    fn judge(&mut self, record: &mut RunResult) {
+        let flow = &self.observations.flow;
+        let usual = self.baseline.map(|it| it.flow).filter(|usual| !usual.is_truncated && !flow.is_truncated);
+        let runs = usual.map(|usual| Runs::new(flow, usual));
+        let mut compared_messages = None;
+        if let Some((usual, runs)) = usual.zip(runs.as_ref())
+            && self.calls().next().is_some()
+        {
+            let comparison = effects::compare(flow, usual, blocked_until(record));
+            requests::advise_failed_checks(record, &comparison.differences, runs, flow);
+            self.writes = comparison.differences;
+            if self.has_outage(record) {
+                self.writes.retain(|write| !requests::is_passed_on(write, flow));
+            }
+            compared_messages = Some(comparison.compared);
+        }
+
+        let (mut of_data, not_compared) = match self.compare_data(record, runs.as_ref()) {
+            Ok(result) => (result, None),
+            Err(reason) => (None, self.not_compared(&reason)),
+        };
+        // The data refutes a write that only looks repeated or omitted.
+        let is_decisive = |write: &effects::Difference| {
+            let may_be_hidden = write.calls.is_empty() && self.may_hide_loss;
+            write.is_certain && (of_data.is_none() || may_be_hidden || !self.is_read(&write.statement.server))
+        };
+        let decisive = Vec::from_iter(self.writes.iter().filter(|write| is_decisive(write)).cloned());
+        let of_requests =
+            compared_messages.zip(runs.as_ref()).map(|(count, runs)| requests::result(count, &decisive, runs, flow));
+
+        let has_damage = of_data.as_ref().is_some_and(|result| result.verdict() == InvariantVerdict::Violated);
+        let is_complete = |result: &InvariantResult| result.finding.kind != finding::NOT_COMPARED;
+        let is_data_judged = of_data.as_ref().is_some_and(is_complete);
+        let has_decisive_write = !decisive.is_empty();
+        if !has_damage && has_decisive_write {
+            of_data = None;
+        }
+        if !has_damage && !record.invariants.iter().any(is_failed_check) {
+            self.writes = decisive;
+        }
+
+        let result = of_data.or(of_requests).or_else(|| self.unchecked(record));
+        let result =
+            if result.as_ref().is_some_and(InvariantResult::has_problem) { result } else { not_compared.or(result) };
+        if let Some(result) = result {
+            self.add_result(record, result);
+        }
+        self.excuse_failed_load(record, is_data_judged);
+    }
+
+    /// Returns `None` if the run has no data, or does not need it.
+    fn compare_data(
+        &mut self,
+        record: &mut RunResult,
+        runs: Option<&Runs<'_>>,
+    ) -> Result<Option<InvariantResult>, NotCompared> {
+        if !compares_data(self.scenario) || is_decided(record) {
+            return Ok(None);
+        }
+
+        let data = self.observations.data.as_ref().ok_or(NotCompared::RealTime)?.as_ref().map_err(Clone::clone)?;
+        let Some(Baseline { flow: usual_flow, data: Some((usual, further_runs)) }) = self.baseline else {
+            return Err(NotCompared::NoReference);
+        };
+        let flow = &self.observations.flow;
+        let has_lost_message = record.violated().any(lost_messages::is_about_lost_message);
+        let RunInputs { mut inputs, scripts, driver_with_loss } =
+            inputs::inputs(self.scenario, data, flow, usual_flow, runs, has_lost_message)?;
+        inputs.parked = data.parking.beyond(&usual.parking, self.has_outage(record));
+        if scripts.iter().any(Script::has_uncertain_write) {
+            let without = &mut inputs.parked.get_or_insert_default().without_failed_writes;
+            without.clone_from(&scripts);
+            without.iter_mut().for_each(Script::drop_uncertain_writes);
+        }
+        let rules = inputs::rules(self.scenario, flow);
+
+        let secrets = rows::RowSecrets { of_run: &data.secrets, of_reference: &usual.secrets };
+        let references = ScriptedRuns { runs: further_runs, scripts, measurements: Measurements::default(), secrets };
+        let reference = match references.scripts.first() {
+            Some(script) => references
+                .reference(&Variant::default())
+                .ok_or_else(|| NotCompared::OtherInputs(script.load.clone()))?,
+            None => Arc::clone(&usual.outcome),
+        };
+        let mut judgement = ferret_analysis::outcome::judge(&data.outcome, &reference, &inputs, &rules, &references);
+        // A difference may only mean that the system never accepted the lost input.
+        if let Some(driver) = driver_with_loss.filter(|_| judgement.has_difference()) {
+            return Err(NotCompared::OtherInputs(driver));
+        }
+        judgement.all_differences_mut().for_each(|difference| secrets.mask(difference));
+        self.may_hide_loss = judgement.may_hide_loss();
+        let unread = self.unread_servers();
+        let is_equal = unread.is_empty() && judgement.explains_compared_data();
+        if is_equal && inputs.parked.is_none() && !record.invariants.iter().any(is_failed_check) {
+            self.lower_lost_messages(record, !judgement.proves_equality(), &rules);
+        }
+
+        let reason = "Ferret cannot read it".to_owned();
+        judgement.gaps.extend(unread.iter().map(|it| Gap {
+            store: (*it).to_owned(),
+            reason: reason.clone(),
+            ..Gap::default()
+        }));
+        let gaps: Vec<Gap> = judgement.gaps.iter().filter(|gap| self.may_have_changed(gap)).cloned().collect();
+        self.data = Some(rows::comparison(&judgement, flow, usual_flow));
+        if !references.scripts.is_empty() && gaps.is_empty() && !judgement.has_difference() {
+            failed_load::excuse_checks(record, &reference, &judgement);
+        }
+        if let Some(parked) = inputs.parked.as_ref().filter(|parked| !parked.messages.is_empty()) {
+            self.account_for_parked_work(record, parked, &judgement, gaps.is_empty());
+        }
+
+        let causes = Causes {
+            flow,
+            usual: usual_flow,
+            writes: &self.writes,
+            runs,
+            stale_tag: self.observations.stale_tag.as_deref(),
+        };
+        Ok(DataFinding { judgement: &judgement, gaps: &gaps, causes, scenario: self.scenario }.result())
+    }
+
+    /// A failed check is excused only if it also fails without the parked messages, and all data fits that run.
+    fn account_for_parked_work(
+        &mut self,
+        record: &mut RunResult,
+        parked: &Parked,
+        judgement: &Judgement,
+        is_complete: bool,
+    ) {
+        let Some(failed_checks) = &judgement.checks_without_parked else { return };
+        let sentence = format!(
+            "{} in a dead-letter queue ({}), so the data was compared with a run without that work",
+            counted(parked.messages.len(), "message waits", "messages wait"),
+            Vec::from_iter(parked.queues.iter().cloned()).join(", ")
+        );
+        self.data.get_or_insert_default().add_remark("parked work", sentence, true);
+
+        if judgement.has_difference() || !is_complete {
+            return;
+        }
+        record.invariants.amend(|result| {
+            if result.finding.source == Source::Check && result.is_violated() && failed_checks.contains(&result.name) {
+                let evidence = "The check also fails without the parked messages, and the data agree".to_owned();
+                result.excuse(ExcuseKind::ParkedWork.because(&evidence));
+                result.finding.circumstances.push(evidence);
+            }
+        });
+    }
+
+    /// Returns false only if the links show that no process has written to the gap's server.
+    fn may_have_changed(&self, gap: &Gap) -> bool {
+        let flow = &self.observations.flow;
+        let mut calls =
+            self.calls().filter(|it| it.server.process == gap.store || it.server.group == gap.store).peekable();
+        let has_own_dump = self.scenario.application.data.dumps.contains_key(&gap.store);
+        has_own_dump || flow.is_truncated || calls.peek().is_none() || calls.any(Call::may_write)
+    }
+
+    /// Notes why no data was compared. Returns a result unless there is no sign of any data.
+    fn not_compared(&mut self, reason: &NotCompared) -> Option<InvariantResult> {
+        self.remark("data", finding::describe_not_compared(reason));
+
+        let Observations { data, flow, file_writers, .. } = self.observations;
+        let is_exact = self.scenario.application.data.is_exact;
+        let may_have_data = match reason {
+            // Without `exact`, the user has chosen a mode in which the rules for requests apply.
+            NotCompared::RealTime => is_exact,
+            NotCompared::NotIsolated | NotCompared::Unreadable(_) => true,
+            _ => {
+                let is_stored = |table: &ferret_analysis::outcome::Table| {
+                    table.kind != ferret_analysis::outcome::TableKind::Messages
+                };
+                let has_rows = matches!(data, Some(Ok(data)) if data.outcome.tables.values().any(is_stored));
+                is_exact || has_rows || !file_writers.is_empty() || flow.calls.iter().any(Call::may_write)
+            }
+        };
+        may_have_data.then(|| finding::not_compared(reason, self.scenario))
+    }
+
+    /// Returns whether a fault has had a duration.
+    fn has_outage(&self, record: &RunResult) -> bool {
+        let lasts = |number| self.scenario.steps.iter().any(|step| step.number == number && step.lasts.is_some());
+        record.faults.iter().any(|fault| fault.bit && lasts(fault.step))
+    }
+
+    /// Handles a run of which neither the data nor the requests were compared.
+    fn unchecked(&mut self, record: &RunResult) -> Option<InvariantResult> {
+        let configured = self.scenario.expect.severities.get(&FindingName::Effects).copied();
+        let is_asked_for = configured.is_some_and(|severity| severity != Severity::Off);
+        let is_unobserved = is_asked_for && !self.observations.flow.has_links;
+        let has_data = matches!(self.observations.data, Some(Ok(_)));
+        if (has_data && is_decided(record)) || (self.calls().next().is_none() && !is_unobserved) {
+            return None;
+        }
+
+        let why = match self.baseline {
+            _ if is_unobserved && self.scenario.application.links == Some(false) => {
+                "links were off. Write `links = true` under `[application]`"
+            }
+            Some(_) => "the run has too many messages or requests",
+            None => "there is no run without faults to compare with. In real time, only an exploration has one",
+        };
+        self.data = None;
+        self.remark(FindingName::Effects.name(), format!("{} was not checked, because {why}", FindingName::Effects));
+
+        let keys = if self.scenario.application.data.is_exact {
+            "`[expect]`, and remove `compare-data`"
+        } else {
+            "`[expect]`"
+        };
+        let why = format!("{why}. To run without this check, remove it from {keys}");
+        (configured == Some(Severity::Fail))
+            .then(|| holds(FindingName::Effects, requests::PROMISE, 0, "messages").undecided(why))
+    }
+
+    fn add_result(&self, record: &mut RunResult, mut result: InvariantResult) {
+        // The damage fails the run in place of the test that has failed.
+        let has_failed_test = self.severity().is_none() && record.violated().any(is_failure_of_load);
+        let is_final =
+            result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
+        if !is_final {
+            let configured = self
+                .severity()
+                .map(|severity| (FindingName::Effects, severity))
+                .into_iter()
+                .collect::<BTreeMap<_, _>>();
+            result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
+        }
+        record.invariants.push(result);
+    }
+
+    /// Returns whether a power loss has destroyed finished work in a file. Like a lost message, that fails the run,
+    /// unless the scenario has its own checks or severity.
+    fn has_lost_unsynced_data(&self, record: &RunResult) -> bool {
+        let is_unconfigured = self.severity().is_none() && self.scenario.application.checks.is_empty();
+        let has_lost_writes = record.faults.iter().any(|fault| !fault.lost_writes.is_empty());
+        is_unconfigured && has_lost_writes && self.data.as_ref().is_some_and(|data| data.has_loss_in_files)
+    }
+
+    /// Returns whether the outcome shows the writes to a server: in its own data, or in what it has written elsewhere.
+    fn is_read(&self, group: &str) -> bool {
+        let Some(Ok(RunData { outcome, .. })) = &self.observations.data else { return false };
+        let Observations { flow, file_writers, .. } = self.observations;
+        let processes = self.scenario.application.processes.iter().filter(|process| process.name == group);
+        // The files in the container of a helper are not compared.
+        let shows_files = processes.clone().all(|it| it.command.container.is_none() || it.role != Role::Helper);
+        let usual_messages = self.baseline.into_iter().flat_map(|baseline| &baseline.flow.messages);
+        let mut names = processes.flat_map(|process| process.instances()).chain([group.to_owned()]);
+        names.any(|name| {
+            if outcome.servers.contains(&name) {
+                return outcome.gaps.iter().all(|gap| gap.store != name || gap.table.is_some());
+            }
+            self.calls().any(|call| call.client.process == name && call.may_write())
+                || flow.messages.iter().chain(usual_messages.clone()).any(|message| message.publisher == name)
+                || (shows_files && file_writers.iter().any(|writers| writers.contains(&name)))
+        })
+    }
+
+    /// Returns the servers that get writes, and that no reader was asked about.
+    fn unread_servers(&self) -> Vec<&'a str> {
+        let Some(Ok(data)) = &self.observations.data else { return Vec::new() };
+        let unasked = self.calls().filter(|it| it.may_write() && !data.outcome.servers.contains(&it.server.process));
+        let groups = BTreeSet::from_iter(unasked.map(|call| call.server.group.as_str()));
+        let ignored = &self.scenario.application.data.ignored;
+        let is_ignored = |group: &str| ignored.iter().any(|pattern| wildcard::matches(pattern, group));
+        groups.into_iter().filter(|group| !self.is_read(group) && !is_ignored(group)).collect()
+    }
+
+    /// Returns the calls of both runs.
+    fn calls(&self) -> impl Iterator<Item = &'a Call> + use<'a> {
+        self.observations.flow.calls.iter().chain(self.baseline.into_iter().flat_map(|it| &it.flow.calls))
+    }
+
+    fn severity(&self) -> Option<Severity> {
+        effects_severity(self.scenario)
+    }
+
+    fn remark(&mut self, subject: &str, text: String) {
+        self.data.get_or_insert_default().add_remark(subject, text, false);
+    }
+}
+
+fn has_faults(record: &RunResult) -> bool {
+    record.faults.iter().any(|fault| fault.bit)
+}
+
+/// Returns whether a finding fails the run whatever its data is. Missing data would only be its consequence.
+fn is_decided(record: &RunResult) -> bool {
+    record.violated().any(|it| {
+        it.finding.source == Source::Ferret && !lost_messages::is_about_lost_message(it) && !is_failure_of_load(it)
+    })
+}
+
+fn is_failed_check(result: &InvariantResult) -> bool {
+    result.is_violated() && result.finding.source != Source::Ferret
+}
+
+fn advise_failed_checks(record: &mut RunResult, advice: impl Fn(&InvariantResult) -> Option<Advice>) {
+    record.invariants.amend(|result| {
+        if is_failed_check(result) {
+            result.finding.advice = advice(result);
+        }
+    });
+}

@@ -1,0 +1,284 @@
+//! Turns the user's files and the answers of a node into rows and scenarios.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Answers, Failure, Harm, PlanError, Questions, QueueType, Request,
+    classes::{self, Candidate, QueueIndex},
+    excerpt::Excerpt,
+    export::Export,
+    paths::Host,
+    queue::{KnownQueue, TestCluster},
+    scenario::{ScenarioWriter, give_unique_names, load_seconds},
+};
+
+/// The number of rows in one scenario. With more, their recovery delays each other.
+const GROUP_ROWS_MAX: usize = 12;
+
+/// The user's files, as far as they can be read without RabbitMQ.
+pub struct Inquiry {
+    export: Export,
+    nodes: u64,
+    failures: Vec<Failure>,
+    pub questions: Questions,
+    /// A scenario with the nodes that must answer the questions. It does not name `rabbitmq.conf` yet.
+    pub nodes_scenario: String,
+}
+
+pub struct FailurePlan {
+    pub nodes: u64,
+    pub failures: Vec<Failure>,
+    pub classes: Vec<QueueClass>,
+    /// The labels of the queues that no run tests.
+    pub untested: BTreeMap<UntestedReason, Vec<String>>,
+    /// The other entries of the user's files that the runs lack, each as `entry: reason`.
+    pub left_out: BTreeSet<String>,
+    pub scenarios: Vec<PlannedScenario>,
+    pub(super) export: Export,
+    pub(super) conf: String,
+    /// Without its `hosts`.
+    pub(super) answers: Answers,
+    pub(super) hosts: Vec<Host>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UntestedReason {
+    pub text: String,
+    pub is_durable: bool,
+}
+
+/// The queues of one row.
+#[derive(Debug)]
+pub struct QueueClass {
+    /// The name of the tested queue in the runs.
+    pub queue: String,
+    /// The name of a queue in the same runs whose path has no TTL or limit, if this one has one that can hide a loss.
+    pub copy: Option<String>,
+    /// The names of all queues that the runs have for this row and its copy.
+    pub run_queues: BTreeSet<String>,
+    /// The labels of all queues, the tested one first. A label has the virtual host if the file has several.
+    pub members: Vec<String>,
+    /// The names of the same queues.
+    pub names: Vec<String>,
+    pub kind: QueueType,
+    pub replicas: u64,
+    /// The settings other than the type, such as `max-length 1000`.
+    pub settings: Vec<String>,
+    /// The name and the type of each queue that the dead letters of the tested queue reach.
+    pub dead_letter_queues: Vec<(String, QueueType)>,
+    /// Whether it keeps each dead letter until the next queue has confirmed it.
+    pub is_at_least_once: bool,
+    /// The labels of the queues to which each note applies.
+    pub notes: BTreeMap<String, Vec<String>>,
+    /// The names of the failures in which the policy accepts any damage.
+    pub accepted: BTreeSet<String>,
+    pub(super) indexes: Vec<QueueIndex>,
+}
+
+#[derive(Debug)]
+pub struct PlannedScenario {
+    pub name: String,
+    /// The index in [`FailurePlan::failures`].
+    pub failure: usize,
+    /// The indexes in [`FailurePlan::classes`].
+    pub classes: Vec<usize>,
+    /// It has the queues and exchanges as tables, and does not name the other files yet.
+    pub text: String,
+}
+
+impl Inquiry {
+    /// # Errors
+    /// If the text is not a definitions file, has no queue, or lacks one that the request names.
+    pub fn new(request: Request<'_>) -> Result<Self, PlanError> {
+        let nodes = request.layout.node_count(request.conf);
+        let failures = request.layout.failures(nodes, request.conf);
+        let known: Vec<String> = failures.iter().map(Failure::name).collect();
+        if let Some(name) = request.accepted.iter().flat_map(|it| &it.failures).find(|name| !known.contains(name)) {
+            return Err(PlanError::UnknownFailure { name: name.clone(), known });
+        }
+
+        let export = Export::read(request.definitions)?;
+        classes::check_names(&export, request)?;
+        let nodes_scenario =
+            ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy: false }.nodes_only();
+        Ok(Self { questions: Questions::about(&export), export, nodes, failures, nodes_scenario })
+    }
+
+    /// `request` must be that of [`Self::new`].
+    ///
+    /// # Errors
+    /// If no queue can be tested.
+    pub fn plan(self, request: Request<'_>, mut answers: Answers) -> Result<FailurePlan, PlanError> {
+        let Self { export, nodes, failures, .. } = self;
+
+        // The drain takes less time than the load.
+        let longest_failure = failures.iter().map(|failure| failure.seconds).max().unwrap_or(0);
+        let run_ms_max = 2 * 1000 * load_seconds(longest_failure);
+        let cluster = TestCluster { nodes, has_mirroring: answers.has_mirroring, run_ms_max };
+        let hosts = export.hosts.iter().map(|exported| {
+            let answers = answers.hosts.remove(&exported.name).unwrap_or_default();
+            Host::new(exported, answers, cluster)
+        });
+        let hosts: Vec<Host> = hosts.collect();
+
+        let sorted = classes::sort(&export, &hosts, request);
+        let mut plan = FailurePlan {
+            nodes,
+            failures,
+            classes: Vec::new(),
+            untested: sorted.untested,
+            left_out: export.hosts.iter().flat_map(|host| host.left_out.iter().cloned()).collect::<BTreeSet<_>>(),
+            scenarios: Vec::new(),
+            export,
+            conf: request.conf.to_owned(),
+            answers,
+            hosts,
+        };
+        plan.left_out.extend(request.layout.omitted_nodes(request.conf));
+
+        // An accepted violation could hide another one in the same run, so such rows have their own runs.
+        let has_mirroring_policy = plan.export.has_mirroring_policy();
+        let writer = ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy };
+        let mut by_acceptance: BTreeMap<BTreeSet<String>, Vec<(Candidate, Excerpt)>> = BTreeMap::new();
+        for candidate in sorted.candidates {
+            if let Some(excerpt) = plan.excerpt_or_list(&writer, &candidate, &sorted.kinds) {
+                by_acceptance.entry(candidate.accepted.clone()).or_default().push((candidate, excerpt));
+            }
+        }
+        let groups = by_acceptance.values().flat_map(|rows| rows.chunks(GROUP_ROWS_MAX));
+        for (number, group) in (1..).zip(groups) {
+            plan.add_group(&writer, group, number, run_ms_max);
+        }
+
+        if let Some((reason, queues)) = plan.untested.first_key_value()
+            && plan.classes.is_empty()
+        {
+            return Err(PlanError::NothingTestable { queue: queues[0].clone(), reason: reason.text.clone() });
+        }
+        Ok(plan)
+    }
+}
+
+impl FailurePlan {
+    pub(super) fn queue(&self, (host, queue): QueueIndex) -> &KnownQueue {
+        &self.hosts[host].queues[queue]
+    }
+
+    pub(super) fn label(&self, index: QueueIndex) -> String {
+        self.export.label(&self.hosts[index.0].name, &self.queue(index).name)
+    }
+
+    /// Returns the excerpt of a row. If no scenario can have it, lists the row's queues as untested.
+    fn excerpt_or_list(
+        &mut self,
+        writer: &ScenarioWriter<'_>,
+        candidate: &Candidate,
+        kinds: &[Vec<usize>],
+    ) -> Option<Excerpt> {
+        let (host, queue) = candidate.members[0];
+        let default_replicas = self.answers.default_replicas.clamp(1, self.nodes);
+        let mut excerpt = Excerpt::of(&self.hosts[host], &kinds[host], queue, default_replicas);
+        if writer.check(&excerpt, &self.failures[0]).is_ok() {
+            return Some(excerpt);
+        }
+
+        // The default exchange leads to every queue, whatever the key of its binding.
+        excerpt.entrance = None;
+        let Err(problem) = writer.check(&excerpt, &self.failures[0]) else { return Some(excerpt) };
+
+        let reason =
+            UntestedReason { text: format!("the built-in clients cannot use it: {problem}"), is_durable: true };
+        let labels: Vec<String> = candidate.members.iter().map(|index| self.label(*index)).collect();
+        self.untested.entry(reason).or_default().extend(labels);
+        None
+    }
+
+    /// Adds the rows of a group, and their scenario for each failure.
+    fn add_group(&mut self, writer: &ScenarioWriter<'_>, rows: &[(Candidate, Excerpt)], number: u32, run_ms_max: u64) {
+        // A copy reuses the queues of an equal row or copy.
+        let mut excerpts: Vec<Excerpt> = rows.iter().map(|(_, excerpt)| excerpt.clone()).collect();
+        let mut copies = Vec::new();
+        for (_, excerpt) in rows {
+            copies.push(excerpt.without_limits(run_ms_max).map(|copy| {
+                excerpts.iter().position(|other| other.is_like(&copy)).unwrap_or_else(|| {
+                    excerpts.push(copy);
+                    excerpts.len() - 1
+                })
+            }));
+        }
+        give_unique_names(&mut excerpts);
+
+        let first_class = self.classes.len();
+        for (((candidate, original), named), copy) in rows.iter().zip(&excerpts).zip(copies) {
+            let class = self.class(candidate, original, named, copy.map(|index| &excerpts[index]));
+            self.classes.push(class);
+        }
+
+        for (index, failure) in self.failures.iter().enumerate() {
+            // Ferret cannot give a replaced node its replicas of streams.
+            let can_run = |excerpt: &Excerpt| failure.harm() != Harm::LosesDisk || !excerpt.has(QueueType::Stream);
+            let included: Vec<&Excerpt> = excerpts.iter().filter(|excerpt| can_run(excerpt)).collect();
+            if included.is_empty() {
+                continue;
+            }
+
+            let is_accepted = self.classes[first_class].accepted.contains(&failure.name());
+            let name = if number == 1 { failure.name() } else { format!("{}.{number}", failure.name()) };
+            let classes = (0..rows.len()).filter(|row| can_run(&excerpts[*row])).map(|row| first_class + row);
+            self.scenarios.push(PlannedScenario {
+                text: writer.scenario(&name, &included, failure, is_accepted),
+                name,
+                failure: index,
+                classes: classes.collect(),
+            });
+        }
+    }
+
+    /// `original` has the user's names, and `named` those of the runs.
+    fn class(&self, candidate: &Candidate, original: &Excerpt, named: &Excerpt, copy: Option<&Excerpt>) -> QueueClass {
+        let first @ (host, first_queue) = candidate.members[0];
+        let tested = self.queue(first);
+
+        let mut notes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for &index in &candidate.members {
+            let of_routes = self.hosts[index.0].route_notes(index.1);
+            for note in self.queue(index).notes.iter().cloned().chain(of_routes).collect::<BTreeSet<_>>() {
+                notes.entry(note).or_default().push(self.label(index));
+            }
+        }
+        if original.omitted > 0 {
+            let all = self.hosts[host].paths[first_queue].len() - 1;
+            let note = format!(
+                "the runs have {} of the {all} queues that its dead letters reach: one of each kind, up to eight in all",
+                all - original.omitted
+            );
+            notes.insert(note, vec![self.label(first)]);
+        }
+
+        // The levels of a chain of delay queues share a row, and are sorted by their TTL.
+        let ttl_of = |index: &QueueIndex| self.queue(*index).number("x-message-ttl");
+        let ttls = ttl_of(&first).zip(candidate.members.last().and_then(ttl_of));
+        let ttl_range = ttls.filter(|(least, most)| least < most).map(|(least, most)| format!("{least} to {most}"));
+
+        let path = self.hosts[host].paths[first_queue].keys().filter(|queue| **queue != first_queue);
+        let destinations = path.map(|queue| self.queue((host, *queue)));
+        let run_queues = named.queues.iter().chain(copy.iter().flat_map(|copy| &copy.queues));
+        let accepted = self.failures.iter().filter(|failure| failure.is_accepted_by(&candidate.accepted));
+        QueueClass {
+            queue: named.queues[0].name.clone(),
+            copy: copy.map(|copy| copy.queues[0].name.clone()),
+            run_queues: run_queues.map(|queue| queue.name.clone()).collect::<BTreeSet<_>>(),
+            members: candidate.members.iter().map(|index| self.label(*index)).collect(),
+            names: candidate.members.iter().map(|index| self.queue(*index).name.clone()).collect(),
+            kind: tested.kind,
+            replicas: tested.replicas,
+            settings: tested.settings(ttl_range.as_deref()),
+            dead_letter_queues: destinations.map(|queue| (queue.name.clone(), queue.kind)).collect(),
+            is_at_least_once: tested.config.dead_letter_strategy(tested.kind == QueueType::Quorum)
+                == crate::DeadLetterStrategy::AtLeastOnce,
+            notes,
+            accepted: accepted.map(Failure::name).collect::<BTreeSet<_>>(),
+            indexes: candidate.members.clone(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Asks a node what RabbitMQ makes of the user's definitions. `survey.erl` answers in the node.
+
+use std::sync::atomic::AtomicBool;
+
+use ferret_engine::Halt;
+use ferret_run::SimBackend;
+use ferret_scenario::failures::{Answers, Questions};
+use warren_platform::NodeId;
+
+use crate::rabbitmq_nodes::{
+    agent::{AgentError, Request},
+    cluster::Cluster,
+    error::Error,
+};
+
+const SOURCE: &str = include_str!("survey.erl");
+
+impl Cluster {
+    /// Imports the samples of `questions` into a cluster that has booted, and returns the answers.
+    pub async fn survey(
+        &self,
+        backend: &mut SimBackend<'_>,
+        questions: &Questions,
+        stop: &AtomicBool,
+    ) -> Result<Answers, Halt<Error>> {
+        let failed = |reason: String| Halt::Failed(Error::Survey { reason });
+        let node = NodeId(1);
+
+        for part in &questions.imports {
+            match self.complete(backend, node, &Request::ImportDefinitions(&part.to_string()), stop).await? {
+                Ok(_) => {}
+                Err(AgentError::Refused { reason }) => {
+                    return Err(Error::Definitions { reason: readable(&reason) }.into());
+                }
+                Err(error @ AgentError::NoAnswer) => return Err(failed(error.to_string())),
+            }
+        }
+
+        let compiled = self.complete(backend, node, &Request::Compile(SOURCE), stop).await?;
+        compiled.map_err(|error| failed(error.to_string()))?;
+
+        let reply = self.complete(backend, node, &Request::Survey(&questions.queries.to_string()), stop).await?;
+        let json = reply.map_err(|error| failed(error.to_string()))?;
+        serde_json::from_str(&json).map_err(|error| failed(error.to_string()))
+    }
+}
+
+/// Removes the syntax of Erlang from an error of an import. RabbitMQ 3.13 also escapes it for HTML, and quotes it.
+fn readable(reason: &str) -> String {
+    let mut text = reason.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"");
+    if let Some(quoted) = text.strip_prefix("<<\"").and_then(|rest| rest.strip_suffix("\">>")) {
+        text = quoted.replace("\\n", " ").replace("\\\"", "\"");
+    }
+    Vec::from_iter(text.replace("<<\"", "\"").replace("\">>", "\"").split_whitespace()).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_versions_give_the_same_reason() {
+        let expected = r#"Validation failed [{"max-priority",3}] are not recognised"#;
+        assert_eq!(readable("Validation failed\n\n[{<<\"max-priority\">>,3}] are not recognised\n"), expected);
+        assert_eq!(
+            readable(r#"<<"Validation failed\n\n[{&lt;&lt;\"max-priority\"&gt;&gt;,3}] are not recognised\n">>"#),
+            expected
+        );
+    }
+}
