@@ -34,6 +34,9 @@ pub trait Host: Backend {
     /// Returns the run's clock in nanoseconds.
     fn clock(&self) -> Box<dyn Fn() -> u64>;
 
+    /// Returns the time that the brokers' clocks show, unless a fault has moved them.
+    fn unix_time(&self) -> Duration;
+
     /// Returns whether waiting takes no real time, so that Ferret can wait for long jobs and delays.
     fn has_virtual_time(&self) -> bool {
         false

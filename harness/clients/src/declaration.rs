@@ -13,16 +13,16 @@ use crate::{
 /// stream. `names` lists all queues.
 pub fn declared_arguments(scenario: &Scenario, queue: &Queue, names: &[String]) -> FieldTable {
     let mut table = FieldTable::default();
+    if let Some(exported) = scenario.exported(queue).filter(|it| !queue.is_stream() || it.is_whole_declaration()) {
+        for (name, value) in &exported.arguments {
+            table.insert(name.as_str().into(), field_value(value));
+        }
+        return table;
+    }
     if queue.is_stream() {
         // A consumer needs a replica on its own node.
         table.insert(TYPE_ARGUMENT.into(), AMQPValue::LongString(STREAM_TYPE.into()));
         table.insert("x-initial-cluster-size".into(), AMQPValue::LongLongInt(scenario.cluster.nodes.cast_signed()));
-        return table;
-    }
-    if let Some(exported) = scenario.exported(queue) {
-        for (name, value) in &exported.arguments {
-            table.insert(name.as_str().into(), field_value(value));
-        }
         return table;
     }
 
@@ -37,6 +37,10 @@ pub fn declared_arguments(scenario: &Scenario, queue: &Queue, names: &[String]) 
 /// Returns all settings of the queue, under the names of arguments.
 pub(crate) fn settings(queue: &Queue, names: &[String]) -> Vec<(&'static str, AMQPValue)> {
     let mut settings: Vec<_> = rule_arguments(&queue.rules, names).collect();
+    if queue.has_default_limit {
+        settings.retain(|(name, _)| *name != "x-delivery-limit");
+    }
+
     let strategy = queue.dead_letter_strategy();
     if strategy == DeadLetterStrategy::AtLeastOnce {
         settings.push(("x-dead-letter-strategy", AMQPValue::LongString(strategy.name().into())));
@@ -58,8 +62,19 @@ fn field_value(value: &Json) -> AMQPValue {
     match value {
         Json::Bool(flag) => AMQPValue::Boolean(*flag),
         Json::String(text) => AMQPValue::LongString(text.as_str().into()),
-        // No argument that RabbitMQ reads has any further type.
-        other => other.as_i64().map_or(AMQPValue::Void, AMQPValue::LongLongInt),
+        Json::Number(number) => match number.as_i64() {
+            Some(integer) => AMQPValue::LongLongInt(integer),
+            None => number.as_f64().map_or(AMQPValue::Void, AMQPValue::Double),
+        },
+        Json::Array(items) => AMQPValue::FieldArray(Vec::from_iter(items.iter().map(field_value)).into()),
+        Json::Object(fields) => {
+            let mut table = FieldTable::default();
+            for (name, value) in fields {
+                table.insert(name.as_str().into(), field_value(value));
+            }
+            AMQPValue::FieldTable(table)
+        }
+        Json::Null => AMQPValue::Void,
     }
 }
 

@@ -28,6 +28,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const ARRIVAL_PAUSE: Duration = Duration::from_secs(2);
 /// The time between two passes while the drain only waits. Each pass opens a connection for each queue and node.
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);
+/// While a queue holds back a message, the drain makes about this many passes, however long that lasts.
+const PASSES_PER_DELAY: u32 = 10;
 
 #[derive(Clone)]
 pub struct DrainPlan {
@@ -37,6 +39,8 @@ pub struct DrainPlan {
     pub nodes: Rc<dyn Fn() -> usize>,
     /// Virtual time that the drain may take.
     pub limit: Duration,
+    /// How much longer it may wait for a message that its queue holds back.
+    pub delay: Duration,
     /// Whether to run at least two rounds, because a queue may dead-letter into one that was already found empty.
     pub twice: bool,
 }
@@ -52,7 +56,8 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
         wait_for_returns(&platform, &workload).await;
     }
 
-    let mut clock = DrainClock { limit: plan.limit, began, last_arrival: began, next_question: None };
+    let mut clock =
+        DrainClock { limit: plan.limit, delay: plan.delay, began, last_arrival: began, next_question: None };
     let mut errors = Vec::new();
     let mut rounds = 0;
     let cursors: Vec<_> =
@@ -104,6 +109,7 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
 /// The times that decide when the drain ends.
 struct DrainClock {
     limit: Duration,
+    delay: Duration,
     began: Duration,
     last_arrival: Duration,
     /// Before this time, the account need not be asked again.
@@ -122,9 +128,9 @@ impl DrainClock {
     fn deadline(&self) -> Duration {
         let after_last_arrival = self.last_arrival + self.limit;
         if drain_follows_arrivals(self.limit) {
-            return after_last_arrival;
+            return after_last_arrival + self.delay;
         }
-        after_last_arrival.min(self.began + self.limit * DRAIN_LIMIT_FACTOR_MAX)
+        after_last_arrival.min(self.began + self.limit * DRAIN_LIMIT_FACTOR_MAX) + self.delay
     }
 
     /// Returns whether a failed pass that began at `now` is the last one. Unreachable nodes get the extended limit.
@@ -138,7 +144,7 @@ impl DrainClock {
             return RECONNECT_DELAY;
         }
         let until_question = self.next_question.map_or(Duration::ZERO, |due| due.saturating_sub(now));
-        until_question.clamp(RECONNECT_DELAY, WAITING_INTERVAL)
+        until_question.clamp(RECONNECT_DELAY, WAITING_INTERVAL.max(self.delay / PASSES_PER_DELAY))
     }
 }
 

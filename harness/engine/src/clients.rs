@@ -96,5 +96,5 @@ pub fn drain_follows_arrivals(limit: Duration) -> bool {
 pub(crate) fn drain_duration_max(scenario: &Scenario) -> Duration {
     let visits = scenario.queues.len() as u64 * (scenario.cluster.nodes + scenario.cluster.spares);
     let round = TIME_PER_QUEUE_AND_NODE * u32::try_from(visits).unwrap_or(u32::MAX);
-    scenario.run.drain * DRAIN_LIMIT_FACTOR_MAX + round.max(ROUND_MIN)
+    scenario.run.drain * DRAIN_LIMIT_FACTOR_MAX + scenario.drain_delay() + round.max(ROUND_MIN)
 }

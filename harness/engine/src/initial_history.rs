@@ -87,8 +87,21 @@ fn conditions(scenario: &Scenario) -> Conditions {
     priorities.extend(scenario.consumers.iter().flat_map(|group| (0..group.count).map(|_| Priorities::Rotating)));
 
     let broker = if scenario.uses_rabbitmq() { Broker::RabbitMq(None) } else { Broker::Warren };
+
+    let mut doubted_queues = BTreeMap::new();
+    let mut retry_delays_ms = BTreeMap::new();
+    for (index, queue) in scenario.queues.iter().enumerate() {
+        let doubt = scenario.settings_of(queue, broker).doubt(&queue.name);
+        doubted_queues.extend(doubt.map(|doubt| (queue_id(index), doubt)));
+        if !queue.retry_delay.is_zero() {
+            retry_delays_ms.insert(queue_id(index), u64::try_from(queue.retry_delay.as_millis()).unwrap_or(u64::MAX));
+        }
+    }
+
     Conditions {
         broker,
+        doubted_queues,
+        retry_delays_ms,
         queues: queues.collect(),
         priorities,
         is_always_disturbed: is_always_disturbed(scenario),

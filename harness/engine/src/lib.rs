@@ -26,10 +26,11 @@ pub use self::{
     builtin::BuiltinClients,
     clients::WorkloadState,
     evaluate::{
-        BUILTIN_CLIENTS, Clients, Evaluation, RUNBOOK, Stall, evaluate, evaluate_measured,
+        BUILTIN_CLIENTS, Clients, Evaluation, RUNBOOK, Stall, differing_settings, evaluate, evaluate_measured,
         findings::severity_rules,
         record::{blank_record, replay_command, replay_command_with, sample_record},
         thresholds::{Measured, measured, measured_for_policy, reading, unwatched_queue},
+        unknown_release,
     },
     event_log::event_log,
     initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},

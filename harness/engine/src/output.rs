@@ -47,6 +47,8 @@ pub struct RawRun {
     pub cluster: Option<ClusterStates>,
     /// For an application, which has its own numbers for the queues. Its times count from the start of the simulation.
     pub operator: OperatorEffects<String>,
+    /// For an application: the settings with which the nodes ran its queues. The times are as in `operator`.
+    pub running_queues: Vec<(Nanos, ferret_scenario::rabbitmq::RunningQueue)>,
     /// Whether a process of the application could not start.
     pub has_failed_to_start: bool,
     /// See [`WorkloadState::refused_declaration`](crate::WorkloadState::refused_declaration).

@@ -69,6 +69,12 @@ pub struct Conditions {
     /// The messages that simulated Warren has enqueued, and that no client has received from that queue.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unreceived: BTreeSet<NumberedMessage>,
+    /// The queues whose rules may differ from those that the history has, each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub doubted_queues: BTreeMap<QueueId, String>,
+    /// The longest time for which each of these queues holds back a returned message, in milliseconds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub retry_delays_ms: BTreeMap<QueueId, u64>,
 }
 
 /// A message, with the number by which the log of its queue names it.

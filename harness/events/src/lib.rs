@@ -3,8 +3,8 @@
 //! Events are listed in the order in which they happened. The order is total because the simulation is single-threaded.
 //! The history is the only input of the checkers.
 //!
-//! Append a
-//! new kind of event at the end of [`EventKind`], because the trace hash includes the position of each variant.
+//! Append a new kind of event at the end of [`EventKind`], because the trace hash includes the position of each
+//! variant.
 
 pub mod clocks;
 mod close_reason;
@@ -12,11 +12,13 @@ mod cluster_view;
 pub mod conditions;
 mod event;
 pub mod exercise;
+pub mod fault_periods;
 mod history;
 mod numbering;
 pub mod operator;
 mod pruned;
 pub mod recorder;
+pub mod releases;
 mod rules;
 pub mod simulation;
 pub mod spool;

@@ -139,7 +139,7 @@ impl LiveBackend {
         let serves_untouched = matches!(broker, Broker::Warren(_));
         let declared = has_app.then(|| DeclaredDefinitions::of(&scenario)).transpose();
         let declared = declared.map_err(LiveError::io("read `[cluster] definitions`"))?.unwrap_or_default();
-        let setup = policies::without_those_of(declared.file.as_ref(), &scenario);
+        let setup = policies::without_those_of(declared.file.as_ref(), &declared.vhost, &scenario);
         let options = StartOptions { view: &view, wires: NetworkProxy::default(), vhost: &declared.vhost, has_app };
         let (mut cluster, broker, shared) = match broker {
             Broker::Warren(program) => {

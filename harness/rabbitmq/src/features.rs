@@ -1,23 +1,21 @@
 //! Features of scenarios that a RabbitMQ version lacks.
 
-use ferret_events::temporary::Kind;
+use ferret_events::{
+    releases::{Behavior, Version},
+    temporary::Kind,
+};
 use ferret_scenario::{
     QueueKind, Scenario,
     rabbitmq::{MASTER_LOCATOR, conf, removed_argument},
 };
 
-pub fn is_at_least_4(version: &str) -> bool {
-    is_at_least(version, &[4])
-}
-
-/// Compares a version such as `4.3.0-rc.1` with `numbers`, such as `[4, 3]`.
-pub fn is_at_least(version: &str, numbers: &[u32]) -> bool {
-    version.split('.').map_while(|number| number.parse::<u32>().ok()).ge(numbers.iter().copied())
-}
-
 /// Describes a feature of the scenario that `version` no longer has.
 pub fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
-    let queue = scenario.queues.iter().find(|queue| queue.kind == QueueKind::Mirrored && is_at_least_4(version))?;
+    if Version::parse(version).has(Behavior::MirroredQueues) {
+        return None;
+    }
+
+    let queue = scenario.queues.iter().find(|queue| queue.kind == QueueKind::Mirrored)?;
     Some(format!(
         "queue `{}` is mirrored, and RabbitMQ {version} has no mirrored queues (removed in 4.0). Use a quorum queue, \
          set RABBITMQ_HOME to RabbitMQ 3, or upgrade from RabbitMQ 3 with `--upgrade-from`",
@@ -27,7 +25,7 @@ pub fn removed_feature(scenario: &Scenario, version: &str) -> Option<String> {
 
 /// Describes a request of the scenario's own clients that RabbitMQ refuses or ignores from 4.3 on.
 pub fn removed_request(scenario: &Scenario, version: &str) -> Option<String> {
-    if !is_at_least(version, &[4, 3]) {
+    if Version::parse(version).has(Behavior::PermitsDeprecatedRequests) {
         return None;
     }
 

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 
 pub(crate) use ferret_clients::policy_definitions;
 use ferret_clients::{MIRRORED, policies};
-use ferret_events::{EventKind, History};
-use ferret_scenario::{Queue, QueueKind, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT};
+use ferret_events::{
+    EventKind, History,
+    conditions::Broker,
+    releases::{Behavior, DEFAULT_DELIVERY_LIMIT, Version},
+};
+use ferret_scenario::{Queue, QueueKind, Scenario};
 use serde_json::{Value, json};
 use warren_platform::NodeId;
 
-use crate::features::is_at_least_4;
-
 /// Returns the policies and operator policies of the scenario's queues as a definitions file, if there are any.
-///
-/// With `lift_default_limit`, a queue without `delivery-limit` has no limit.
-pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Value> {
+pub fn definitions(scenario: &Scenario, version: Version) -> Option<Value> {
+    let lift_default_limit = lifts_default_limit(scenario, version);
     let mut parameters = Vec::new();
     for queue in &scenario.queues {
         let Some(exported) = scenario.exported(queue).filter(|it| !it.operator_policy.is_empty()) else { continue };
@@ -31,6 +32,11 @@ pub fn definitions(scenario: &Scenario, lift_default_limit: bool) -> Option<Valu
         definitions.get_or_insert_default()["parameters"] = parameters.into();
     }
     definitions
+}
+
+/// Returns whether a quorum queue of the built-in clients gets a policy that removes RabbitMQ's delivery limit.
+pub fn lifts_default_limit(scenario: &Scenario, version: Version) -> bool {
+    scenario.rabbitmq.overrides_defaults && !scenario.has_processes() && version.has(Behavior::DefaultDeliveryLimit)
 }
 
 /// The policies by name. Only one policy applies to a queue, so each queue has at most one.
@@ -88,23 +94,12 @@ fn empty_policy(queue: &Queue) -> Value {
     json!({ "pattern": format!("^{}$", fancy_regex::escape(&queue.name)), "definition": {}, "apply-to": "queues" })
 }
 
-/// With `rabbitmq-defaults`, returns the scenario with the default delivery limit of `version` in its queues' rules.
-/// The checkers then know the limit, and it is not lifted.
-pub fn with_default_limit(scenario: &Scenario, version: &str) -> Scenario {
-    let mut limited = scenario.clone();
-    if scenario.rabbitmq.keeps_defaults && is_at_least_4(version) {
-        for queue in limited.queues.iter_mut().filter(|queue| has_default_limit(scenario, queue)) {
-            queue.rules.delivery_limit = Some(DEFAULT_DELIVERY_LIMIT);
-        }
-    }
-    limited
-}
-
 /// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.
-pub fn without_those_of(definitions: Option<&Value>, scenario: &Scenario) -> Scenario {
+pub fn without_those_of(definitions: Option<&Value>, vhost: &str, scenario: &Scenario) -> Scenario {
     let mut scenario = scenario.clone();
     let defined = definitions.and_then(|file| file["queues"].as_array()).map(Vec::as_slice).unwrap_or_default();
-    for queue in scenario.queues.iter_mut().filter(|queue| defined.iter().any(|entry| entry["name"] == queue.name)) {
+    let is_defined = |name: &str| defined.iter().any(|entry| entry["name"] == name && entry["vhost"] == vhost);
+    for queue in scenario.queues.iter_mut().filter(|queue| is_defined(&queue.name)) {
         queue.rules.by_policy = false;
         if let Some(exported) = &mut queue.exported {
             exported.policy.clear();
@@ -119,7 +114,8 @@ pub fn without_those_of(definitions: Option<&Value>, scenario: &Scenario) -> Sce
 
 fn has_default_limit(scenario: &Scenario, queue: &Queue) -> bool {
     // The rules do not show a limit of -1.
-    let has_own = scenario.exported(queue).is_some_and(|it| it.effective(true).contains_key("x-delivery-limit"));
+    let exported = scenario.exported(queue);
+    let has_own = exported.is_some_and(|it| !it.settings(queue.kind, Broker::RabbitMq(None)).has_default_limit);
     queue.kind == QueueKind::Quorum && queue.rules.delivery_limit.is_none() && !has_own
 }
 
@@ -158,20 +154,9 @@ mod tests {
         let mut scenario = with_queue(&format!("exported = '{exported}'"));
         scenario.broker = ferret_scenario::SimulatedBroker::RabbitMq { version: None };
 
-        let file = definitions(&scenario, false).expect("there are policies");
+        let file = definitions(&scenario, Version::NEWEST).expect("there are policies");
         assert_eq!(file["policies"][0]["definition"], exported["policy"]);
         assert_eq!(file["parameters"][0]["value"]["definition"], exported["operator-policy"]);
-    }
-
-    #[test]
-    fn the_checkers_get_the_default_limit_only_where_the_nodes_keep_it() {
-        for (keeps_defaults, version, limit) in
-            [(true, "4.2.5", Some(20)), (true, "3.13.7", None), (false, "4.2.5", None)]
-        {
-            let mut scenario = with_queue("type = 'quorum'");
-            scenario.rabbitmq.keeps_defaults = keeps_defaults;
-            assert_eq!(with_default_limit(&scenario, version).queues[0].rules.delivery_limit, limit);
-        }
     }
 
     #[test]

@@ -54,6 +54,8 @@ pub struct NodeSettings {
     pub folders: Vec<PathBuf>,
     /// Each entry has the form `settings: reason`, without any value.
     pub left_out: Vec<String>,
+    /// Whether each start imports the file of `[cluster] definitions`. The caller gives it to the nodes.
+    pub imports_definitions: bool,
     /// The first value with which the nodes would not boot.
     pub invalid_value: Option<InvalidValue>,
 }
@@ -113,7 +115,7 @@ impl NodeSettings {
             let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
             lines.push(format!("consumer_timeout = {millis}"));
         }
-        if !scenario.rabbitmq.keeps_defaults && !sets("cluster_partition_handling") {
+        if scenario.rabbitmq.overrides_defaults && !sets("cluster_partition_handling") {
             // RabbitMQ's manual recommends this mode for three nodes.
             lines.push("cluster_partition_handling = pause_minority".to_owned());
         }
@@ -187,6 +189,14 @@ impl NodeSettings {
         for setting in last_first.into_iter().rev() {
             let key = setting.key;
             if omission::is_provided(setting, scenario, usage) {
+                continue;
+            }
+            // The runs of the table have other queues than the file.
+            let can_import = !usage.is_live && scenario.has_definitions_file() && !scenario.is_of_table();
+            if omission::is_about_import(key) && can_import {
+                // With this setting, the file's unchanged hash makes a node skip the import.
+                let skip = conf::find(&scenario.rabbitmq_conf, "definitions.skip_if_unchanged");
+                self.imports_definitions |= omission::names_source(key) && skip.is_none_or(|it| it.value() != "true");
                 continue;
             }
             if key.starts_with("cluster_partition_handling.pause_if_all_down.nodes.")

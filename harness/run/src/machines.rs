@@ -1,6 +1,6 @@
 //! Creates the machines other than broker nodes: the scenario's clients and the operator.
 
-use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use ferret_clients::{
     ClientConfig, WorkloadState,
@@ -16,9 +16,7 @@ use ferret_clients::{
 };
 use ferret_engine::{SETUP_CLIENT, millis, queue_id};
 use ferret_events::{ClientId, ClusterView};
-use ferret_scenario::{
-    AckMode, Action, ClientKind, MachineFault, Placement, Queue, QueueKind, Request, Scenario, rabbitmq::conf,
-};
+use ferret_scenario::{AckMode, Action, ClientKind, MachineFault, Placement, Queue, QueueKind, Request, Scenario};
 use ferret_sim::{MachineId, World};
 use warren_platform::{NodeId, Platform};
 
@@ -137,7 +135,7 @@ fn declaration_in(scenario: &Scenario, queue: &Queue, names: &[String]) -> LinkS
         queue: queue.name.clone(),
         declare: true,
         kind: queue.kind,
-        group_size: (!is_imported_without_size(scenario, queue)).then_some(group_size),
+        group_size: (!scenario.is_declared_as_defined(queue)).then_some(group_size),
         arguments: ferret_clients::declared_arguments(scenario, queue, names),
         tells_attached: false,
         confirms: false,
@@ -145,21 +143,6 @@ fn declaration_in(scenario: &Scenario, queue: &Queue, names: &[String]) -> LinkS
         shares_prefetch: false,
         transactions: false,
     }
-}
-
-/// Returns whether the nodes create the queue at their boot, from definitions that give it no group size. They would
-/// refuse a declaration that has one.
-fn is_imported_without_size(scenario: &Scenario, queue: &Queue) -> bool {
-    let names_file =
-        |key: &str| conf::find(&scenario.rabbitmq_conf, key).is_some_and(|setting| Path::new(setting.value()).exists());
-    if !scenario.uses_rabbitmq() || !(names_file("load_definitions") || names_file("definitions.local.path")) {
-        return false;
-    }
-
-    let Ok(Some((definitions, vhost))) = scenario.definitions_file() else { return false };
-    let mut entries = definitions["queues"].as_array().into_iter().flatten();
-    let entry = entries.find(|entry| entry["name"] == queue.name.as_str() && entry["vhost"] == vhost.as_str());
-    entry.is_some_and(|entry| entry["arguments"]["x-quorum-initial-group-size"].is_null())
 }
 
 struct ClientBuilder<'a, V> {
@@ -394,6 +377,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 Rc::new(move || members(&view, &scenario).len())
             },
             limit: scenario.run.drain,
+            delay: scenario.drain_delay(),
             twice: scenario.queues.iter().any(|queue| queue.rules.dead_letters.is_some()),
         };
         self.add("drain", Placement::Spread, move |platform, workload| drain::run(platform, plan.clone(), workload));

@@ -8,7 +8,6 @@ mod broker;
 mod convert;
 pub mod failures;
 mod left_out;
-mod policy;
 mod routes;
 mod source;
 mod starter;
@@ -65,6 +64,11 @@ struct RunSettings {
     /// How long the load lasts.
     load: Duration,
     has_runbook: bool,
+    /// The replicas of a quorum queue without `x-quorum-initial-group-size`, if `rabbitmq.conf` sets them.
+    default_group_size: Option<u64>,
+    is_on_rabbitmq: bool,
+    /// Why the scenario cannot have every stream.
+    stream_obstacle: Option<&'static str>,
 }
 
 /// Returns the scenario text merged with the files of `extends`, and with the contents of the files that `[cluster]`
@@ -98,16 +102,35 @@ pub(crate) fn is_for_application(document: &DeTable<'_>) -> bool {
     !CLIENT_TABLES.iter().any(|table| document.contains_key(*table))
 }
 
-fn has_runbook(document: &DeTable<'_>) -> bool {
-    let steps = document.get("timeline").and_then(|it| it.get_ref().as_table()?.get("steps")?.get_ref().as_array());
-    steps.is_some_and(|steps| steps.iter().any(|step| step.get_ref().get("runbook").is_some()))
+fn has_step(document: &DeTable<'_>, kind: &str) -> bool {
+    has_key(document.get("timeline").and_then(|timeline| timeline.get_ref().get("steps")), kind)
 }
 
-/// Returns `default_queue_type` of the scenario's `rabbitmq.conf`.
-fn default_queue_type<'a>(cluster: &'a DeTable<'_>) -> Option<&'a str> {
-    ["rabbitmq-conf", "rabbitmq-conf-copy"].into_iter().find_map(|key| {
-        let settings = cluster.get(key)?.get_ref().as_str()?;
-        Some(conf::find(settings, "default_queue_type")?.value())
+/// Returns whether a table of the array has this key.
+fn has_key(array: Option<&Spanned<DeValue<'_>>>, key: &str) -> bool {
+    let tables = array.and_then(|array| array.get_ref().as_array());
+    tables.is_some_and(|tables| tables.iter().any(|table| table.get_ref().get(key).is_some()))
+}
+
+fn stream_obstacle(document: &DeTable<'_>, is_on_rabbitmq: bool) -> Option<&'static str> {
+    if !is_on_rabbitmq {
+        Some("Warren has no streams. Write `broker = \"rabbitmq\"` under `[cluster]`")
+    } else if document.contains_key("processes") || is_for_application(document) {
+        Some("only built-in clients can read one in a scenario's tables")
+    } else if has_step(document, "wipe") || has_step(document, "add-member") {
+        Some("a step leaves a node without its replica")
+    } else if ["properties", "expires"].iter().any(|key| has_key(document.get("publishers"), key)) {
+        Some("it would change the `properties` or ignore the `expires` of a publisher")
+    } else {
+        None
+    }
+}
+
+/// Returns the value of a key in the scenario's `rabbitmq.conf`.
+fn conf_value<'a>(cluster: Option<&'a DeTable<'_>>, key: &str) -> Option<&'a str> {
+    ["rabbitmq-conf", "rabbitmq-conf-copy"].into_iter().find_map(|source| {
+        let settings = cluster?.get(source)?.get_ref().as_str()?;
+        Some(conf::find(settings, key)?.value())
     })
 }
 
@@ -128,18 +151,22 @@ fn add_tables(path: &str, text: String, read: &dyn Fn(&Path) -> io::Result<Strin
         .map_err(|error| refused(error.to_string(), Some("the path is relative to the scenario's folder")))?;
     let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
     let mentions = mentions(document);
+    let is_on_rabbitmq = cluster.and_then(|cluster| cluster.get("broker")?.get_ref().as_str()) == Some("rabbitmq");
     let setting = RunSettings {
         nodes: cluster.and_then(|it| it.get("nodes")?.get_ref().as_integer()?.as_str().parse().ok()).unwrap_or(3),
         load: document
             .get("run")
             .and_then(|run| duration(run.get_ref().as_table()?.get("duration")?.get_ref().as_str()?).ok())
             .unwrap_or_default(),
-        has_runbook: has_runbook(document),
+        has_runbook: has_step(document, "runbook"),
+        default_group_size: conf_value(cluster, "quorum_queue.initial_cluster_size").and_then(|size| size.parse().ok()),
+        is_on_rabbitmq,
+        stream_obstacle: stream_obstacle(document, is_on_rabbitmq),
     };
     // An application gets the whole file, so a scenario without clients need not be able to express it.
     let for_application = is_for_application(document);
     let broker = VhostDefinitions::read(&json, vhost, &mentions);
-    let tables = match broker.map(|broker| broker.with_default_type(cluster.and_then(default_queue_type))) {
+    let tables = match broker.map(|broker| broker.with_default_type(conf_value(cluster, "default_queue_type"))) {
         Ok(broker) => match broker.tables(&mentions, &setting) {
             tables if for_application && !tables.problems.is_empty() => broker.queue_names(&mentions),
             tables => tables,

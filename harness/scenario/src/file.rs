@@ -227,7 +227,8 @@ pub(super) struct ClusterTable {
     /// The path of the definitions file, relative to this file's folder. Ferret replaces `definitions` with this key
     /// when it copies the queues and exchanges into the scenario. With an application or `--serve`, Ferret reads
     /// the file again and imports all of it into the cluster that it starts, so the file must still exist. Nothing is
-    /// imported with `--broker URL`. Runs with built-in clients do not read the file.
+    /// imported with `--broker URL`. Runs with built-in clients read it only if `rabbitmq.conf` imports
+    /// definitions at each start.
     pub(super) defined_by: Field<String>,
     /// Lines for the rabbitmq.conf of RabbitMQ nodes, simulated or live. They override `rabbitmq-conf-file`. Ferret
     /// names each line that it leaves out. Default: none.
@@ -239,8 +240,12 @@ pub(super) struct ClusterTable {
     /// The settings of that file, without passwords. Ferret replaces `rabbitmq-conf-file` with this key.
     pub(super) rabbitmq_conf_copy: Field<String>,
     /// Whether RabbitMQ nodes keep RabbitMQ's own defaults. Otherwise they pause in a minority, and the quorum queues
-    /// of built-in clients have no default delivery limit. Default false, or true with `rabbitmq-conf-file`.
+    /// of built-in clients have no default delivery limit. Default true.
     pub(super) rabbitmq_defaults: Field<bool>,
+    /// The nodes in each zone. In virtual time, a node of RabbitMQ 4.4 or later gets its zone as the node tag `zone`,
+    /// and as each tag that `member-placement-tag` names. Default: none.
+    #[schemars(extend("examples" = [{ "a": ["n1", "n2"], "b": ["n3"] }]))]
+    pub(super) zones: Field<BTreeMap<String, Vec<String>>>,
     /// Whether RabbitMQ nodes in virtual time report which functions of their queues, channels and metadata they have
     /// called. It needs Erlang 27 or later. Default false.
     pub(super) function_coverage: Field<bool>,
@@ -275,7 +280,7 @@ pub(super) struct QueueTable {
     /// Voting replicas. Default: 3, or all nodes if there are fewer.
     #[schemars(range(min = 1, max = 7))]
     pub(super) group_size: Field<u64>,
-    /// The time after which messages expire (`x-message-ttl`), 10ms to 1h. Default: never.
+    /// The time after which messages expire (`x-message-ttl`), up to 10 years. Default: never.
     pub(super) ttl: Field<DurationText>,
     /// The maximum number of ready messages (`x-max-length`). Default: no limit.
     #[schemars(range(min = 1, max = 1_000_000_000))]
@@ -285,8 +290,8 @@ pub(super) struct QueueTable {
     /// The behavior of a full queue (`x-overflow`): drop the oldest message, reject the new message, or reject and
     /// dead-letter it. Default drop-head.
     pub(super) overflow: Field<Name<names::OverflowName>>,
-    /// How many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`). Default: no
-    /// limit.
+    /// How many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`). Default:
+    /// 20 for a quorum queue of RabbitMQ 4, and otherwise no limit.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub(super) delivery_limit: Field<u32>,
     /// The queue that receives messages that expire, exceed a limit or are rejected (`x-dead-letter-exchange`).

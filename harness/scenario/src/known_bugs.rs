@@ -1,5 +1,7 @@
 //! The bugs of RabbitMQ that Ferret recognizes, and that `[expect] accept` can name.
 
+use ferret_events::releases::{Behavior, Version};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownBug {
     StaleWrittenIndex,
@@ -21,7 +23,6 @@ struct Descriptor {
     name: &'static str,
     effect: &'static str,
     link: Option<&'static str>,
-    fixed_in: Option<&'static str>,
 }
 
 impl KnownBug {
@@ -46,75 +47,63 @@ impl KnownBug {
                 name: "ra-637",
                 effect: "a follower acknowledged overwritten entries, which can lose confirmed messages",
                 link: Some("https://github.com/rabbitmq/ra/pull/637"),
-                fixed_in: Some("4.3.3"),
             },
             // The published fixes of these two only move the crash, so no release counts as fixed.
             Self::TruncationToSnapshot => Descriptor {
                 name: "ra-558",
                 effect: "a replica crashed as it truncated its log to its snapshot",
                 link: Some("https://github.com/rabbitmq/ra/pull/558"),
-                fixed_in: None,
             },
             Self::ReadAfterSnapshot => Descriptor {
                 name: "rabbitmq-12635",
                 effect: "a process crashed as it read a message that a snapshot had replaced",
                 link: Some("https://github.com/rabbitmq/rabbitmq-server/issues/12635"),
-                fixed_in: None,
             },
             Self::UnsyncedAck => Descriptor {
                 name: "ra-unsynced-ack",
                 effect: "a follower acknowledged entries that it had not synced, when the leader sent them again",
                 link: None,
-                fixed_in: None,
             },
             Self::StalledBoot => Descriptor {
                 name: "rabbitmq-stalled-boot",
                 effect: "a restarted node hung before its first boot step, and stayed down",
                 link: None,
-                fixed_in: None,
             },
             Self::FlagsDeadlock => Descriptor {
                 name: "rabbitmq-flags-deadlock",
                 effect: "a boot never ended, because the controller of the feature flags waited for itself",
                 link: None,
-                fixed_in: None,
             },
             Self::IgnoredSnapshot => Descriptor {
                 name: "ra-ignored-snapshot",
                 effect: "a follower ignored its leader's snapshot, which stops its node's deliveries for 30 s or more",
                 link: None,
-                fixed_in: None,
             },
             Self::ReelectedLeader => Descriptor {
                 name: "rabbitmq-reelected-leader",
                 effect: "a leader that was elected again did not ask a channel for the commands that it had missed",
                 link: None,
-                fixed_in: None,
             },
             Self::UnsentAcks => Descriptor {
                 name: "rabbitmq-unsent-acks",
                 effect: "a channel held back all further acks, because 32 of its commands were lost",
                 link: None,
-                fixed_in: Some("4.3.0"),
             },
             Self::StreamListener => Descriptor {
                 name: "rabbitmq-stream-listener",
                 effect: "a consumer of a stream got nothing more after its node had been disconnected from another",
                 link: None,
-                fixed_in: None,
             },
             Self::StreamResend => Descriptor {
                 name: "rabbitmq-stream-resend",
                 effect: "a channel did not resend its publishes to a stream after a disconnect of nodes, which can \
                          lose confirmed messages",
                 link: None,
-                fixed_in: None,
             },
             Self::LostRegistration => Descriptor {
                 name: "rabbitmq-17710",
                 effect: "a node lost its replica of a new quorum queue",
                 link: Some("https://github.com/rabbitmq/rabbitmq-server/discussions/17710"),
-                fixed_in: None,
             },
         }
     }
@@ -137,8 +126,16 @@ impl KnownBug {
     }
 
     /// Returns the first version of RabbitMQ with a fix, if one is known.
-    pub fn fixed_in(self) -> Option<&'static str> {
-        self.descriptor().fixed_in
+    pub fn fixed_in(self) -> Option<Version> {
+        match self {
+            Self::StaleWrittenIndex => Behavior::StaleWrittenIndex.ends_with(),
+            Self::UnsentAcks => Behavior::UnsentAcks.ends_with(),
+            _ => None,
+        }
+    }
+
+    pub fn is_in(self, version: Version) -> bool {
+        self.fixed_in().is_none_or(|fixed| version < fixed)
     }
 
     /// Returns whether the bug is known to lose confirmed messages.

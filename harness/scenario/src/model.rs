@@ -215,6 +215,10 @@ pub struct Queue {
     pub may_lose_unsynced: bool,
     /// Its entries in the user's definitions, if they agree with `rules`. See [`Scenario::exported`].
     pub exported: Option<ExportedQueue>,
+    /// Whether its delivery limit is the nodes' default, which no client declares. [`Scenario::on_releases`] sets it.
+    pub has_default_limit: bool,
+    /// How long it can hold back a returned message. [`Scenario::on_releases`] sets it.
+    pub retry_delay: Duration,
 }
 
 impl Queue {
@@ -229,6 +233,8 @@ impl Queue {
             strategy,
             may_lose_unsynced: false,
             exported: None,
+            has_default_limit: false,
+            retry_delay: Duration::ZERO,
         }
     }
 
@@ -243,14 +249,15 @@ impl Queue {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QueueKind {
-    /// Replicated by Raft.
-    Quorum,
     /// RabbitMQ stores the queue on one node. Warren still replicates it.
+    #[default]
     Classic,
     /// A classic queue that RabbitMQ mirrors to all nodes.
     Mirrored,
+    /// Replicated by Raft.
+    Quorum,
     /// A log with a replica on each node. Only RabbitMQ has it.
     Stream,
 }
@@ -267,8 +274,18 @@ impl QueueKind {
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// A mirrored queue is a classic queue with a policy.
+    pub fn is_classic(self) -> bool {
+        matches!(self, Self::Classic | Self::Mirrored)
+    }
+
+    /// Returns the value of `x-queue-type`.
+    pub fn declared_name(self) -> &'static str {
+        if self.is_classic() { Self::Classic.name() } else { self.name() }
     }
 }
 

@@ -178,7 +178,7 @@ impl Scenario {
 /// Replaces the queues and clients of `file` with those of `starter`.
 fn with_workload(mut file: ScenarioFile, mut starter: ScenarioFile) -> String {
     file.remove_tables(&WORKLOAD_TABLES);
-    for key in ["definitions", "vhost", "rabbitmq-defaults"] {
+    for key in ["definitions", "vhost"] {
         file.section(Section::Cluster)[key] = starter.get(Section::Cluster, key).cloned().unwrap_or_default();
     }
     // These expectations were written for the other workload.

@@ -5,21 +5,27 @@ use std::{fmt::Write, ops::Range, time::Duration};
 use ferret_events::QueueRules;
 
 use super::{
-    Scenario,
+    DeadLetterStrategy, Scenario,
     check::Checker,
     file::{ConsumersTable, QueueTable},
     values::Field,
 };
 
+/// The longest TTL that RabbitMQ accepts.
+const TTL_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 impl Checker<'_> {
     /// Parses a queue's arguments. `dead_letters` is filled in later, once all queues are known.
     pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
-        let bounds = Duration::from_millis(10)..=Duration::from_secs(3_600);
-        let ttl = self.optional_duration(&table.ttl, bounds);
+        let ttl = self.optional_duration(&table.ttl, Duration::ZERO..=TTL_MAX);
         let bytes_max = table.max_length_bytes.size(self.problems, None);
+        let is_limited = table.max_length.0.is_some() || table.max_length_bytes.0.is_some();
+
+        // RabbitMQ needs `reject-publish` for at-least-once dead letters, also without a limit.
+        let keeps_letters = table.dead_letter_strategy.name() == Some(DeadLetterStrategy::AtLeastOnce.name());
         if let Field(Some(at)) = &table.overflow
-            && table.max_length.0.is_none()
-            && table.max_length_bytes.0.is_none()
+            && !is_limited
+            && !(keeps_letters && at.value.text == "reject-publish")
         {
             let help = "add `max-length = 100`, or leave `overflow` out".to_owned();
             self.problems.add(&at.span, "this queue never overflows", "it has no `max-length`", Some(help));
@@ -28,7 +34,7 @@ impl Checker<'_> {
             ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
             length_max: table.max_length.0.as_ref().map(|at| at.value),
             bytes_max,
-            refuses: table.overflow.0.as_ref().is_some_and(|at| at.value.text != "drop-head"),
+            refuses: is_limited && table.overflow.0.as_ref().is_some_and(|at| at.value.text != "drop-head"),
             forwards_refused: table.overflow.0.as_ref().is_some_and(|at| at.value.text == "reject-publish-dlx"),
             delivery_limit: table.delivery_limit.0.as_ref().map(|at| at.value),
             dead_letters: None,

@@ -28,7 +28,7 @@ const HEARTBEAT_TIMEOUT_MAX_NS: u64 = 15_000_000_000;
 pub fn fates(drawn: &Drawn, history: &History, faults: &[FaultRecord]) -> BTreeMap<MessageId, Fate> {
     let mut recording = Recording::default();
     recording.sees_all_clients = true;
-    recording.is_on_warren = true;
+    recording.broker = ferret_events::conditions::Broker::Warren;
     let before = Some(Rc::new(Definitions::read(drawn.definitions.clone(), &mut recording)));
 
     let mut proxy = Proxy { drawn, history, recording, publishes: BTreeMap::new(), held: BTreeMap::new() };

@@ -15,11 +15,8 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_events::{History, operator::OperatorEffects};
-use ferret_rabbitmq::{
-    features::is_at_least_4,
-    policies::{default_limit_note, with_default_limit},
-};
-use ferret_record::{InvariantResult, Reason};
+use ferret_rabbitmq::policies::{default_limit_note, lifts_default_limit};
+use ferret_record::InvariantResult;
 use ferret_run::{RunSeeds, SimBackend};
 use ferret_scenario::{Scenario, faults::format_nodes};
 use ferret_supervisor::{Reuse, Summary};
@@ -28,7 +25,7 @@ use warren_platform::NodeId;
 use crate::{
     error::{Error, node_error, simulation_error},
     rabbitmq_nodes::{
-        BOOT_SEED, Cluster, Installation, Remains, add_findings, add_stalled_boots, add_state_findings,
+        BOOT_SEED, Cluster, Installation, Remains, add_boot_findings, add_findings, add_state_findings,
         search::{self, Guide, GuidedClients},
         unsynced,
     },
@@ -57,7 +54,7 @@ pub fn run_builtin(
         check_support(scenario)?;
         let installation = rabbitmq_for(scenario)?.copied_to(home);
         let sharing = Sharing { reuse, ..sharing.clone() };
-        let scenario = with_default_limit(scenario, &installation.initial().version);
+        let scenario = installation.adapt(scenario);
         let trial = Trial { scenario, installation, seed, options: *options, sharing };
         let work = move |stop: &_, progress: &_| {
             let mut guide = guide;
@@ -134,7 +131,7 @@ fn execute(
     progress.enter(Phase::Judging);
     let booting = backend.booting_nodes();
     let mut raw = backend.into_raw_run();
-    let with_steps = guide.map(|guide| with_default_limit(&guide.finish(&mut raw), &installation.initial().version));
+    let with_steps = guide.map(|guide| installation.adapt(&guide.finish(&mut raw)));
     let scenario = with_steps.as_ref().unwrap_or(scenario);
 
     let nodes = Some(Nodes { installation, remains, booting });
@@ -170,9 +167,8 @@ impl EndedRun<'_> {
             Err(Error::Simulation(error)) => raw.failure = Some(error),
             Err(error) => start_error = Some(error),
         }
-        let is_complete = !raw.stopped && raw.failure.is_none();
         let coverage = nodes.as_mut().map(|nodes| mem::take(&mut nodes.remains.coverage));
-        let (warnings, booting) = nodes.map(|nodes| nodes.add_to(&mut raw, scenario)).unwrap_or_default();
+        let warnings = nodes.map(|nodes| nodes.add_to(&mut raw, scenario)).unwrap_or_default();
 
         let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
         let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
@@ -180,9 +176,6 @@ impl EndedRun<'_> {
 
         let record = &mut output.record;
         record.coverage = coverage.filter(|coverage| !coverage.0.is_empty());
-        for (node, lasted) in booting.into_iter().filter(|_| is_complete) {
-            record.add_problem(Reason::StillBooting { node: node.to_string(), seconds: lasted.as_secs() });
-        }
         record.invariants.extend(warnings);
         start_error.into_iter().for_each(|error| abandon(record, error));
         let late_wakeups = report_late_wakeups(record, programs.late_wakeups.clone());
@@ -192,28 +185,33 @@ impl EndedRun<'_> {
 }
 
 impl Nodes<'_> {
-    /// Adds the nodes' findings. Returns the warnings, and the nodes whose unfinished boot no known bug excuses.
-    fn add_to(self, raw: &mut RawRun, scenario: &Scenario) -> (Vec<InvariantResult>, Vec<(NodeId, Duration)>) {
-        let Self { installation, remains, mut booting } = self;
+    /// Adds the nodes' findings, and returns the warnings.
+    fn add_to(self, raw: &mut RawRun, scenario: &Scenario) -> Vec<InvariantResult> {
+        let Self { installation, remains, booting } = self;
         let Remains { logs, leaders, replicas, rules, effects, not_upgraded, .. } = remains;
         raw.sampled_leaders = leaders.since(raw.load_began);
 
-        let initial = installation.initial();
+        let initial = installation.initial().release();
         raw.history.conditions.upgraded_from = installation.older.is_some().then(|| initial.series());
-        let rerouted = rules.add_to(&mut raw.history, raw.load_began, initial.series(), installation.series());
+        let differences = rules.correct(&mut raw.history, scenario, initial);
+        let rerouted = rules.add_to(&mut raw.history, raw.load_began, initial, installation.release());
         add_operator_effects(raw, &effects, scenario);
-        add_stalled_boots(raw, &logs, &mut booting, scenario);
-        ferret_sim::without_watchdog(|| add_findings(raw, logs, &replicas, scenario));
+        if !raw.stopped && raw.failure.is_none() {
+            add_boot_findings(raw, &logs, &booting, scenario);
+        }
+        ferret_sim::without_watchdog(|| add_findings(raw, logs, &replicas, scenario, initial));
         add_state_findings(raw, scenario, &rules.deleted);
 
-        let untested_limit = default_limit_note(scenario, &raw.history).filter(|_| is_at_least_4(&initial.version));
+        let untested_limit =
+            if lifts_default_limit(scenario, initial) { default_limit_note(scenario, &raw.history) } else { None };
         let warnings = [
+            ferret_engine::differing_settings(&differences),
             untested_limit.map(untested_limit_warning),
             rerouted.first().map(|queue| rerouted_warning(queue)),
             not_upgraded_warning(&not_upgraded, installation),
             left_out_warning(scenario, installation),
         ];
-        (warnings.into_iter().flatten().collect(), booting)
+        warnings.into_iter().flatten().collect()
     }
 }
 

@@ -15,7 +15,6 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_events::recorder::Recorder;
-use ferret_rabbitmq::policies::with_default_limit;
 use ferret_record::FindingName;
 use ferret_run::SimBackend;
 use ferret_scenario::{Expect, Invariant, Scenario, findings::Severity};
@@ -38,8 +37,7 @@ pub(crate) fn execute(
     progress: &Progress,
 ) -> Result<Option<FinishedRun<Observations>>, Error> {
     let Trial { ref scenario, ref rabbitmq, seeds, ref options, ref sharing, .. } = *trial;
-    let version = rabbitmq.as_ref().map_or("", |installation| &installation.initial().version);
-    let mut clients = with_default_limit(&scenario.without_helpers(), version);
+    let mut clients = scenario.without_helpers();
     // A finding about built-in clients is only a warning by default.
     clients.expect.severities.entry(FindingName::Command).or_insert(Severity::Fail);
     if scenario.application.balancer.is_some() && rabbitmq.is_none() {

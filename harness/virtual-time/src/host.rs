@@ -190,6 +190,10 @@ impl Host for SimHost<'_> {
         Box::new(move || clock().since(zero).0)
     }
 
+    fn unix_time(&self) -> Duration {
+        ferret_sim::entropy::EPOCH + Duration::from_nanos(self.backend.clock()().0)
+    }
+
     fn has_virtual_time(&self) -> bool {
         // While a process waits for a server outside the supervisor, virtual time follows the real clock.
         !self.programs.call(|supervisor| supervisor.has_outside_contacts())

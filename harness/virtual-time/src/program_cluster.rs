@@ -85,7 +85,7 @@ impl Release {
     pub fn scenario(&self, setup: Setup, store: Store) -> Scenario {
         let mut text = setup.scenario_text();
         if *self != Self::Warren {
-            text += "broker = 'rabbitmq'\nrabbitmq-defaults = true\n";
+            text += "broker = 'rabbitmq'\n";
         }
         if store == Store::Mnesia {
             text += "disabled-feature-flags = ['khepri_db']\n";

@@ -72,7 +72,11 @@ pub fn left_out(scenario: &Scenario) -> Vec<String> {
 
     if scenario.uses_rabbitmq() {
         entries.extend(Installation::for_scenario(scenario).into_iter().flat_map(|found| found.settings.left_out));
-    } else if !scenario.rabbitmq_conf.is_empty() || !scenario.rabbitmq.plugins.is_empty() {
+        return entries;
+    }
+
+    entries.extend(scenario.settings_that_warren_lacks());
+    if !scenario.rabbitmq_conf.is_empty() || !scenario.rabbitmq.plugins.is_empty() {
         entries.push("RabbitMQ's settings and plugins: they need `--broker rabbitmq`".to_owned());
     }
     entries

@@ -33,7 +33,8 @@ use crate::{
     host::SimHost,
     isolation::{add_isolation, add_written_files, allowed_servers},
     rabbitmq_nodes::{
-        BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_findings, forgotten_replica_note,
+        BOOT_SEED, Cluster, Error as NodeError, Installation, Remains, add_boot_findings, add_findings,
+        forgotten_replica_note,
     },
     run::Sharing,
     shortcuts::{Shortcuts, Skipping},
@@ -90,6 +91,8 @@ pub(crate) fn run_once(scenario: &Scenario, context: Context<'_>, purpose: Purpo
         release_of(scenario)?;
         check_support(scenario)?;
         let rabbitmq = scenario.uses_rabbitmq().then(|| rabbitmq_for(scenario)).transpose()?;
+        let adapted = rabbitmq.as_ref().map(|installation| installation.adapt(scenario));
+        let scenario = adapted.as_ref().unwrap_or(scenario);
         let containers = Containers::of(scenario).map_err(SupportError::from)?;
         let allowed = allowed_servers(&scenario.application)?;
         // The name must be drawn on this thread, whose randomness is real.
@@ -247,6 +250,8 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     host.notes.extend(cost.has_skipped_time.then(|| SKIPPED_TIME.to_owned()));
     let notes = std::mem::take(&mut host.notes);
     let trace_at_rest = host.trace_at_rest;
+    let has_waited_for_boots = is_complete || matches!(result, Err(Error::RabbitMq(NodeError::NodeFailed { .. })));
+    let booting = if has_waited_for_boots { host.backend.booting_nodes() } else { Vec::new() };
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
         raw.stopped = false;
@@ -255,8 +260,10 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let zero = raw.load_began.0;
     run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
     let mut judged = ferret_sim::without_watchdog(|| {
-        if cluster.is_some() {
-            add_findings(&mut raw, logs, &replicas, scenario);
+        if let Some(installation) = rabbitmq {
+            add_boot_findings(&mut raw, &logs, &booting, scenario);
+            add_findings(&mut raw, logs, &replicas, scenario, installation.initial().release());
+            raw.running_queues = rules.running_queues();
             crate::rabbitmq_nodes::add_state_findings(&mut raw, scenario, &rules.deleted);
             raw.operator = effects;
             raw.sampled_leaders = leaders.since(raw.load_began);

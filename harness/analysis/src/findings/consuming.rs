@@ -45,10 +45,20 @@ pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>) -> [InvariantR
 
 /// Checks that messages are acked in publish order. Applies only to queues with a single active consumer, because
 /// competing consumers always finish out of order.
-fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult {
-    let ordered = recording
-        .consumed()
-        .filter(|delivery| delivery.deaths.is_empty() && topology.rules(delivery.queue, delivery.at).single_active);
+fn order(evidence: &Evidence<'_>) -> InvariantResult {
+    let Evidence { recording, topology, .. } = evidence;
+    let ordered = recording.consumed().filter(|delivery| {
+        let rules = topology.rules(delivery.queue, delivery.at);
+        if !rules.single_active || !delivery.deaths.is_empty() {
+            return false;
+        }
+
+        // The user has asked the queue to serve later messages first.
+        let publish = delivery.publish.map(|index| &recording.publishes[index]);
+        let has_delivery_time = publish.is_some_and(|it| evidence.delivery_time(it, delivery.queue).is_some());
+        let is_delayed_retry = delivery.redelivered && rules.retry_delay_ms > 0;
+        !has_delivery_time && !is_delayed_retry
+    });
     let mut acks: Vec<_> =
         ordered.filter_map(|delivery| Some((delivery.acked()?, delivery.publish?, delivery))).collect();
     acks.sort_by_key(|(at, index, _)| (*at, *index));

@@ -54,7 +54,7 @@ impl Outage {
         let queue = entry.queue?;
         let rules = ledger.evidence.topology.rules(queue, *self.period.start());
         let limit = rules.delivery_limit?;
-        if rules.kind != "quorum" || rules.dead_letter_exchange.is_some() {
+        if !rules.is_quorum() || rules.dead_letter_exchange.is_some() {
             return None;
         }
 

@@ -54,7 +54,7 @@ pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>, copies: &Copie
 pub(super) fn durability_risk(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<String> {
     let rules = ledger.evidence.rules_of(entry)?;
     // Quorum queues and streams store every message.
-    let is_replicated = rules.known && rules.kind != "classic";
+    let is_replicated = rules.known && !rules.kind.is_classic();
     if rules.is_temporary() || is_replicated {
         return None;
     }

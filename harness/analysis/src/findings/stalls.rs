@@ -192,7 +192,7 @@ fn late_consumers(ledger: &Ledger<'_>) -> Vec<Stall> {
 
 /// Only a replicated queue is certain to work without one node.
 fn is_replicated(evidence: &Evidence<'_>, queue: QueueId, at: Time) -> bool {
-    evidence.topology.rules(queue, at).kind == "quorum"
+    evidence.topology.rules(queue, at).is_quorum()
 }
 
 /// Returns when the channel's process finished its work, or was stopped at the end.
@@ -238,7 +238,8 @@ fn has_waited(ledger: &Ledger<'_>, queue: QueueId, from: Time, to: Time) -> bool
     let mut entries = ledger.entries().filter(|(_, entry)| entry.queue == Some(queue) && !entry.is_dead_letter);
     !is_delivering
         && entries.any(|(account, entry)| {
-            account.publish.confirmed().is_some_and(|confirmed| confirmed + STALL_MIN <= to)
+            let held_until = ledger.evidence.held_until(account, queue).unwrap_or(0);
+            account.publish.confirmed().is_some_and(|confirmed| confirmed.max(held_until) + STALL_MIN <= to)
                 && entry.settled.is_none_or(|settled| settled.0 >= to)
         })
 }

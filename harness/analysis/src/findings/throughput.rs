@@ -83,7 +83,8 @@ fn slowdown(recording: &Recording, traffic: &QueueTraffic<'_>, faults: FaultPeri
             let publish = &recording.publishes[delivery.publish?];
             let from = publish.confirmed().unwrap_or(publish.at).max(since);
             let to = delivery.at.min(until);
-            let is_delayed = || publish.properties.windows(7).any(|name| name == b"x-delay");
+            let is_delayed =
+                || publish.properties.windows(7).any(|name| name == b"x-delay") || publish.delivery_time().is_some();
             (to >= from + BACKLOG_AGE && !is_delayed()).then_some((from, to))
         },
     );

@@ -1,6 +1,9 @@
 //! Sets of time intervals, and the times at which faults disturbed the cluster.
 
-use ferret_events::{EventKind, History};
+use ferret_events::{
+    History,
+    fault_periods::{Downtime, FaultPeriods},
+};
 use ferret_record::{FaultEffect, FaultRecord};
 use rangemap::RangeInclusiveSet;
 use warren_platform::NodeId;
@@ -95,16 +98,13 @@ impl Disturbances {
         let mut active: Vec<_> = faults.iter().filter_map(interval).collect();
         let mut of_cluster: Vec<_> = faults.iter().filter(|it| !it.nodes.is_empty()).filter_map(interval).collect();
         let mut node_failures = Vec::new();
-        for (position, event) in history.events.iter().enumerate() {
-            if let EventKind::NodeDown { node, .. } = event.kind {
-                let up = history.events[position..].iter().find(|later| later.kind == EventKind::NodeUp { node });
-                let until = up.map_or(NEVER, |up| up.at.0);
-                let down = (event.at.0, until);
-                active.push(down);
-                of_cluster.push(down);
-                node_failures.push(NodeFailure { node, at: event.at.0, until });
-            }
+        for Downtime { node, from, to } in FaultPeriods::of(history).downtimes {
+            let until = to.map_or(NEVER, |to| to.0);
+            active.push((from.0, until));
+            of_cluster.push((from.0, until));
+            node_failures.push(NodeFailure { node, at: from.0, until });
         }
+
         let has_unknown_clock_fault = history.conditions.clock_faults.is_none()
             && faults.iter().any(|fault| fault.kind.effect() == FaultEffect::SkewsClock);
         Self {

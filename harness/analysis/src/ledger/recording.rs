@@ -4,9 +4,10 @@ use std::{
     cell::{Ref, RefCell, RefMut},
     collections::BTreeMap,
     rc::Rc,
+    time::Duration,
 };
 
-use ferret_events::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
+use ferret_events::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId, conditions::Broker};
 use warren_platform::NodeId;
 
 use crate::ledger::{
@@ -44,8 +45,10 @@ pub struct Recorder {
 pub struct Recording {
     /// Ferret started the cluster, so every client goes through the proxy.
     pub sees_all_clients: bool,
-    /// The broker identified itself as Warren in a handshake.
-    pub is_on_warren: bool,
+    /// The broker of the latest handshake.
+    pub broker: Broker,
+    /// The brokers' Unix time at the time 0.
+    pub epoch: Duration,
     pub unseen_changes: crate::ledger::unseen_changes::UnseenChanges,
     /// The events, each with the time at which the proxy forwarded its frame, in that order.
     pub seen: Vec<(Nanos, Seen)>,
@@ -328,6 +331,18 @@ impl Publish {
         task_id.or(message_id).unwrap_or_else(|| format!("{:016x}", self.body.hash))
     }
 
+    /// Returns the Unix time in its header `x-opt-delivery-time`.
+    pub fn delivery_time(&self) -> Option<Duration> {
+        const HEADER: &str = "x-opt-delivery-time";
+
+        // Few messages have it, and decoding is slow.
+        if !self.properties.windows(HEADER.len()).any(|part| part == HEADER.as_bytes()) {
+            return None;
+        }
+        let headers = crate::ledger::message::Properties::decode(&self.properties).headers;
+        headers.get(HEADER)?.as_u64().map(Duration::from_millis)
+    }
+
     /// Returns whether Celery sent this message to coordinate or monitor its workers.
     pub fn is_control_traffic(&self) -> bool {
         ferret_scenario::catalog::celery::is_control_exchange(&self.address.exchange.name)
@@ -450,6 +465,10 @@ impl Recorder {
 }
 
 impl Recording {
+    pub fn is_on_warren(&self) -> bool {
+        self.broker == Broker::Warren
+    }
+
     pub fn record(&mut self, at: Time, kind: EventKind) {
         self.seen.push((Nanos(at), Seen::Event(kind)));
     }

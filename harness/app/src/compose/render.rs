@@ -232,7 +232,6 @@ impl Writer<'_> {
         if cluster.has_management && cluster.plugins_file.is_none() {
             self.line("plugins = [\"rabbitmq_management\"]  # for --broker rabbitmq");
         }
-        self.line("rabbitmq-defaults = true");
         if !self.draft.hosts.is_empty() {
             self.line("\n[hosts]  # further host names; one with an empty list refuses connections");
         }

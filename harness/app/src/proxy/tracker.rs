@@ -273,7 +273,11 @@ impl Tracker {
         match method {
             AMQPClass::Connection(Start(start)) => {
                 let properties = message::table(&start.server_properties);
-                self.recorder.write().is_on_warren = properties.get("product_name").is_some_and(|it| it == "Warren");
+                let text = |key: &str| properties.get(key).and_then(|value| value.as_str());
+                // Warren can call itself RabbitMQ in `product`, because some clients expect that.
+                let product = text("product_name").filter(|name| *name == "Warren").or(text("product"));
+                let product = format!("{} {}", product.unwrap_or_default(), text("version").unwrap_or_default());
+                self.recorder.write().broker = ferret_events::conditions::Broker::from_product(&product);
             }
             AMQPClass::Connection(OpenOk(_)) => {
                 let connection = Connection {

@@ -110,6 +110,12 @@ impl AppRun<'_> {
         let mut evidence = Evidence::new(recording, &exports, disturbances);
         let queues: Vec<String> = recording.queues.iter().map(|queue| queue.name.to_string()).collect();
         evidence.operator = raw.operator.numbered(&queues, raw.load_began);
+        for (at, running) in &raw.running_queues {
+            evidence.compare_with_node(running, at.since(raw.load_began).0);
+        }
+        let differences = Vec::from_iter(evidence.differences.values().cloned());
+        raw.found.extend(ferret_engine::differing_settings(&differences));
+        raw.found.extend(ferret_engine::unknown_release(recording.broker));
         let ledger = Ledger::of(&evidence);
 
         let mut application = ApplicationRecord {

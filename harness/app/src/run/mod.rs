@@ -148,6 +148,8 @@ impl<'a> AppRun<'a> {
         let application = &scenario.application;
         let run = host.shared_cluster_run();
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
+        let epoch = host.unix_time().saturating_sub(Duration::from_nanos(recorder.now()));
+        recorder.write().epoch = epoch;
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
         let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
         host.watch_policies(PolicyWatch::new(&recorder));

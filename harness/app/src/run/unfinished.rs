@@ -193,7 +193,10 @@ impl Search<'_> {
         let waiting = ledger.entries().filter(|(account, entry)| is_waiting(account, entry));
         let waiting = waiting.filter(|(account, _)| self.is_awaited(account.index)).filter_map(|(account, entry)| {
             let queue = entry.queue?;
-            let delay = self.evidence.delay(account, entry).or(entry.entered.from.0.checked_sub(self.now));
+            // The application has the usual time for a message from the moment at which it is due.
+            let held_until = self.evidence.held_until(account, queue).map(|due| due + self.limits.liveness);
+            let due = entry.entered.from.0.max(held_until.unwrap_or(0));
+            let delay = self.evidence.delay(account, entry).or(due.checked_sub(self.now));
             let patience = match (delay, readers.get(&queue)) {
                 (Some(delay), _) if !self.limits.is_out_of_reach(delay) => Some(Patience::Long),
                 // The queue that dead-letters the message can take longer than the message's TTL.

@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_events::{Nanos, PublishOutcome, QueueId, QueueRules, conditions::Broker};
+use ferret_events::{Nanos, PublishOutcome, QueueId, QueueRules, conditions::Broker, releases::DEFAULT_DELIVERY_LIMIT};
 
 use super::{
     logs::QueueLogs,
@@ -22,9 +22,6 @@ const PROPERTIES_BYTES_MAX: u64 = 1024;
 
 /// How far the clocks of the nodes may differ without a clock fault.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
-
-/// The delivery limit that a quorum queue may have if the scenario sets none.
-const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 
 const DRAIN_TOO_SHORT: &str = "the final drain ended while they could still arrive. Raise `drain` under `[run]`";
 const UNKNOWN_LETTER_ROUTE: &str =
@@ -64,6 +61,7 @@ impl<'a, 'h> HistoryModel<'a, 'h> {
             replaces_key: false,
             forwarding: self.ledger.forwarding(queue),
             is_replicated: promises.is_replicated,
+            retry_delay: self.ledger.retry_delay(queue),
         }
     }
 
@@ -165,6 +163,10 @@ impl BrokerModel for HistoryModel<'_, '_> {
             return None;
         }
         self.ledger.memoize(QueueLogs::of).ends_of(self.ledger, self.publish(message), queue)
+    }
+
+    fn unknown_rules(&self, queue: QueueId) -> Option<&str> {
+        self.ledger.history.conditions.doubted_queues.get(&queue).map(String::as_str)
     }
 
     fn doubt(&self, copy: &MissingCopy) -> Option<Outcome> {

@@ -216,9 +216,11 @@ fn queue(ledger: &Ledger<'_>, evidence: &Evidence, id: QueueId) -> ObservedQueue
 }
 
 /// The bounds on order and latency describe the known brokers. A channel with a shared prefetch breaks them, because
-/// it can decline a message unseen.
+/// it can decline a message unseen. So does a queue that holds back returned messages.
 fn has_timing_bounds(ledger: &Ledger<'_>, evidence: &Evidence, queue: QueueId) -> bool {
-    ledger.history.conditions.broker != Broker::Unknown && !evidence.declining.contains(&queue)
+    ledger.history.conditions.broker != Broker::Unknown
+        && !evidence.declining.contains(&queue)
+        && ledger.retry_delay(queue).is_zero()
 }
 
 fn add_emptiness(ledger: &Ledger<'_>, evidence: &Evidence, queues: &mut [ObservedQueue]) {

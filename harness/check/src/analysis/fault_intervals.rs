@@ -1,12 +1,15 @@
 //! The time intervals in which faults affected each node and client. Checkers attribute failures outside these
 //! intervals to the broker.
 //!
-//! A fault affects the nodes and clients that it targets ([`EventKind::FaultHits`]) from its start to its end. A node
+//! A fault affects the nodes and clients that it targets from its start to its end. A node
 //! also counts as affected while it is down, for any reason. A harmless fault has no victims.
 
 use std::collections::BTreeMap;
 
-use ferret_events::{ClientId, EventKind, History, Victim};
+use ferret_events::{
+    ClientId, History, Victim,
+    fault_periods::{Downtime, FaultPeriods},
+};
 use rangemap::RangeInclusiveSet;
 use warren_platform::NodeId;
 
@@ -24,46 +27,24 @@ impl FaultIntervals {
     /// may yet restart.
     pub(crate) fn new(history: &History, is_partial: bool) -> Self {
         let mut intervals = Self::default();
-        let mut faults: BTreeMap<u32, (u64, Vec<Victim>)> = BTreeMap::new();
-        let mut down: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let FaultPeriods { faults, downtimes } = FaultPeriods::of(history);
         let mut all: Vec<(u64, u64)> = Vec::new();
-        for event in history.events.iter().filter(|event| !history.conditions.is_of_harmless_fault(&event.kind)) {
-            let now = event.at.0;
-            match event.kind {
-                EventKind::FaultBegan { fault } => drop(faults.insert(fault, (now, Vec::new()))),
-                EventKind::FaultHits { fault, victim } => {
-                    if let Some((_, victims)) = faults.get_mut(&fault) {
-                        victims.push(victim);
-                    }
-                }
-                EventKind::FaultEnded { fault } => {
-                    if let Some((began, victims)) = faults.remove(&fault) {
-                        intervals.add_interval(victims, began, now);
-                        all.push((began, now));
-                    }
-                }
-                EventKind::NodeDown { node, .. } => drop(down.entry(node).or_insert(now)),
-                EventKind::NodeUp { node } => {
-                    if let Some(since) = down.remove(&node) {
-                        intervals.add_interval([Victim::Node(node)], since, now);
-                        all.push((since, now));
-                    }
-                }
-                _ => {}
-            }
+        for fault in faults {
+            let to = fault.to.map_or(u64::MAX, |to| to.0);
+            intervals.add_interval(fault.victims, fault.from.0, to);
+            all.push((fault.from.0, to));
         }
-        for (began, victims) in faults.into_values() {
-            intervals.add_interval(victims, began, u64::MAX);
-            all.push((began, u64::MAX));
-        }
+
         // The cluster must tolerate the permanent loss of a node. The outage counts as an ongoing fault only if no
         // majority is left or the run is still in progress.
-        let members_down = history.members().filter(|node| down.contains_key(node)).count();
-        let is_ongoing = is_partial || members_down * 2 >= history.members().count();
-        for (node, since) in down {
-            intervals.add_interval([Victim::Node(node)], since, u64::MAX);
-            all.push((since, if is_ongoing { u64::MAX } else { since }));
+        let stays_down = |node: &NodeId| downtimes.iter().any(|down| down.node == *node && down.to.is_none());
+        let is_ongoing = is_partial || history.members().filter(stays_down).count() * 2 >= history.members().count();
+        for &Downtime { node, from, to } in &downtimes {
+            let end = to.map_or(u64::MAX, |to| to.0);
+            intervals.add_interval([Victim::Node(node)], from.0, end);
+            all.push((from.0, if to.is_some() || is_ongoing { end } else { from.0 }));
         }
+
         intervals.any_fault = all.into_iter().map(|(from, to)| from..=to.max(from)).collect();
         intervals.by_victim.values_mut().for_each(|ranges| ranges.sort_unstable());
         intervals
@@ -119,7 +100,7 @@ impl FaultIntervals {
 
 #[cfg(test)]
 mod tests {
-    use ferret_events::{Event, Nanos, NodeDown};
+    use ferret_events::{Event, EventKind, Nanos, NodeDown};
 
     use super::*;
 

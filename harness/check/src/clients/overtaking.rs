@@ -126,6 +126,10 @@ fn ready_after(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>) -> Opti
         return Some((Clock::History, seen.attempt.confirmed()?));
     }
 
+    if !ledger.retry_delay(seen.receipt.queue).is_zero() {
+        return None;
+    }
+
     let before = evidence.previous(ledger, seen)?;
     let promises = ledger.promises(seen.receipt.queue);
     if !evidence.is_next_delivery(ledger, before, seen) || before.hold.is_requeued() && !promises.requeues_to_front {
@@ -143,7 +147,11 @@ fn ready_after(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>) -> Opti
 
 /// Returns the previous delivery of the message, if it was to the active consumer that `seen` has replaced.
 fn taken_over_after(ledger: &Ledger<'_>, evidence: &Evidence, seen: Seen<'_>) -> Option<(Clock, Position)> {
-    let before = evidence.previous(ledger, seen).filter(|_| !seen.receipt.is_fresh())?;
+    if seen.receipt.is_fresh() || !ledger.retry_delay(seen.receipt.queue).is_zero() {
+        return None;
+    }
+
+    let before = evidence.previous(ledger, seen)?;
     let was_lost = before.hold.consumer.is_some_and(|index| !evidence.consumers[index].is_cancelled);
     let is_successor = before.receipt.channel != seen.receipt.channel && seen.hold.consumer.is_some();
     let is_takeover = ledger.rules(seen.receipt.queue).single_active && was_lost && is_successor;

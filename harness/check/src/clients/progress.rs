@@ -57,7 +57,13 @@ pub(crate) fn check_waiting_messages(ledger: &Ledger<'_>, evidence: &Evidence, b
             continue;
         }
 
-        let since = ledger.deliveries_held_until(queue, wait.span);
+        let mut since = ledger.deliveries_held_until(queue, wait.span);
+        let retry_delay = ledger.retry_delay(queue);
+        if !retry_delay.is_zero() && !wait.delivery.receipt.is_fresh() {
+            // A delivery that never arrived can have begun another delay.
+            let returns = 1 + evidence.disturbances.unseen_returns(queue, wait.span);
+            since = since.saturating_add(ferret_events::nanos(retry_delay).saturating_mul(returns));
+        }
         if since >= wait.span.to {
             continue;
         }

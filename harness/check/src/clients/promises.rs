@@ -2,11 +2,15 @@
 //!
 //! For RabbitMQ, see its manual's pages "Quorum Queues" and "Negative Acknowledgements", and the module `rabbit_fifo`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_events::{
     MessageId, QueueId,
     conditions::{Broker, QueueTraits},
+    releases::Behavior,
 };
 
 use crate::analysis::ledger::{Attempt, Ledger};
@@ -50,11 +54,13 @@ enum Levels {
 }
 
 impl Levels {
-    fn of_rabbitmq(version: Option<(u32, u32)>) -> Self {
-        match version {
-            Some(version) if version < (4, 0) => Self::One,
-            Some(version) if version >= (4, 3) => Self::Strict,
-            _ => Self::Two,
+    fn of_quorum_queue(broker: Broker) -> Self {
+        if broker.has(Behavior::StrictPriorities) {
+            Self::Strict
+        } else if broker.has(Behavior::TwoPriorities) {
+            Self::Two
+        } else {
+            Self::One
         }
     }
 }
@@ -65,7 +71,8 @@ impl Ledger<'_> {
         let QueueTraits { is_quorum, dead_letters_at_least_once } =
             conditions.queues.get(queue.0 as usize).copied().unwrap_or_default();
 
-        match conditions.broker {
+        let broker = conditions.broker;
+        match broker {
             Broker::Unknown => Promises::default(),
             Broker::Warren => Promises {
                 is_replicated: true,
@@ -83,21 +90,23 @@ impl Ledger<'_> {
             Broker::RabbitMq(_) if conditions.retyped_queues.contains(&queue) => {
                 Promises { frees_revoked_credit: true, levels: Levels::Changing, ..Promises::default() }
             }
-            Broker::RabbitMq(version) if is_quorum => Promises {
+            Broker::RabbitMq(_) if is_quorum => Promises {
                 is_replicated: true,
-                // From 4.3 on, `basic.reject` counts and `basic.nack` does not.
-                counts_every_return: version.is_some_and(|version| version < (4, 3)),
+                counts_every_return: broker.has(Behavior::CountsEveryReturn),
                 // Without a limit, the queue appends the message again, so that it can truncate its log.
                 requeues_to_front: self.rules_between(queue, 0, u64::MAX).all(|rules| rules.delivery_limit.is_some()),
                 settles_in_order: false,
                 frees_revoked_credit: true,
                 dead_letters_at_least_once,
                 refuses_at_once: false,
-                counts_only_bodies: version.is_some_and(|version| version < (4, 3)),
+                counts_only_bodies: broker.has(Behavior::CountsOnlyBodies),
                 has_no_default_limit: false,
-                levels: match conditions.upgraded_from.map(|older| Levels::of_rabbitmq(Some(older))) {
-                    Some(older) if older != Levels::of_rabbitmq(version) => Levels::Changing,
-                    _ => Levels::of_rabbitmq(version),
+                levels: match conditions
+                    .upgraded_from
+                    .map(|older| Levels::of_quorum_queue(Broker::RabbitMq(Some(older))))
+                {
+                    Some(older) if older != Levels::of_quorum_queue(broker) => Levels::Changing,
+                    _ => Levels::of_quorum_queue(broker),
                 },
             },
             Broker::RabbitMq(_) => Promises {
@@ -109,6 +118,11 @@ impl Ledger<'_> {
                 ..Promises::default()
             },
         }
+    }
+
+    /// Returns the longest time for which the queue holds back a returned message.
+    pub(crate) fn retry_delay(&self, queue: QueueId) -> Duration {
+        Duration::from_millis(self.history.conditions.retry_delays_ms.get(&queue).copied().unwrap_or(0))
     }
 
     /// Returns whether messages of different priority levels were sent to the queue.

@@ -102,7 +102,13 @@ impl<'a> Bookkeeper<'a> {
             Some(last) => last.release.and_then(|release| release.applied_by),
             None => entered.to,
         };
-        let proven = ready.and_then(|ready| absence.gone_by(self.broker.level(message, queue), ready));
+        // A queue that holds back the copy looks empty, and serves later messages.
+        let may_be_delayed =
+            self.broker.delivery_time(message, queue).is_some() || !self.retry_delay(queue, entered.from).is_zero();
+        let proven = match ready {
+            Some(ready) if !may_be_delayed => absence.gone_by(self.broker.level(message, queue), ready),
+            _ => None,
+        };
         let end = self.traffic.queue(queue).drain.map_or(self.traffic.end, |drain| drain.ended);
         let last_seen = last.map_or(entered.from, |last| last.dispatched_after.max(entered.from));
         let gone = proven.map_or(end, |proven| proven.min(end)).max(last_seen);
@@ -129,7 +135,31 @@ impl<'a> Bookkeeper<'a> {
             returns_max: known_returns.saturating_add(unseen_returns),
             may_be_taken: false,
             may_be_held: false,
+            may_be_delayed,
         }
+    }
+
+    fn retry_delay(&self, queue: QueueId, since: Nanos) -> Duration {
+        let rules = self.broker.rules(queue, TimeRange::since(since));
+        rules.iter().map(|rules| rules.retry_delay).max().unwrap_or_default()
+    }
+
+    /// Returns when the queue stops holding back a copy that it would otherwise have ready by `due`.
+    ///
+    /// For example, a consumer requeues the copy at 10 s, and `delayed-retry-max` is 60 s. A drain that ends before
+    /// 70 s then proves nothing.
+    pub(crate) fn released_by(&self, copy: &MissingCopy, mut due: Nanos) -> Nanos {
+        let retry_delay = self.retry_delay(copy.queue, copy.entered.from);
+        if !retry_delay.is_zero() && copy.returns_max > 0 {
+            // A delivery that never arrived can have returned at any time up to the end of the faults.
+            let has_unseen_return = copy.returns_max > copy.deliveries;
+            let returned = if has_unseen_return { due.max(self.traffic.healed) } else { due };
+            due = later_by(returned, retry_delay + LATENCY_MAX);
+        }
+
+        let Some(wanted) = self.broker.delivery_time(copy.message, copy.queue) else { return due };
+        let clock_error = self.broker.clock_error(TimeRange::since(copy.entered.from));
+        due.max(later_by(wanted, clock_error + LATENCY_MAX))
     }
 
     /// Returns the rules that can have removed the copy, the most likely one first.
@@ -187,7 +217,8 @@ impl<'a> Bookkeeper<'a> {
         let message = &self.traffic.messages[copy.message];
         let stay = TimeRange::between(copy.entered.from, copy.gone);
         let occupancy = self.occupancy(copy.queue);
-        let has_kept_its_place = copy.source.is_none() && message.delay.is_none() && copy.returns_max == 0;
+        let is_delayed = message.delay.is_some() || copy.may_be_delayed;
+        let has_kept_its_place = copy.source.is_none() && !is_delayed && copy.returns_max == 0;
         if has_kept_its_place && occupancy.is_in_arrival_order && !self.has_other_messages(copy.queue, stay) {
             return occupancy.pushed_out(rules.limit, copy.message, message);
         }

@@ -39,6 +39,14 @@ pub trait BrokerModel {
         None
     }
 
+    /// Returns the time before which the queue does not deliver the message, if the message asks for one.
+    fn delivery_time(&self, _message: usize, _queue: QueueId) -> Option<Nanos> {
+        None
+    }
+
+    /// Returns why the queue may have other rules than [`Self::rules`]. Its missing copies then stay unchecked.
+    fn unknown_rules(&self, queue: QueueId) -> Option<&str>;
+
     /// Returns the outcome of a copy that nothing explains, unless the observation is good enough to call it lost.
     fn doubt(&self, copy: &MissingCopy) -> Option<Outcome>;
 
@@ -63,6 +71,8 @@ pub struct RemovalRules {
     pub forwarding: Forwarding,
     /// Whether a message that it has delivered survives the failure of a node.
     pub is_replicated: bool,
+    /// The longest time for which it holds back a returned message.
+    pub retry_delay: Duration,
 }
 
 /// The limits on the ready messages of a queue.
@@ -162,4 +172,6 @@ pub struct MissingCopy {
     pub may_be_taken: bool,
     /// Whether its source may still keep it, because a full target has refused it.
     pub may_be_held: bool,
+    /// Whether its queue can have held it back until `due`, and served later messages meanwhile.
+    pub may_be_delayed: bool,
 }

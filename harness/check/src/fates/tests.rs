@@ -46,6 +46,62 @@ fn a_ttl_explains_only_a_message_that_can_have_waited_for_so_long() {
 }
 
 #[test]
+fn a_missing_message_of_a_doubted_queue_is_neither_lost_nor_expired() {
+    let outcomes = |doubted, ttl| {
+        let mut run = Run::new();
+        run.doubted = Some(doubted);
+        run.rules(WORK).ttl = ttl;
+        let missing = run.publish(1);
+        run.outcomes(missing)
+    };
+
+    let ttl = Some(Duration::from_secs(10));
+    assert_eq!(outcomes(WORK, None), [Outcome::Unchecked("other rules".to_owned())]);
+    assert_eq!(outcomes(WORK, ttl), [Outcome::Unchecked("other rules".to_owned())]);
+    assert_eq!(outcomes(AUDIT, None), [LOST]);
+    assert_eq!(outcomes(AUDIT, ttl), [Outcome::Discarded(Discard::Expired)]);
+}
+
+#[test]
+fn a_dead_letter_that_arrives_shows_its_way_through_a_doubted_queue() {
+    let mut run = Run::new();
+    run.doubted = Some(WORK);
+    run.routes.push((WORK, PARKED));
+    let message = run.publish(1);
+    run.deliver_letter(message, PARKED, 20, (WORK, Discard::Expired));
+    assert_eq!(run.outcomes(message), [Outcome::DeadLettered(Discard::Expired), Outcome::Acked]);
+}
+
+#[test]
+fn a_message_with_a_delivery_time_is_lost_only_once_that_has_passed() {
+    let outcomes = |second| {
+        let mut run = Run::new();
+        run.delivery_time = Some(at(second));
+        let missing = run.publish(1);
+        let later = run.publish(3);
+        run.deliver(later, WORK, 5, ReleaseKind::Acked);
+        run.outcomes(missing)
+    };
+
+    assert_eq!(outcomes(200), [Outcome::Unchecked("not due".to_owned())]);
+    assert_eq!(outcomes(50), [LOST]);
+}
+
+#[test]
+fn a_requeued_message_is_lost_only_once_its_retry_is_due() {
+    let outcomes = |delay| {
+        let mut run = Run::new();
+        run.rules(WORK).retry_delay = Duration::from_secs(delay);
+        let missing = run.publish(1);
+        run.deliver(missing, WORK, 50, ReleaseKind::Requeued);
+        run.outcomes(missing)
+    };
+
+    assert_eq!(outcomes(60), [Outcome::Unchecked("not due".to_owned())]);
+    assert_eq!(outcomes(30), [LOST]);
+}
+
+#[test]
 fn a_later_message_proves_nothing_while_a_delivery_can_have_been_lost() {
     let mut run = Run::new();
     run.rules(WORK).ttl = Some(Duration::from_secs(10));

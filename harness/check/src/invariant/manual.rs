@@ -49,7 +49,7 @@ The clients learn RabbitMQ's version in the handshake. On another product, these
 
 ## Checks of RabbitMQ's replicas
 
-In virtual time, each node of RabbitMQ 3.13 to 4.3 reports the elections, appends, fsyncs, acknowledgements,
+In virtual time, each node of RabbitMQ 3.13 to 4.4 reports the elections, appends, fsyncs, acknowledgements,
 snapshots and applied entries of its quorum queues. On another version, and in a live run, the invariants of Raft are
 vacuous.
 
@@ -90,6 +90,11 @@ A confirmed message is `unchecked`, and the run is *undecided*, in these cases:
 - The final drain failed, or its limit ended it while the message could still arrive.
 - Only several lost deliveries of that message can explain its absence.
 - A policy changed a dead-letter route during the run, and the message's dead letter reached no queue.
+- Its queue has an argument that Ferret does not know, or the node runs the queue with other settings than Ferret
+  expects. No TTL or limit explains a missing message of that queue.
+
+A quorum queue can hold back a message: after a return with `delayed-retry-type`, and until the time in the header
+`x-opt-delivery-time`. Ferret waits until the message is due, for up to 65 minutes, and requires no order for it.
 
 ## Excuses
 

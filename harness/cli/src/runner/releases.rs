@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_events::releases::{Behavior, Version};
 use ferret_reports::ReleaseComparison;
 use ferret_run::programs::{Features, Program, Setup, Store, Transcript};
 use ferret_scenario::{Scenario, SimulatedBroker};
@@ -23,8 +24,6 @@ use crate::{
 };
 
 const WARREN: &str = "warren";
-/// From this series on, a new node uses Khepri. The next one has no other store.
-const KHEPRI_SERIES: (u32, u32) = (4, 2);
 
 pub(crate) struct ComparedReleases {
     pub(crate) older: Release,
@@ -115,14 +114,13 @@ impl ComparedReleases {
         let Some(older) = self.older_version.as_deref().filter(|_| setup == Setup::OtherStore) else {
             return Store::Default;
         };
-        let newest = series(older).max(series(&self.newer_version));
-        if newest == KHEPRI_SERIES { Store::Mnesia } else { Store::Khepri }
+        let newest = Version::parse(older).max(Version::parse(&self.newer_version));
+        if newest.has(Behavior::KhepriByDefault) && newest.has(Behavior::Mnesia) {
+            Store::Mnesia
+        } else {
+            Store::Khepri
+        }
     }
-}
-
-fn series(version: &str) -> (u32, u32) {
-    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
 impl Releases for Clusters<'_, '_> {

@@ -23,6 +23,7 @@ use ferret_record::{
 };
 use ferret_scenario::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::FindingName};
 
+pub use self::settings::{differing_settings, unknown_release};
 use crate::{ClientRole, Demand, FinishedRun, Meter, RawRun, RunOptions, blank_record, measure::RunMetrics};
 
 /// The input of [`evaluate()`], for a simulated or a live run.
@@ -269,6 +270,7 @@ impl Evaluator<'_> {
         let is_complete = !raw.stopped && raw.failure.is_none();
 
         let mut warnings = Vec::from_iter(shortened::warning(&record.faults));
+        warnings.extend(settings::unknown_release(raw.history.conditions.broker));
         warnings.extend(settings::reversed_limits(scenario));
         warnings.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
         if !self.has_application {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_events::ClientId;
+use ferret_events::{ClientId, conditions::Broker, releases::NEWEST_SERIES};
 use ferret_record::{FaultRecord, FindingName, InvariantResult};
 use ferret_scenario::{Consumers, DisconnectMode, OnCancel, Publishers, Scenario, Setting};
 
@@ -40,6 +40,23 @@ pub(super) fn of_rabbitmq(scenario: &Scenario) -> Option<InvariantResult> {
         let advice = "Add `--broker rabbitmq` to test them, or remove them from `[cluster]`".to_owned();
         InvariantResult::warning("left-out", promise, lost, advice)
     })
+}
+
+/// Warns that the nodes run queues with other settings than Ferret has worked out.
+pub fn differing_settings(differences: &[String]) -> Option<InvariantResult> {
+    let promise = "each queue runs with the settings that Ferret expects";
+    warning("not-checked", promise, "this run cannot judge a missing message of every queue", differences)
+}
+
+/// Warns that the broker is newer than Ferret's table of releases.
+pub fn unknown_release(broker: Broker) -> Option<InvariantResult> {
+    let (major, minor) = broker.unknown_series()?;
+    let (known_major, known_minor) = NEWEST_SERIES;
+    let lost = format!("RabbitMQ {major}.{minor} is newer than the releases that this Ferret knows");
+    let explanation = format!(
+        "The checks assume that it behaves like {known_major}.{known_minor}. Read its release notes, or upgrade Ferret"
+    );
+    Some(InvariantResult::warning("not-checked", "Ferret knows the broker's release", lost, explanation))
 }
 
 pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {

@@ -103,6 +103,10 @@ impl Host for LiveHost {
         Box::new(move || nanos(began.elapsed()))
     }
 
+    fn unix_time(&self) -> Duration {
+        std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
     fn shared_cluster_run(&self) -> Option<u32> {
         self.backend.shared.as_ref().map(|shared| shared.guard.run)
     }

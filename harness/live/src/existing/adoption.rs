@@ -2,7 +2,7 @@
 
 use ferret_analysis::ledger::{
     message::table,
-    recording::{MILLISECOND, Name},
+    recording::Name,
     topology::{QueueRules, QueueSpec},
 };
 use ferret_clients::declared_arguments;
@@ -83,7 +83,7 @@ fn as_declared(scenario: &Scenario, queue: &Queue, real: &QueueRules) -> Result<
     }
 
     let mut declared = queue.clone();
-    if real.kind == "quorum" {
+    if real.is_quorum() {
         declared.kind = QueueKind::Quorum;
     } else if queue.kind == QueueKind::Quorum {
         declared.kind = QueueKind::Classic;
@@ -92,8 +92,10 @@ fn as_declared(scenario: &Scenario, queue: &Queue, real: &QueueRules) -> Result<
         declared.group_size = 1;
     }
 
+    declared.retry_delay = std::time::Duration::from_millis(real.retry_delay_ms);
+
     let rules = &mut declared.rules;
-    rules.ttl_ms = real.ttl.map(|ttl| ttl / MILLISECOND);
+    rules.ttl_ms = real.ttl_ms;
     rules.length_max = real.length_max;
     rules.bytes_max = real.bytes_max;
     rules.refuses = real.refuses && real.is_limited();

@@ -6,6 +6,7 @@ use ferret_analysis::ledger::{
     recording::Name,
     topology::{ExchangeSpec, Policies, QueueRules, QueueSpec},
 };
+use ferret_events::conditions::Broker;
 use ferret_scenario::{ExchangeKind, binding_matches};
 use serde_json::Value;
 
@@ -17,7 +18,10 @@ pub(super) struct Definitions {
 impl Definitions {
     /// `export` is null if the cluster has no known API.
     pub fn new(export: Value) -> Self {
-        Self { policies: Policies::of([&export].into_iter(), &[]), export }
+        let text = |key: &str| export[key].as_str();
+        let product = text("product_name").unwrap_or("RabbitMQ");
+        let broker = Broker::from_product(&format!("{product} {}", text("rabbit_version").unwrap_or_default()));
+        Self { policies: Policies::of(broker, [&export].into_iter(), &[]), export }
     }
 
     pub fn declaration(&self, queue: &Name) -> Option<QueueSpec> {

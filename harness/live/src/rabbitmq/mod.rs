@@ -15,6 +15,7 @@ use std::{
 };
 
 use ferret_app::ClusterLogin;
+use ferret_events::releases::Version;
 use ferret_rabbitmq::{
     features,
     installation::{self, search_path},
@@ -74,7 +75,8 @@ pub(super) fn for_broker(scenario: &Scenario, broker: &Broker) -> Scenario {
         return Scenario { broker: SimulatedBroker::Warren, ..scenario.clone() };
     };
     let scenario = Scenario { broker: SimulatedBroker::RabbitMq { version: None }, ..scenario.clone() };
-    policies::with_default_limit(&scenario, &installation::version(program.initial_path()).unwrap_or_default())
+    let release = |server: &Path| Version::parse(&installation::version(server).unwrap_or_default());
+    scenario.on_releases(release(program.initial_path()), release(&program.path))
 }
 
 fn node_settings(server: &Path, scenario: &Scenario, has_application: bool) -> Result<NodeSettings, SettingsError> {
@@ -149,7 +151,10 @@ pub(super) async fn start(
         let path = format!("/api/vhosts/{}", encoded(vhost));
         apis[0].call(Method::PUT, &path, "{}".to_owned(), READY_TIMEOUT).await.map_err(refused)?;
     }
-    if let Some(file) = policies::definitions(scenario, !has_app && features::is_at_least_4(version)) {
+    // An application keeps RabbitMQ's delivery limit.
+    let mut scenario = scenario.clone();
+    scenario.rabbitmq.overrides_defaults &= !has_app;
+    if let Some(file) = policies::definitions(&scenario, Version::parse(version)) {
         apis[0].call(Method::POST, "/api/definitions", file.to_string(), READY_TIMEOUT).await.map_err(refused)?;
     }
     cluster.management = Management::Http(apis.clone());

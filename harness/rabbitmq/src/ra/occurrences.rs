@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_events::{
-    EventKind, History, Nanos,
-    conditions::{Broker, Harm},
-};
+use ferret_events::{EventKind, History, Nanos, conditions::Harm, releases::Behavior};
 use ferret_scenario::KnownBug;
 use warren_platform::{GroupId, NodeId};
 
@@ -44,7 +41,7 @@ impl Occurrence {
 impl Replicas {
     /// Returns the known bugs that have held back deliveries, settles or publishes.
     pub fn stalls(&self, history: &History, zero: Nanos) -> Vec<Occurrence> {
-        let waits_for_retry = matches!(history.conditions.broker, Broker::RabbitMq(Some(series)) if series >= (4, 3));
+        let waits_for_retry = history.conditions.broker.has(Behavior::SlowSnapshotRetry);
         let wait_max = if waits_for_retry { SNAPSHOT_RETRY_MAX } else { SNAPSHOT_WAIT_MAX };
 
         let mut found = Vec::new();

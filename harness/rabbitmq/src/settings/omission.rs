@@ -19,6 +19,8 @@ pub(super) enum Omission {
     Listener,
     Tls,
     Discovery,
+    Cleanup,
+    RamNode,
     Log,
     ClientLogin,
     ApplicationLogin,
@@ -50,11 +52,13 @@ impl Omission {
         let parts: Vec<&str> = setting.key.split('.').collect();
         match parts[..] {
             _ if parts.iter().any(|part| part.starts_with("ssl")) => Some(Self::Tls),
+            ["cluster_formation", "node_cleanup", ..] => Some(Self::Cleanup),
+            ["cluster_formation", "node_type"] if value == "ram" => Some(Self::RamNode),
             ["listeners", ..] | ["distribution", "listener", ..] | [.., "proxy_protocol"] => Some(Self::Listener),
             [_, "listeners", ..] | [_, "tcp" | "listener", "ip"] => Some(Self::Listener),
             ["management", "tcp" | "listener" | "path_prefix", ..] if usage.is_live => Some(Self::Listener),
             ["cluster_formation", "peer_discovery_backend" | "classic_config" | "dns" | "node_type", ..]
-            | ["cluster_formation", "k8s" | "aws" | "consul" | "etcd" | "node_cleanup", ..] => Some(Self::Discovery),
+            | ["cluster_formation", "k8s" | "aws" | "consul" | "etcd", ..] => Some(Self::Discovery),
 
             // Elections are logged at the level `info`.
             ["log", "syslog" | "exchange" | "journald", ..] => Some(Self::Log),
@@ -72,7 +76,7 @@ impl Omission {
 
             ["load_definitions"] | ["definitions", "local", "path"] if can_load(value, scenario) => None,
             ["definitions", "import_backend"] if value == "local_filesystem" && keeps_local_path(scenario) => None,
-            [.., "load_definitions"] | ["definitions", ..] => Some(Self::Definitions),
+            _ if is_about_import(setting.key) => Some(Self::Definitions),
             ["default_policies", ..] if !usage.has_application => Some(Self::DefaultPolicy),
             ["disk_free_limit", "absolute"] if !usage.is_live && exceeds_free_space(value) => Some(Self::DiskLimit),
             ["disk_free_limit", "relative"] if !usage.is_live && is_large_share(value, scenario) => {
@@ -87,6 +91,18 @@ impl Omission {
             _ => None,
         }
     }
+}
+
+pub(super) fn is_about_import(key: &str) -> bool {
+    names_source(key) || key.starts_with("definitions.")
+}
+
+/// Returns whether the key names the definitions that a node imports at its start.
+pub(super) fn names_source(key: &str) -> bool {
+    matches!(
+        key,
+        "load_definitions" | "management.load_definitions" | "definitions.local.path" | "definitions.https.url"
+    )
 }
 
 /// The free disk space of a node in virtual time.
@@ -141,18 +157,25 @@ impl fmt::Display for Omission {
         f.write_str(match self {
             Self::Listener => "Ferret sets up the listeners of the nodes",
             Self::Tls => "the nodes have no certificates, and Ferret terminates TLS for them",
-            Self::Discovery => "Ferret forms the cluster itself",
+            Self::Discovery => "Ferret forms the cluster itself. A node that has lost its disk can form a second cluster if your discovery finds no \
+                 peers, which is not tested",
+            Self::Cleanup => "it needs your peer discovery. It can remove a node that is only down or cut off from \
+                 the cluster, which is not tested",
+            Self::RamNode => "every node of the run has a disk. A cluster cannot start again from RAM nodes alone, \
+                 which is not tested",
             Self::Log => "Ferret reads elections and crashes from the log",
             Self::ClientLogin => "the built-in clients log in as `guest`, to the virtual host `/`",
             Self::ApplicationLogin => "the application's login is `user`, `password` and `vhost` under `[cluster]`",
-            Self::Authentication => "Ferret's own users need the default authentication",
-            Self::Definitions => "the nodes get the file of `definitions` under `[cluster]`",
-            Self::DefaultPolicy => "the checks know only the policies of `definitions` under `[cluster]`",
+            Self::Authentication => "Ferret's own users need the default authentication. An outage of your own backend is not tested",
+            Self::Definitions => "the import at each start is not tested, and a node does not boot if it fails. `ferret run` tests it \
+                 with `definitions` under `[cluster]`",
+            Self::DefaultPolicy => "the checks know only the policies of `definitions` under `[cluster]`. A default policy's TTL or limit \
+                 can remove messages, which is not tested",
             Self::Secret => "secrets are not copied",
             Self::Variable => "the nodes do not have your variables and files, so write the value into `rabbitmq-conf`",
             Self::File => "each node uses only its own folder",
             Self::SharedPort => "live nodes would all listen on the same port",
-            Self::DiskLimit => "a node in virtual time has 64 GiB of free disk space",
+            Self::DiskLimit => "a node in virtual time has 64 GiB of free disk space, so the disk alarm comes later than in your cluster",
             Self::DisabledPlugin(name) => return write!(f, "the plugin `{name}` is not enabled"),
         })
     }

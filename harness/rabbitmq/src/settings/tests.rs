@@ -27,14 +27,14 @@ fn settings(lines: &str, plugins: &[&str], usage: Usage) -> Result<NodeSettings,
 }
 
 #[test]
-fn a_minority_pauses_unless_the_scenario_has_a_mode_or_keeps_the_defaults() {
+fn a_minority_pauses_only_without_the_defaults_and_without_a_mode() {
     for (lines, keeps_defaults, pauses) in [
         ("# cluster_partition_handling = autoheal", false, true),
         ("cluster_partition_handling = pause_minority\ncluster_partition_handling = autoheal", false, false),
         ("", true, false),
     ] {
         let mut scenario = with_queue("type = 'quorum'");
-        scenario.rabbitmq.keeps_defaults = keeps_defaults;
+        scenario.rabbitmq.overrides_defaults = !keeps_defaults;
         let written = settings(lines, &[], SIMULATED).unwrap().configuration(&scenario, &[]);
         assert_eq!(written.contains("pause_minority"), pauses, "{lines}");
     }

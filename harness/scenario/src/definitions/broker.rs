@@ -8,11 +8,13 @@ use super::{
     RunSettings,
     convert::Converter,
     left_out,
-    policy::{Policy, Subject, applied, applied_keys, best_match},
     source::cluster_export,
     tables::{Table, Tables},
 };
-use crate::rabbitmq::{Arguments, ExportedQueue, PolicySource};
+use crate::{
+    QueueKind,
+    rabbitmq::{ANY_RELEASE, Arguments, ExportedQueue, Policies, PolicySource, PolicySubject},
+};
 
 /// The default virtual host.
 const ROOT: &str = "/";
@@ -75,9 +77,7 @@ pub(super) struct VhostDefinitions {
     pub(super) exchanges: BTreeMap<String, Json>,
     /// The bindings, keyed by source exchange.
     pub(super) bindings: BTreeMap<String, Vec<Json>>,
-    policies: Vec<Policy>,
-    /// Operator policies, which apply in addition to the regular policies.
-    operator_policies: Vec<Policy>,
+    policies: Policies,
     /// See [`left_out::of_vhost`].
     pub(super) left_out: Vec<String>,
 }
@@ -131,21 +131,17 @@ impl VhostDefinitions {
         for binding in in_vhost("bindings") {
             bindings.entry(binding["source"].as_str().unwrap_or_default().to_owned()).or_default().push(binding);
         }
-        let operators = in_vhost("parameters").filter(|item| item["component"] == "operator_policy");
         let definitions = Self {
             vhost: vhost.to_owned(),
             other_vhosts: Vec::new(),
             queues: by_name("queues"),
             exchanges: by_name("exchanges"),
             bindings,
-            policies: in_vhost("policies").filter_map(|item| Policy::read(&item["name"], &item)).collect(),
-            operator_policies: operators.filter_map(|item| Policy::read(&item["name"], &item["value"])).collect(),
+            policies: Policies::read(json),
             left_out: left_out::of_vhost(json, vhost),
         };
 
-        let settings = list("vhosts").iter().find(|item| item["name"] == vhost).unwrap_or(&Json::Null);
-        let default_type =
-            settings["metadata"]["default_queue_type"].as_str().or(settings["default_queue_type"].as_str());
+        let default_type = definitions.policies.default_type(vhost).map(QueueKind::name);
         definitions.with_default_type(default_type)
     }
 
@@ -175,7 +171,7 @@ impl VhostDefinitions {
     /// Returns a queue's arguments merged with its policies, and whether all of its [`POLICY_ARGUMENTS`] come from
     /// policies.
     pub(super) fn queue_arguments(&self, item: &Json) -> (Arguments, bool) {
-        let arguments = self.exported_queue(item).effective(subject(item) == Subject::QuorumQueue);
+        let arguments = self.exported_queue(item).effective(kind_of(item), ANY_RELEASE);
         let has = |arguments: &Arguments| POLICY_ARGUMENTS.iter().any(|rule| arguments.contains_key(*rule));
         let declared = item["arguments"].as_object().is_some_and(has);
         let has_rules = has(&arguments);
@@ -183,36 +179,33 @@ impl VhostDefinitions {
     }
 
     pub(super) fn exported_queue(&self, item: &Json) -> ExportedQueue {
-        let name = item["name"].as_str().unwrap_or_default();
-        ExportedQueue {
-            arguments: item["arguments"].as_object().cloned().unwrap_or_default(),
-            policy: applied_keys(&self.policies, name, subject(item)),
-            operator_policy: applied_keys(&self.operator_policies, name, subject(item)),
-            policy_source: None,
-        }
+        self.policies.apply(self.subject(item), item["arguments"].as_object().cloned().unwrap_or_default())
     }
 
     pub(super) fn policy_source(&self, item: &Json) -> Option<PolicySource> {
-        applied(&self.policies, item["name"].as_str()?, subject(item)).map(Policy::source)
+        self.policies.source(self.subject(item))
     }
 
     /// Names the policies that would apply to the queue if its type supported all of their keys.
-    pub(super) fn ignored_policies(&self, item: &Json) -> impl Iterator<Item = String> {
-        [&self.policies, &self.operator_policies].into_iter().filter_map(move |policies| {
-            let queue = item["name"].as_str()?;
-            let policy = best_match(policies, queue, subject(item))?;
-            let key = policy.unsupported_key(subject(item))?;
-            Some(format!(
-                "the policy `{}` for the queue `{queue}`: RabbitMQ ignores it too, because that type of queue has no \
-                 `{key}`",
-                policy.name
-            ))
-        })
+    pub(super) fn ignored_policies(&self, item: &Json) -> Vec<String> {
+        let queue = self.subject(item);
+        let entries = self.policies.ignored(queue).map(|policy| {
+            format!(
+                "the policy `{}` for the queue `{}`: RabbitMQ ignores it too, because that type of queue has no `{}`",
+                policy.name, queue.name, policy.key
+            )
+        });
+        entries.collect()
+    }
+
+    fn subject<'a>(&'a self, item: &'a Json) -> PolicySubject<'a> {
+        let name = item["name"].as_str().unwrap_or_default();
+        PolicySubject { vhost: &self.vhost, name, kind: kind_of(item), broker: ANY_RELEASE }
     }
 
     /// Returns the keys of an exchange's policy, and its arguments, which override them.
     pub(super) fn exchange_arguments(&self, item: &Json) -> Arguments {
-        let mut arguments = applied_keys(&self.policies, item["name"].as_str().unwrap_or_default(), Subject::Exchange);
+        let mut arguments = self.policies.of_exchange(&self.vhost, item["name"].as_str().unwrap_or_default());
         arguments.extend(item["arguments"].as_object().cloned().unwrap_or_default());
         arguments
     }
@@ -228,8 +221,9 @@ impl VhostDefinitions {
     }
 }
 
-fn subject(queue: &Json) -> Subject {
-    if queue_type(queue) == Some("quorum") { Subject::QuorumQueue } else { Subject::ClassicQueue }
+/// The type of a plugin counts as classic.
+pub(super) fn kind_of(queue: &Json) -> QueueKind {
+    queue_type(queue).and_then(QueueKind::from_name).unwrap_or_default()
 }
 
 fn vhost_of(item: &Json) -> &str {
@@ -238,5 +232,6 @@ fn vhost_of(item: &Json) -> &str {
 
 /// Returns the queue's type, if its definition specifies one.
 pub(super) fn queue_type(item: &Json) -> Option<&str> {
-    item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str())
+    // Some versions export "undefined" for a queue that was declared without a type.
+    item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str()).filter(|name| *name != "undefined")
 }

@@ -7,32 +7,16 @@ use serde_json::{Value as Json, json};
 
 use super::{
     RunSettings,
-    broker::{Mentions, VhostDefinitions, queue_type},
+    broker::{Mentions, VhostDefinitions, kind_of, queue_type},
     left_out,
     tables::{Table, Tables},
 };
 use crate::{
-    rabbitmq::{Arguments, DeadLetterStrategy, ExportedQueue},
+    QueueKind,
+    rabbitmq::{ANY_RELEASE, Arguments, DeadLetterStrategy, MODELLED_ARGUMENTS, TYPE_ARGUMENT},
     topology::builtin_exchange_kind,
     write::{quoted, table},
 };
-
-/// Queue arguments that the checks need not know. They reach RabbitMQ through `exported`, or are named as left out.
-const UNCHECKED_ARGUMENTS: [&str; 13] = [
-    "x-queue-type",
-    "x-queue-mode",
-    "x-queue-version",
-    "x-queue-master-locator",
-    "x-queue-leader-locator",
-    "x-quorum-initial-group-size",
-    "x-quorum-target-group-size",
-    "x-target-group-size",
-    "x-max-in-memory-length",
-    "x-max-in-memory-bytes",
-    "x-dead-letter-strategy",
-    "x-federation-upstream",
-    "x-federation-upstream-set",
-];
 
 /// Builds scenario tables by traversing a broker's topology.
 pub(super) struct Converter<'a> {
@@ -124,19 +108,26 @@ impl<'a> Converter<'a> {
         }
         let (arguments, by_policy) = self.broker.queue_arguments(item);
         self.check_flags("queue", item, &[("durable", true), ("auto_delete", false), ("exclusive", false)]);
+        if name.contains(char::is_control) {
+            self.report_unsupported("queue", &name.replace(char::is_control, " "), "its name has a control character");
+        }
+
         let mut table = Table::named(name);
         match (queue_type(item), arguments.contains_key("x-ha-mode")) {
             (Some("quorum"), _) => {}
+            (Some("stream"), _) => return self.add_stream(name, item, &arguments),
             (None | Some("classic"), false) => table.put_string("type", "classic"),
             (None | Some("classic"), true) => table.put_string("type", "mirrored"),
             (Some(other), _) => self.report_unsupported("queue", name, format!("its type is {other}")),
         }
-        if let Some(size) = arguments.get("x-quorum-initial-group-size").and_then(Json::as_u64) {
+        let default_size = self.setting.default_group_size.filter(|_| kind_of(item) == QueueKind::Quorum);
+        if let Some(size) = arguments.get("x-quorum-initial-group-size").and_then(Json::as_u64).or(default_size) {
             table.put("group-size", size.clamp(1, self.setting.nodes));
         }
         let len_before_rules = table.len();
-        let mut unhandled: BTreeSet<&str> = arguments.keys().map(String::as_str).collect();
-        unhandled.retain(|key| !UNCHECKED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
+        // The other arguments reach RabbitMQ through `exported`.
+        let mut unhandled =
+            BTreeSet::from_iter(MODELLED_ARGUMENTS.into_iter().filter(|it| arguments.contains_key(*it)));
         write_limits(&arguments, &mut table, &mut unhandled);
         for timeout in ["x-expires", "x-consumer-timeout"] {
             // It is too long to expire during the run.
@@ -199,27 +190,41 @@ impl<'a> Converter<'a> {
         }
     }
 
+    fn add_stream(&mut self, name: &str, item: &Json, arguments: &Arguments) {
+        let replicas = arguments.get("x-initial-cluster-size").and_then(Json::as_u64);
+        if replicas.is_some_and(|replicas| replicas < self.setting.nodes) {
+            self.report_unsupported("queue", name, "the built-in clients need a replica of a stream on each node");
+        } else if let Some(obstacle) = self.setting.stream_obstacle
+            && !(self.mentions.has_queue(name) && self.setting.is_on_rabbitmq)
+        {
+            // If the scenario names the stream, the checks of its table point to the conflict.
+            self.report_unsupported("queue", name, format!("it is a stream, and {obstacle}"));
+        }
+
+        let mut table = Table::named(name);
+        table.put_string("type", QueueKind::Stream.name());
+        self.write_exported(name, item, false, &mut table);
+        self.tables.queues.push(table);
+    }
+
     /// Writes the queue's own arguments and policy keys, and its dead-letter strategy.
     fn write_exported(&mut self, name: &str, item: &Json, has_destination: bool, table: &mut Table) {
-        let is_quorum = queue_type(item) == Some("quorum");
+        let kind = kind_of(item);
         let mut exported = self.broker.exported_queue(item);
         self.tables.left_out.extend(self.broker.ignored_policies(item));
-        self.tables.left_out.extend(left_out::of_queue(name, &mut exported, is_quorum, has_destination));
+        self.tables.left_out.extend(left_out::of_queue(name, &mut exported, kind, has_destination));
 
-        let strategy = exported.dead_letter_strategy(is_quorum);
+        let strategy = exported.settings(kind, ANY_RELEASE).strategy();
         if strategy != DeadLetterStrategy::default() {
             table.put_string("dead-letter-strategy", strategy.name());
         }
 
-        // The keys `type` and `group-size` have these.
-        exported.remove("queue-type");
-        exported.remove("quorum-initial-group-size");
+        // The clients use the virtual host `/`, which lacks the default type of the queue's own.
+        exported.arguments.insert(TYPE_ARGUMENT.to_owned(), kind.declared_name().into());
         if self.setting.has_runbook {
             exported.policy_source = self.broker.policy_source(item);
         }
-        if exported != ExportedQueue::default() {
-            table.put_string("exported", &exported.to_json());
-        }
+        table.put_string("exported", &exported.to_json());
     }
 
     /// Returns whether the exchange is defined or built in. Messages to a missing exchange are lost, as on the broker.
@@ -342,9 +347,8 @@ pub(super) fn text<'a>(arguments: &'a Arguments, key: &str) -> Option<&'a str> {
 /// Writes the queue's TTL, limits and overflow mode to `table`, and removes those arguments from `unhandled`.
 pub(super) fn write_limits(arguments: &Arguments, table: &mut Table, unhandled: &mut BTreeSet<&str>) {
     let number = |key: &str| arguments.get(key).and_then(Json::as_u64);
-    if let Some(ttl) = number("x-message-ttl").filter(|_| unhandled.remove("x-message-ttl"))
-        && ttl <= ExportedQueue::TIME_MS_MAX
-    {
+    if let Some(ttl) = number("x-message-ttl") {
+        unhandled.remove("x-message-ttl");
         table.put_string("ttl", &format!("{ttl}ms"));
     }
     for (argument, key) in [("x-max-length", "max-length"), ("x-delivery-limit", "delivery-limit")] {

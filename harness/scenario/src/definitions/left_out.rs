@@ -4,11 +4,14 @@
 
 use serde_json::Value as Json;
 
-use super::policy::Policy;
 use crate::{
+    QueueKind,
     application::GUEST,
-    rabbitmq::{DeadLetterStrategy, ExportedQueue, IDENTITY_PARAMETERS, ignored_strategy},
+    rabbitmq::{ANY_RELEASE, DeadLetterStrategy, ExportedQueue, IDENTITY_PARAMETERS, ignored_strategy, policy::Policy},
 };
+
+/// A queue with a longer `expires` keeps it. A run rarely leaves a queue unused for so long.
+const EXPIRES_MS_MIN: u64 = 3_600_000;
 
 /// Returns the entries that belong to no single queue or exchange. `file` is an export of a whole cluster.
 pub(super) fn of_vhost(file: &Json, vhost: &str) -> Vec<String> {
@@ -47,8 +50,8 @@ pub(super) fn parameters(file: &Json, vhost: &str) -> Vec<String> {
 
 /// Removes the keys that the nodes must not get from the queue `name`, and returns them together with those that
 /// RabbitMQ ignores. `has_destination` says whether its dead-letter exchange or queue exists.
-pub(super) fn of_queue(name: &str, queue: &mut ExportedQueue, is_quorum: bool, has_destination: bool) -> Vec<String> {
-    let arguments = Json::from(queue.effective(is_quorum));
+pub(super) fn of_queue(name: &str, queue: &mut ExportedQueue, kind: QueueKind, has_destination: bool) -> Vec<String> {
+    let arguments = Json::from(queue.effective(kind, ANY_RELEASE));
     let mut entries = Vec::new();
 
     for key in ["federation-upstream", "federation-upstream-set"] {
@@ -56,16 +59,22 @@ pub(super) fn of_queue(name: &str, queue: &mut ExportedQueue, is_quorum: bool, h
             entries.push(format!("`{key}` of the queue `{name}`: a test cluster connects to no other broker"));
         }
     }
-    if arguments["x-expires"].as_u64().is_some_and(|time| time <= ExportedQueue::TIME_MS_MAX) {
+    if arguments["x-expires"].as_u64().is_some_and(|time| time <= EXPIRES_MS_MIN) {
         queue.remove("expires");
         entries.push(format!("`expires` of the queue `{name}`: the queue must last until the final drain"));
+    }
+    // A stream removes only whole segments, and no run fills one of the default size.
+    let has_retention = !arguments["x-max-age"].is_null() || !arguments["x-max-length-bytes"].is_null();
+    if has_retention && queue.remove("stream-max-segment-size-bytes") {
+        entries
+            .push(format!("`stream-max-segment-size-bytes` of the stream `{name}`: the final drain must read it all"));
     }
     if !has_destination && queue.remove("dead-letter-exchange") {
         queue.remove("dead-letter-routing-key");
         entries.push(format!("`dead-letter-exchange` of the queue `{name}`: its destination is not in the file"));
     }
     if arguments["x-dead-letter-strategy"] == DeadLetterStrategy::AtLeastOnce.name()
-        && queue.dead_letter_strategy(is_quorum) == DeadLetterStrategy::AtMostOnce
+        && !queue.settings(kind, ANY_RELEASE).dead_letters_at_least_once
     {
         entries.push(ignored_strategy(name));
     }

@@ -69,6 +69,10 @@ impl DefinitionsSource {
 }
 
 impl Scenario {
+    pub fn has_definitions_file(&self) -> bool {
+        self.definitions.file.is_some()
+    }
+
     /// Returns the virtual host that the key `vhost` or the definitions select, if any.
     pub fn chosen_vhost(&self) -> Option<String> {
         self.definitions.vhost.clone().or_else(|| Some(self.definitions_file().ok()??.1))

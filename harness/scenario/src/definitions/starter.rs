@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     NAME_BYTES_MAX, Problem, Scenario,
+    text::toml_writer::string,
     write::{quoted, table},
 };
 
@@ -174,8 +175,7 @@ impl StarterBuilder<'_> {
     /// Returns the text of a scenario with clients for `queues`.
     fn text(&self, queues: &[&str]) -> String {
         let Self { name, file, vhost, broker, dead_letter_queues: letters } = self;
-        let mut text =
-            format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\nrabbitmq-defaults = true\n", quoted(name));
+        let mut text = format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\n", quoted(name));
         let _ = writeln!(text, "definitions = {}", quoted(file));
         if let Some(vhost) = vhost.or((!broker.other_vhosts.is_empty()).then_some(&broker.vhost)) {
             let _ = writeln!(text, "vhost = {}", quoted(vhost));
@@ -190,7 +190,7 @@ impl StarterBuilder<'_> {
                 number += 1;
                 name = format!("{wanted}-{number}");
             }
-            format!("name = {}\nqueue = {}", quoted(&name), quoted(queue))
+            format!("name = {}\nqueue = {}", quoted(&name), string(queue))
         };
         // A dead-letter queue is fed by other queues, so it gets a publisher only if it is the only queue.
         let published = |queue: &&&str| queues.len() == 1 || !letters.contains(**queue);

@@ -72,7 +72,11 @@ fn referenced_and_reachable_definitions_are_imported() {
         assert_eq!((new.ttl_ms, new.by_policy, new.letter_exchange.as_deref()), (Some(5_000), true, Some("dead")));
         assert_eq!(new.dead_letters.map(|to| names(&scenario)[to.0 as usize]), Some("buried"));
         let eu = &queue("eu").rules;
-        assert_eq!((eu.length_max, eu.ttl_ms, eu.by_policy), (Some(7), None, false), "the lower limit counts");
+        assert_eq!(
+            (eu.length_max, eu.ttl_ms, eu.by_policy),
+            (Some(7), Some(604_800_000), false),
+            "the lower limit counts"
+        );
         let exchanges: Vec<&str> = scenario.exchanges.iter().map(|exchange| exchange.name.as_str()).collect();
         assert_eq!(exchanges, ["regions", "orders", "dead"], "destination exchanges come first");
         // Line numbers are unchanged, and a second expansion does not read the file.

@@ -1,18 +1,35 @@
 //! The settings of a scenario that describe the user's RabbitMQ cluster.
 
 pub mod conf;
+mod effective;
 mod exported;
 mod files;
+pub(crate) mod policy;
+mod release;
+mod running;
 mod streams;
 #[cfg(test)]
 mod tests;
+pub(crate) mod zones;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::exported::{Arguments, PolicySource};
+use ferret_events::conditions::Broker;
+use warren_platform::NodeId;
+
 pub use self::exported::{ExportedQueue, MASTER_LOCATOR, removed_argument};
 pub use self::files::parse_plugins;
 pub(crate) use self::files::{CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, copy_files};
+pub(crate) use self::{
+    effective::MODELLED_ARGUMENTS,
+    exported::{PolicySource, TYPE_ARGUMENT},
+};
+pub use self::{
+    effective::QueueSettings,
+    exported::Arguments,
+    policy::{Policies, PolicySubject},
+    running::RunningQueue,
+};
 use crate::{
     Queue, QueueKind, Scenario,
     check::Checker,
@@ -21,8 +38,8 @@ use crate::{
     write::{line, list, quoted},
 };
 
-/// From 4.0 on, a quorum queue drops a message that is requeued more often than this, unless it has its own limit.
-pub const DEFAULT_DELIVERY_LIMIT: u32 = 20;
+/// A scenario is read before its release is known. [`Scenario::on_releases`] adapts its queues later.
+pub(crate) const ANY_RELEASE: Broker = Broker::RabbitMq(None);
 
 /// Global parameters that only identify the exporting cluster.
 pub(crate) const IDENTITY_PARAMETERS: [&str; 4] =
@@ -36,8 +53,10 @@ pub struct RabbitMqSetup {
     pub plugins: BTreeSet<String>,
     /// The feature flags that are disabled at the first start.
     pub disabled_flags: BTreeSet<String>,
-    /// Whether the nodes keep RabbitMQ's defaults for partitions and for the delivery limit.
-    pub keeps_defaults: bool,
+    /// Whether the nodes pause in a minority, and the quorum queues of built-in clients have no default delivery limit.
+    pub overrides_defaults: bool,
+    /// The zone of each node that has one.
+    pub zones: BTreeMap<NodeId, String>,
     /// The entries of the definitions that the built-in clients run without, each as `entry: reason`.
     pub left_out: Vec<String>,
     pub measures_coverage: bool,
@@ -83,6 +102,43 @@ impl Scenario {
         queue.exported.as_ref()
     }
 
+    /// Returns the settings that the nodes of `broker` are expected to give one of the scenario's queues.
+    pub fn settings_of(&self, queue: &Queue, broker: Broker) -> QueueSettings {
+        if let Some(exported) = self.exported(queue) {
+            let mut settings = exported.settings(queue.kind, broker);
+            // The scenario may lift the default.
+            settings.delivery_limit = queue.rules.delivery_limit.map(u64::from);
+            return settings;
+        }
+
+        let rules = &queue.rules;
+        QueueSettings {
+            kind: queue.kind,
+            ttl_ms: rules.ttl_ms,
+            length_max: rules.length_max,
+            bytes_max: rules.bytes_max,
+            refuses: rules.refuses,
+            forwards_refused: rules.forwards_refused,
+            delivery_limit: rules.delivery_limit.map(u64::from),
+            has_default_limit: queue.has_default_limit,
+            letter_exchange: rules.letter_exchange.clone().or(rules.dead_letters.map(|_| String::new())),
+            dead_letters_at_least_once: queue.dead_letter_strategy() == DeadLetterStrategy::AtLeastOnce,
+            ..QueueSettings::default()
+        }
+    }
+
+    /// Returns whether clients declare the queue exactly as the user's definitions have it, also in its group size.
+    pub fn is_declared_as_defined(&self, queue: &Queue) -> bool {
+        /// RabbitMQ's default for `quorum_queue.initial_cluster_size`.
+        const DEFAULT_SIZE: u64 = 3;
+
+        let Some(exported) = self.exported(queue).filter(|it| it.is_whole_declaration()) else { return false };
+        let configured = conf::find(&self.rabbitmq_conf, "quorum_queue.initial_cluster_size");
+        let default = configured.and_then(|setting| setting.value().parse().ok()).unwrap_or(DEFAULT_SIZE);
+        let defined = exported.arguments.get("x-quorum-initial-group-size").and_then(serde_json::Value::as_u64);
+        queue.kind != QueueKind::Quorum || defined.unwrap_or(default).clamp(1, self.cluster.nodes) == queue.group_size
+    }
+
     /// Returns `compact-after`, unless it has its default. RabbitMQ then keeps its own thresholds.
     pub fn changed_compact_after(&self) -> Option<u64> {
         Some(self.cluster.compact_after).filter(|entries| *entries != crate::check::COMPACT_AFTER)
@@ -108,9 +164,10 @@ impl RabbitMqSetup {
         if let Some(image) = &self.image {
             line(out, "image", quoted(image));
         }
-        if self.keeps_defaults {
-            line(out, "rabbitmq-defaults", true);
+        if self.overrides_defaults {
+            line(out, "rabbitmq-defaults", false);
         }
+        zones::write(&self.zones, out);
         if self.measures_coverage {
             line(out, "function-coverage", true);
         }
@@ -177,7 +234,8 @@ impl Checker<'_> {
                 .collect::<BTreeSet<_>>(),
             image: cluster.image.value().cloned(),
             plugins: cluster.plugins.iter().map(|plugin| plugin.value.clone()).collect::<BTreeSet<_>>(),
-            keeps_defaults: cluster.rabbitmq_defaults.or(cluster.rabbitmq_conf_copy.0.is_some()),
+            overrides_defaults: !cluster.rabbitmq_defaults.or(true),
+            zones: self.zones(cluster),
             left_out: file.left_out.definitions.iter().map(|entry| entry.value.clone()).collect(),
             measures_coverage: cluster.function_coverage.or(false),
             ..RabbitMqSetup::default()
@@ -198,7 +256,7 @@ impl Checker<'_> {
 
             // The checkers go by the other keys. If a swarm or the user has changed those, the nodes must too.
             if let Some(exported) = self.exported(table)
-                && exported.agrees_with(queue, table.dead_letters.value().map(String::as_str), strategy)
+                && exported.agrees_with(queue, table.dead_letters.value().map(String::as_str))
             {
                 queue.exported = Some(exported);
             }

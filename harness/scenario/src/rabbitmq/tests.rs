@@ -63,7 +63,7 @@ fn an_imported_strategy_counts_only_with_reject_publish() {
 
 #[test]
 fn arguments_and_policy_keys_stay_as_exported_until_a_rule_is_edited() {
-    let arguments = json!({ "x-queue-leader-locator": "balanced", "x-delivery-limit": -1 });
+    let arguments = json!({ "x-queue-leader-locator": "balanced", "x-delivery-limit": -1, "x-queue-type": "quorum" });
     let policy = json!({ "target-group-size": 3, "delivery-limit": 5 });
     let scenario = import(arguments.clone(), policy.clone());
     assert_eq!(json!(scenario.exported(&scenario.queues[0])), json!({ "arguments": arguments, "policy": policy }));
@@ -102,7 +102,7 @@ fn settings_are_copied_without_their_secrets() {
 
     let copy = Scenario::parse("s.toml", &scenario.text).unwrap();
     assert_eq!(conf::find(&copy.rabbitmq_conf, "heartbeat").unwrap().value(), "5");
-    assert!(copy.rabbitmq.keeps_defaults);
+    assert!(!copy.rabbitmq.overrides_defaults);
 }
 
 #[test]

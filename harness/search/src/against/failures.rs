@@ -8,9 +8,10 @@ use std::{
     time::Duration,
 };
 
+use ferret_events::releases::DEFAULT_DELIVERY_LIMIT;
 use ferret_record::{InvariantResult, Reason, RunResult, Verdict};
 use ferret_reports::{ComparedFailure, FailureRate, FailureStanding};
-use ferret_scenario::{DeadLetterStrategy, Queue, Request, Scenario, rabbitmq::DEFAULT_DELIVERY_LIMIT};
+use ferret_scenario::{DeadLetterStrategy, Queue, Request, Scenario};
 
 use super::releases::{Side, chance_of_excess};
 
@@ -74,9 +75,7 @@ pub struct FailureComparison {
 ///
 /// A run that tested nothing, or that Ferret could not finish, fails the gate whatever the older release does.
 pub fn is_comparable(run: &RunResult) -> bool {
-    let is_damage = |reason: &Reason| {
-        matches!(reason, Reason::Violated { .. } | Reason::Undecided { .. } | Reason::StillBooting { .. })
-    };
+    let is_damage = |reason: &Reason| matches!(reason, Reason::Violated { .. } | Reason::Undecided { .. });
     // A cluster that is stuck also leaves steps unfinished.
     let is_consequence = |reason: &Reason| matches!(reason, Reason::Unfinished { .. } | Reason::NothingToCheck { .. });
 
@@ -250,7 +249,6 @@ fn failures_of(run: &RunResult, reason: &Reason) -> Vec<QueueFailure> {
             run.violated().filter(|it| it.name == *invariant).flat_map(by_queue).collect()
         }
         Reason::Undecided { invariant } => of_run(format!("{invariant}/undecided")),
-        Reason::StillBooting { .. } => of_run("unfinished-boot".to_owned()),
         _ => Vec::new(),
     }
 }

@@ -90,7 +90,8 @@ fn cluster() -> Vec<Case> {
         Case::not_of_warren("cluster.image", "'rabbitmq:4.2'"),
         Case::not_of_warren("cluster.plugins", "['rabbitmq_management']"),
         Case::not_of_warren("cluster.rabbitmq-conf", "'net_ticktime = 10'"),
-        Case::not_of_warren("cluster.rabbitmq-defaults", "true"),
+        Case::not_of_warren("cluster.rabbitmq-defaults", "false"),
+        Case::not_of_warren("cluster.zones", r#"{ a = ["n1"] }"#),
         Case::not_of_warren("cluster.function-coverage", "true"),
         Case::not_of_warren("cluster.disabled-feature-flags", "['khepri_db']"),
     ]

@@ -134,6 +134,7 @@ spawn(fun() ->
             <<>>;
         ($V, _) ->
             Report(#{state => ferret_state:read()}),
+            Report(#{settings => ferret_settings:read()}),
             <<>>;
         ($W, _) ->
             rabbit_json:encode(ferret_remaining_work:read());

@@ -20,10 +20,11 @@ use crate::{driver::Connection, rabbitmq_nodes::reports::Report};
 pub(super) const SOURCE: &str = include_str!("agent.erl");
 
 /// The modules that the agent calls. They would be too slow if they were evaluated.
-pub(super) const MODULES: [&str; 5] = [
+pub(super) const MODULES: [&str; 6] = [
     include_str!("coverage.erl"),
     include_str!("thresholds.erl"),
     include_str!("state.erl"),
+    include_str!("settings.erl"),
     include_str!("effects.erl"),
     include_str!("remaining_work.erl"),
 ];
@@ -45,7 +46,7 @@ pub(super) enum Request<'a> {
     WatchStatus,
     /// Begins to report the arguments and policies of the queues, and the other effects of commands.
     WatchDefinitions,
-    /// Reports the state of the node and of its queues once.
+    /// Reports the state of the node and of its queues once, and then the settings with which they run.
     ReportState,
     /// Lists the messages of the node's replicas, as `remaining_work.rs` describes.
     ListRemainingWork,

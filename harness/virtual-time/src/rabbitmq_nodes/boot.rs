@@ -16,10 +16,10 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{DeclaredDefinitions, TestDefinitions};
+use ferret_app::TestDefinitions;
 use ferret_engine::{Backend, Faults, Halt, PhaseResult};
-use ferret_events::{Nanos, nanos};
-use ferret_rabbitmq::{features::is_at_least_4, policies};
+use ferret_events::{Nanos, nanos, releases::Behavior};
+use ferret_rabbitmq::policies;
 use ferret_run::{ExternalBroker, SimBackend};
 use ferret_scenario::Scenario;
 use ferret_sim::without_watchdog;
@@ -30,6 +30,7 @@ use warren_platform::NodeId;
 use super::{
     agent::{AgentError, Request},
     cluster::Cluster,
+    import,
 };
 use crate::rabbitmq_nodes::error::{Error, simulation_error};
 
@@ -136,8 +137,8 @@ impl Cluster {
         }
     }
 
-    /// Sets the scenario's policies, and loads `[cluster] definitions` for an application. Returns a line for each
-    /// entry of the definitions that was left out.
+    /// Sets the scenario's policies, and imports the user's definitions. Returns a line for each entry of the
+    /// definitions that was left out.
     pub async fn set_up(
         &self,
         backend: &mut SimBackend<'_>,
@@ -145,20 +146,18 @@ impl Cluster {
         stop: &AtomicBool,
     ) -> Result<Vec<String>, Halt<Error>> {
         let refused = |reason| Error::Definitions { reason };
-        // The built-in clients declare their part of the definitions themselves.
-        let declared = scenario.has_processes().then(|| DeclaredDefinitions::of(scenario)).transpose();
-        let declared = declared.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
+        let installation = self.installation.initial();
+        let declared = import::declared(scenario, &installation.settings)?;
         self.tracker.borrow_mut().prefer_vhost(&declared.vhost);
 
-        let lifts_limit = !scenario.has_processes() && is_at_least_4(&self.installation.initial().version);
-        let mut own = policies::without_those_of(declared.file.as_ref(), scenario);
-        if scenario.is_of_table() && is_at_least_4(&self.installation.initial().version) {
+        let mut own = policies::without_those_of(declared.file.as_ref(), &declared.vhost, scenario);
+        if scenario.is_of_table() && !installation.release().has(Behavior::MirroredQueues) {
             // RabbitMQ 4 refuses the keys of mirroring.
             for exported in own.queues.iter_mut().filter_map(|queue| queue.exported.as_mut()) {
                 exported.policy.retain(|key, _| !key.starts_with("ha-"));
             }
         }
-        if let Some(definitions) = policies::definitions(&own, lifts_limit) {
+        if let Some(definitions) = policies::definitions(&own, installation.release()) {
             let imported = self.import(backend, &definitions, stop).await?;
             imported.map_err(|error| Error::Policies { reason: error.to_string() })?;
         }

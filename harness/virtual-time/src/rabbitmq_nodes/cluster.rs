@@ -35,6 +35,7 @@ use super::{
     effects::CommandEffects,
     files::NodeFiles,
     findings::{LOG_LINES_MAX, NodeLog},
+    import,
     installation::Installation,
     node::{self, Node},
     remaining_work,
@@ -54,6 +55,8 @@ pub struct Cluster {
     /// The files of a node before and after its upgrade.
     pub(super) initial_files: NodeFiles,
     upgraded_files: NodeFiles,
+    /// The file that each start imports once the timeline has begun.
+    definitions: Option<Rc<str>>,
     /// The scenario's folder, if it has one.
     pub(super) folder: Option<PathBuf>,
     queues: Vec<String>,
@@ -170,8 +173,9 @@ impl Cluster {
         let view = Rc::default();
         let all_nodes = scenario.cluster.node_ids().chain(scenario.cluster.spare_ids());
         Rc::new(Self {
-            initial_files: NodeFiles::new(scenario, &installation.initial().settings),
-            upgraded_files: NodeFiles::new(scenario, &installation.settings),
+            initial_files: NodeFiles::new(scenario, installation.initial()),
+            upgraded_files: NodeFiles::new(scenario, &installation),
+            definitions: import::file_of_each_start(scenario, &installation.settings).map(Rc::from),
             installation,
             folder: Some(scenario.working_directory()).filter(|folder| folder.is_absolute() && folder.is_dir()),
             queues: scenario.queues.iter().map(|queue| queue.name.clone()).collect(),
@@ -346,8 +350,11 @@ impl Cluster {
 
         let mut files = if state.is_upgraded { &self.upgraded_files } else { &self.initial_files }.clone();
         files.peers = state.peers.clone().unwrap_or(files.peers);
+        if self.has_timeline_begun() {
+            files.definitions.clone_from(&self.definitions);
+        }
         if state.files.as_ref() != Some(&files) {
-            files.write_to(&mut state.disk);
+            files.write_to(&mut state.disk, id);
             state.files = Some(files);
         }
         state.disk.clone()

@@ -4,16 +4,20 @@
 //! would therefore change the bytes on the wire. Only the needed plugins are linked, because RabbitMQ searches each
 //! plugin's folder for every module that it loads.
 
-use ferret_rabbitmq::settings::{NodeSettings, peer_lines};
+use std::{collections::BTreeMap, rc::Rc};
+
+use ferret_events::releases::Behavior;
+use ferret_rabbitmq::settings::peer_lines;
 use ferret_run::disk_free_limit;
 use ferret_scenario::Scenario;
 use ferret_supervisor::Disk;
 use warren_platform::NodeId;
 
-use super::vm::AMQP_PORT;
+use super::{Installation, vm::AMQP_PORT};
 
 pub(super) const CONFIGURATION_FILE: &str = "rabbitmq.conf";
 pub(super) const PLUGINS_FILE: &str = "enabled_plugins";
+const DEFINITIONS_FILE: &str = "definitions.json";
 /// Lists the folders that the agent links for the enabled plugins.
 const PLUGIN_FOLDERS_FILE: &str = "plugin_folders";
 /// Lists the feature flags that a first boot leaves disabled.
@@ -42,12 +46,17 @@ pub(super) struct NodeFiles {
     plugin_folders: String,
     disabled_flags: Vec<String>,
     compact_after: Option<u64>,
+    /// The lines with the tags of each node that has a zone.
+    tags: BTreeMap<NodeId, String>,
     /// A node without data joins one of these.
     pub peers: Vec<NodeId>,
+    /// The definitions that this start imports.
+    pub definitions: Option<Rc<str>>,
 }
 
 impl NodeFiles {
-    pub fn new(scenario: &Scenario, settings: &NodeSettings) -> Self {
+    pub fn new(scenario: &Scenario, installation: &Installation) -> Self {
+        let settings = &installation.settings;
         let mut lines = vec![
             format!("listeners.tcp.1 = 127.0.0.1:{AMQP_PORT}"),
             "log.console = true".to_owned(),
@@ -67,6 +76,14 @@ impl NodeFiles {
             lines.push("vm_memory_calculation_strategy = erlang".to_owned());
         }
 
+        let mut tags = BTreeMap::new();
+        if installation.release().has(Behavior::PlacementByTag) {
+            let names = scenario.zone_tags();
+            for (node, zone) in &scenario.rabbitmq.zones {
+                tags.insert(*node, names.iter().map(|name| format!("node_tags.{name} = {zone}\n")).collect());
+            }
+        }
+
         let folders = settings.folders.iter().filter_map(|folder| folder.file_name()?.to_str());
         Self {
             configuration: settings.own_lines(scenario, &lines),
@@ -74,13 +91,22 @@ impl NodeFiles {
             plugin_folders: Vec::from_iter(folders).join("\n"),
             disabled_flags: scenario.rabbitmq.disabled_flags.iter().cloned().collect(),
             compact_after: scenario.changed_compact_after(),
+            tags,
             peers: vec![NodeId(1)],
+            definitions: None,
         }
     }
 
     /// Adds the files, or replaces those of another version.
-    pub fn write_to(&self, disk: &mut Disk) {
-        let configuration = self.configuration.clone() + &peer_lines(&self.peers);
+    pub fn write_to(&self, disk: &mut Disk, node: NodeId) {
+        // Of two lines with one key, the last one counts.
+        let mut configuration = self.configuration.clone() + &peer_lines(&self.peers);
+        configuration.extend(self.tags.get(&node).map(String::as_str));
+        if let Some(definitions) = &self.definitions {
+            configuration += &format!("load_definitions = {DEFINITIONS_FILE}\n");
+            disk.add_file(DEFINITIONS_FILE, 0o644, definitions.as_bytes());
+        }
+
         disk.add_file(CONFIGURATION_FILE, 0o644, configuration.as_bytes());
         disk.add_file("bin/df", 0o755, DF_SCRIPT.as_bytes());
         disk.add_file(PLUGINS_FILE, 0o644, self.plugins.as_bytes());

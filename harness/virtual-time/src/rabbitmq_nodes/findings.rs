@@ -1,14 +1,12 @@
 //! Adds what the nodes have left to the results of a run.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_engine::{DestroyedData, RawRun, queue_id};
 use ferret_events::{
     EventKind, Nanos,
     conditions::{BugEffect, Harm},
+    releases::Version,
 };
 use ferret_rabbitmq::{
     known_bugs,
@@ -29,10 +27,6 @@ const SHOWN: usize = 2;
 const NOT_REGISTERED: &str = "name_not_registered";
 /// Ra saves the registration of a new replica within this time.
 const REGISTERED_WITHIN: Nanos = Nanos(1_500_000_000);
-/// `stalled_boot.erl` prints this.
-const FLAGS_DEADLOCK_TAG: &str = "ferret:flags-deadlock";
-/// This exceeds every timeout of a boot.
-const STALLED_AFTER: Duration = Duration::from_secs(420);
 
 /// What the processes of one node have left.
 pub struct NodeLog {
@@ -43,12 +37,6 @@ pub struct NodeLog {
     pub(super) last_start: usize,
 }
 
-/// Returns whether the log of a boot has RabbitMQ's banner, and neither a boot step nor an error.
-fn hangs_before_boot_steps(boot: &[LogLine]) -> bool {
-    let has = |text: &str| boot.iter().any(|line| line.text.contains(text));
-    has("Starting RabbitMQ") && !has("Running boot step") && boot.iter().all(|line| line.level != "ERROR")
-}
-
 impl NodeLog {
     fn shows_lost_registration(&self) -> bool {
         self.lines.iter().any(|line| line.text.contains(NOT_REGISTERED))
@@ -56,12 +44,21 @@ impl NodeLog {
 }
 
 /// Adds the nodes' logs, the results for the invariants of Raft, and the findings about crashes and known bugs.
-pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas: &Replicas, scenario: &Scenario) {
+///
+/// `release` is the oldest one that a node has run.
+pub fn add_findings(
+    raw: &mut RawRun,
+    logs: BTreeMap<NodeId, NodeLog>,
+    replicas: &Replicas,
+    scenario: &Scenario,
+    release: Version,
+) {
     let accepted = &scenario.expect.accepted;
     raw.found.extend(crash_findings(&logs, replicas, raw.load_began, accepted));
 
     // A run with an application tests that application, so a known bug fails it only by losing entries.
-    let tolerated = if scenario.has_processes() { &BTreeSet::from_iter(KnownBug::ALL) } else { accepted };
+    let unfixed = BTreeSet::from_iter(KnownBug::ALL.into_iter().filter(|bug| bug.is_in(release)));
+    let tolerated = if scenario.has_processes() { &unfixed } else { accepted };
     let results = replicas.check(&raw.history, raw.load_began, tolerated).results;
     let destruction = replicas.destruction(&results, raw.load_began);
     raw.found.extend(results);
@@ -72,6 +69,8 @@ pub fn add_findings(raw: &mut RawRun, logs: BTreeMap<NodeId, NodeLog>, replicas:
         occurrences.extend(stream_bugs::occurrences(&raw.history, &disconnects(&logs, raw.load_began)));
         raw.history.conditions.unsynced_losses = crate::rabbitmq_nodes::unsynced::allowed_losses(raw, scenario);
     }
+    occurrences.retain(|occurrence| unfixed.contains(&occurrence.bug));
+
     let mut named = BTreeSet::new();
     for occurrence in occurrences.iter().filter(|occurrence| named.insert(occurrence.bug)) {
         raw.found.push(known_bugs::warning(occurrence.bug, &occurrence.evidence, accepted.contains(&occurrence.bug)));
@@ -106,35 +105,6 @@ pub fn add_state_findings(raw: &mut RawRun, scenario: &Scenario, deleted: &BTree
             conditions.erased_queues.extend(id.zip(wipe.began_ns.map(Nanos)));
         }
     }
-}
-
-/// Names the known bug that stalls each of the `booting` nodes. If the scenario accepts that bug, removes the node from
-/// `booting`. The checkers then treat it like any node that is down.
-pub fn add_stalled_boots(
-    raw: &mut RawRun,
-    logs: &BTreeMap<NodeId, NodeLog>,
-    booting: &mut Vec<(NodeId, Duration)>,
-    scenario: &Scenario,
-) {
-    let mut named = BTreeSet::new();
-    booting.retain(|(node, lasted)| {
-        let Some(log) = logs.get(node).filter(|_| *lasted >= STALLED_AFTER) else { return true };
-        let boot = &log.lines[log.last_start..];
-        let seconds = lasted.as_secs();
-        let (bug, evidence) = if boot.iter().any(|line| line.text.ends_with(FLAGS_DEADLOCK_TAG)) {
-            (KnownBug::FlagsDeadlock, format!("{node} booted for {seconds} s, and held the lock that it waited for"))
-        } else if hangs_before_boot_steps(boot) {
-            (KnownBug::StalledBoot, format!("{node} printed its banner, and began no boot step in {seconds} s"))
-        } else {
-            return true;
-        };
-
-        let is_accepted = scenario.expect.accepted.contains(&bug);
-        if named.insert(bug) {
-            raw.found.push(known_bugs::warning(bug, &evidence, is_accepted));
-        }
-        !is_accepted
-    });
 }
 
 /// Records the effect of an occurrence of an accepted bug, for the checkers.
@@ -337,32 +307,6 @@ mod tests {
         assert_eq!(effects("tolerate-known-bugs = true"), 0);
         assert_eq!(effects("tolerate-known-bugs = true\ntolerate-losses = ['rabbitmq-17710']"), 1);
         assert_eq!(effects("tolerate-known-bugs = true\ntolerate-losses = ['ra-637']"), 0);
-    }
-
-    #[test]
-    fn a_boot_is_excused_only_with_the_evidence_of_an_accepted_bug() {
-        let is_excused = |texts: &[&str], seconds, expect: &str| {
-            let text = format!("version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n{expect}");
-            let scenario = Scenario::parse_for_application("s.toml", &text).expect("the scenario is valid");
-            let mut logs = logs(texts, Vec::new());
-            logs.values_mut().flat_map(|log| &mut log.lines).for_each(|line| line.level = "INFO");
-            let mut booting = vec![(NodeId(1), Duration::from_secs(seconds))];
-            add_stalled_boots(&mut RawRun::default(), &logs, &mut booting, &scenario);
-            booting.is_empty()
-        };
-        let accept = "expect.accept = ['rabbitmq-stalled-boot']";
-        let banner = "Starting RabbitMQ 4.2.5";
-        assert!(is_excused(&[banner], 489, accept));
-        assert!(!is_excused(&[banner], 489, ""));
-        assert!(!is_excused(&[banner], 60, accept));
-        assert!(!is_excused(&["ra: starting system coordination"], 489, accept));
-
-        let step = "Running boot step database defined by app rabbit";
-        let accept_deadlock = "expect.accept = ['rabbitmq-flags-deadlock']";
-        assert!(!is_excused(&[banner, step], 489, accept));
-        assert!(!is_excused(&[banner, step], 489, accept_deadlock));
-        assert!(is_excused(&[banner, step, FLAGS_DEADLOCK_TAG], 489, accept_deadlock));
-        assert!(!is_excused(&[banner, step, FLAGS_DEADLOCK_TAG], 489, accept));
     }
 
     fn verdict(texts: &[&str]) -> InvariantVerdict {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use ferret_events::releases::Behavior;
 use ferret_rabbitmq::{
     features, installation,
     plugins::Catalog,
@@ -99,7 +100,7 @@ impl Installation {
 
     fn if_supported(self) -> Result<Self, InstallationError> {
         match self.image {
-            _ if features::is_at_least(&self.version, &[3, 13]) => Ok(self),
+            _ if self.release().has(Behavior::RunsSupervised) => Ok(self),
             Some(_) => Err(InstallationError::OldImage(self.version)),
             None => Err(InstallationError::TooOld(self.version)),
         }

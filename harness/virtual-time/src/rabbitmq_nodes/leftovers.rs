@@ -1,7 +1,8 @@
 //! `cluster-state`: judges the cluster as the timeline has left it, before Ferret has repaired anything.
 //!
 //! A cluster that an operator has left unable to serve fails the run. Anything else that is left over is a warning.
-//! After faults alone, `liveness` decides, because it knows their excuses. The state then only names the cause.
+//! After faults alone, `liveness` decides, because it knows their excuses. The state then only names the cause. A node
+//! that does not boot fails the run in both cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +52,10 @@ pub(super) fn judge(raw: &RawRun, scenario: &Scenario, deleted: &BTreeSet<String
         if repairs.is_empty() { String::new() } else { format!(". For its drain, Ferret then {}", repairs.join(", ")) };
     let result = InvariantResult::holding(CLUSTER_STATE, PROMISE, end.nodes.len() as u64, "nodes");
 
-    if is_work_of_operator(raw, scenario)
+    // An accepted bug that has destroyed a replica's data can keep its node from booting.
+    let has_failed_boot = end.nodes.iter().any(|node| node.boot_failure.is_some()) && raw.destroyed.is_empty();
+    if (has_failed_boot || is_work_of_operator(raw, scenario))
+        && !allows_outage(scenario)
         && let Some(outage) = judge.found.iter().find(|leftover| leftover.is_outage)
     {
         // The other leftovers are usually its causes.
@@ -79,10 +83,12 @@ fn is_work_of_operator(raw: &RawRun, scenario: &Scenario) -> bool {
 
     // A step that may be missed can be the one that returns a node to service.
     let has_skipped_step = raw.faults.iter().any(|fault| fault.may_miss && fault.began_ns.is_none());
+    has_operator && scenario.swarm.is_none() && !has_skipped_step
+}
+
+fn allows_outage(scenario: &Scenario) -> bool {
     let expect = &scenario.expect;
-    let allows_outage =
-        expect.violated.contains(&Invariant::Liveness) || expect.tolerated.contains(&Invariant::Liveness);
-    has_operator && scenario.swarm.is_none() && !has_skipped_step && !allows_outage
+    expect.violated.contains(&Invariant::Liveness) || expect.tolerated.contains(&Invariant::Liveness)
 }
 
 const NODES_SERVE: &str = "every node serves at the end";

@@ -2,11 +2,11 @@
 //!
 //! - `vm` starts an Erlang VM under a separate supervisor, and `agent` controls it.
 //! - `node` connects a VM to its machine's network, disk and clock.
-//! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster.
+//! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster and gives it the `import`.
 //! - `command` runs the `lines` of an operator. `reports`, `rules` and `effects` follow what they do.
 //! - `state` reads the cluster before and after the timeline, and `leftovers` judges the result.
 //! - `remaining_work` asks the nodes whether the settle phase can end.
-//! - `findings` reads the nodes' logs, and `survey` asks a node about the user's definitions.
+//! - `findings` and `hung_boots` read the nodes' logs, and `survey` asks a node about the user's definitions.
 //! - `programs` performs the commands of the programs on which two releases are compared.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
 
@@ -18,7 +18,9 @@ mod effects;
 mod error;
 mod files;
 mod findings;
+mod hung_boots;
 mod image;
+mod import;
 mod installation;
 mod leftovers;
 mod lines;
@@ -31,6 +33,8 @@ mod remaining_work;
 mod reports;
 mod rules;
 pub mod search;
+#[cfg(test)]
+mod settings_tests;
 mod state;
 mod survey;
 pub mod unsynced;
@@ -47,7 +51,8 @@ use ferret_supervisor::Snapshots;
 pub(crate) use self::{
     boot::BOOT_SEED,
     cluster::{Cluster, Remains},
-    findings::{add_stalled_boots, add_state_findings, forgotten_replica_note},
+    findings::{add_state_findings, forgotten_replica_note},
+    hung_boots::add_boot_findings,
     installation::InstallationError,
 };
 pub use self::{

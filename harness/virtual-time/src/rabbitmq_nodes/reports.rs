@@ -8,6 +8,7 @@ use std::{
 use ferret_rabbitmq::leaders::{Row, node_id};
 use ferret_record::ModuleCoverage;
 use ferret_run::{NodeStatus, Service};
+use ferret_scenario::rabbitmq::RunningQueue;
 use serde::Deserialize;
 use warren_platform::NodeId;
 
@@ -21,6 +22,7 @@ pub(super) enum Report {
     Definitions(Vec<QueueDefinition>),
     Effect(CommandEffect),
     State(NodeAnswer),
+    Settings(Vec<RunningQueue>),
     /// The modules in which the node has called further functions.
     Coverage(BTreeMap<String, ReportedModule>),
     #[serde(untagged)]

@@ -1,21 +1,21 @@
-//! Follows the limits that policies and upgrades give the queues during a run, for the checkers.
+//! Follows the limits that policies and upgrades give the queues during a run, for the checkers. Compares Ferret's
+//! settings of each queue with those that its node reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_engine::queue_id;
-use ferret_events::{History, Nanos, QueueRules, conditions::RuleChange};
-use ferret_scenario::rabbitmq::{DEFAULT_DELIVERY_LIMIT, ExportedQueue};
+use ferret_events::{
+    History, Nanos, QueueRules,
+    conditions::RuleChange,
+    releases::{Behavior, DEFAULT_DELIVERY_LIMIT, Version as Release},
+};
+use ferret_scenario::{
+    QueueKind, Scenario,
+    rabbitmq::{ExportedQueue, QueueSettings, RunningQueue},
+};
 use serde::Deserialize;
-use serde_json::Value;
 use warren_platform::NodeId;
-
-use crate::rabbitmq_nodes::upgrade::Series;
-
-/// The first series in which a quorum queue has a delivery limit by default.
-const DEFAULT_LIMIT_SINCE: Series = (4, 0);
-/// No run reaches a higher limit.
-const LIMIT_MAX: u64 = 1 << 40;
-const DEAD_LETTER_KEYS: [&str; 3] = ["x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy"];
+use warren_protocol::ROOT;
 
 #[derive(Deserialize)]
 pub(super) struct QueueDefinition {
@@ -35,6 +35,14 @@ pub struct ReportedRules {
     listed: BTreeMap<NodeId, BTreeSet<String>>,
     /// The queues that a node has stopped listing after a command.
     pub deleted: BTreeSet<String>,
+    readings: Vec<Reading>,
+}
+
+struct Reading {
+    queue: RunningQueue,
+    at: Nanos,
+    /// No command can have changed the queue yet.
+    is_initial: bool,
 }
 
 struct Version {
@@ -68,10 +76,50 @@ impl ReportedRules {
         *listed = queues;
     }
 
+    pub(super) fn read_settings(&mut self, queue: RunningQueue, at: Nanos, is_initial: bool) {
+        self.readings.push(Reading { queue, at, is_initial });
+    }
+
+    /// Returns each reading of a queue's settings, with its time in the simulation.
+    pub fn running_queues(&self) -> Vec<(Nanos, RunningQueue)> {
+        self.readings.iter().map(|reading| (reading.at, reading.queue.clone())).collect()
+    }
+
+    /// Compares the settings of the built-in clients' queues with the nodes' answers, and returns each difference.
+    ///
+    /// The checkers get the node's limits, and decide nothing about a missing message of such a queue.
+    pub fn correct(&self, history: &mut History, scenario: &Scenario, release: Release) -> Vec<String> {
+        let indexes: BTreeMap<&str, usize> =
+            scenario.queues.iter().enumerate().map(|(index, queue)| (queue.name.as_str(), index)).collect();
+
+        let mut differences = BTreeMap::new();
+        for Reading { queue: running, is_initial, .. } in &self.readings {
+            let Some(&index) = indexes.get(running.name.as_str()) else { continue };
+            // `add_to` allows for the settings of both releases.
+            if running.vhost != ROOT || running.may_lack_defaults {
+                continue;
+            }
+
+            let assumed = if *is_initial {
+                scenario.settings_of(&scenario.queues[index], release.into())
+            } else {
+                running.definition.settings(running.kind(), release.into())
+            };
+            let Some(difference) = running.difference(&assumed) else { continue };
+            if *is_initial && let Some(rules) = history.rules.get_mut(index) {
+                *rules = running.correct(&assumed).limits_in(rules);
+            }
+            differences.entry(queue_id(index)).or_insert(difference);
+        }
+
+        history.conditions.doubted_queues.extend(differences.clone());
+        differences.into_values().collect()
+    }
+
     /// Adds the changes to a history whose load began at `zero`, and whose nodes went from `initial` to `last`.
     ///
     /// Returns the queues whose dead-letter settings have changed. The checkers allow their dead letters in any queue.
-    pub fn add_to(&self, history: &mut History, zero: Nanos, initial: Series, last: Series) -> BTreeSet<String> {
+    pub fn add_to(&self, history: &mut History, zero: Nanos, initial: Release, last: Release) -> BTreeSet<String> {
         let mut rerouted = BTreeSet::new();
         let mut changes = Vec::new();
         for (index, name) in history.queues.iter().enumerate() {
@@ -79,7 +127,10 @@ impl ReportedRules {
             history.conditions.deleted_queues.extend(self.deleted.contains(name).then_some(queue));
             let is_quorum = history.conditions.queues.get(index).is_some_and(|traits| traits.is_quorum);
             let declared = history.rules.get(index).cloned().unwrap_or_default();
-            let default_limit = |series| (is_quorum && series >= DEFAULT_LIMIT_SINCE).then_some(DEFAULT_DELIVERY_LIMIT);
+            let kind = if is_quorum { QueueKind::Quorum } else { QueueKind::Classic };
+            let default_limit = |release: Release| {
+                (is_quorum && release.has(Behavior::DefaultDeliveryLimit)).then_some(DEFAULT_DELIVERY_LIMIT)
+            };
 
             // The moment at which an upgraded queue gets the default limit is not known.
             let mut add = |rules: QueueRules, earliest, seen| {
@@ -94,17 +145,21 @@ impl ReportedRules {
             let Some((first, later)) = self.versions.get(name).and_then(|versions| versions.split_first()) else {
                 continue;
             };
-            let original = Value::from(first.definition.effective(is_quorum));
+            let original = first.definition.settings(kind, initial.into());
             for Version { definition, earliest, seen } in later {
-                let arguments = Value::from(definition.effective(is_quorum));
-                if DEAD_LETTER_KEYS.iter().any(|key| arguments[key] != original[key]) {
+                let settings = definition.settings(kind, initial.into());
+                if letter_settings(&settings) != letter_settings(&original) {
                     rerouted.insert(name.clone());
                 }
-                add(
-                    with_limits(&declared, &arguments, default_limit(initial)),
-                    earliest.since(zero),
-                    Some(seen.since(zero)),
-                );
+                history.conditions.doubted_queues.extend(settings.doubt(name).map(|doubt| (queue, doubt)));
+                if settings.retry_delay_ms > 0 {
+                    let longest = history.conditions.retry_delays_ms.entry(queue).or_default();
+                    *longest = settings.retry_delay_ms.max(*longest);
+                }
+
+                let rules = settings.limits_in(&declared);
+                let rules = QueueRules { letter_exchange: settings.letter_exchange, ..rules };
+                add(rules, earliest.since(zero), Some(seen.since(zero)));
             }
         }
 
@@ -115,23 +170,8 @@ impl ReportedRules {
     }
 }
 
-fn with_limits(declared: &QueueRules, arguments: &Value, default_limit: Option<u32>) -> QueueRules {
-    let limit = |key: &str| arguments[key].as_u64().filter(|limit| *limit <= LIMIT_MAX);
-    let overflow = arguments["x-overflow"].as_str().unwrap_or_default();
-    let delivery_limit = match &arguments["x-delivery-limit"] {
-        Value::Null => default_limit,
-        limit => limit.as_u64().and_then(|limit| limit.try_into().ok()),
-    };
-    QueueRules {
-        ttl_ms: limit("x-message-ttl"),
-        length_max: limit("x-max-length"),
-        bytes_max: limit("x-max-length-bytes"),
-        refuses: overflow.starts_with("reject-publish"),
-        forwards_refused: overflow == "reject-publish-dlx",
-        delivery_limit,
-        letter_exchange: arguments["x-dead-letter-exchange"].as_str().map(str::to_owned),
-        ..declared.clone()
-    }
+fn letter_settings(settings: &QueueSettings) -> (&Option<String>, &Option<String>, bool) {
+    (&settings.letter_exchange, &settings.dead_letter_key, settings.dead_letters_at_least_once)
 }
 
 fn allow_any_route(history: &mut History, queue: &str) {
@@ -159,9 +199,11 @@ fn allow_any_route(history: &mut History, queue: &str) {
 #[cfg(test)]
 mod tests {
     use ferret_events::conditions::QueueTraits;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    const CURRENT: Release = Release(4, 2, 5);
 
     fn history() -> History {
         let mut history = History { queues: vec!["q".to_owned()], ..History::default() };
@@ -184,7 +226,7 @@ mod tests {
         report(&mut rules, 2, json!({ "max-length": 5 }), Some(70));
 
         let mut history = history();
-        assert!(rules.add_to(&mut history, Nanos(10), (4, 2), (4, 2)).is_empty());
+        assert!(rules.add_to(&mut history, Nanos(10), CURRENT, CURRENT).is_empty());
         let rules = QueueRules { length_max: Some(5), delivery_limit: Some(20), ..QueueRules::default() };
         let change = RuleChange { queue: queue_id(0), earliest: Nanos(60), seen: Some(Nanos(80)), rules };
         assert_eq!(history.conditions.rule_changes, [change]);
@@ -192,11 +234,29 @@ mod tests {
 
     #[test]
     fn only_an_upgrade_to_version_4_may_add_the_default_limit() {
-        for (initial, limits) in [((3, 13), vec![Some(20)]), ((4, 1), vec![])] {
+        for (initial, limits) in [(Release(3, 13, 7), vec![Some(20)]), (Release(4, 1, 3), vec![])] {
             let mut history = history();
-            ReportedRules::default().add_to(&mut history, Nanos(0), initial, (4, 2));
+            ReportedRules::default().add_to(&mut history, Nanos(0), initial, CURRENT);
             assert_eq!(Vec::from_iter(history.all_rules().map(|rules| rules.delivery_limit)), limits);
         }
+    }
+
+    #[test]
+    fn a_queue_that_runs_with_other_settings_is_doubted_and_gets_those() {
+        let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
+                    queues = [{ name = 'q', type = 'classic', ttl = '3s' }]";
+        let scenario = Scenario::parse_for_application("s.toml", text).expect("it is valid");
+        let corrected = |ttl_ms| {
+            let queue = RunningQueue { vhost: "/".into(), name: "q".into(), ttl_ms, ..RunningQueue::default() };
+            let mut rules = ReportedRules::default();
+            rules.read_settings(queue, Nanos(0), true);
+
+            let mut history = ferret_engine::empty_history(&scenario);
+            rules.correct(&mut history, &scenario, CURRENT);
+            (history.conditions.doubted_queues.len(), history.rules[0].ttl_ms)
+        };
+        assert_eq!(corrected(Some(3000)), (0, Some(3000)));
+        assert_eq!(corrected(None), (1, None));
     }
 
     #[test]
@@ -206,7 +266,7 @@ mod tests {
         report(&mut rules, 1, json!({ "dead-letter-exchange": "x" }), Some(70));
 
         let mut history = history();
-        assert_eq!(rules.add_to(&mut history, Nanos(0), (4, 2), (4, 2)), ["q".to_owned()].into());
+        assert_eq!(rules.add_to(&mut history, Nanos(0), CURRENT, CURRENT), ["q".to_owned()].into());
         assert!(history.conditions.has_unknown_letter_routes);
         assert_eq!(history.rules[0].letter_exchange, None);
         assert_eq!(history.conditions.rule_changes[0].rules.letter_exchange.as_deref(), Some("x"));

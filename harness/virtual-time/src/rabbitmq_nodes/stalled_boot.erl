@@ -7,7 +7,7 @@ print() ->
               || Process <- processes(), {_, [{gen, do_call, _, _} | Stack]} <- [process_info(Process, current_stacktrace)]],
     [io:format(user, "Ferret: a process waits in ~0p~n", [Stack]) || Stack <- Stacks],
 
-    %% `findings.rs` looks for this tag.
+    %% `hung_boots.rs` looks for this tag.
     has_flags_deadlock() andalso io:format(user, "ferret:flags-deadlock~n", []),
     ok.
 

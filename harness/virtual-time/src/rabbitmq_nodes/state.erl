@@ -64,7 +64,7 @@ definition(Queue) ->
     Policy = case rabbit_policy:effective_definition(Queue) of undefined -> []; Keys -> Keys end,
     Arguments = [{Key, Value} || {Key, Type, Value} <- amqqueue:get_arguments(Queue), Type =/= table, Type =/= array],
     #{name => Name, vhost => VirtualHost,
-      definition => #{arguments => maps:from_list(Arguments), policy => maps:from_list(Policy)}}.
+      definition => #{arguments => maps:from_list(Arguments), policy => rabbit_data_coercion:to_map(Policy)}}.
 
 queue(Queue) ->
     IsPermanent = amqqueue:is_durable(Queue) andalso amqqueue:get_exclusive_owner(Queue) =:= none,
@@ -118,7 +118,7 @@ disable_flags(Names) ->
     Entries = case Version >= "4.1" of
         true -> [[$-, Name] || {Name, _} <- Disabled];
         %% Earlier versions only take the list of all flags to enable.
-        false -> [Name || {Name, _} <- Enabled] ++ [Name || {Name, #{stability := required}} <- core_flags()]
+        false -> [Name || {Name, _} <- Enabled] ++ [Name || {Name, #{stability := required}} <- flags()]
     end,
     Entries =/= [] andalso os:putenv("RABBITMQ_FEATURE_FLAGS", unicode:characters_to_list(lists:join($,, Entries))).
 
@@ -133,8 +133,22 @@ enabled_flags(Names) ->
       optional => [Name || {Name, _} <- optional_flags()]}.
 
 optional_flags() ->
-    [Flag || {_, Properties} = Flag <- core_flags(), maps:get(stability, Properties, stable) =:= stable].
+    [Flag || {_, Properties} = Flag <- flags(), maps:get(stability, Properties, stable) =:= stable].
 
-core_flags() ->
-    Attributes = rabbit_core_ff:module_info(attributes),
-    lists:sort([{atom_to_binary(Name), Properties} || {rabbit_feature_flag, [{Name, Properties}]} <- Attributes]).
+%% The flags of the broker and of its enabled plugins. Any module can declare one.
+flags() ->
+    case persistent_term:get(ferret_flags, undefined) of
+        undefined ->
+            Flags = lists:usort(lists:flatmap(fun flags_in/1, module_files())),
+            persistent_term:put(ferret_flags, Flags),
+            Flags;
+        Flags ->
+            Flags
+    end.
+
+module_files() ->
+    filelib:wildcard(filename:join([os:getenv("RABBITMQ_PLUGINS_DIR"), "rabbit{,mq_*}-*", "ebin", "*.beam"])).
+
+flags_in(File) ->
+    {ok, {_, [{attributes, Attributes}]}} = beam_lib:chunks(File, [attributes]),
+    [{atom_to_binary(Name), Properties} || {rabbit_feature_flag, Flags} <- Attributes, {Name, Properties} <- Flags].

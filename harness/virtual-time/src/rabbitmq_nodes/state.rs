@@ -2,9 +2,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use ferret_events::releases::Version;
 use ferret_rabbitmq::leaders::node_id;
 use ferret_record::{ClusterState, MetadataStore, NodeService, ReportedNode, ReportedQueue, ReportedQueueType};
-use ferret_scenario::rabbitmq::ExportedQueue;
+use ferret_scenario::{QueueKind, rabbitmq::ExportedQueue};
 use ferret_sim::LogLine;
 use serde::Deserialize;
 use serde_json::Value;
@@ -75,8 +76,9 @@ impl StateReading {
 
         let mut queues: BTreeMap<(&str, &str), ReportedQueue> = BTreeMap::new();
         for (node, listing) in listings {
+            let release = Version::parse(&self.nodes[node].version);
             for answer in listing {
-                let queue = queues.entry((&answer.vhost, &answer.name)).or_insert_with(|| describe(answer));
+                let queue = queues.entry((&answer.vhost, &answer.name)).or_insert_with(|| describe(answer, release));
                 let name = node.to_string();
                 if answer.runs_here && short_names(&answer.replicas).contains(&name) && queue.replicas.contains(&name) {
                     queue.running.push(name);
@@ -88,8 +90,9 @@ impl StateReading {
     }
 }
 
-fn describe(answer: &QueueAnswer) -> ReportedQueue {
-    let mut effective = answer.definition.effective(answer.kind == ReportedQueueType::Quorum);
+fn describe(answer: &QueueAnswer, release: Version) -> ReportedQueue {
+    let kind = QueueKind::from_name(answer.kind.name()).unwrap_or_default();
+    let mut effective = answer.definition.effective(kind, release.into());
     // The type and the replicas have these.
     effective.remove("x-queue-type");
     effective.remove("x-quorum-initial-group-size");

@@ -10,7 +10,7 @@ answer(Json) ->
     #{queue_arguments := OfClassic} = rabbit_classic_queue:capabilities(),
     #{queue_arguments := OfQuorum, unsupported_policies := NotForQuorum} = rabbit_quorum_queue:capabilities(),
     rabbit_json:encode(#{
-        has_mirroring => erlang:function_exported(amqqueue, get_slave_pids, 1),
+        version => list_to_binary(element(2, application:get_key(rabbit, vsn))),
         default_replicas => replicas(Quorum),
         arguments_not_for_quorum => OfClassic -- OfQuorum,
         keys_not_for_quorum => NotForQuorum,

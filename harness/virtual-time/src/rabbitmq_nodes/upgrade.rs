@@ -2,13 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use ferret_events::releases::{Behavior, Series, UPGRADE_STOP, Version};
 use ferret_rabbitmq::installation;
 use ferret_scenario::{Action, Scenario};
 
 use super::{Installation, InstallationError};
-
-/// The major and the minor version.
-pub(super) type Series = (u32, u32);
 
 /// Why a cluster cannot be upgraded as the scenario says.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,8 +39,13 @@ impl Installation {
         Self::in_image(name, folder)
     }
 
-    pub fn series(&self) -> Series {
-        series(&self.version)
+    pub fn release(&self) -> Version {
+        Version::parse(&self.version)
+    }
+
+    /// Returns the scenario as the nodes of this installation run it. See [`Scenario::on_releases`].
+    pub fn adapt(&self, scenario: &Scenario) -> Scenario {
+        scenario.on_releases(self.initial().release(), self.release())
     }
 }
 
@@ -60,22 +63,15 @@ fn start_script(path: &Path) -> Option<PathBuf> {
     installation::in_home(path)
 }
 
-fn series(version: &str) -> Series {
-    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
-}
-
 /// Checks the path against RabbitMQ's table of upgrades. The nodes themselves refuse a path that is newer than that.
 pub(super) fn check_path(from: &str, to: &str) -> Result<(), UpgradeError> {
-    /// Every cluster from before this series must pass through it.
-    const REQUIRED: Series = (4, 2);
-
-    let numbers = |version: &str| Vec::from_iter(version.split('.').map_while(|number| number.parse::<u32>().ok()));
-    if numbers(to) < numbers(from) {
+    let older = Version::parse(from);
+    let newer = Version::parse(to);
+    if newer < older {
         return Err(UpgradeError::Downgrade { from: from.to_owned(), to: to.to_owned() });
     }
-    if series(from) < REQUIRED && REQUIRED < series(to) {
-        return Err(UpgradeError::SkippedSeries { from: from.to_owned(), to: to.to_owned(), next: REQUIRED });
+    if older.series() < UPGRADE_STOP && newer.has(Behavior::NeedsUpgradeStop) {
+        return Err(UpgradeError::SkippedSeries { from: from.to_owned(), to: to.to_owned(), next: UPGRADE_STOP });
     }
     Ok(())
 }

@@ -80,6 +80,8 @@ pub(super) enum VmError {
     Start(#[from] io::Error),
     #[error("Erlang did not start. Its output: {}", output.trim())]
     NoAgent { output: String },
+    #[error("this Erlang cannot load Ferret's modules: {0}")]
+    Modules(#[from] agent::AgentError),
 }
 
 /// Gives the VM's host name the address of its node, and bridges every port of the other nodes. The replica of a
@@ -135,7 +137,8 @@ impl Stepper<'_> {
     fn load(&mut self, agent: ConnectionId, request: &Request<'_>) -> Result<(), VmError> {
         // The list is far smaller than the connection's buffer.
         self.session.write(agent, &request.encode(0))?;
-        self.run_until(|session, event| reply_in(&event, session, agent).map(drop))
+        self.run_until(|session, event| reply_in(&event, session, agent))??;
+        Ok(())
     }
 
     fn start_probe(&mut self, agent: ConnectionId) -> Result<(Option<ConnectionId>, Visibility), VmError> {

@@ -1,8 +1,13 @@
 //! Finds the declarations and settings that one broker accepts and another refuses or ignores.
 
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
 
+use ferret_events::releases::DEFAULT_CHANNEL_MAX;
 use ferret_events::{ChannelId, ClientId, QueueId};
+use ferret_scenario::QueueKind;
 use ferret_scenario::rabbitmq::removed_argument;
 
 use super::{Case, Run};
@@ -30,7 +35,7 @@ impl Declaration<'_> {
     }
 
     /// Returns the type that RabbitMQ gives to a new queue with this declaration.
-    pub(super) fn kind(&self, run: &Run<'_>) -> String {
+    pub(super) fn kind(&self, run: &Run<'_>) -> QueueKind {
         run.ledger.evidence.topology.declared_kind(self.queue, self.spec)
     }
 }
@@ -99,6 +104,36 @@ pub(super) fn small_frames(run: &Run<'_>) -> Vec<Case> {
     cases.collect()
 }
 
+/// Finds the channels that were opened while their connection had as many as RabbitMQ 4.4 allows.
+pub(super) fn many_channels(run: &Run<'_>) -> Vec<Case> {
+    let mut ends_by_client: BTreeMap<_, BinaryHeap<Reverse<Time>>> = BTreeMap::new();
+    let mut cases = Vec::new();
+    for (id, channel) in (0..).map(ChannelId).zip(&run.ledger.evidence.recording.channels) {
+        let ends = ends_by_client.entry(channel.client).or_default();
+        while ends.peek().is_some_and(|Reverse(end)| *end <= channel.opened) {
+            ends.pop();
+        }
+
+        ends.push(Reverse(channel.end.as_ref().map_or(Time::MAX, |(at, _)| *at)));
+        if ends.len() == usize::from(DEFAULT_CHANNEL_MAX) + 1 {
+            let text = format!("had more than {DEFAULT_CHANNEL_MAX} channels on one connection");
+            cases.push(Case { at: channel.opened, channel: id, publish: None, text });
+        }
+    }
+    cases
+}
+
+pub(super) fn ignored_policies(run: &Run<'_>) -> Vec<Case> {
+    let topology = &run.ledger.evidence.topology;
+    let case = |it: &Declaration<'_>| Some(it.case(run, &topology.ignored_policy(it.queue, it.spec)?));
+    run.declarations.iter().filter_map(case).collect()
+}
+
+pub(super) fn delayed_retries(run: &Run<'_>) -> Vec<Case> {
+    let delaying = run.declarations.iter().filter(|it| it.spec.arguments.contains_key("x-delayed-retry-type"));
+    delaying.map(|it| it.case(run, "with `x-delayed-retry-type`")).collect()
+}
+
 /// Compares only declarations with each other, because Warren exports a durable classic queue as a quorum queue.
 pub(super) fn changed_types(run: &Run<'_>) -> Vec<Case> {
     let mut latest = BTreeMap::new();
@@ -108,7 +143,10 @@ pub(super) fn changed_types(run: &Run<'_>) -> Vec<Case> {
         let old_kind = previous.kind(run);
         let new_kind = declaration.kind(run);
         if old_kind != new_kind && !may_be_deleted(run, declaration.queue, previous.at, declaration.at) {
-            cases.push(declaration.case(run, &format!("as a {new_kind} queue, although it was a {old_kind} queue")));
+            cases.push(
+                declaration
+                    .case(run, &format!("as a {} queue, although it was a {} queue", new_kind.name(), old_kind.name())),
+            );
         }
     }
     cases
@@ -116,7 +154,7 @@ pub(super) fn changed_types(run: &Run<'_>) -> Vec<Case> {
 
 pub(super) fn quorum_priorities(run: &Run<'_>) -> Vec<Case> {
     let with_priorities = run.declarations.iter().filter(|it| it.spec.arguments.contains_key("x-max-priority"));
-    let refused = with_priorities.filter(|it| it.kind(run) == "quorum");
+    let refused = with_priorities.filter(|it| it.kind(run) == QueueKind::Quorum);
     refused.map(|it| it.case(run, "as a quorum queue with `x-max-priority`")).collect()
 }
 

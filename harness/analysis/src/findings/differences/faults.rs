@@ -136,7 +136,7 @@ pub(super) fn replicated_classic_queues(run: &Run<'_>) -> Vec<Case> {
         let home = node_of(run, declaration.channel).filter(|home| Some(*home) != node_of(run, channel))?;
         let fault = run.faults.iter().find(|it| it.node == home && it.takes_node_out() && it.overlaps(from, to))?;
         let is_replicated = declaration.spec.durable && !declaration.spec.exclusive;
-        (is_replicated && declaration.kind(run) == "classic").then(|| {
+        (is_replicated && declaration.kind(run).is_classic()).then(|| {
             let name = recording.queue(queue);
             let text = format!("used the classic queue {name} while {fault}. The queue was declared through {home}");
             Case { at: from.max(fault.window.earliest), channel, publish: None, text }

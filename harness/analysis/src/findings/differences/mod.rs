@@ -16,7 +16,7 @@ use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
 use crate::ledger::{Ledger, recording::Time};
 
-const DIFFERENCES: [Difference; 14] = [
+const DIFFERENCES: [Difference; 18] = [
     Difference {
         finding: DEPRECATED,
         topic: "transient non-exclusive queues",
@@ -68,6 +68,30 @@ const DIFFERENCES: [Difference; 14] = [
         find: declarations::small_frames,
         advice: "Warren accepts that. Since version 4.1, RabbitMQ refuses the connection. Set `frame_max` to at least \
                  8192, or upgrade the client library",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "the number of channels",
+        find: declarations::many_channels,
+        advice: "Warren accepts that. Since version 4.4, RabbitMQ's default `channel_max` is 256",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "policies with unsupported keys",
+        find: declarations::ignored_policies,
+        advice: "Warren applies the other keys. RabbitMQ ignores the whole policy for this type of queue",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "delayed retries",
+        find: declarations::delayed_retries,
+        advice: "Warren delivers a returned message at once. Since version 4.3, a quorum queue holds it back",
+    },
+    Difference {
+        finding: OF_WARREN,
+        topic: "delivery times",
+        find: redeliveries::delayed_messages,
+        advice: "Warren delivers it at once. Since version 4.4, a quorum queue holds it back until that time",
     },
     Difference {
         finding: OF_WARREN,
@@ -165,7 +189,7 @@ pub fn check(
         faults: faults::of_nodes(ledger.evidence, faults),
         ended,
     };
-    let applies = |finding: &Finding| ledger.evidence.recording.is_on_warren || !finding.applies_only_to_warren;
+    let applies = |finding: &Finding| ledger.evidence.recording.is_on_warren() || !finding.applies_only_to_warren;
     let results = [DEPRECATED, OF_WARREN].into_iter().filter(applies).map(|finding| judge(finding, &run));
     results.filter(|it| it.is_violated() || severities.keys().any(|name| it.name == *name)).collect()
 }

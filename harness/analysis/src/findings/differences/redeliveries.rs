@@ -1,6 +1,6 @@
 //! Finds the traffic that depends on when a broker takes a message back, or gives up on it.
 
-use ferret_scenario::rabbitmq::DEFAULT_DELIVERY_LIMIT;
+use ferret_events::releases::DEFAULT_DELIVERY_LIMIT;
 
 use super::{Case, Run};
 use crate::{
@@ -31,7 +31,8 @@ pub(super) fn classic_timeouts(run: &Run<'_>) -> Vec<Case> {
         let channel = evidence.recording.channel(delivery.channel);
         let (at, end) = channel.end.as_ref()?;
         let has_timed_out = end.is_consumer_timeout() && !channel.is_ended_by_fault && delivery.until() >= *at;
-        if !has_timed_out || evidence.topology.rules(delivery.queue, delivery.at).kind != "classic" {
+        let rules = evidence.topology.rules(delivery.queue, delivery.at);
+        if !has_timed_out || !rules.known || !rules.kind.is_classic() {
             return None;
         }
 
@@ -53,6 +54,20 @@ pub(super) fn missed_dead_letters(run: &Run<'_>) -> Vec<Case> {
 
         let message = quoted(evidence.recording, account.index);
         let text = format!("published {message}, which was requeued more than {DEFAULT_DELIVERY_LIMIT} times");
+        Some(Case { at: account.publish.sent, channel: account.publish.channel, publish: Some(account.index), text })
+    };
+    run.ledger.entries().filter_map(case).collect()
+}
+
+/// Finds the messages that a quorum queue of RabbitMQ would have held back.
+pub(super) fn delayed_messages(run: &Run<'_>) -> Vec<Case> {
+    let evidence = run.ledger.evidence;
+    let case = |(account, entry): (&Account<'_>, &Entry)| {
+        if account.publish.delivery_time().is_none() || !evidence.rules_of(entry)?.is_quorum() {
+            return None;
+        }
+
+        let text = format!("published {} with `x-opt-delivery-time`", quoted(evidence.recording, account.index));
         Some(Case { at: account.publish.sent, channel: account.publish.channel, publish: Some(account.index), text })
     };
     run.ledger.entries().filter_map(case).collect()

@@ -170,7 +170,7 @@ impl<'a> Situations<'a> {
     fn is_over_default_limit(&self, entry: &Entry) -> bool {
         let recording = self.ledger.evidence.recording;
         let Some((queue, rules)) = entry.queue.zip(self.rules(entry)) else { return false };
-        recording.is_on_warren
+        recording.is_on_warren()
             && rules.exceeds_default_limit(entry.deliveries)
             && rules.dead_letter_exchange.is_none()
             && !self.conclusion.expected.allows("dropped", &recording.queue(queue).name)
@@ -189,7 +189,7 @@ impl<'a> Situations<'a> {
             Outcome::Queued | Outcome::Removed(_) => {
                 let has_exit = rules.dead_letter_exchange.is_some()
                     && rules.delivery_limit.is_some_and(|limit| entry.deliveries as u64 <= limit.saturating_add(1));
-                let returns_to_consumer = entry.queue == consumed.queue || rules.ttl.is_some();
+                let returns_to_consumer = entry.queue == consumed.queue || rules.ttl_ms.is_some();
                 let circulates = entry.is_dead_letter && returns_to_consumer;
                 let rounds = account.entries.iter().filter(|other| other.queue == consumed.queue).count();
                 let is_repeated =
@@ -270,7 +270,7 @@ impl<'a> Situations<'a> {
 
     /// Returns whether a fault of the cluster can have removed a message that RabbitMQ keeps only in one node's memory.
     fn was_transient(&self, account: &Account<'_>, entry: &Entry) -> bool {
-        let Some(rules) = self.rules(entry).filter(|rules| rules.known && rules.kind == "classic") else {
+        let Some(rules) = self.rules(entry).filter(|rules| rules.known && rules.kind.is_classic()) else {
             return false;
         };
         // A queue that is not durable ends with its node, so later messages to it are lost too.

@@ -6,17 +6,20 @@ mod streams;
 mod table;
 mod traffic;
 
+use std::collections::BTreeMap;
+
 pub(crate) use ferret_check::fates::Discard;
 use ferret_check::fates::{Bookkeeper, QueueIndexes, fate_of_publish};
 pub use ferret_check::fates::{Entry, Loss, Outcome};
-use ferret_events::{QueueId, operator::OperatorEffects};
+use ferret_events::{QueueId, operator::OperatorEffects, releases::Behavior};
 use ferret_record::Fate;
+use ferret_scenario::rabbitmq::RunningQueue;
 
 use self::{inferred::InferredRoutes, model::RecordingModel};
 use crate::ledger::{
     intervals::Disturbances,
     message::{Properties, milliseconds},
-    recording::{Answer, Delivery, Publish, Recording, Time},
+    recording::{Answer, Delivery, NEVER, Name, Publish, Recording, Settlement, Time},
     topology::{Exports, QueueRules, Route, Topology, Window},
 };
 
@@ -27,6 +30,8 @@ pub struct Evidence<'a> {
     pub disturbances: &'a Disturbances,
     /// The proxy does not see these.
     pub operator: OperatorEffects,
+    /// The queues that run with other settings than `topology` has, each with the difference.
+    pub differences: BTreeMap<QueueId, String>,
 }
 
 pub struct Ledger<'a> {
@@ -89,7 +94,39 @@ impl<'a> Evidence<'a> {
             topology: Topology::of(recording, exports, disturbances),
             disturbances,
             operator: OperatorEffects::default(),
+            differences: BTreeMap::new(),
         }
+    }
+
+    /// Compares the rules of a queue with the settings that its node has reported `at`.
+    pub fn compare_with_node(&mut self, running: &RunningQueue, at: Time) {
+        let Some(queue) = self.recording.find_queue(&Name::new(&running.vhost, &running.name)) else { return };
+        let rules = self.topology.rules(queue, at);
+        // The other queues are in doubt already.
+        if rules.known && !rules.policy_changed && rules.interim.is_empty() {
+            self.differences.extend(running.difference(rules).map(|difference| (queue, difference)));
+        }
+    }
+
+    /// Returns the time before which the queue does not deliver the message, if its header asks for one.
+    pub(crate) fn delivery_time(&self, publish: &Publish, queue: QueueId) -> Option<Time> {
+        if !self.recording.broker.has(Behavior::DeliveryTime) || !self.topology.rules(queue, publish.at).is_quorum() {
+            return None;
+        }
+        let wanted = publish.delivery_time()?.saturating_sub(self.recording.epoch);
+        Some(Time::try_from(wanted.as_nanos()).map_or(NEVER, |time| time.min(NEVER)))
+    }
+
+    /// Returns until when the queue can have held back the message: for its delivery time, or after its last requeue.
+    pub fn held_until(&self, account: &Account<'_>, queue: QueueId) -> Option<Time> {
+        let mut after_requeue = None;
+        let retry_delay = milliseconds(self.topology.rules(queue, account.publish.at).retry_delay_ms);
+        if retry_delay > 0 {
+            let settles = account.deliveries.iter().filter(|it| it.queue == queue).filter_map(|it| it.settled);
+            let requeued = settles.filter(|(_, how)| *how == Settlement::Requeued).map(|(at, _)| at).max();
+            after_requeue = requeued.map(|at| self.disturbances.latest(at) + retry_delay);
+        }
+        self.delivery_time(account.publish, queue).max(after_requeue)
     }
 
     /// Returns the rules that the entry's queue had when the message entered it.
@@ -102,7 +139,7 @@ impl<'a> Evidence<'a> {
         let rules = self.rules_of(entry)?;
         // Dead-lettering removes the `expiration` property.
         let own = account.expiration.filter(|_| !entry.is_dead_letter);
-        rules.dead_letter_exchange.as_ref().and(rules.ttl.into_iter().chain(own).min())
+        rules.dead_letter_exchange.as_ref().and(rules.ttl().into_iter().chain(own).min())
     }
 
     fn routed(&self, index: usize) -> Routed<'a> {

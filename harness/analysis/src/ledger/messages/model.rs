@@ -1,6 +1,9 @@
 //! Tells the account the rules and routes that the application has declared, and what the proxy cannot know.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_check::fates::{
     BrokerModel, Forwarding, LetterRoute, MissingCopy, OverflowMode, RemovalRules, RouteTarget, SizeLimit, TimeRange,
@@ -9,7 +12,7 @@ use ferret_events::{Nanos, QueueId};
 
 use super::{Evidence, Loss, Outcome, Routed, streams::Readers};
 use crate::ledger::{
-    recording::Drained,
+    recording::{Drained, NEVER},
     topology::{Certainty, QueueRules, Residence, Subscribers, Window, bound},
 };
 
@@ -31,17 +34,28 @@ pub(super) struct RecordingModel<'a> {
     /// The queues that delivered messages of other producers.
     shared: BTreeSet<QueueId>,
     stream_readers: Readers,
+    /// The queues that may have other rules than the topology knows, each with the reason.
+    doubts: BTreeMap<QueueId, String>,
 }
 
 impl<'a> RecordingModel<'a> {
     pub(super) fn new(evidence: &'a Evidence<'a>, routed: &'a [Routed<'a>]) -> Self {
         let unmarked = evidence.recording.deliveries.iter().filter(|delivery| delivery.publish.is_none());
         let shared = unmarked.map(|delivery| delivery.queue).collect::<BTreeSet<_>>();
-        Self { evidence, routed, shared, stream_readers: Readers::of(evidence.recording) }
+
+        // Warren ignores an argument that it does not know.
+        let mut doubts = evidence.differences.clone();
+        if !evidence.recording.is_on_warren() {
+            for (queue, name) in (0..).map(QueueId).zip(&evidence.recording.queues) {
+                let all_rules = evidence.topology.rules_within(queue, Window::new(0, NEVER));
+                doubts.extend(all_rules.iter().find_map(|rules| rules.doubt(&name.name)).map(|why| (queue, why)));
+            }
+        }
+        Self { evidence, routed, shared, stream_readers: Readers::of(evidence.recording), doubts }
     }
 
     fn is_quorum_of_rabbitmq(&self, rules: &QueueRules) -> bool {
-        rules.kind == "quorum" && !self.evidence.recording.is_on_warren
+        rules.is_quorum() && !self.evidence.recording.is_on_warren()
     }
 
     fn removal_rules(&self, rules: &QueueRules) -> RemovalRules {
@@ -50,7 +64,7 @@ impl<'a> RecordingModel<'a> {
             (true, false) => OverflowMode::RejectPublish,
             (true, true) => OverflowMode::RejectPublishDlx,
         };
-        let forwarding = if self.evidence.recording.is_on_warren {
+        let forwarding = if self.evidence.recording.is_on_warren() {
             Forwarding::OF_WARREN
         } else if rules.dead_letters_at_least_once {
             Forwarding::OF_QUORUM_QUEUE
@@ -58,7 +72,7 @@ impl<'a> RecordingModel<'a> {
             Forwarding::AtMostOnce
         };
         RemovalRules {
-            ttl: rules.ttl.map(Duration::from_nanos),
+            ttl: rules.ttl().map(Duration::from_nanos),
             limit: SizeLimit { messages: rules.length_max, bytes: rules.bytes_max },
             overflow,
             refuses_late: self.is_quorum_of_rabbitmq(rules),
@@ -66,7 +80,8 @@ impl<'a> RecordingModel<'a> {
             requeues_to_back: self.is_quorum_of_rabbitmq(rules) && rules.has_default_limit,
             replaces_key: rules.dead_letter_key.is_some(),
             forwarding,
-            is_replicated: rules.kind == "quorum",
+            is_replicated: rules.is_quorum(),
+            retry_delay: Duration::from_millis(rules.retry_delay_ms),
         }
     }
 
@@ -87,6 +102,9 @@ impl<'a> RecordingModel<'a> {
         }
         if route.delays && Window::from(copy.entered).latest > *drained {
             return Some("a delayed exchange still holds them. Let the application run until they are due".to_owned());
+        }
+        if copy.may_be_delayed && copy.due.0 > *drained {
+            return Some(format!("{name} may still hold them back. Let the application run until they are due"));
         }
 
         if copy.certainty != Certainty::Certain {
@@ -193,6 +211,14 @@ impl BrokerModel for RecordingModel<'_> {
 
     fn clock_error(&self, _range: TimeRange) -> Duration {
         CLOCK_TOLERANCE + Duration::from_nanos(self.evidence.disturbances.clock_error)
+    }
+
+    fn delivery_time(&self, message: usize, queue: QueueId) -> Option<Nanos> {
+        self.evidence.delivery_time(self.routed[message].publish, queue).map(Nanos)
+    }
+
+    fn unknown_rules(&self, queue: QueueId) -> Option<&str> {
+        self.doubts.get(&queue).map(String::as_str)
     }
 
     fn doubt(&self, copy: &MissingCopy) -> Option<Outcome> {

@@ -110,9 +110,9 @@ impl Topology<'_> {
                 return false;
             }
             // A queue that has expired stays deleted after the policy has ended.
-            let may_be_deleted = rules.expires.is_some() && rules.expires != steady.expires;
-            let may_expire = rules.ttl != steady.ttl
-                && rules.ttl.is_some_and(|ttl| entered + ttl <= residence.gone.min(in_force.latest));
+            let may_be_deleted = rules.expires_ms.is_some() && rules.expires_ms != steady.expires_ms;
+            let may_expire = rules.ttl_ms != steady.ttl_ms
+                && rules.ttl().is_some_and(|ttl| entered + ttl <= residence.gone.min(in_force.latest));
             let may_be_exhausted = rules.delivery_limit != steady.delivery_limit
                 && rules.delivery_limit.is_some_and(|limit| residence.deliveries >= limit);
             // The publisher gets a nack for a message that a full queue refuses.

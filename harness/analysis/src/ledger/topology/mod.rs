@@ -14,6 +14,7 @@ use std::{
 pub use ferret_check::fates::Subscribers;
 pub(crate) use ferret_check::fates::{Certainty, RemovalCause};
 use ferret_events::QueueId;
+use ferret_scenario::QueueKind;
 use serde_json::Value;
 
 use self::lifetimes::Lifetimes;
@@ -191,8 +192,13 @@ impl Topology<'_> {
     }
 
     /// Returns the type that `queue` gets if `spec` creates it.
-    pub(crate) fn declared_kind(&self, queue: QueueId, spec: &QueueSpec) -> String {
+    pub(crate) fn declared_kind(&self, queue: QueueId, spec: &QueueSpec) -> QueueKind {
         self.policies.queue(self.recording.queue(queue), spec).kind
+    }
+
+    /// See [`Policies::ignored_by_rabbitmq`].
+    pub(crate) fn ignored_policy(&self, queue: QueueId, spec: &QueueSpec) -> Option<String> {
+        self.policies.ignored_by_rabbitmq(self.recording.queue(queue), spec)
     }
 
     /// Returns the purges and deletions of `queue` in chronological order.

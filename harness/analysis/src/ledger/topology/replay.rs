@@ -11,6 +11,7 @@ use super::{
 };
 use crate::ledger::{
     intervals::Disturbances,
+    message::milliseconds,
     recording::{DIRECT_REPLY, EndCause, NEVER, Recording, Request, Time},
 };
 
@@ -44,6 +45,7 @@ impl<'a> Topology<'a> {
         let topology = Self {
             recording,
             policies: Policies::of(
+                recording.broker,
                 exports.before.iter().chain(&exports.after).map(|definitions| &definitions.export),
                 &recording.policy_changes,
             ),
@@ -216,7 +218,8 @@ impl<'a> Replay<'a> {
 
     fn expire(&mut self, queue: QueueId, now: Time) {
         if let Usage { consumers: 0, last_used: Some(used), .. } = self.usage[queue.0 as usize]
-            && let Some(due) = self.topology.rules(queue, now).expires.map(|expires| used + expires)
+            && let Some(due) =
+                self.topology.rules(queue, now).expires_ms.map(milliseconds).map(|expires| used + expires)
             && due <= now
         {
             self.delete(queue, Removal { window: Window::new(due, now), cause: RemovalCause::Unused, messages: None });

@@ -28,7 +28,7 @@ fn no_url_leads_to_a_real_server() {
     let expected = "{ A = 'amqp://guest:guest@rabbitmq/%2F', B = 'mysql://root:${MYSQL_PASSWORD}@mysql:3307/shop' }";
     converted.expect("processes/worker/env", expected);
     converted.expect("hosts", "{ 'cache.example.com' = ['redis'] }");
-    converted.expect("cluster", "{ nodes = 1, rabbitmq-defaults = true }");
+    converted.expect("cluster", "{ nodes = 1 }");
 }
 
 #[test]

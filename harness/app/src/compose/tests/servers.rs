@@ -9,23 +9,23 @@ fn services(services: &str, files: &[(&str, &str)]) -> Converted {
 #[test]
 fn a_broker_has_the_login_of_its_image() {
     for (service, cluster) in [
-        ("image: masstransit/rabbitmq", "{ nodes = 1, rabbitmq-defaults = true }"),
+        ("image: masstransit/rabbitmq", "{ nodes = 1 }"),
         (
             "image: 'rabbitmq@sha256:1', environment: [RABBITMQ_DEFAULT_USER=guest, RABBITMQ_DEFAULT_VHOST=/]",
-            "{ nodes = 1, rabbitmq-defaults = true }",
+            "{ nodes = 1 }",
         ),
         (
             "image: rabbitmq, environment: [RABBITMQ_DEFAULT_USER=$U]",
-            "{ nodes = 1, rabbitmq-defaults = true, user = '${U}', password = 'guest' }",
+            "{ nodes = 1, user = '${U}', password = 'guest' }",
         ),
         (
             "image: docker.io/bitnami/rabbitmq:4",
-            "{ nodes = 1, rabbitmq-defaults = true, plugins = ['rabbitmq_management'], user = 'user', \
+            "{ nodes = 1, plugins = ['rabbitmq_management'], user = 'user', \
              password = '${RABBITMQ_PASSWORD}' }",
         ),
         (
             "build: mq",
-            "{ nodes = 1, rabbitmq-defaults = true, user = 'a', password = '${RABBITMQ_PASSWORD}', vhost = 'v', \
+            "{ nodes = 1, user = 'a', password = '${RABBITMQ_PASSWORD}', vhost = 'v', \
              rabbitmq-conf-file = 'mq/rabbitmq.conf', definitions = 'mq/b.json' }",
         ),
     ] {
@@ -48,7 +48,7 @@ fn a_broker_has_the_login_of_its_image() {
 fn several_brokers_are_the_nodes() {
     let converted =
         services("a: { image: rabbitmq }, rabbitmq: { image: rabbitmq }, c: { image: kbudde/rabbitmq-exporter }", &[]);
-    converted.expect("cluster", "{ nodes = 2, rabbitmq-defaults = true }");
+    converted.expect("cluster", "{ nodes = 2 }");
     converted.expect("hosts", "{ a = ['n1'], rabbitmq = ['n2'], c = [] }");
 }
 

@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Victim, conditions::Reach};
+use ferret_events::{
+    ChannelId, CloseReason, EventKind, QueueId, Victim,
+    conditions::Reach,
+    fault_periods::{Downtime, FaultPeriods},
+};
 use warren_platform::{NodeId, Observation};
 
 use super::{
@@ -158,8 +162,9 @@ impl Disturbances {
         let mut disconnects: BTreeMap<NodeId, Vec<Span>> =
             ledger.history.nodes.iter().map(|node| (*node, Vec::new())).collect();
 
-        for fault in &ledger.faults {
-            let span = open_ended(ledger, fault.began, fault.ended);
+        let periods = FaultPeriods::of(ledger.history);
+        for fault in &periods.faults {
+            let span = Span { from: fault.from.0, to: fault.to.map_or(u64::MAX, |to| to.0) };
             outages.push(span);
 
             let hits_only_clients =
@@ -176,7 +181,10 @@ impl Disturbances {
             }
         }
 
-        for (node, span) in downtimes(ledger) {
+        for Downtime { node, from, to } in periods.downtimes {
+            // After the heal, the cluster must work without a node that stays down.
+            let to = to.or(ledger.healed.map(|healed| ledger.time(healed).max(from)));
+            let span = Span { from: from.0, to: to.map_or(u64::MAX, |to| to.0) };
             outages.push(span);
             node_faults.push(span.widened(0, AFTERMATH_NS));
             disconnects.entry(node).or_default().push(span.widened(0, AFTERMATH_NS));
@@ -309,24 +317,6 @@ fn indexed<K: Ord>(spans: BTreeMap<K, Vec<Span>>) -> BTreeMap<K, Spans> {
 
 fn open_ended(ledger: &Ledger<'_>, from: Position, to: Option<Position>) -> Span {
     Span { from: ledger.time(from).0, to: to.map_or(u64::MAX, |to| ledger.time(to).0) }
-}
-
-fn downtimes(ledger: &Ledger<'_>) -> Vec<(NodeId, Span)> {
-    let mut down = BTreeMap::new();
-    let mut spans = Vec::new();
-    for (at, event) in ledger.external_events() {
-        match event.kind {
-            EventKind::NodeDown { node, .. } => _ = down.entry(node).or_insert(at),
-            EventKind::NodeUp { node } => spans.extend(down.remove(&node).map(|since| (node, ledger.span(since, at)))),
-            _ => {}
-        }
-    }
-
-    // After the heal, the cluster must work without a node that stays down.
-    for (node, since) in down {
-        spans.push((node, open_ended(ledger, since, ledger.healed.map(|healed| healed.max(since)))));
-    }
-    spans
 }
 
 fn blocked_periods(ledger: &Ledger<'_>) -> Vec<Span> {

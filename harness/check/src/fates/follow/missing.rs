@@ -62,7 +62,23 @@ impl Tracer<'_> {
             }
             return;
         }
+
+        let entries_before = self.entries.len();
+        let letters_before = self.letters.len();
+        let stays_before = self.unmatched.len();
         self.infer(&search, &self.possible_discards(&search));
+
+        // Without a delivery that shows the copy's way, its outcome rests on the rules of its queue and of its source.
+        let broker = self.keeper.broker;
+        let mut queues = [Some(search.copy.queue), search.copy.source].into_iter().flatten();
+        if let Some(why) = queues.find_map(|queue| broker.unknown_rules(queue))
+            && self.unmatched.len() == stays_before
+            && self.entries[entries_before..].iter().any(|entry| depends_on_rules(&entry.outcome))
+        {
+            self.entries.truncate(entries_before);
+            self.letters.truncate(letters_before);
+            self.add_inferred(&search, Outcome::Unchecked(why.to_owned()));
+        }
     }
 
     /// Follows the copy if a later delivery names its queue in `x-death`.
@@ -146,6 +162,9 @@ impl Tracer<'_> {
         let may_be_with_client = !deliveries.is_empty() || log.as_ref().is_none_or(|log| log.is_present);
         if may_be_with_client {
             copy.due = self.keeper.ready_by(&copy, copy.due);
+        }
+        if copy.may_be_delayed {
+            copy.due = self.keeper.released_by(&copy, copy.due);
         }
 
         let mut search = Search { arrival, deliveries, copy, log, taker: None };
@@ -344,6 +363,10 @@ impl Tracer<'_> {
 
 const NEEDS_LOST_DELIVERIES: &str = "a TTL or limit explains that only if the queue sent deliveries that never arrived. \
                                      With a dead-letter queue, every drop is visible";
+
+fn depends_on_rules(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Lost(_) | Outcome::Discarded(_) | Outcome::DeadLettered(_))
+}
 
 /// Returns when a client first rejected the message without requeue.
 fn first_reject(deliveries: &[&SeenDelivery]) -> Option<Nanos> {

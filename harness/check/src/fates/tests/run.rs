@@ -18,6 +18,9 @@ pub(super) struct Run {
     pub(super) traffic: ObservedTraffic,
     /// The dead-letter routes, each as its source and its target.
     pub(super) routes: Vec<(QueueId, QueueId)>,
+    pub(super) doubted: Option<QueueId>,
+    /// The first message asks for this time.
+    pub(super) delivery_time: Option<Nanos>,
     rules: [RemovalRules; 3],
 }
 
@@ -25,7 +28,7 @@ impl Run {
     pub(super) fn new() -> Self {
         let queues = (0..3).map(|_| ObservedQueue { keeps_order: true, ..ObservedQueue::default() }).collect();
         let traffic = ObservedTraffic { queues, end: at(100), ..ObservedTraffic::default() };
-        Self { traffic, routes: Vec::new(), rules: [RemovalRules::default(); 3] }
+        Self { traffic, routes: Vec::new(), doubted: None, delivery_time: None, rules: [RemovalRules::default(); 3] }
     }
 
     pub(super) fn rules(&mut self, queue: QueueId) -> &mut RemovalRules {
@@ -125,8 +128,16 @@ impl BrokerModel for Run {
         Duration::ZERO
     }
 
-    fn doubt(&self, _: &MissingCopy) -> Option<Outcome> {
-        None
+    fn delivery_time(&self, message: usize, _: QueueId) -> Option<Nanos> {
+        self.delivery_time.filter(|_| message == 0)
+    }
+
+    fn unknown_rules(&self, queue: QueueId) -> Option<&str> {
+        (self.doubted == Some(queue)).then_some("other rules")
+    }
+
+    fn doubt(&self, copy: &MissingCopy) -> Option<Outcome> {
+        (copy.may_be_delayed && copy.due > self.traffic.end).then(|| Outcome::Unchecked("not due".to_owned()))
     }
 
     fn outcome_without_queue(&self, _: usize, unaccepted: Option<Outcome>) -> Outcome {

@@ -2,8 +2,9 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Features, OWNER, Subject, Writer, merge, queues::QueueType};
+use super::{Features, OWNER, Subject, Writer, merge};
 use crate::programs::{Setup, Verb, client::VHOST};
+use ferret_scenario::QueueKind;
 
 /// The user of a program has the name of its virtual host.
 const USER: &str = VHOST;
@@ -128,7 +129,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn list_queues(&mut self) {
-        if self.queues.iter().any(|queue| queue.kind != QueueType::Classic) {
+        if self.queues.iter().any(|queue| queue.kind != QueueKind::Classic) {
             self.wait(TICK_MS);
         }
         let columns: &[&str] = match self.draws.below(3) {
@@ -161,7 +162,7 @@ impl Writer<'_> {
                 self.add(OWNER, Verb::DeclareQueue, &[queue.name], queue.options);
             }
             9 => self.add(0, Verb::Queues, &["peek", queue.name, draws.pick(&["1", "2", "9"])], Json::Null),
-            10 if queue.kind == QueueType::Stream => self.check(Verb::Streams, &["stream_status", queue.name]),
+            10 if queue.kind == QueueKind::Stream => self.check(Verb::Streams, &["stream_status", queue.name]),
             10 => self.check(Verb::Queues, &["quorum_status", queue.name]),
             11 | 14 => self.restore_definitions(),
             15 => self.change_vhost(),
@@ -273,7 +274,7 @@ impl Writer<'_> {
         let draws = self.draws;
         let number = 1 + draws.below(3);
         let node = format!("n{number}@localhost");
-        if self.queues[0].kind == QueueType::Stream {
+        if self.queues[0].kind == QueueKind::Stream {
             let command = draws.pick(&["add_replica", "delete_replica"]);
             return self.add(0, Verb::Streams, &[command, "q1", &node], Json::Null);
         }

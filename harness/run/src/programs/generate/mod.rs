@@ -14,8 +14,9 @@ mod traffic;
 use ferret_clients::Draws;
 use serde_json::{Value as Json, json};
 
-use self::queues::{Queue, QueueType};
+use self::queues::Queue;
 use crate::programs::{Program, Setup, Step, Verb};
+use ferret_scenario::QueueKind;
 
 /// The programs of a seed share one boot.
 const PROGRAMS_PER_SEED: usize = 64;
@@ -247,7 +248,7 @@ impl<'a> Writer<'a> {
         }
         for Queue { name, kind, .. } in self.queues.clone() {
             let mut options = json!({ "prefetch": 1_000 });
-            if kind == QueueType::Stream {
+            if kind == QueueKind::Stream {
                 options["x-stream-offset"] = "first".into();
             }
             self.add(READER, Verb::Consume, &[name], options);

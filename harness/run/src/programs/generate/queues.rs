@@ -4,20 +4,14 @@ use serde_json::{Value as Json, json};
 
 use super::{Features, OWNER, Subject, Writer, as_arguments, merge};
 use crate::programs::{Setup, Step, Verb};
+use ferret_scenario::QueueKind;
 
 const EXCHANGES: [&str; 3] = ["e1", "e2", "e3"];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum QueueType {
-    Classic,
-    Quorum,
-    Stream,
-}
 
 #[derive(Clone)]
 pub(super) struct Queue {
     pub name: &'static str,
-    pub kind: QueueType,
+    pub kind: QueueKind,
     pub options: Json,
 }
 
@@ -29,10 +23,10 @@ impl Writer<'_> {
 
     pub(super) fn declare_queues(&mut self) {
         let kind = match self.draws.below(6) {
-            0..5 if self.is_about(Subject::Streams) => QueueType::Stream,
-            0 if self.is_about(Subject::Replicas) => QueueType::Stream,
-            _ if self.is_about(Subject::Replicas) => QueueType::Quorum,
-            0 if self.is_about(Subject::Crashes) || self.is_about(Subject::Maintenance) => QueueType::Stream,
+            0..5 if self.is_about(Subject::Streams) => QueueKind::Stream,
+            0 if self.is_about(Subject::Replicas) => QueueKind::Stream,
+            _ if self.is_about(Subject::Replicas) => QueueKind::Quorum,
+            0 if self.is_about(Subject::Crashes) || self.is_about(Subject::Maintenance) => QueueKind::Stream,
             _ => self.ordinary_type(),
         };
         let options = self.arguments_of_subjects(kind);
@@ -48,20 +42,18 @@ impl Writer<'_> {
                 _ => json!({}),
             };
             let is_stream = self.features == Features::OfRabbitMq && options == json!({}) && self.draws.one_in(12);
-            self.declare_queue("q2", if is_stream { QueueType::Stream } else { self.ordinary_type() }, options);
+            self.declare_queue("q2", if is_stream { QueueKind::Stream } else { self.ordinary_type() }, options);
         }
     }
 
-    fn ordinary_type(&self) -> QueueType {
+    fn ordinary_type(&self) -> QueueKind {
         // Quorum queues have more features, and change more between releases.
-        if self.draws.below(5) < 3 { QueueType::Quorum } else { QueueType::Classic }
+        if self.draws.below(5) < 3 { QueueKind::Quorum } else { QueueKind::Classic }
     }
 
-    fn declare_queue(&mut self, name: &'static str, kind: QueueType, mut options: Json) {
-        match kind {
-            QueueType::Classic => {}
-            QueueType::Quorum => options["x-queue-type"] = "quorum".into(),
-            QueueType::Stream => options["x-queue-type"] = "stream".into(),
+    fn declare_queue(&mut self, name: &'static str, kind: QueueKind, mut options: Json) {
+        if !kind.is_classic() {
+            options["x-queue-type"] = kind.name().into();
         }
         self.add(OWNER, Verb::DeclareQueue, &[name], options.clone());
         self.queues.retain(|queue| queue.name != name);
@@ -69,11 +61,12 @@ impl Writer<'_> {
     }
 
     /// Returns arguments that the queue's type accepts.
-    fn arguments_of_subjects(&self, kind: QueueType) -> Json {
+    fn arguments_of_subjects(&self, kind: QueueKind) -> Json {
         let draws = self.draws;
-        if kind == QueueType::Stream {
+        if kind == QueueKind::Stream {
+            // RabbitMQ 4.4 refuses smaller segments.
             let choices = json!({
-                "x-max-age": ["1s"], "x-max-length-bytes": [500], "x-stream-max-segment-size-bytes": [200],
+                "x-max-age": ["1s"], "x-max-length-bytes": [500], "x-stream-max-segment-size-bytes": [4096],
                 "x-initial-cluster-size": [1, 2],
             });
             return draws.some_of(4, &choices);
@@ -96,12 +89,12 @@ impl Writer<'_> {
             keys["single-active-consumer"] = true.into();
         }
         let returns_messages = self.is_about(Subject::Consumers) || self.is_about(Subject::DeadLetters);
-        if kind == QueueType::Quorum && returns_messages && self.features == Features::OfRabbitMq && draws.one_in(8) {
+        if kind == QueueKind::Quorum && returns_messages && self.features == Features::OfRabbitMq && draws.one_in(8) {
             let retries = draws.pick(&["all", "failed", "returned"]);
             merge(&mut keys, json!({ "delayed-retry-type": retries, "delayed-retry-min": 250 }));
         }
         let has_priorities = self.is_about(Subject::Priorities) || (self.is_about(Subject::Crashes) && draws.one_in(2));
-        if kind == QueueType::Classic && (has_priorities || draws.one_in(10)) {
+        if kind == QueueKind::Classic && (has_priorities || draws.one_in(10)) {
             keys["max-priority"] = draws.pick(&[1, 3, 10]).into();
         }
         if self.is_about(Subject::Replicas) {
@@ -114,7 +107,7 @@ impl Writer<'_> {
         as_arguments(&keys)
     }
 
-    pub(super) fn limits(&self, kind: QueueType) -> Json {
+    pub(super) fn limits(&self, kind: QueueKind) -> Json {
         let mut keys = self.draws.limits();
         if keys.get("max-length-bytes").is_none() && !self.draws.one_in(4) {
             keys["max-length"] = self.draws.pick(&[1, 2, 3, 5]).into();
@@ -122,20 +115,20 @@ impl Writer<'_> {
         if self.draws.one_in(3) {
             keys["overflow"] = "reject-publish".into();
         }
-        if let Some(keys) = keys.as_object_mut().filter(|_| kind == QueueType::Classic) {
+        if let Some(keys) = keys.as_object_mut().filter(|_| kind == QueueKind::Classic) {
             keys.remove("delivery-limit");
         }
         keys
     }
 
-    pub(super) fn dead_letter_keys(&self, kind: QueueType) -> Json {
+    pub(super) fn dead_letter_keys(&self, kind: QueueKind) -> Json {
         // Without a routing key, the default exchange returns a dead letter to its own queue.
         let mut keys = match self.draws.below(10) {
             0 => json!({ "dead-letter-exchange": "" }),
             1 => json!({ "dead-letter-exchange": "e1" }),
             _ => json!({ "dead-letter-exchange": "", "dead-letter-routing-key": "q2" }),
         };
-        if kind == QueueType::Quorum {
+        if kind == QueueKind::Quorum {
             merge(&mut keys, self.draws.some_of(3, &json!({ "delivery-limit": [-1, 0, 1, 2] })));
             if self.draws.one_in(3) {
                 merge(&mut keys, json!({ "dead-letter-strategy": "at-least-once", "overflow": "reject-publish" }));
@@ -192,13 +185,13 @@ impl Writer<'_> {
                     json!({ "auto-delete": true }),
                     json!({ "auto-delete": true, "transient": true }),
                 ];
-                self.declare_queue("q3", QueueType::Classic, draws.pick(&kinds));
+                self.declare_queue("q3", QueueKind::Classic, draws.pick(&kinds));
                 self.add(OWNER, Verb::Bind, &["q3", "amq.direct"], json!({ "key": "q3" }));
                 self.consume_from(client, "q3");
             }
             _ => {
                 let has_streams = self.features == Features::OfRabbitMq;
-                let kind = if has_streams && draws.one_in(6) { QueueType::Stream } else { self.ordinary_type() };
+                let kind = if has_streams && draws.one_in(6) { QueueKind::Stream } else { self.ordinary_type() };
                 self.add(OWNER, Verb::DeleteQueue, &["q3"], Json::Null);
                 self.declare_queue("q3", kind, self.unusual_option());
             }

@@ -2,8 +2,9 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{OWNER, Subject, Writer, merge, queues::QueueType};
+use super::{OWNER, Subject, Writer, merge};
 use crate::programs::Verb;
+use ferret_scenario::QueueKind;
 
 const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
 
@@ -107,7 +108,7 @@ impl Writer<'_> {
 
     pub(super) fn receive(&mut self) {
         let queue = self.queue();
-        if self.draws.one_in(2) || queue.kind == QueueType::Stream {
+        if self.draws.one_in(2) || queue.kind == QueueKind::Stream {
             return self.consume();
         }
         self.add(2, Verb::Get, &[queue.name], self.draws.some_of(5, &json!({ "auto-ack": [true] })));
@@ -131,7 +132,7 @@ impl Writer<'_> {
             self.consumers.push((client, queue));
         }
 
-        if self.queues.iter().any(|it| it.name == queue && it.kind == QueueType::Stream) {
+        if self.queues.iter().any(|it| it.name == queue && it.kind == QueueKind::Stream) {
             let offsets = json!(["first", "first", "last", "next", 0, 2, 100, "1h"]);
             merge(&mut options, draws.some_of(1, &json!({ "x-stream-offset": offsets })));
             let filters = json!({ "x-stream-filter": ["a", ["a", "b"]], "x-stream-match-unfiltered": [true] });

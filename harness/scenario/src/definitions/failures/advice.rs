@@ -5,19 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_events::releases::{Behavior, DEFAULT_DELIVERY_LIMIT};
 use serde_json::{Value as Json, json};
 
 use super::{
     FailurePlan, Harm, QueueClass,
     classes::QueueIndex,
     export::{ExportedHost, ExportedPolicy},
-    queue::{KnownQueue, QueueType},
+    queue::KnownQueue,
     survey::{LOCATORS, PolicyChoice},
 };
-use crate::{
-    definitions::policy,
-    rabbitmq::{DEFAULT_DELIVERY_LIMIT, DeadLetterStrategy, conf},
-};
+use crate::QueueKind;
+use crate::rabbitmq::{DeadLetterStrategy, conf, policy, zones::PLACEMENT_TAG_KEY};
 
 const PARTITION_KEY: &str = "cluster_partition_handling";
 const AUTOHEAL: &str = "autoheal";
@@ -68,6 +67,9 @@ impl Change {
 impl FailurePlan {
     /// Returns the value of `cluster_partition_handling`, unless it keeps one side of a partition from serving.
     pub fn unsafe_partition_handling(&self) -> Option<&str> {
+        if !self.answers.broker().has(Behavior::Mnesia) {
+            return None;
+        }
         let mode = conf::find(&self.conf, PARTITION_KEY).map_or("ignore", |setting| setting.value());
         ["ignore", AUTOHEAL].contains(&mode).then_some(mode)
     }
@@ -81,9 +83,9 @@ impl FailurePlan {
 
         // A mirrored queue can split in two, and `autoheal` restarts nodes, which disturbs any queue. RabbitMQ 3 has
         // only Mnesia, whose split also harms a quorum queue.
-        let is_mirrored = queues.iter().any(|queue| queue.kind == QueueType::Mirrored);
+        let is_mirrored = queues.iter().any(|queue| queue.kind == QueueKind::Mirrored);
         let is_classic = queues.iter().any(|queue| queue.kind.is_classic());
-        let can_split = is_mirrored || (self.answers.has_mirroring && !is_classic);
+        let can_split = is_mirrored || (self.answers.has_mirroring() && !is_classic);
         let is_mode_harmful = self.unsafe_partition_handling().is_some_and(|mode| can_split || mode == AUTOHEAL);
         if is_mode_harmful && has_safe_size && harms.contains(&Harm::Partitions) {
             changes.insert(Change::PauseMinority);
@@ -115,9 +117,25 @@ impl FailurePlan {
         remedies
     }
 
+    /// Returns whether the tested release can place replicas by a node tag.
+    pub fn can_place_by_tag(&self) -> bool {
+        self.answers.broker().has(Behavior::PlacementByTag)
+    }
+
+    /// Returns whether RabbitMQ spreads the replicas of the tested queue of a class over the zones.
+    pub fn is_placed_by_tag(&self, class: &QueueClass) -> bool {
+        self.has_placement_tag(class.indexes[0])
+    }
+
+    pub(super) fn has_placement_tag(&self, index: QueueIndex) -> bool {
+        let queue = self.queue(index);
+        let has_default = self.can_place_by_tag() && conf::find(&self.conf, PLACEMENT_TAG_KEY).is_some();
+        queue.typed.placement_tag.is_some() || (has_default && queue.kind == QueueKind::Quorum)
+    }
+
     /// Returns whether a policy has `ha-mode`, which the tested version does not know.
     pub fn blocks_upgrade(&self) -> bool {
-        !self.answers.has_mirroring && self.export.has_mirroring_policy()
+        !self.answers.has_mirroring() && self.export.has_mirroring_policy()
     }
 
     /// Returns whether a queue on the paths of a class can lose the messages that its TTL or limit dead-letters.
@@ -176,7 +194,7 @@ impl FailurePlan {
         for &(host, member) in &class.indexes {
             queues.extend(self.hosts[host].paths[member].keys().map(|queue| (host, *queue)));
         }
-        queues.retain(|index| self.queue(*index).kind != QueueType::Stream && self.queue(*index).obstacle.is_none());
+        queues.retain(|index| self.queue(*index).kind != QueueKind::Stream && self.queue(*index).obstacle.is_none());
         queues
     }
 
@@ -204,7 +222,7 @@ impl FailurePlan {
                 caveats.push(format!("the policy `{name}` no longer applies; any keys that carry over get a new one"));
             }
         }
-        if !self.answers.has_mirroring {
+        if self.answers.broker().has(Behavior::DefaultDeliveryLimit) {
             caveats
                 .push(format!("a quorum queue drops or dead-letters a message after {DEFAULT_DELIVERY_LIMIT} returns"));
         }
@@ -261,7 +279,7 @@ impl FailurePlan {
             arguments.insert("x-overflow".to_owned(), "reject-publish".into());
         }
 
-        let needs_replicas = is_converted || queue.kind == QueueType::Quorum && queue.replicas < SAFE_REPLICAS;
+        let needs_replicas = is_converted || queue.kind == QueueKind::Quorum && queue.replicas < SAFE_REPLICAS;
         if changes.contains(&Change::ThreeReplicas) && needs_replicas {
             arguments.insert("x-quorum-initial-group-size".to_owned(), SAFE_REPLICAS.into());
         }
@@ -350,16 +368,13 @@ fn remove_mirroring(file: &mut Json) {
 }
 
 fn forwards_at_most_once(queue: &KnownQueue) -> bool {
-    let is_at_least_once =
-        queue.config.dead_letter_strategy(queue.kind == QueueType::Quorum) == DeadLetterStrategy::AtLeastOnce;
-    !is_at_least_once && (queue.is_delay_queue() || drops_when_full(queue))
+    !queue.typed.dead_letters_at_least_once && (queue.is_delay_queue() || drops_when_full(queue))
 }
 
 /// Returns whether it dead-letters its oldest messages at a length limit.
 fn drops_when_full(queue: &KnownQueue) -> bool {
-    let has_limit = queue.number("x-max-length").or(queue.number("x-max-length-bytes")).is_some();
-    let drops_head = queue.text("x-overflow").is_none_or(|overflow| overflow == "drop-head");
-    has_limit && drops_head && queue.text("x-dead-letter-exchange").is_some()
+    let settings = &queue.typed;
+    settings.length_max.or(settings.bytes_max).is_some() && !settings.refuses && settings.letter_exchange.is_some()
 }
 
 /// A quorum queue would treat `reject-publish-dlx` as `drop-head`. Returns whether the value has changed.

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{paths::Host, queue::QueueType, routing::Entrance};
-use crate::rabbitmq::{Arguments, ExportedQueue};
+use super::{paths::Host, routing::Entrance};
+use crate::QueueKind;
+use crate::rabbitmq::{ANY_RELEASE, Arguments, ExportedQueue};
 
 /// The most queues for one row. Each costs about as much CPU time as a row without dead letters.
 const QUEUES_MAX: usize = 8;
@@ -30,7 +31,7 @@ pub(super) struct Excerpt {
 #[derive(Clone)]
 pub(super) struct ExcerptQueue {
     pub(super) name: String,
-    pub(super) kind: QueueType,
+    pub(super) kind: QueueKind,
     pub(super) replicas: u64,
     pub(super) config: ExportedQueue,
     /// The `ha-*` keys that it has before an upgrade.
@@ -68,7 +69,7 @@ impl Excerpt {
         if queues.iter().any(|queue| queue.destinations.contains(&stand_in)) {
             queues.push(ExcerptQueue {
                 name: "dead-letters".to_owned(),
-                kind: QueueType::Quorum,
+                kind: QueueKind::Quorum,
                 replicas: default_replicas,
                 config: ExportedQueue::default(),
                 mirroring: Arguments::new(),
@@ -99,14 +100,14 @@ impl Excerpt {
         self.queues.iter().map(describe).eq(other.queues.iter().map(describe))
     }
 
-    pub(super) fn has(&self, kind: QueueType) -> bool {
+    pub(super) fn has(&self, kind: QueueKind) -> bool {
         self.queues.iter().any(|queue| queue.kind == kind)
     }
 }
 
 impl ExcerptQueue {
     pub(super) fn effective(&self) -> Arguments {
-        self.config.effective(self.kind == QueueType::Quorum)
+        self.config.effective(self.kind, ANY_RELEASE)
     }
 
     /// Returns whether it had a TTL or a limit that could remove a message during a run.
@@ -160,7 +161,7 @@ impl Builder<'_> {
         queue.config.remove("dead-letter-routing-key");
 
         let is_cut_off = queue.destinations.is_empty() && !hop.queues.is_empty() && hop.unfollowed.is_empty();
-        if is_cut_off || known.kind == QueueType::Stream {
+        if is_cut_off || known.kind == QueueKind::Stream {
             // The excerpt has no room for the rest of the path, so this queue keeps its messages.
             queue.remove_limits(u64::MAX);
             queue.config.remove("dead-letter-exchange");

@@ -10,10 +10,9 @@ use super::PlanError;
 use crate::{
     definitions::{
         left_out,
-        policy::entries,
         source::{ExportError, VHOST_LISTS, cluster_export},
     },
-    rabbitmq::Arguments,
+    rabbitmq::{Arguments, policy::entries},
 };
 
 /// Keys that only a Kubernetes resource, or the values of a Helm chart for RabbitMQ, have at the top level.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_platform::NodeId;
+
 use crate::rabbitmq::conf;
 
 /// The value of `net_ticktime` in RabbitMQ, unless it is set.
@@ -46,6 +48,8 @@ enum Kind {
     Zone {
         names: Vec<String>,
         nodes: u64,
+        /// The sizes of all zones, with one of these first.
+        sizes: Vec<u64>,
     },
     RestartAll,
     Maintenance,
@@ -110,7 +114,11 @@ impl ClusterLayout {
         for (name, size) in &self.zones {
             by_size.entry(*size).or_default().push(name.clone());
         }
-        failures.extend(by_size.into_iter().map(|(nodes, names)| (Kind::Zone { names, nodes }, silent)));
+        for (nodes, names) in by_size {
+            let mut sizes = Vec::from_iter(self.zones.values().copied());
+            sizes.sort_by_key(|size| *size != nodes);
+            failures.push((Kind::Zone { names, nodes, sizes }, silent));
+        }
         failures.push((Kind::RestartAll, 5));
 
         failures.extend((nodes > 1).then_some((Kind::Maintenance, 15)));
@@ -222,6 +230,13 @@ impl Failure {
     /// Returns the number of zones for which this failure stands.
     pub fn zone_count(&self) -> usize {
         if let Kind::Zone { names, .. } = &self.kind { names.len() } else { 0 }
+    }
+
+    /// Returns the zone of each node, if this is the loss of a zone. The lost one has the first nodes.
+    pub(super) fn zones(&self) -> BTreeMap<NodeId, String> {
+        let Kind::Zone { sizes, .. } = &self.kind else { return BTreeMap::new() };
+        let names = (1..).zip(sizes).flat_map(|(zone, size)| (0..*size).map(move |_| format!("zone-{zone}")));
+        (1..=ClusterLayout::NODES_MAX).map(NodeId).zip(names).collect()
     }
 
     /// Returns the steps of a failure that begins `at`. `holders` has a quoted target for the node of each queue, and

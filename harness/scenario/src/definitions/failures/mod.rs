@@ -31,7 +31,6 @@ pub use self::{
     advice::{Change, ChangedFiles},
     failure::{ClusterLayout, Failure, Harm},
     plan::{FailurePlan, Inquiry, QueueClass},
-    queue::QueueType,
     survey::{Answers, Questions, QueueAnswer},
 };
 use super::source::ExportError;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
     export::ExportedHost,
-    queue::{KnownQueue, QueueType, TestCluster},
+    queue::{KnownQueue, TestCluster},
     routing::{Key, Router},
     survey::HostAnswers,
 };
+use crate::QueueKind;
 
 pub(super) struct Host {
     pub(super) name: String,
@@ -134,7 +135,7 @@ impl Host {
             let hop = path.entry(index).or_default();
             let Some(exchange) = queue.text("x-dead-letter-exchange") else { continue };
             let key = queue.text("x-dead-letter-routing-key").map_or(arriving_key, |key| Key::Known(key.to_owned()));
-            if queue.kind == QueueType::Stream || !routed.insert((index, key.clone())) {
+            if queue.kind == QueueKind::Stream || !routed.insert((index, key.clone())) {
                 continue;
             }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Answers, Failure, Harm, PlanError, Questions, QueueType, Request,
+    Answers, Failure, Harm, PlanError, Questions, Request,
     classes::{self, Candidate, QueueIndex},
     excerpt::Excerpt,
     export::Export,
@@ -11,6 +11,7 @@ use super::{
     queue::{KnownQueue, TestCluster},
     scenario::{ScenarioWriter, give_unique_names, load_seconds},
 };
+use crate::QueueKind;
 
 /// The number of rows in one scenario. With more, their recovery delays each other.
 const GROUP_ROWS_MAX: usize = 12;
@@ -60,12 +61,12 @@ pub struct QueueClass {
     pub members: Vec<String>,
     /// The names of the same queues.
     pub names: Vec<String>,
-    pub kind: QueueType,
+    pub kind: QueueKind,
     pub replicas: u64,
     /// The settings other than the type, such as `max-length 1000`.
     pub settings: Vec<String>,
     /// The name and the type of each queue that the dead letters of the tested queue reach.
-    pub dead_letter_queues: Vec<(String, QueueType)>,
+    pub dead_letter_queues: Vec<(String, QueueKind)>,
     /// Whether it keeps each dead letter until the next queue has confirmed it.
     pub is_at_least_once: bool,
     /// The labels of the queues to which each note applies.
@@ -99,8 +100,14 @@ impl Inquiry {
 
         let export = Export::read(request.definitions)?;
         classes::check_names(&export, request)?;
-        let nodes_scenario =
-            ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy: false }.nodes_only();
+        let nodes_scenario = ScenarioWriter {
+            file: request.file,
+            conf: request.conf,
+            nodes,
+            has_mirroring_policy: false,
+            has_node_tags: false,
+        }
+        .nodes_only();
         Ok(Self { questions: Questions::about(&export), export, nodes, failures, nodes_scenario })
     }
 
@@ -114,7 +121,7 @@ impl Inquiry {
         // The drain takes less time than the load.
         let longest_failure = failures.iter().map(|failure| failure.seconds).max().unwrap_or(0);
         let run_ms_max = 2 * 1000 * load_seconds(longest_failure);
-        let cluster = TestCluster { nodes, has_mirroring: answers.has_mirroring, run_ms_max };
+        let cluster = TestCluster { nodes, broker: answers.broker(), run_ms_max };
         let hosts = export.hosts.iter().map(|exported| {
             let answers = answers.hosts.remove(&exported.name).unwrap_or_default();
             Host::new(exported, answers, cluster)
@@ -138,7 +145,9 @@ impl Inquiry {
 
         // An accepted violation could hide another one in the same run, so such rows have their own runs.
         let has_mirroring_policy = plan.export.has_mirroring_policy();
-        let writer = ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy };
+        let has_node_tags = sorted.candidates.iter().any(|candidate| plan.has_placement_tag(candidate.members[0]));
+        let writer =
+            ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy, has_node_tags };
         let mut by_acceptance: BTreeMap<BTreeSet<String>, Vec<(Candidate, Excerpt)>> = BTreeMap::new();
         for candidate in sorted.candidates {
             if let Some(excerpt) = plan.excerpt_or_list(&writer, &candidate, &sorted.kinds) {
@@ -216,7 +225,7 @@ impl FailurePlan {
 
         for (index, failure) in self.failures.iter().enumerate() {
             // Ferret cannot give a replaced node its replicas of streams.
-            let can_run = |excerpt: &Excerpt| failure.harm() != Harm::LosesDisk || !excerpt.has(QueueType::Stream);
+            let can_run = |excerpt: &Excerpt| failure.harm() != Harm::LosesDisk || !excerpt.has(QueueKind::Stream);
             let included: Vec<&Excerpt> = excerpts.iter().filter(|excerpt| can_run(excerpt)).collect();
             if included.is_empty() {
                 continue;
@@ -246,6 +255,10 @@ impl FailurePlan {
                 notes.entry(note).or_default().push(self.label(index));
             }
         }
+        if self.has_placement_tag(first) && self.failures.iter().any(|failure| failure.zone_count() > 0) {
+            let note = "the runs place its replicas by their node tag. RabbitMQ does that only for a new queue";
+            notes.insert(note.to_owned(), candidate.members.iter().map(|index| self.label(*index)).collect());
+        }
         if original.omitted > 0 {
             let all = self.hosts[host].paths[first_queue].len() - 1;
             let note = format!(
@@ -274,8 +287,7 @@ impl FailurePlan {
             replicas: tested.replicas,
             settings: tested.settings(ttl_range.as_deref()),
             dead_letter_queues: destinations.map(|queue| (queue.name.clone(), queue.kind)).collect(),
-            is_at_least_once: tested.config.dead_letter_strategy(tested.kind == QueueType::Quorum)
-                == crate::DeadLetterStrategy::AtLeastOnce,
+            is_at_least_once: tested.typed.dead_letters_at_least_once,
             notes,
             accepted: accepted.map(Failure::name).collect::<BTreeSet<_>>(),
             indexes: candidate.members.clone(),

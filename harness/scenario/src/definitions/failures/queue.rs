@@ -2,60 +2,38 @@
 
 use std::collections::BTreeSet;
 
+use ferret_events::{conditions::Broker, releases::Behavior};
 use serde_json::Value as Json;
 
 use super::survey::{LOCATORS, PolicyChoice, QueueAnswer};
-use crate::rabbitmq::{Arguments, DeadLetterStrategy, ExportedQueue};
+use crate::{
+    QueueKind,
+    rabbitmq::{Arguments, DeadLetterStrategy, ExportedQueue, QueueSettings},
+};
 
 /// The values that a scenario allows. A value outside such a range acts like the nearest bound.
-const RANGES: [(&str, u64, u64); 4] = [
-    ("message-ttl", 10, u64::MAX),
-    ("max-length", 1, 1_000_000_000),
-    ("max-length-bytes", 1, 1 << 40),
-    ("delivery-limit", 0, 1_000_000),
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum QueueType {
-    Classic,
-    Mirrored,
-    Quorum,
-    Stream,
-}
-
-impl QueueType {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Mirrored => "mirrored",
-            Self::Quorum => "quorum",
-            Self::Stream => "stream",
-        }
-    }
-
-    /// A mirrored queue is a classic queue with a policy.
-    pub fn is_classic(self) -> bool {
-        matches!(self, Self::Classic | Self::Mirrored)
-    }
-}
+const RANGES: [(&str, u64, u64); 3] =
+    [("max-length", 1, 1_000_000_000), ("max-length-bytes", 1, 1 << 40), ("delivery-limit", 0, 1_000_000)];
 
 /// The facts about the cluster in which a queue is tested.
 #[derive(Clone, Copy)]
 pub(super) struct TestCluster {
     pub(super) nodes: u64,
-    pub(super) has_mirroring: bool,
+    pub(super) broker: Broker,
     /// No run lasts longer than this, with its drain.
     pub(super) run_ms_max: u64,
 }
 
 pub(super) struct KnownQueue {
     pub(super) name: String,
-    pub(super) kind: QueueType,
+    pub(super) kind: QueueKind,
     pub(super) replicas: u64,
     /// The arguments and the effective policy that it has in the runs.
     pub(super) config: ExportedQueue,
     /// The values that are in effect in the user's cluster, under the names of arguments.
     pub(super) effective: Arguments,
+    /// The same values, as the checks read them.
+    pub(super) typed: QueueSettings,
     /// The `ha-*` keys of its policy, if the tested version has no mirrored queues. An older version can have them.
     pub(super) mirroring: Arguments,
     /// Why it gets no row. It can still receive the dead letters of a row.
@@ -68,12 +46,13 @@ pub(super) struct KnownQueue {
 impl KnownQueue {
     /// `entry` is the queue in the definitions. Returns `None` for the type of a plugin.
     pub(super) fn new(name: &str, entry: &Json, answer: QueueAnswer, cluster: TestCluster) -> Option<Self> {
-        let is_mirrored = cluster.has_mirroring && answer.effective_policy.contains_key("ha-mode");
+        let is_mirrored =
+            cluster.broker.has(Behavior::MirroredQueues) && answer.effective_policy.contains_key("ha-mode");
         let kind = match answer.module.as_str() {
-            "rabbit_classic_queue" if is_mirrored => QueueType::Mirrored,
-            "rabbit_classic_queue" => QueueType::Classic,
-            "rabbit_quorum_queue" => QueueType::Quorum,
-            "rabbit_stream_queue" => QueueType::Stream,
+            "rabbit_classic_queue" if is_mirrored => QueueKind::Mirrored,
+            "rabbit_classic_queue" => QueueKind::Classic,
+            "rabbit_quorum_queue" => QueueKind::Quorum,
+            "rabbit_stream_queue" => QueueKind::Stream,
             _ => return None,
         };
         let config = ExportedQueue {
@@ -87,7 +66,12 @@ impl KnownQueue {
             replicas: answer.replicas.max(1),
             config,
             effective: Arguments::new(),
-            mirroring: if cluster.has_mirroring { Arguments::new() } else { mirroring_keys(&answer.effective_policy) },
+            typed: QueueSettings::default(),
+            mirroring: if cluster.broker.has(Behavior::MirroredQueues) {
+                Arguments::new()
+            } else {
+                mirroring_keys(&answer.effective_policy)
+            },
             obstacle: None,
             notes: Vec::new(),
             answer,
@@ -98,7 +82,8 @@ impl KnownQueue {
             queue.notes.push(format!("RabbitMQ does not read `\"type\": \"{stated}\"`, only `x-queue-type`"));
         }
         queue.remove_keys_without_effect(cluster);
-        queue.effective = queue.config.effective(kind == QueueType::Quorum);
+        queue.effective = queue.config.effective(kind, cluster.broker);
+        queue.typed = queue.config.settings(kind, cluster.broker);
         queue.count_replicas(cluster);
         queue.obstacle = queue.find_obstacle(entry, cluster);
         queue.adapt_to_runs();
@@ -136,9 +121,9 @@ impl KnownQueue {
 
     fn explain_policies(&mut self) {
         let kind = match self.kind {
-            QueueType::Classic | QueueType::Mirrored => "classic queue",
-            QueueType::Quorum => "quorum queue",
-            QueueType::Stream => "stream",
+            QueueKind::Classic | QueueKind::Mirrored => "classic queue",
+            QueueKind::Quorum => "quorum queue",
+            QueueKind::Stream => "stream",
         };
         for (noun, PolicyChoice { best, ignored, .. }) in
             [("policy", &self.answer.policy), ("operator policy", &self.answer.operator_policy)]
@@ -165,20 +150,20 @@ impl KnownQueue {
         }
 
         let keys_before = self.config.policy.len();
-        self.config.policy.retain(|key, _| cluster.has_mirroring || !key.starts_with("ha-"));
+        self.config.policy.retain(|key, _| cluster.broker.has(Behavior::MirroredQueues) || !key.starts_with("ha-"));
         if self.config.policy.len() < keys_before {
             self.notes.push("the `ha-*` keys of its policy are left out: RabbitMQ 4 has no mirrored queues".to_owned());
         }
 
-        let is_quorum = self.kind == QueueType::Quorum;
-        let effective = Json::from(self.config.effective(is_quorum));
-        if is_quorum && effective["x-overflow"] == "reject-publish-dlx" {
+        let effective = Json::from(self.config.effective(self.kind, cluster.broker));
+        let stated = self.config.policy.get("overflow").or(self.config.arguments.get("x-overflow"));
+        if self.kind == QueueKind::Quorum && stated.is_some_and(|overflow| overflow == "reject-publish-dlx") {
             self.config.replace("overflow", &"drop-head".into());
             self.notes.push("RabbitMQ uses `drop-head`, because a quorum queue has no `reject-publish-dlx`".to_owned());
         }
         if effective["x-dead-letter-strategy"] == DeadLetterStrategy::AtLeastOnce.name()
             && effective["x-dead-letter-exchange"].is_string()
-            && self.config.dead_letter_strategy(is_quorum) == DeadLetterStrategy::AtMostOnce
+            && !self.config.settings(self.kind, cluster.broker).dead_letters_at_least_once
         {
             self.notes.push("RabbitMQ ignores `at-least-once`, because `overflow` is not `reject-publish`".to_owned());
         }
@@ -188,12 +173,12 @@ impl KnownQueue {
     fn count_replicas(&mut self, cluster: TestCluster) {
         let parameter = self.effective.get("x-ha-params");
         let by_policy = match self.kind {
-            QueueType::Mirrored => {
+            QueueKind::Mirrored => {
                 let named = parameter.and_then(Json::as_array).map(|nodes| nodes.len() as u64);
                 named.or(parameter.and_then(Json::as_u64)).or(Some(cluster.nodes))
             }
-            QueueType::Stream => self.number("x-initial-cluster-size").or(Some(cluster.nodes)),
-            QueueType::Classic | QueueType::Quorum => None,
+            QueueKind::Stream => self.number("x-initial-cluster-size").or(Some(cluster.nodes)),
+            QueueKind::Classic | QueueKind::Quorum => None,
         };
         self.replicas = by_policy.unwrap_or(self.replicas).clamp(1, cluster.nodes);
     }
@@ -205,7 +190,7 @@ impl KnownQueue {
             Some("an auto-delete or exclusive queue loses all messages when its consumers disconnect")
         } else if self.number("x-expires").is_some_and(|time| time <= cluster.run_ms_max) {
             Some("its `expires` is so short that a failure can delete the queue with all messages")
-        } else if self.kind == QueueType::Stream && self.replicas < cluster.nodes {
+        } else if self.kind == QueueKind::Stream && self.replicas < cluster.nodes {
             Some("the built-in clients need a replica of a stream on each node")
         } else {
             None
@@ -228,7 +213,7 @@ impl KnownQueue {
             self.config.replace("ha-params", &self.replicas.into());
         }
 
-        if self.kind == QueueType::Stream {
+        if self.kind == QueueKind::Stream {
             if self.effective.keys().any(|key| key != "x-initial-cluster-size") {
                 self.notes
                     .push("the runs leave out the settings of a stream, so they do not test retention".to_owned());

@@ -4,17 +4,20 @@
 //! their waits are the outages. The *near* clients use the first node, so that they are on the other side of a
 //! partition. Each queue starts with a backlog, and its consumers are slightly slower than its publishers.
 
-use std::{collections::BTreeSet, fmt::Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+};
 
 use super::{
     Failure, TAG,
     excerpt::{Excerpt, ExcerptQueue},
-    queue::QueueType,
 };
+use crate::QueueKind;
 use crate::{
     ExchangeKind, Invariant, NAME_BYTES_MAX, Scenario,
     definitions::{convert::write_limits, tables::Table},
-    rabbitmq::{DeadLetterStrategy, ExportedQueue, conf},
+    rabbitmq::{ANY_RELEASE, DeadLetterStrategy, ExportedQueue, conf, zones},
     write::{list, quoted},
 };
 
@@ -56,6 +59,8 @@ pub(super) struct ScenarioWriter<'a> {
     pub(super) nodes: u64,
     /// Whether any policy of the definitions has `ha-mode`.
     pub(super) has_mirroring_policy: bool,
+    /// Whether a tested queue places its replicas by a node tag.
+    pub(super) has_node_tags: bool,
 }
 
 impl ScenarioWriter<'_> {
@@ -96,7 +101,13 @@ impl ScenarioWriter<'_> {
             let _ = writeln!(expect, "tolerate = {}", list(&DAMAGE.map(Invariant::name)));
         }
 
-        let holders: Vec<String> = excerpts.iter().map(|it| quoted(&format!("leader:{}", it.queues[0].name))).collect();
+        let mut holders: Vec<String> =
+            excerpts.iter().map(|it| quoted(&format!("leader:{}", it.queues[0].name))).collect();
+        // Placement by tag need not choose the first node. So only the loss of a zone has tags.
+        let zones = if self.has_node_tags { failure.zones() } else { BTreeMap::new() };
+        if !zones.is_empty() {
+            holders = vec![quoted("n1")];
+        }
         let [earliest, latest] = START_SECONDS;
         let seconds = load_seconds(failure.seconds);
         let mut text = format!(
@@ -111,6 +122,7 @@ impl ScenarioWriter<'_> {
             failure.steps(&format!("{earliest}s..{latest}s"), &holders, self.nodes),
             self.cluster(),
         );
+        zones::write(&zones, &mut text);
         text.extend(failure.older_version().map(|from| format!("from = {}\n", quoted(from))));
 
         let is_upgrade = failure.older_version().is_some();
@@ -163,7 +175,7 @@ impl ScenarioWriter<'_> {
         // If the near consumer were the single active one, the far one would get nothing without any failure. On a
         // stream, it would get each message again, and those would count as repeated.
         let is_single_active = excerpt.queues[0].effective().get("x-single-active-consumer") == Some(&true.into());
-        if !is_single_active && excerpt.queues[0].kind != QueueType::Stream {
+        if !is_single_active && excerpt.queues[0].kind != QueueKind::Stream {
             clients.consumer("near-from", Some(1), 1, "2s..2400ms").write("consumers", out);
         }
     }
@@ -244,7 +256,7 @@ fn write_topology(excerpt: &Excerpt, is_upgrade: bool, out: &mut String) {
 
 /// The checks read the keys that they know. The nodes get all arguments and policy keys, from `exported`.
 fn queue_table(queue: &ExcerptQueue, is_upgrade: bool) -> Table {
-    let is_quorum = queue.kind == QueueType::Quorum;
+    let is_quorum = queue.kind == QueueKind::Quorum;
     let mut table = Table::named(&queue.name);
     table.put_string("type", queue.kind.name());
     if is_quorum {
@@ -268,7 +280,7 @@ fn queue_table(queue: &ExcerptQueue, is_upgrade: bool) -> Table {
         table.put_string("dead-letter-exchange", exchange);
         config.replace("dead-letter-exchange", &exchange.as_str().into());
     }
-    let strategy = config.dead_letter_strategy(is_quorum);
+    let strategy = config.settings(queue.kind, ANY_RELEASE).strategy();
     if strategy != DeadLetterStrategy::default() {
         table.put_string("dead-letter-strategy", strategy.name());
     }

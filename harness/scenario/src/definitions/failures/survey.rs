@@ -6,6 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_events::{
+    conditions::Broker,
+    releases::{Behavior, Version},
+};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use warren_protocol::ROOT;
@@ -32,8 +36,8 @@ pub struct Questions {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Answers {
-    /// Whether this version has mirrored queues.
-    pub has_mirroring: bool,
+    /// The version of the node.
+    pub version: String,
     /// The number of replicas that a quorum queue gets by default.
     pub default_replicas: u64,
     /// The arguments of a classic queue that a quorum queue refuses.
@@ -41,6 +45,16 @@ pub struct Answers {
     /// The keys for which a quorum queue ignores a policy.
     pub keys_not_for_quorum: BTreeSet<String>,
     pub hosts: BTreeMap<String, HostAnswers>,
+}
+
+impl Answers {
+    pub(super) fn broker(&self) -> Broker {
+        Version::parse(&self.version).into()
+    }
+
+    pub(super) fn has_mirroring(&self) -> bool {
+        self.broker().has(Behavior::MirroredQueues)
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

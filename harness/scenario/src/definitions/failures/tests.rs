@@ -3,6 +3,7 @@
 mod advice;
 mod paths;
 
+use crate::QueueKind;
 use std::collections::BTreeMap;
 
 use rand::{Rng, RngExt, SeedableRng};
@@ -34,7 +35,7 @@ fn request<'a>(definitions: &'a str, layout: &'a ClusterLayout) -> Request<'a> {
 /// Answers as a node without policies does: each queue has the type of its sample.
 fn answers(questions: &Questions) -> Answers {
     let samples: Vec<&Json> = questions.imports.iter().filter_map(|file| file["queues"].as_array()).flatten().collect();
-    let mut answers = Answers { default_replicas: 3, ..Answers::default() };
+    let mut answers = Answers { version: "4.2.5".to_owned(), default_replicas: 3, ..Answers::default() };
     for host in questions.queries["hosts"].as_array().unwrap() {
         let queues = &mut answers.hosts.entry(host["name"].as_str().unwrap().to_owned()).or_default().queues;
         for (name, sample) in host["queues"].as_object().unwrap() {
@@ -133,7 +134,7 @@ fn an_exported_queue_without_a_type_is_classic_and_an_imported_one_gets_the_defa
 
     file["rabbit_version"] = "3.13.7".into();
     assert!(!imports(&file).contains("default_queue_type"));
-    assert_eq!(plan(&file).classes[0].kind, QueueType::Classic);
+    assert_eq!(plan(&file).classes[0].kind, QueueKind::Classic);
 }
 
 #[test]
@@ -151,12 +152,12 @@ fn only_an_export_may_have_leftover_mirroring_keys() {
 
     let on_node = |has_mirroring| {
         plan_with(&file, |answers| {
-            answers.has_mirroring = has_mirroring;
+            answers.version = if has_mirroring { "3.13.7" } else { "4.2.5" }.to_owned();
             answer_for(answers, "jobs").effective_policy = keys(&json!({ "ha-mode": "all" }));
         })
     };
-    assert_eq!(on_node(true).classes[0].kind, QueueType::Mirrored);
-    assert_eq!(on_node(false).classes[0].kind, QueueType::Classic);
+    assert_eq!(on_node(true).classes[0].kind, QueueKind::Mirrored);
+    assert_eq!(on_node(false).classes[0].kind, QueueKind::Classic);
     assert!(notes(&on_node(false), "jobs").contains("`ha-*` keys"));
 }
 

@@ -5,8 +5,9 @@ use toml_edit::{InlineTable, Value};
 
 use super::{
     ROUTED_RATE,
-    workloads::{Queue, QueueType, Workloads},
+    workloads::{Queue, Workloads},
 };
+use crate::QueueKind;
 use crate::swarm::{
     draw::{table, time},
     sampling::Sampling,
@@ -54,8 +55,8 @@ impl Workloads<'_> {
     pub(super) fn publishers(&mut self, queue: &Queue, route: &InlineTable) {
         let mut steady = self.publisher(queue, route, 3);
         self.message_options(&mut steady, queue);
-        let never_refuses = queue.kind == QueueType::Classic && !queue.is_limited;
-        if never_refuses || (self.plan.allows_transactions_on_any_queue() && queue.kind != QueueType::Stream) {
+        let never_refuses = queue.kind == QueueKind::Classic && !queue.is_limited;
+        if never_refuses || (self.plan.allows_transactions_on_any_queue() && queue.kind != QueueKind::Stream) {
             self.maybe_set(4, &mut steady, "transactions", true);
         }
         self.add("publishers", steady);
@@ -87,7 +88,7 @@ impl Workloads<'_> {
 
         // A classic queue keeps a body of more than 4 KiB in the store that the queues of its node share. It
         // reads those of more than 12 kB in batches.
-        self.maybe_set(if queue.kind == QueueType::Classic { 2 } else { 4 }, &mut keys, "body", "2KiB..20KiB");
+        self.maybe_set(if queue.kind == QueueKind::Classic { 2 } else { 4 }, &mut keys, "body", "2KiB..20KiB");
         self.maybe_set(3, &mut keys, "retry", false);
         self.maybe_set(5, &mut keys, "mandatory", false);
         self.maybe_set(6, &mut keys, "channels", 2);
@@ -99,7 +100,7 @@ impl Workloads<'_> {
             keys.insert("priority", self.rng.random_range(0..=5i64).into());
         } else if queue.has_dead_letters && self.rng.one_in(4) {
             keys.insert("expires", time(self.rng.log_uniform(500, 4_000)).into());
-        } else if queue.kind == QueueType::Classic {
+        } else if queue.kind == QueueKind::Classic {
             self.maybe_set(4, keys, "properties", true);
         }
     }
@@ -108,7 +109,7 @@ impl Workloads<'_> {
     pub(super) fn receivers(&mut self, queue: &Queue) {
         use Habit::{Batch, Cancel, Hold, Leave, Slow, Steady, Wide};
 
-        if queue.kind == QueueType::Stream {
+        if queue.kind == QueueKind::Stream {
             self.consumers(queue, Slow);
             let second = self.rng.pick([Steady, Steady, Batch, Cancel, Leave]);
             return self.consumers(queue, second);
@@ -153,7 +154,7 @@ impl Workloads<'_> {
     }
 
     pub(super) fn may_consume(&self, queue: &Queue) -> bool {
-        queue.kind != QueueType::Classic || self.plan.allows_classic_consumers()
+        queue.kind != QueueKind::Classic || self.plan.allows_classic_consumers()
     }
 
     fn consumers(&mut self, queue: &Queue, habit: Habit) {
@@ -183,7 +184,7 @@ impl Workloads<'_> {
         keys.insert("prefetch", prefetch.into());
         keys.insert("work", work.into());
 
-        if queue.kind != QueueType::Stream {
+        if queue.kind != QueueKind::Stream {
             self.settle_options(&mut keys, queue, habit);
         }
         self.add("consumers", keys);
@@ -228,7 +229,7 @@ impl Workloads<'_> {
         let requests: &[&str] = match self.rng.random_range(0..4) {
             _ if !self.may_delete(queue) => &["purge"],
             0 => &["purge"],
-            1 if queue.kind == QueueType::Classic => {
+            1 if queue.kind == QueueKind::Classic => {
                 &["purge", "delete-if-empty", "declare", "delete-if-unused", "declare"]
             }
             _ => &["delete", "declare", "declare"],
@@ -238,7 +239,7 @@ impl Workloads<'_> {
     }
 
     fn may_delete(&self, queue: &Queue) -> bool {
-        queue.kind != QueueType::Stream && self.plan.allows_deletes()
+        queue.kind != QueueKind::Stream && self.plan.allows_deletes()
     }
 
     fn admin(&mut self, queue: &Queue, requests: &[&str]) -> InlineTable {
@@ -247,7 +248,7 @@ impl Workloads<'_> {
         keys.insert("requests", requests.iter().copied().collect());
 
         // A loss is certain only after the last removal, so the requests stop before the end of the load.
-        let deletes_replicas = queue.kind == QueueType::Quorum && requests.contains(&"delete");
+        let deletes_replicas = queue.kind == QueueKind::Quorum && requests.contains(&"delete");
         let (rate, until) = if deletes_replicas && !self.plan.allows_late_deletes() {
             (2.0, self.plan.starts[0] / 2)
         } else {

@@ -5,6 +5,7 @@ use rand_pcg::Pcg64;
 use toml_edit::{Array, InlineTable, Value};
 
 use super::{Plan, themes::Theme};
+use crate::QueueKind;
 use crate::{
     Scenario,
     swarm::{
@@ -22,18 +23,11 @@ pub(super) struct Drawn {
     pub policed: Vec<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum QueueType {
-    Quorum,
-    Classic,
-    Stream,
-}
-
 /// The properties of a drawn queue that decide the options of its clients.
 #[derive(Clone)]
 pub(super) struct Queue {
     pub name: String,
-    pub kind: QueueType,
+    pub kind: QueueKind,
     pub has_dead_letters: bool,
     pub has_delivery_limit: bool,
     pub has_priorities: bool,
@@ -73,7 +67,7 @@ impl Workloads<'_> {
     }
 
     fn add_all(&mut self) {
-        for kind in [QueueType::Quorum, QueueType::Classic] {
+        for kind in [QueueKind::Quorum, QueueKind::Classic] {
             if self.allowed(kind) != kind {
                 continue;
             }
@@ -82,8 +76,8 @@ impl Workloads<'_> {
             self.receivers(&queue);
         }
 
-        if self.allowed(QueueType::Stream) == QueueType::Stream && !self.rng.one_in(4) {
-            let stream = self.plain_queue(QueueType::Stream);
+        if self.allowed(QueueKind::Stream) == QueueKind::Stream && !self.rng.one_in(4) {
+            let stream = self.plain_queue(QueueKind::Stream);
             self.publishers(&stream, &InlineTable::new());
             self.receivers(&stream);
         }
@@ -99,37 +93,33 @@ impl Workloads<'_> {
     }
 
     /// Returns `kind`, or a quorum queue if the theme does not allow that type.
-    fn allowed(&self, kind: QueueType) -> QueueType {
+    fn allowed(&self, kind: QueueKind) -> QueueKind {
         let is_allowed = match kind {
-            QueueType::Quorum => true,
-            QueueType::Classic => self.plan.allows_classic_queues(),
-            QueueType::Stream => self.plan.allows_streams(),
+            QueueKind::Quorum => true,
+            QueueKind::Classic | QueueKind::Mirrored => self.plan.allows_classic_queues(),
+            QueueKind::Stream => self.plan.allows_streams(),
         };
-        if is_allowed { kind } else { QueueType::Quorum }
+        if is_allowed { kind } else { QueueKind::Quorum }
     }
 
-    fn may_refuse(&self, kind: QueueType) -> bool {
+    fn may_refuse(&self, kind: QueueKind) -> bool {
         match kind {
-            QueueType::Quorum => true,
-            QueueType::Classic => self.plan.allows_refusing_classic_queues(),
-            QueueType::Stream => false,
+            QueueKind::Quorum => true,
+            QueueKind::Classic | QueueKind::Mirrored => self.plan.allows_refusing_classic_queues(),
+            QueueKind::Stream => false,
         }
     }
 
-    fn any_queue_type(&mut self) -> QueueType {
-        let kind = self.rng.pick([QueueType::Quorum, QueueType::Classic]);
+    fn any_queue_type(&mut self) -> QueueKind {
+        let kind = self.rng.pick([QueueKind::Quorum, QueueKind::Classic]);
         self.allowed(kind)
     }
 
-    fn new_queue(&mut self, kind: QueueType) -> (Queue, InlineTable) {
-        let type_name = match kind {
-            QueueType::Quorum => "quorum",
-            QueueType::Classic => "classic",
-            QueueType::Stream => "stream",
-        };
+    fn new_queue(&mut self, kind: QueueKind) -> (Queue, InlineTable) {
+        let type_name = kind.name();
         let name = self.unique_name(type_name);
         let mut keys = table([("name", name.as_str().into())]);
-        if kind != QueueType::Quorum {
+        if kind != QueueKind::Quorum {
             keys.insert("type", type_name.into());
             keys.insert("may-lose-unsynced", true.into());
         } else if self.plan.allows_single_replicas() && self.rng.one_in(8) {
@@ -148,15 +138,15 @@ impl Workloads<'_> {
         (queue, keys)
     }
 
-    fn plain_queue(&mut self, kind: QueueType) -> Queue {
+    fn plain_queue(&mut self, kind: QueueKind) -> Queue {
         let (queue, keys) = self.new_queue(kind);
         self.add("queues", keys);
         queue
     }
 
-    fn queue_with_arguments(&mut self, kind: QueueType) -> Queue {
+    fn queue_with_arguments(&mut self, kind: QueueKind) -> Queue {
         let (mut queue, mut keys) = self.new_queue(kind);
-        let is_quorum = kind == QueueType::Quorum;
+        let is_quorum = kind == QueueKind::Quorum;
 
         // A queue that drops messages gets a dead-letter queue, because a drop would otherwise hide a loss.
         let mut overflow = None;
@@ -215,7 +205,7 @@ impl Workloads<'_> {
 
     /// Adds an exchange with two queues. Each message reaches the first, and may reach the second.
     fn routed(&mut self) {
-        let first = self.plain_queue(QueueType::Quorum);
+        let first = self.plain_queue(QueueKind::Quorum);
         let second = self.second_routed_queue();
         let [first, second] = if self.rng.coin() { [first, second] } else { [second, first] };
 
@@ -267,7 +257,7 @@ impl Workloads<'_> {
 
     /// Its answers differ from those of a quorum queue in time, or in kind if it is full.
     fn second_routed_queue(&mut self) -> Queue {
-        let kind = self.rng.pick([QueueType::Quorum, QueueType::Classic, QueueType::Classic, QueueType::Stream]);
+        let kind = self.rng.pick([QueueKind::Quorum, QueueKind::Classic, QueueKind::Classic, QueueKind::Stream]);
         let (queue, mut keys) = self.new_queue(self.allowed(kind));
         if self.may_refuse(queue.kind) && self.rng.one_in(3) {
             keys.insert("max-length", self.rng.random_range(5..=30i64).into());
@@ -307,7 +297,7 @@ impl Workloads<'_> {
 
     /// Adds a queue of each type whose backlog exceeds the limit of the operator's policy.
     fn policed(&mut self) {
-        for kind in [QueueType::Quorum, QueueType::Classic] {
+        for kind in [QueueKind::Quorum, QueueKind::Classic] {
             let queue = self.plain_queue(kind);
             self.routed_publisher(&queue, &InlineTable::new());
             self.drawn.policed.push(queue.name);

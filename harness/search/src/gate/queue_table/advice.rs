@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_reports::{AdviceProof, ComparedCell, FailureColumn, QueueCell, QueueRow, QueueTable, Verdict, queue_names};
-use ferret_scenario::failures::{Change, ChangedFiles, Failure, FailurePlan, Harm, QueueClass, QueueType};
+use ferret_scenario::QueueKind;
+use ferret_scenario::failures::{Change, ChangedFiles, Failure, FailurePlan, Harm, QueueClass};
 
 use super::worse;
 
@@ -16,7 +17,7 @@ pub(super) fn cause(plan: &FailurePlan, class: &QueueClass, failure: &Failure, c
     }
 
     let has = |kind| class.kind == kind || class.dead_letter_queues.iter().any(|(_, other)| *other == kind);
-    if cell.verdict == Verdict::Violated && failure.harm() == Harm::Partitions && has(QueueType::Mirrored) {
+    if cell.verdict == Verdict::Violated && failure.harm() == Harm::Partitions && has(QueueKind::Mirrored) {
         return Some(match plan.unsafe_partition_handling() {
             Some(mode) => {
                 format!("both sides of a partition accept messages, because `cluster_partition_handling = {mode}`")
@@ -40,9 +41,9 @@ pub(super) fn cause(plan: &FailurePlan, class: &QueueClass, failure: &Failure, c
 
 fn cause_of_one_copy(plan: &FailurePlan, class: &QueueClass, failure: &Failure, cell: &QueueCell) -> Option<String> {
     // The queue itself, or else a dead-letter queue, can have only one copy of its messages.
-    let classic = class.dead_letter_queues.iter().find(|(_, kind)| *kind == QueueType::Classic);
+    let classic = class.dead_letter_queues.iter().find(|(_, kind)| *kind == QueueKind::Classic);
     let (subject, is_classic) = match classic {
-        _ if class.kind == QueueType::Classic => ("a classic queue".to_owned(), true),
+        _ if class.kind == QueueKind::Classic => ("a classic queue".to_owned(), true),
         _ if class.replicas == 1 => ("a queue with one replica".to_owned(), class.kind.is_classic()),
         Some((name, _)) => (format!("its classic dead-letter queue {name}"), true),
         None => return None,
@@ -77,7 +78,7 @@ pub(super) fn suggestion(plan: &FailurePlan, class: &QueueClass, cells: &[QueueC
         changes.push(describe(plan, class, remedy));
     }
     let may_lose_letters =
-        class.kind == QueueType::Quorum && !class.is_at_least_once && !class.dead_letter_queues.is_empty();
+        class.kind == QueueKind::Quorum && !class.is_at_least_once && !class.dead_letter_queues.is_empty();
     if may_lose_letters && harmful.iter().any(|(_, cell)| cell.dropped > 0) {
         changes.push(
             "set `dead-letter-strategy` to `at-least-once` and `overflow` to `reject-publish`, so that it keeps a dead \
@@ -86,16 +87,24 @@ pub(super) fn suggestion(plan: &FailurePlan, class: &QueueClass, cells: &[QueueC
         );
     }
     if !class.kind.is_classic() && harmful.iter().any(|(failure, cell)| failure.zone_count() > 0 && cell.stops()) {
-        changes.push(zone_advice(plan).to_owned());
+        changes.push(zone_advice(plan, class).to_owned());
     }
     (!changes.is_empty()).then(|| format!("{}: {}", queue_names(&class.members), changes.join(" Also, ")))
 }
 
-fn zone_advice(plan: &FailurePlan) -> &'static str {
+fn zone_advice(plan: &FailurePlan, class: &QueueClass) -> &'static str {
     if plan.failures.iter().map(Failure::zone_count).sum::<usize>() < 3 {
         return "use three zones. With two, one of them has at least half of the replicas.";
     }
-    "place its replicas so that no zone has half of them. RabbitMQ does not know your zones, so use \
+    if plan.is_placed_by_tag(class) {
+        return "give it at least three replicas. Placement by tag then leaves a majority outside each zone.";
+    }
+    if plan.can_place_by_tag() && class.kind == QueueKind::Quorum {
+        return "give each node `node_tags.zone`, and set `quorum_queue.member_placement_tag = zone` in rabbitmq.conf. \
+                That places only new queues. Move existing replicas with `rabbitmq-queues add_member` and \
+                `delete_member`.";
+    }
+    "place its replicas so that no zone has half of them. This RabbitMQ does not do that itself, so use \
      `rabbitmq-queues add_member` and `delete_member`."
 }
 

@@ -17,7 +17,7 @@ fn plan_of(definitions: &str) -> FailurePlan {
 
 /// The node answers with the `type` of each queue.
 fn plan_with(definitions: &str, layout: &ClusterLayout) -> FailurePlan {
-    let mut answers = Answers { default_replicas: 3, ..Answers::default() };
+    let mut answers = Answers { version: "4.2.5".to_owned(), default_replicas: 3, ..Answers::default() };
     let file: serde_json::Value = serde_json::from_str(definitions).unwrap();
     for queue in file["queues"].as_array().unwrap() {
         let kind = queue["type"].as_str().unwrap_or("classic");

@@ -20,6 +20,14 @@ impl Cluster {
                 self.view.borrow_mut().update_from_status(&[cluster]);
             }
             Report::State(answer) => self.reading.borrow_mut().add_answer(node, answer),
+            Report::Settings(queues) => {
+                let is_initial = self.commands.borrow().earliest_cause(self.now()).is_none();
+                let is_upgraded = self.nodes.borrow().values().any(|state| state.is_upgraded);
+                for mut queue in queues {
+                    queue.may_lack_defaults = self.installation.older.is_some() && is_upgraded;
+                    self.rules.borrow_mut().read_settings(queue, self.now(), is_initial);
+                }
+            }
             Report::Effect(effect) => self.read_effect(effect),
             Report::Queues(rows) => {
                 self.follow_places(node, &rows);

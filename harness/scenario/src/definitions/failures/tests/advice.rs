@@ -16,7 +16,7 @@ fn mirrored(conf: &str) -> FailurePlan {
     let text = file.to_string();
     let layout = ClusterLayout::default();
     let plan = try_plan(Request { conf, ..request(&text, &layout) }, |answers| {
-        answers.has_mirroring = true;
+        answers.version = "3.13.7".to_owned();
         answers.arguments_not_for_quorum = set(["x-max-priority"]);
         answers.keys_not_for_quorum = set(["ha-mode"]);
         let jobs = answer_for(answers, "jobs");
