@@ -11,7 +11,7 @@ use crate::{
     Problem, Problems, Scenario,
     check::Checker,
     file::File,
-    scenario_file::Section,
+    scenario_file::{ScenarioFile, Section},
     swarm::check_swarm_for_rabbitmq,
     trigger::span,
     write::{line, quoted},
@@ -125,6 +125,14 @@ impl Scenario {
         let is_named = self.uses_rabbitmq() || (self.text.contains(SimulatedBroker::WARREN) && names_broker());
         is_named.then(|| self.broker.name())
     }
+}
+
+/// Returns the text of a scenario with the broker RabbitMQ, or `None` if it is not TOML.
+pub fn text_for_rabbitmq(text: &str) -> Option<String> {
+    let mut file: ScenarioFile = text.parse().ok()?;
+    file.set(Section::Cluster, "broker", SimulatedBroker::RABBITMQ);
+    file.tidy(Section::Cluster);
+    Some(file.text_aligned_with(text))
 }
 
 impl Checker<'_> {

@@ -162,7 +162,11 @@ impl Checker<'_> {
             .iter()
             .map(|table| self.publishers(&table.value, &queue_names, &exchanges, roles))
             .collect();
-        let consumers = file.consumers.iter().map(|table| self.consumers(&table.value, &queue_names, roles)).collect();
+        let consumers = file
+            .consumers
+            .iter()
+            .map(|table| self.consumers(&table.value, &queue_names, roles, &file.cluster))
+            .collect();
         let getters = file.getters.iter().map(|table| self.getters(&table.value, &queue_names, roles)).collect();
         let lockers = file.lockers.iter().map(|table| self.lockers(&table.value, &queue_names, roles)).collect();
         let admins =

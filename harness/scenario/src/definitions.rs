@@ -147,8 +147,10 @@ fn add_tables(path: &str, text: String, read: &dyn Fn(&Path) -> io::Result<Strin
         problems.into_sorted()
     };
     let file: PathBuf = Path::new(path).parent().unwrap_or(Path::new("")).join(name);
-    let json = read(&file)
-        .map_err(|error| refused(error.to_string(), Some("the path is relative to the scenario's folder")))?;
+    let json = read(&file).map_err(|error| {
+        let is_about_path = error.kind() != io::ErrorKind::InvalidData;
+        refused(error.to_string(), is_about_path.then_some("the path is relative to the scenario's folder"))
+    })?;
     let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
     let mentions = mentions(document);
     let is_on_rabbitmq = cluster.and_then(|cluster| cluster.get("broker")?.get_ref().as_str()) == Some("rabbitmq");

@@ -58,7 +58,7 @@ pub(crate) use crate::text::problem::{Problems, suggestion};
 pub use action::{
     Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Reset, StallScope,
 };
-pub use broker::{RABBITMQ_NODES_MAX, SimulatedBroker};
+pub use broker::{RABBITMQ_NODES_MAX, SimulatedBroker, text_for_rabbitmq};
 pub use check::line_of;
 pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
 pub(crate) use definitions::DefinitionsSource;

@@ -41,6 +41,7 @@ mod on_turmoil;
 mod operations;
 mod out_of_memory;
 mod output_dir;
+mod own_cluster;
 mod planted;
 mod printed_tables;
 mod publisher_faults;

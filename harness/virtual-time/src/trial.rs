@@ -432,6 +432,9 @@ pub(crate) fn report_late_wakeups(record: &mut RunResult, late_wakeups: Vec<Stri
 pub(crate) fn abandon(record: &mut RunResult, error: Error) {
     let reason = match error {
         Error::Simulation(_) => Reason::Internal { error: error.to_string() },
+        Error::RabbitMq(NodeError::FeatureFlag { .. } | NodeError::NeededFeatureFlag { .. }) => {
+            Reason::SetupRefused { error: error.to_string() }
+        }
         _ => Reason::Abandoned { error: error.to_string() },
     };
     record.set_aside(&ExcuseKind::Abandoned.because(error.to_string()), vec![reason]);

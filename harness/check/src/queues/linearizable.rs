@@ -64,7 +64,7 @@ struct Partition<'l> {
 /// Returns the position from which messages may have left `queue` without a client receiving them, or `None` if that is
 /// impossible.
 pub fn unobserved_removals_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<Position> {
-    if ledger.may_drop_undelivered(queue) {
+    if ledger.history.conditions.doubted_queues.contains_key(&queue) || ledger.may_drop_undelivered(queue) {
         return Some(0);
     }
     let subscribed = ledger.subscriptions.iter().find(|s| s.queue == queue).map(|s| s.at);

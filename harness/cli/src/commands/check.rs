@@ -71,6 +71,7 @@ pub(crate) fn check(args: &CheckArgs, simulate: &dyn Simulate, streams: &mut Str
         return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
     }
     let mut selection = Selection::read_for_any_clients(&paths);
+    args.broker.admit(&mut selection);
     args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     if selection.is_empty() {

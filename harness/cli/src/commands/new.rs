@@ -10,10 +10,7 @@ use warren_protocol::text::quoted;
 use crate::{
     error::{CommandResult, usage::UsageError},
     exit_status::Exit,
-    files::{
-        reading::read_text,
-        writing::{NamedFile, io_context},
-    },
+    files::{reading::read_text, writing::NamedFile},
     terminal::{escape::Shown, streams::Streams},
 };
 
@@ -124,7 +121,11 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> CommandResult {
         None => (args.template.render(&name), Vec::new()),
         Some(file) => {
             let definitions_path = path_from_folder(path.parent().unwrap_or(Path::new("")), file);
-            let json = read_text(file).map_err(io_context("read", file))?;
+            let json = read_text(file).map_err(|error| UsageError::InvalidDefinitions {
+                file: file.clone(),
+                why: error.to_string(),
+                help: None,
+            })?;
             match ferret_scenario::scenario_for(
                 &name,
                 &definitions_path.to_string_lossy(),

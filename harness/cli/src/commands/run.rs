@@ -315,6 +315,9 @@ pub(crate) fn run(
     if selection.is_empty() {
         return Err(CommandError::NothingFound);
     }
+    if args.command.is_empty() {
+        args.broker.admit(&mut selection);
+    }
     require_valid(&selection, format, streams)?;
     if let Some(text) = &args.filter {
         match Filter::parse(text) {

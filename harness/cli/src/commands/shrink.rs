@@ -149,6 +149,7 @@ pub(crate) fn shrink(
     streams: &mut Streams<'_>,
 ) -> CommandResult {
     let mut selection = Selection::read(std::slice::from_ref(&args.path));
+    args.broker.admit(&mut selection);
     args.upgrade.select(&mut selection);
     args.broker.select(&mut selection);
     require_valid(&selection, MessageFormat::Human, streams)?;

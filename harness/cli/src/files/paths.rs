@@ -122,6 +122,19 @@ impl Selection {
         self.regression_seeds.push(entries.iter().map(|entry| entry.seed).collect());
     }
 
+    /// Accepts the files that are valid only on RabbitMQ, for example because they have a stream.
+    pub(crate) fn read_invalid_for_rabbitmq(&mut self) {
+        for (file, problems) in std::mem::take(&mut self.invalid) {
+            let text = read_scenario(&file).ok().and_then(|text| ferret_scenario::text_for_rabbitmq(&text));
+            let parse = Scenario::parse_for_builtin_clients;
+            let path = file.to_string_lossy();
+            match text.map(|text| ferret_scenario::parse_with_definitions(&path, text, read_scenario, parse)) {
+                Some(Ok(scenario)) => self.add(scenario, &file),
+                Some(Err(_)) | None => self.invalid.push((file, problems)),
+            }
+        }
+    }
+
     /// Moves the scenarios of the other broker to `broker`, and reads their saved seeds for it.
     pub(crate) fn change_broker(&mut self, broker: &SimulatedBroker) {
         self.regression_seeds.clear();

@@ -100,6 +100,13 @@ impl From<SupportError> for Refusal {
 }
 
 impl BrokerOption {
+    /// Accepts the files of built-in clients that are valid only with this broker. Call it before a filter.
+    pub(crate) fn admit(self, selection: &mut Selection) {
+        if self.broker == Some(BrokerName::Rabbitmq) {
+            selection.read_invalid_for_rabbitmq();
+        }
+    }
+
     /// Gives each scenario this broker. A scenario with settings that the broker lacks becomes invalid.
     pub(crate) fn select(self, selection: &mut Selection) {
         match self.broker {
@@ -194,8 +201,13 @@ pub(crate) fn announce_boot<'a>(
 /// built-in clients run without. Other runs have those in their results.
 pub(crate) fn announce_left_out(scenarios: &[Scenario], streams: &mut Streams<'_>) -> io::Result<()> {
     for scenario in scenarios.iter().filter(|scenario| !scenario.has_processes()) {
-        let untested = scenario.untested_queues();
-        for entry in scenario.rabbitmq.left_out.iter().filter(|_| !scenario.uses_rabbitmq()).chain(&untested) {
+        let mut entries = Vec::new();
+        if !scenario.uses_rabbitmq() {
+            entries.extend(scenario.rabbitmq.left_out.iter().cloned().chain(scenario.settings_that_warren_lacks()));
+        }
+        entries.extend(scenario.untested_queues());
+
+        for entry in &entries {
             writeln!(streams.err, "note: left out of {}: {}", scenario.name, visible::escape_line(entry))?;
         }
     }

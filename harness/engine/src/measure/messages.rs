@@ -1,8 +1,8 @@
 //! Times each delivery: the latency of its message, and since when that was ready in its queue. It decides no fate.
 //!
-//! A message is ready from its confirm, the end of its `delay`, or its return to the queue. A dead letter is ready from
-//! its reject, its expiry, or the confirm that pushes it beyond `max-length`. The latency of a copy in a queue without
-//! consumers does not count if another queue has delivered the message.
+//! A message is ready from its confirm, the end of its `delay`, or its return to the queue and any delay of its retry.
+//! A dead letter is ready from its reject, its expiry, or the confirm that pushes it beyond `max-length`. The latency
+//! of a copy in a queue without consumers does not count if another queue has delivered the message.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,6 +21,8 @@ pub(super) struct Messages {
     /// The per-message TTL and the delay of each publisher that has one, in nanoseconds.
     ttls: BTreeMap<ClientId, u64>,
     delays: BTreeMap<ClientId, u64>,
+    /// The longest time for which each of these queues holds back a returned message, in milliseconds.
+    retry_delays_ms: BTreeMap<QueueId, u64>,
     /// The queues that no client reads before the final drain.
     unread: BTreeSet<QueueId>,
     drops: Drops,
@@ -50,7 +52,7 @@ struct MessageCopy {
     /// Whether the publish was routed to the queue, as opposed to a dead letter.
     is_routed: bool,
     was_delivered: bool,
-    /// When a consumer returned the copy to its queue, unless it was delivered again since.
+    /// When the copy was ready again after a consumer had returned it, unless it was delivered again since.
     returned: Option<u64>,
     /// The channel of its latest delivery.
     channel: Option<ChannelId>,
@@ -70,7 +72,8 @@ impl Messages {
     pub(super) fn new(history: &History, unread: BTreeSet<QueueId>) -> Self {
         let rules = history.most_removing_rules();
         let drops = Drops::new(&rules);
-        let mut messages = Self { rules, unread, drops, ..Self::default() };
+        let retry_delays_ms = history.conditions.retry_delays_ms.clone();
+        let mut messages = Self { rules, retry_delays_ms, unread, drops, ..Self::default() };
         for publishing in &history.publishing {
             let of_client = |millis: u64| (publishing.client, millis.saturating_mul(MILLISECOND_NS));
             messages.ttls.extend(publishing.ttl_ms.map(of_client));
@@ -229,7 +232,8 @@ impl Messages {
         let Some(message) = self.known.get_mut(&id) else { return };
         message.released = Some(at);
         if let Some(copy) = message.copies.iter_mut().find(|copy| Some(copy.queue) == returned_to) {
-            copy.returned = Some(at);
+            let delay_ms = self.retry_delays_ms.get(&copy.queue).copied().unwrap_or(0);
+            copy.returned = Some(at.saturating_add(delay_ms.saturating_mul(MILLISECOND_NS)));
         }
     }
 
@@ -262,7 +266,7 @@ impl Message {
         });
         let copy = &mut self.copies[index];
         if std::mem::replace(&mut copy.was_delivered, true) {
-            return Delivered { ready_since: copy.returned.take(), ..Delivered::default() };
+            return Delivered { ready_since: copy.returned.take().map(|ready| ready.min(at)), ..Delivered::default() };
         }
 
         // No client waits for a further copy that only the drain reads, such as a dead letter.

@@ -310,6 +310,24 @@ fn an_auto_acked_message_that_returns_waits_from_the_loss_of_its_channel() {
 }
 
 #[test]
+fn a_requeued_message_waits_from_the_end_of_its_retry_delay() {
+    let outage_ms = |delay_ms| {
+        let mut script = Script::plain("rate = 1, messages = 1");
+        script.history.conditions.retry_delays_ms.insert(QueueId(0), delay_ms);
+        script.subscribe(0, 1, 0, 0);
+        let message = script.confirmed(0, 0);
+        script.deliver(10, 1, 0, message);
+
+        let settle = Settle::Reject { requeue: true };
+        script.at(1000, EventKind::Settle { channel: ChannelId(1), tag: message.sequence, settle });
+        script.deliver(5000, 1, 0, message);
+        delivery_outage_ms(&script.first_queue(6000))
+    };
+    assert_eq!(outage_ms(1000), 3000);
+    assert_eq!(outage_ms(60_000), 0);
+}
+
+#[test]
 fn a_dead_letter_waits_from_its_expiry() {
     let queues = "queues = [{ name = 'q', ttl = '3s', dead-letters = 'due' }, { name = 'due' }]";
     let mut script = Script::new("rate = 1, messages = 1", "queue = 'due'", queues);

@@ -16,6 +16,8 @@ use super::{
 
 #[derive(Default)]
 pub(super) struct KnownAcks {
+    /// The bugs that the nodes' release fixes. An acknowledgement that looks like theirs is a new bug.
+    pub fixed: Vec<KnownBug>,
     /// The bug behind each such acknowledgement, by its position among the observations.
     pub by_position: BTreeMap<usize, KnownBug>,
     /// The commits that had a majority only through the acknowledgements of a bug, in the order of their times.
@@ -46,7 +48,8 @@ impl KnownAcks {
             Step::Acknowledge { term, entry, answers_repeated } => {
                 let follower =
                     self.followers.entry((replica.group, term)).or_default().entry(replica.node).or_default();
-                let highest = match bug_behind(replica, entry, answers_repeated) {
+                let highest = match bug_behind(replica, entry, answers_repeated).filter(|bug| !self.fixed.contains(bug))
+                {
                     Some(bug) => {
                         self.by_position.insert(position, bug);
                         follower.by_bug.entry(bug).or_default()

@@ -126,6 +126,13 @@ enum ProbeError {
 }
 
 impl Replicas {
+    /// `release` is the oldest one that a node of the run has.
+    pub fn of_release(release: ferret_events::releases::Version) -> Self {
+        let mut replicas = Self::default();
+        replicas.known_acks.fixed.extend(ferret_scenario::KnownBug::ALL.into_iter().filter(|bug| !bug.is_in(release)));
+        replicas
+    }
+
     /// Notes what the probe of a starting node can read.
     pub fn add_probe(&mut self, node: NodeId, visibility: Visibility) {
         match visibility {

@@ -237,6 +237,17 @@ fn an_acknowledgement_of_an_overwritten_entry_is_named_and_can_be_accepted() {
 }
 
 #[test]
+fn a_false_acknowledgement_is_a_new_bug_on_a_release_that_fixes_the_known_one() {
+    let mut queue = Queue::with_overwritten_tail();
+    queue.replicas.known_acks.fixed.push(KnownBug::StaleWrittenIndex);
+    queue.acknowledge(1, [9, 1]);
+    assert_eq!(queue.reported(&KnownBug::ALL), ["quorum"]);
+
+    let mut explanations = queue.check(&[]).results.into_iter().filter_map(|result| result.explanation);
+    assert!(explanations.all(|text| !text.contains("ra-637")));
+}
+
+#[test]
 fn an_accepted_bug_does_not_hide_another_false_acknowledgement() {
     let mut queue = Queue::with_overwritten_tail();
     queue.acknowledge(1, [9, 1]);

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{Checker, IN_FLIGHT, NO_CLIENTS, PREFETCH};
 use crate::{
-    AckMode, Consumers, Exchange, Getters, Publishers, Spread,
-    file::{ConsumersTable, File, GettersTable, PublishersTable},
+    AckMode, Consumers, Exchange, Getters, Publishers, QueueKind, SimulatedBroker, Spread,
+    file::{ClusterTable, ConsumersTable, File, GettersTable, PublishersTable},
     target::TargetScope,
     values::{Field, Name},
 };
@@ -50,7 +50,13 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn consumers(&mut self, table: &ConsumersTable, queues: &[&str], roles: TargetScope<'_>) -> Consumers {
+    pub(super) fn consumers(
+        &mut self,
+        table: &ConsumersTable,
+        queues: &[&str],
+        roles: TargetScope<'_>,
+        cluster: &ClusterTable,
+    ) -> Consumers {
         let ack = ack_mode(&table.ack);
         let requeue = table.requeue.or(0.0);
         if ack == AckMode::Auto
@@ -69,7 +75,11 @@ impl Checker<'_> {
         }
         let longest = Duration::ZERO..=Duration::from_secs(3_600);
         let queue = self.queue(&table.queue, queues);
-        let limited = roles.queues.get(queue).is_some_and(|queue| queue.rules.delivery_limit.is_some());
+        let keeps_default_limit =
+            cluster.broker.name() == Some(SimulatedBroker::RABBITMQ) && cluster.rabbitmq_defaults.or(true);
+        let limited = roles.queues.get(queue).is_some_and(|queue| {
+            queue.rules.delivery_limit.is_some() || (queue.kind == QueueKind::Quorum && keeps_default_limit)
+        });
         Consumers {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),

@@ -14,7 +14,7 @@ use ferret_rabbitmq::{
     ra::{Occurrence, Replicas},
     stream_bugs::{self, Disconnect},
 };
-use ferret_record::{ClusterStates, FaultKind, FindingName, InvariantResult, RecordedKind};
+use ferret_record::{CLUSTER_STATE, ClusterStates, FaultKind, FindingName, InvariantResult, RecordedKind};
 use ferret_scenario::{KnownBug, Scenario};
 use ferret_sim::LogLine;
 use warren_platform::NodeId;
@@ -87,7 +87,11 @@ pub fn add_findings(
 /// Adds the results about the state at the end, after [`add_findings`]. `deleted` has the queues that were gone after a
 /// command.
 pub fn add_state_findings(raw: &mut RawRun, scenario: &Scenario, deleted: &BTreeSet<String>) {
-    let results = crate::rabbitmq_nodes::leftovers::judge(raw, scenario, deleted);
+    let mut results = crate::rabbitmq_nodes::leftovers::judge(raw, scenario, deleted);
+    let has_hung_boot = raw.found.iter().any(|result| result.name == CLUSTER_STATE);
+    if has_hung_boot {
+        results.retain(InvariantResult::is_violated);
+    }
     raw.found.extend(results);
 
     let Some(ClusterStates { start, end: Some(end), .. }) = &raw.cluster else { return };

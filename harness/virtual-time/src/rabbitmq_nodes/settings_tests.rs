@@ -191,7 +191,7 @@ fn ask_node(file: Value) -> BTreeMap<String, RunningQueue> {
             let pause = Duration::from_secs(2);
             assert!(backend.wait(stop, pause, Faults::Off, |_| false).await.is_ok());
             let reply = cluster.complete(&mut backend, NodeId(1), &Request::ReportState, stop).await;
-            reply.ok().expect("the simulation runs").expect("the node reports");
+            assert!(matches!(reply, Ok(Ok(_))), "the node reports its state");
         });
         cluster.finish().rules.running_queues()
     };
