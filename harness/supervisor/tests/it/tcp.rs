@@ -59,7 +59,10 @@ clients = [connect('PORT') for _ in range(20)]; assert select.select(group, [], 
 
 /// Steps until the threads wait, and returns the connection that the program has begun.
 fn next_connection(driver: &mut Driver) -> ConnectionId {
-    let events = driver.supervisor.step(driver.now).unwrap().events;
+    let step = driver.supervisor.step(driver.now).unwrap();
+    driver.reconfigured.extend(step.reconfigured);
+
+    let events = step.events;
     let [Event::Connected { connection, .. }] = events[..] else { panic!("{events:?}") };
     connection
 }

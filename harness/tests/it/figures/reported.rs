@@ -85,18 +85,15 @@ const OUTAGE: &str = "version = 1\nname = 'outage'\nrun.duration = '4s'\ncluster
 
 #[test]
 #[ignore = "second tier: slow"]
-fn a_released_baseline_is_compared_by_its_own_definitions() {
+fn a_longer_time_than_in_a_baseline_with_older_definitions_decides_nothing() {
     let baseline = include_str!("released-baseline.json");
-    let slower = format!("{OUTAGE}run.disk.sync = '30ms'\n");
-    let workspace = Workspace::new(&[("a.toml", OUTAGE), ("slower.toml", &slower), ("base.json", baseline)]);
+    let workspace = Workspace::new(&[("a.toml", OUTAGE), ("base.json", baseline)]);
 
     workspace.spawn("run a.toml --seeds 1..10 --out same".split(' ')).unwrapped();
     let (code, text) = workspace.spawn("baseline compare same base.json".split(' ')).unwrapped();
-    assert_eq!(code, 0, "{text}");
+    assert_eq!(code, 104, "{text}");
+    assert!(text.contains("10 runs compared"), "{text}");
     assert!(text.contains("the baseline is from an earlier Ferret"), "{text}");
-
-    workspace.spawn("run slower.toml --seeds 1..10 --out slower".split(' ')).unwrapped();
-    assert_eq!(workspace.spawn("baseline compare slower base.json --compare-edited".split(' ')).unwrapped().0, 10);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A backend of the run engine with one turmoil host for each node, and one for all clients.
+//! A backend of the run engine with one turmoil host for each node and each client.
 //!
 //! A kill is `crash` and `bounce`. A partition is `hold` and `release`, because turmoil's TCP does not retransmit a
 //! segment that was dropped. A scenario with any other fault than those and `disk-stall` panics.
@@ -62,16 +62,16 @@ pub(super) fn execute(scenario: &Scenario, seed: u64) -> RawRun {
 
 type Boot = Box<dyn Fn(TurmoilPlatform) -> LocalBoxFuture<'static, ()>>;
 
-/// Collects the scenario's clients, until their host starts.
+/// Collects the scenario's clients, each with its name, until their hosts start.
 #[derive(Default)]
-struct ClientTasks(RefCell<Vec<Boot>>);
+struct ClientTasks(RefCell<Vec<(String, Boot)>>);
 
 impl ClientHost for ClientTasks {
     type Platform = TurmoilPlatform;
 
-    fn add(&self, _: &str, boot: impl Fn(TurmoilPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
+    fn add(&self, name: &str, boot: impl Fn(TurmoilPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
         let mut clients = self.0.borrow_mut();
-        clients.push(Box::new(boot));
+        clients.push((name.to_owned(), Box::new(boot)));
         MachineId(clients.len() as u32 - 1)
     }
 
@@ -134,8 +134,16 @@ impl TurmoilBackend {
             disks.insert(node, platform.disk.clone());
             let config = node_config(scenario, node);
             sim.host(node.to_string(), move || {
-                let running = warren::node::run_until(platform.clone(), config.clone(), std::future::pending());
-                async { Ok(running.await?) }
+                let running = warren::node::run_until(platform.clone(), config.clone(), std::future::pending::<()>());
+                let shared = Rc::clone(&platform.shared);
+                async move {
+                    // A node exits if it finds its data damaged. The checkers judge that.
+                    if running.await.is_err() {
+                        shared.recorder.record(EventKind::NodeDown { node, how: NodeDown::Exited });
+                        shared.view.borrow_mut().node_down(node);
+                    }
+                    Ok(())
+                }
             });
             shared.recorder.record(EventKind::NodeUp { node });
         }
@@ -150,12 +158,13 @@ impl TurmoilBackend {
     fn start_clients(&mut self, clients: ClientTasks) {
         let platform =
             TurmoilPlatform { node: NodeId(0), disk: MemoryDisk::default(), shared: Rc::clone(&self.shared) };
-        self.sim.host("clients", move || {
-            for boot in clients.0.borrow().iter() {
+        for (name, boot) in clients.0.into_inner() {
+            let platform = platform.clone();
+            self.sim.host(name, move || {
                 platform.spawn("client", boot(platform.clone()));
-            }
-            std::future::pending()
-        });
+                std::future::pending()
+            });
+        }
     }
 
     fn is_impaired(&self, what: Impaired) -> bool {

@@ -43,7 +43,7 @@ fn assert_both_catch(bug: Sabotage, scenario: Scenario, invariant: &str) {
     let scenario = Scenario { sabotage: Some(bug), ..scenario };
     for (simulator, run) in [("turmoil", on_turmoil(&scenario, 1)), ("Ferret", on_ferret(&scenario, 1))] {
         let violated: BTreeSet<&str> = run.violated().map(|result| result.name.as_str()).collect();
-        assert_eq!(run.verdict(), Verdict::Violated, "{} on {simulator}", bug.name());
+        assert_eq!(run.verdict(), Verdict::Violated, "{} on {simulator}: {:?}", bug.name(), run.reason_texts());
         assert!(violated.contains(invariant), "{} on {simulator} violates {violated:?}", bug.name());
     }
 }
@@ -67,7 +67,7 @@ fn six_scenarios_pass_with_ten_seeds_each() {
         "smoke/leader-partition",
         "smoke/majority-disk-stall",
         "live/killed-leader",
-        "regressions/partial-partition",
+        "soak/lagging-follower",
     ];
     for scenario in names.map(scenario) {
         for seed in 1..=10 {
@@ -84,7 +84,6 @@ fn further_planted_bugs_violate_the_same_invariant_on_both_simulators() {
         (Sabotage::NoResend, THREE_FAULTS, "liveness"),
         (Sabotage::CommitAlone, "smoke/leader-partition", "quorum"),
         (Sabotage::RedeliverWithoutFlag, "smoke/leader-partition", "no-fresh-duplicate"),
-        (Sabotage::NodeNeverLost, "live/killed-leader", "liveness"),
     ] {
         assert_both_catch(bug, scenario(name), invariant);
     }

@@ -130,6 +130,8 @@ impl Listener for TurmoilListener {
 
     async fn accept(&mut self) -> io::Result<(TcpStream, String)> {
         let (stream, peer) = self.0.accept().await?;
-        Ok((stream, peer.to_string()))
+        // The checkers find a client's channel by the name of its host.
+        let host = turmoil::reverse_lookup(peer.ip()).expect("each host has a name");
+        Ok((stream, format!("{host}:{}", peer.port())))
     }
 }
