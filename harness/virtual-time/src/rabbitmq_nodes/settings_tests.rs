@@ -239,7 +239,8 @@ fn an_application_and_the_builtin_clients_get_the_same_fates_in_30_drawn_queues(
     };
 
     let names = Vec::from_iter((0..30).map(|index| format!("q{index}")));
-    let publisher = |name| format!("[[publishers]]\nname = 'to-{name}'\nqueue = '{name}'\nrate = 5\nmessages = 8\n");
+    let publisher =
+        |name| format!("[[publishers]]\nname = 'to-{name}'\nqueue = '{name}'\nrate = 5\nmessages = 8\nretry = false\n");
     let builtin = scenario(names.iter().map(publisher).collect());
     let command = json!([&["python3".to_owned(), "app.py".to_owned()], &names[..]].concat());
     let application = scenario(format!("[[processes]]\nname = 'app'\nrole = 'load'\ncommand = {command}\n"));
