@@ -19,10 +19,18 @@ pub(crate) fn headline(run: &RunResult) -> String {
     }
 }
 
-/// Describes notable events that are not violations: lock overlaps and consumer timeouts. `None` if there were none.
+/// Describes notable events that are not violations: lock overlaps and consumer timeouts. It also says what a live
+/// run has not read. `None` if there is nothing to say.
 pub fn remarks(run: &RunResult) -> Option<String> {
-    let remarks: Vec<String> = lock_overlaps(run).into_iter().chain(timeouts(run)).collect();
+    let remarks: Vec<String> = lock_overlaps(run).into_iter().chain(timeouts(run)).chain(unread_data(run)).collect();
     (!remarks.is_empty()).then(|| remarks.join("; "))
+}
+
+/// Only a run with an application has a result for its command.
+fn unread_data(run: &RunResult) -> Option<String> {
+    let has_application = run.result(ferret_record::FindingName::Command.name()).is_some();
+    let is_live_pass = run.broker.is_some() && run.verdict() == Verdict::Pass;
+    (has_application && is_live_pass).then(|| "judged by the traffic and your checks; no data was read".to_owned())
 }
 
 /// Describes the channels that the broker closed because of a consumer timeout.

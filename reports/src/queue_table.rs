@@ -173,6 +173,9 @@ pub struct UntestedQueues {
     pub queues: Vec<String>,
     #[serde(default)]
     pub are_durable: bool,
+    /// The names of those that fail the gate, because they are durable and its policy does not accept them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unaccepted: Vec<String>,
 }
 
 impl QueueTable {
@@ -290,7 +293,7 @@ impl QueueCell {
     /// Returns the verdict in one word.
     pub fn word(&self) -> &'static str {
         match self.verdict {
-            Verdict::Pass if self.is_untested => "untested",
+            _ if self.is_untested => "untested",
             Verdict::Pass if self.is_accepted => "accepted",
             Verdict::Pass if self.stops() => "stops",
             Verdict::Pass if self.is_stalled => "stalls",

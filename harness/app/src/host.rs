@@ -122,9 +122,9 @@ pub trait Host: Backend {
         None
     }
 
-    /// Returns the least time between two deliveries to one process, if this run paces them.
-    fn delivery_pause(&self) -> Option<Duration> {
-        None
+    /// Returns whether the loads start again once the faults have ended.
+    fn repeats_load(&self) -> bool {
+        false
     }
 
     /// Returns the inputs to which this run limits its loads.

@@ -51,8 +51,8 @@ pub use crate::proxy::machine::{Child, Network, Signal, Stream};
 pub use crate::{
     assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
     comparison::{
-        Baseline, compare_runs, compares_data, effects_severity, is_failure_of_load, needs_reference,
-        wake_ups::is_delayed_by_silence, written_queues,
+        Baseline, LiveBaseline, compare_runs, compares_data, effects_severity, is_failure_of_load, needs_reference,
+        wake_ups::is_delayed_by_silence,
     },
     host::{Host, LostWrites},
     hosts::{AMQP_PORTS, HostTable, Resolver, node_address},

@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_events::{History, QueueId};
-use ferret_record::{ExcuseKind, FurtherViolation, InvariantResult};
+use ferret_record::{FurtherViolation, InvariantResult};
 
 use crate::{
     account::AccountTotals,
     analysis::{
-        intact::{history_of_intact_queues, history_without},
+        intact::{PartialHistory, history_of_intact_groups, history_of_intact_queues, history_without},
         ledger::{Ledger, Position},
         verdict::{Judgement, seconds},
     },
@@ -40,9 +40,9 @@ pub fn applicable_invariants(history: &History, requested: &BTreeSet<Invariant>)
 /// Checks `history` against each invariant in `names`, in order. Every result is marked as required.
 ///
 /// After a loss that no broker could recover from (see [`Ledger::unrecoverable_loss`]), new violations and newly
-/// undecided results are reported as *not recoverable*. The history before the loss is checked separately. A violation
-/// found there remains a violation, and a result that is undecided both there and at the end remains undecided. A
-/// violation in a queue that the loss cannot have affected also remains one.
+/// undecided results are reported as *not recoverable*, if the scenario accepts that loss. The history before the loss
+/// is checked separately. A violation found there remains a violation, and a result that is undecided both there and at
+/// the end remains undecided. A violation in a queue that the loss cannot have affected also remains one.
 pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
     let without_readers = streams::without_readers(history);
     check_ledger(&Ledger::new(without_readers.as_ref().unwrap_or(history)), config, names)
@@ -65,7 +65,9 @@ fn check_ledger(ledger: &Ledger<'_>, config: &CheckConfig, names: &[Invariant]) 
     let before = data_loss.as_ref().map(|data_loss| history_prefix(history, data_loss.at));
     let before = before.as_ref().map(Ledger::new);
     let intact = data_loss.as_ref().and_then(|_| history_of_intact_queues(ledger));
-    let intact = intact.as_ref().map(Ledger::new);
+    let intact = intact.as_ref().map(Part::of);
+    let intact_groups = data_loss.as_ref().and_then(|_| history_of_intact_groups(ledger));
+    let intact_groups = intact_groups.as_ref().map(Ledger::new);
     let amnesiac_election = data_loss.is_some() && ledger.has_amnesiac_election();
     let reappeared_at = incremental::pruned_message_reappeared_at(ledger);
     let judge = |&name: &Invariant| {
@@ -73,7 +75,7 @@ fn check_ledger(ledger: &Ledger<'_>, config: &CheckConfig, names: &[Invariant]) 
             return violated.clone();
         }
         let excused = match name.descriptor().data_loss {
-            DataLoss::Excuses | DataLoss::ExcusesOwnQueues => true,
+            DataLoss::Excuses | DataLoss::ExcusesOwnQueues | DataLoss::ExcusesOwnGroup => true,
             DataLoss::ExcusesAfterAmnesiacElection => amnesiac_election,
             DataLoss::ExcusesOwnMessages | DataLoss::NeverExcuses => false,
         };
@@ -102,6 +104,17 @@ fn check_ledger(ledger: &Ledger<'_>, config: &CheckConfig, names: &[Invariant]) 
         {
             return violated;
         }
+        let is_of_raft =
+            matches!(name.descriptor().data_loss, DataLoss::ExcusesOwnGroup | DataLoss::ExcusesAfterAmnesiacElection);
+        if let Some(groups) = &intact_groups
+            && is_of_raft
+            && judgement.is_violated()
+        {
+            let of_intact_groups = run_checker(groups, config, name);
+            if of_intact_groups.is_violated() {
+                return of_intact_groups.into_result(name, groups);
+            }
+        }
         if let Some(at) = reappeared_at.filter(|_| name.descriptor().needs_message_history) {
             let reason = format!(
                 "a message reappeared at {} after its events were pruned; rerun with `--hold all`",
@@ -116,17 +129,33 @@ fn check_ledger(ledger: &Ledger<'_>, config: &CheckConfig, names: &[Invariant]) 
             result.finding.further = violations_in_other_queues(ledger, config, name, &result.finding.subjects.queues);
         }
         if let Some(data_loss) = data_loss.as_ref().filter(|_| excused && !stays_undecided) {
-            result.excuse(ExcuseKind::Unrecoverable.because(&data_loss.reason));
+            match ledger.excuse_damage(&data_loss.reason) {
+                Ok(excuse) => result.excuse(excuse),
+                Err(why) if is_violated => result.finding.circumstances.push(format!("Before that, {why}")),
+                Err(_) => {}
+            }
         }
         result
     };
     names.iter().map(judge).collect()
 }
 
+/// The ledger of a [`PartialHistory`].
+struct Part<'h> {
+    ledger: Ledger<'h>,
+    removed: &'h BTreeSet<QueueId>,
+}
+
+impl<'h> Part<'h> {
+    fn of(partial: &'h PartialHistory) -> Self {
+        Self { ledger: Ledger::new(&partial.history), removed: &partial.removed }
+    }
+}
+
 /// Returns a violation that the loss of data in other queues does not excuse. `intact` is the history without those.
 fn violation_in_intact_queues(
     ledger: &Ledger<'_>,
-    intact: Option<&Ledger<'_>>,
+    intact: Option<&Part<'_>>,
     config: &CheckConfig,
     name: Invariant,
 ) -> Option<InvariantResult> {
@@ -148,14 +177,16 @@ fn violation_in_intact_queues(
 /// Checks `part`, which is the history of `ledger` without some queues, if the invariant allows that.
 fn violation_in_part(
     ledger: &Ledger<'_>,
-    part: &Ledger<'_>,
+    Part { ledger: part, removed }: &Part<'_>,
     config: &CheckConfig,
     name: Invariant,
 ) -> Option<InvariantResult> {
     let judgement = match name.descriptor().data_loss {
         DataLoss::ExcusesOwnQueues => run_checker(part, config, name),
         // The drain shows that the other queues have a majority.
-        _ if name == Invariant::Liveness && ledger.drain_evidence().is_ok() => liveness::check_consumers(part, config),
+        _ if name == Invariant::Liveness && ledger.drain_evidence().is_ok() => {
+            liveness::check_own_clients(part, config, removed)
+        }
         _ => return None,
     };
     judgement.is_violated().then(|| judgement.into_result(name, part))
@@ -178,7 +209,7 @@ fn violations_in_other_queues(
         let queues =
             numbered.filter(|(_, name)| reported.contains(*name)).map(|(queue, _)| queue).collect::<BTreeSet<_>>();
         let Some(history) = history_without(ledger, queues) else { break };
-        let Some(result) = violation_in_part(ledger, &Ledger::new(&history), config, name) else { break };
+        let Some(result) = violation_in_part(ledger, &Part::of(&history), config, name) else { break };
 
         let queues = &result.finding.subjects.queues - &reported;
         if queues.is_empty() {

@@ -33,7 +33,10 @@ pub use invariant::Invariant;
 pub use liveness::checks::LivenessCheck;
 
 pub use crate::{
-    account::{AccountTotals, DiscardCause, Discards, UnseenWait, absence_is_explained, drain_wait, fates_by_message},
+    account::{
+        AccountTotals, DiscardCause, Discards, InferredDiscard, RabbitMqLoss, UnseenWait, absence_is_explained,
+        drain_wait, fates_by_message, inferred_discards,
+    },
     analysis::{ledger, pairing, participants, queue_rules, verdict},
     checker::{applicable_invariants, check, check_with_account, lock_overlaps},
     exercises::check_exercises,

@@ -28,8 +28,7 @@ mod unsent;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use consumer_timeout::consumer_timeout_ns;
-use ferret_events::nanos;
-use ferret_record::ExcuseKind;
+use ferret_events::{QueueId, nanos};
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId};
 
@@ -53,7 +52,7 @@ use crate::{
         stalled_leader::check_stalled_leader,
         stalled_queue::check_stalled_queue,
         starvation::{ConsumerKey, Holder, ReplayResult, replay_queues},
-        unanswered::find_unanswered_publish,
+        unanswered::{find_late_answer, find_unanswered_publish},
         unexplained_disconnects::check_disconnects,
         unfinished_removal::check_removals,
         unsent::check_assignments_sent,
@@ -71,7 +70,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let running = ledger.running();
     let Some(healed) = ledger.healed else {
         return match unrecoverable_reason(ledger, &running, &BTreeMap::new()) {
-            Some(reason) => Judgement::not_recoverable(0, ExcuseKind::Unrecoverable.because(reason)),
+            Some(reason) => after_damage(ledger, 0, &reason),
             None => Judgement::undecided(0, "the history ends before the faults were healed".to_owned()),
         };
     };
@@ -82,7 +81,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     }
     let exits = unexplained_exits(ledger, &running, healed);
     if let Some(reason) = unrecoverable_reason(ledger, &running, &exits) {
-        return Judgement::not_recoverable(checked, ExcuseKind::Unrecoverable.because(reason));
+        return after_damage(ledger, checked, &reason);
     }
     let revoked = check_revoked_consumers(ledger, healed, bound);
     let checked = checked + revoked.checked;
@@ -139,11 +138,21 @@ pub(crate) fn check_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> 
     Judgement::from_witness(checked, violation)
 }
 
-/// Runs only the checks on how a queue serves its consumers. They do not depend on other queues.
-pub(crate) fn check_consumers(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
+/// A cluster without a majority cannot show whether it would have recovered.
+fn after_damage(ledger: &Ledger<'_>, checked: u64, reason: &str) -> Judgement {
+    match ledger.excuse_damage(reason) {
+        Ok(excuse) => Judgement::not_recoverable(checked, excuse),
+        Err(why) => Judgement::undecided(checked, why),
+    }
+}
+
+/// Runs only the checks on how a queue serves its own clients. They do not depend on the `removed` queues.
+pub(crate) fn check_own_clients(ledger: &Ledger<'_>, config: &CheckConfig, removed: &BTreeSet<QueueId>) -> Judgement {
+    let bound = nanos(config.liveness_bound);
     let ReplayResult { checked, starved, .. } = replay_queues(ledger);
-    let clients = check_client_progress(ledger, nanos(config.liveness_bound), Tally::NOTHING_CHECKED);
-    Judgement::from_witness(checked + clients.checked, starved.or(clients.violation))
+    let clients = check_client_progress(ledger, bound, Tally::NOTHING_CHECKED);
+    let unanswered = || LivenessCheck::UnansweredPublish.found(find_late_answer(ledger, bound, removed));
+    Judgement::from_witness(checked + clients.checked, starved.or(clients.violation).or_else(unanswered))
 }
 
 /// Runs the liveness checks for a run in progress: the checks that apply during faults, and the checks on messages that

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId, EventKind, History, MessageId, QueueId, nanos};
-use ferret_record::{ExcuseKind, InvariantResult};
+use ferret_record::{ByWord, InvariantResult};
 
 use crate::{
     CheckConfig,
@@ -124,7 +124,7 @@ fn judge(ledger: &Ledger<'_>, bound: u64) -> Judgement {
          continues from its last offset skips new messages",
         names.join(", ")
     );
-    Judgement::not_recoverable(checked, ExcuseKind::DocumentedLoss.because(evidence))
+    Judgement::not_recoverable(checked, ByWord::DocumentedLoss.because(evidence))
 }
 
 fn readings(ledger: &Ledger<'_>) -> Vec<Reading> {

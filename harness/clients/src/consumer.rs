@@ -367,6 +367,7 @@ impl<P: Platform> Consumer<P> {
         let message = MessageId { publisher: self.plan.role.client, sequence, attempt: 1 };
         self.workload.recorder.record(EventKind::Publish { message, queue, channel: self.channel });
         let (properties, body) = body::encode_with_properties(message, incoming.body.len());
+        self.workload.recorder.record_body_size(message, body.len());
         let tag = link.publish(route, properties, body);
         self.published.insert(tag, PendingPublish::new(message, now));
         self.source_tags.insert(tag, incoming.tag);

@@ -468,6 +468,7 @@ impl<P: Platform> Publisher<P> {
             }
             false => (body::persistent(), body::encode(message, bytes)),
         };
+        self.workload.recorder.record_body_size(message, body.len());
         let properties = self.add_headers_and_expiration(properties);
         let tag = link.publish(&self.plan.route, properties, body);
         (tag, message)

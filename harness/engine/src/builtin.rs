@@ -8,10 +8,14 @@ use ferret_scenario::{DisconnectMode, Scenario};
 use crate::{
     Backend, Faults, PhaseResult, Workload,
     clients::{Phase, WorkloadState, drain_duration_max, drain_follows_arrivals},
+    recovery::is_recovering,
 };
 
 /// The clients count as idle after this time without a confirm or a delivery.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// Each look at the clients reads the events since the last fault, so it is not made at each tick.
+const RECOVERY_POLL: Duration = Duration::from_millis(500);
 
 /// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
 const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,6 +40,20 @@ impl BuiltinClients<'_> {
             declarations: Default::default(),
         })
     }
+
+    /// Extends the load until each step has had its length, and the clients are served again or `liveness` has passed.
+    async fn finish_steps<B: Backend>(&self, backend: &mut B) -> PhaseResult<B::Error> {
+        loop {
+            backend.wait(self.stop, Duration::MAX, Faults::On, |it| !it.timeline().has_unfinished_step()).await?;
+
+            let Some(period @ [_, ended]) = backend.timeline().last_interruption() else { return Ok(()) };
+            let is_overdue = backend.recorder().now().since(ended).0 >= nanos(self.scenario.run.liveness);
+            if is_overdue || !backend.recorder().read(|history| is_recovering(history, period)) {
+                return Ok(());
+            }
+            backend.wait(self.stop, RECOVERY_POLL, Faults::On, |_| false).await?;
+        }
+    }
 }
 
 impl<B: Backend> Workload<B> for BuiltinClients<'_> {
@@ -52,6 +70,7 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
         let is_over =
             |backend: &B| backend.recorder().now().since(began).0 >= nanos(duration + backend.timeline_delay());
         backend.wait(self.stop, Duration::MAX, Faults::On, is_over).await?;
+        self.finish_steps(backend).await?;
         self.state.phase.set(Phase::Settle);
         Ok(())
     }

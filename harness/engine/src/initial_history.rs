@@ -1,6 +1,9 @@
 //! Derives the metadata of a history from a scenario: its clients, queues and nodes, and the rules that checkers need.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_events::{
     ClientId, History, Publishing, QueueId, QueueRules,
@@ -102,6 +105,7 @@ fn conditions(scenario: &Scenario) -> Conditions {
         broker,
         doubted_queues,
         retry_delays_ms,
+        accepted_losses: accepted_losses(scenario, scenario.queues.iter().map(|queue| &queue.name)),
         queues: queues.collect(),
         priorities,
         is_always_disturbed: is_always_disturbed(scenario),
@@ -109,6 +113,12 @@ fn conditions(scenario: &Scenario) -> Conditions {
         letter_routes: letter_routes(scenario),
         ..Conditions::default()
     }
+}
+
+/// Returns the ids of those `queues` whose losses the scenario accepts.
+pub(crate) fn accepted_losses<'a>(scenario: &Scenario, queues: impl Iterator<Item = &'a String>) -> BTreeSet<QueueId> {
+    let accepted = queues.enumerate().filter(|(_, name)| scenario.accepts_loss("lost", name));
+    accepted.map(|(index, _)| queue_id(index)).collect()
 }
 
 /// Omits the clients whose messages meet no dead-letter exchange with several destinations.

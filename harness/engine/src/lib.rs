@@ -16,6 +16,7 @@ mod options;
 mod output;
 mod phases;
 pub mod progress;
+mod recovery;
 mod scheduler;
 mod support;
 pub mod targets;
@@ -26,10 +27,11 @@ pub use self::{
     builtin::BuiltinClients,
     clients::WorkloadState,
     evaluate::{
-        BUILTIN_CLIENTS, Clients, Evaluation, RUNBOOK, Stall, differing_settings, evaluate, evaluate_measured,
-        findings::severity_rules,
+        BUILTIN_CLIENTS, Clients, Evaluation, RUNBOOK, Stall, differing_settings,
+        doubts::{NO_HIDDEN_LOSS, doubted_discards, without_rules},
+        evaluate, evaluate_measured,
         record::{blank_record, replay_command, replay_command_with, sample_record},
-        thresholds::{Measured, measured, measured_for_policy, reading, unwatched_queue},
+        thresholds::{Measured, PolicyReading, measured, measured_for_policy, reading, unwatched_queue},
         unknown_release,
     },
     event_log::event_log,

@@ -25,12 +25,20 @@ pub struct RunOptions {
     pub hold: Option<usize>,
     /// If the run discards events from memory, it writes the full history to an unnamed temporary file in this folder.
     pub spool: Option<&'static Path>,
+    /// Whether Warren stands in for RabbitMQ if the scenario names no broker. A run in which RabbitMQ could have lost
+    /// messages is then undecided.
+    pub is_about_rabbitmq: bool,
 }
 
 impl RunOptions {
     /// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
     pub fn scenario_for_seed(&self, scenario: &Scenario, seed: u64) -> Scenario {
         self.applied_to(scenario).drawn_by_swarm(seed)
+    }
+
+    /// Returns whether a run of `scenario` on Warren must also hold on RabbitMQ.
+    pub fn has_stand_in(&self, scenario: &Scenario) -> bool {
+        self.is_about_rabbitmq && self.sabotage.is_none() && !scenario.asks_for_broker()
     }
 
     /// Returns the scenario with these overrides.

@@ -8,7 +8,7 @@ use ferret_events::{
     operator::OperatorEffects,
     simulation::{LogLine, Packet, SimError, TraceEvent, WorkCounts},
 };
-use ferret_record::{ChaosRecord, ClusterStates, ExcuseKind, FaultRecord, InvariantResult, LeaderSpan, RunResult};
+use ferret_record::{ByWord, ChaosRecord, ClusterStates, FaultRecord, InvariantResult, LeaderSpan, RunResult};
 use ferret_scenario::KnownBug;
 
 /// The raw results of a run, before the invariants are checked.
@@ -43,6 +43,10 @@ pub struct RawRun {
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
     pub destroyed: Vec<DestroyedData>,
+    /// Whether the nodes ran a copy of RabbitMQ with a planted bug.
+    pub has_planted_bug: bool,
+    /// For an application on Warren: why RabbitMQ can have lost some of its messages, as a clause.
+    pub loss_on_rabbitmq: Option<String>,
     /// The state of the nodes and queues of RabbitMQ, before and after the timeline.
     pub cluster: Option<ClusterStates>,
     /// For an application, which has its own numbers for the queues. Its times count from the start of the simulation.
@@ -85,7 +89,7 @@ impl DestroyedData {
         let is_of_queue = queues.len() == 1 && queues.contains(&self.queue);
         if is_of_queue && result.broken_ns() >= self.from.0 && (self.covers_loss || !is_loss) {
             let evidence = format!("that follows from the accepted bug {}", self.bug.name());
-            result.excuse(ExcuseKind::AfterAcceptedBug.because(evidence));
+            result.excuse(ByWord::AfterAcceptedBug.because(evidence));
         }
     }
 }

@@ -7,7 +7,10 @@ use std::{
 
 use ferret_events::{EventKind, nanos, recorder::Recorder};
 
-use crate::progress::{Phase, Progress};
+use crate::{
+    Scheduler,
+    progress::{Phase, Progress},
+};
 
 /// Runs the phases start, load, heal, settle and drain. Returns false if the run was interrupted.
 ///
@@ -91,6 +94,9 @@ pub trait Backend {
     fn timeline_delay(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Returns the scheduler of the timeline.
+    fn timeline(&self) -> &Scheduler;
 
     /// Ends every fault, and starts every node that no command has shut down.
     fn end_faults(&mut self) -> Result<(), Self::Error>;

@@ -75,6 +75,12 @@ pub struct Conditions {
     /// The longest time for which each of these queues holds back a returned message, in milliseconds.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retry_delays_ms: BTreeMap<QueueId, u64>,
+    /// The queues in which the scenario accepts the losses that a correct broker can have.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub accepted_losses: BTreeSet<QueueId>,
+    /// The size of each body, if a queue has a limit in bytes.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub body_sizes: BTreeSet<(MessageId, u64)>,
 }
 
 /// A message, with the number by which the log of its queue names it.
@@ -202,6 +208,10 @@ impl Conditions {
             return false;
         };
         self.reach.get(fault) == Some(&Reach::Harmless)
+    }
+
+    pub fn body_size(&self, message: MessageId) -> Option<u64> {
+        self.body_sizes.range((message, 0)..=(message, u64::MAX)).next().map(|(_, bytes)| *bytes)
     }
 
     /// Returns whether the message has no `priority` property.

@@ -267,6 +267,14 @@ impl Recorder {
         self.channels_lost.get() < self.channels.get()
     }
 
+    /// Records the size of a body, if a queue has a limit in bytes.
+    pub fn record_body_size(&self, message: MessageId, bytes: usize) {
+        let mut history = self.history.borrow_mut();
+        if !history.bodies.is_empty() {
+            history.conditions.body_sizes.insert((message, bytes as u64));
+        }
+    }
+
     pub fn milestones(&self) -> Milestones {
         self.milestones.get()
     }

@@ -274,6 +274,10 @@ impl Backend for LiveBackend {
         self.injector.scheduler.begin();
     }
 
+    fn timeline(&self) -> &ferret_engine::Scheduler {
+        &self.injector.scheduler
+    }
+
     fn timeline_delay(&self) -> Duration {
         self.injector.delay()
     }

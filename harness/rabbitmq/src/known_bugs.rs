@@ -1,6 +1,6 @@
 //! Names a known bug of RabbitMQ in the results of a run.
 
-use ferret_record::{ExcuseKind, InvariantResult};
+use ferret_record::{ByWord, InvariantResult};
 use ferret_scenario::KnownBug;
 
 /// Adds the bug and its link to the explanation of a result.
@@ -18,7 +18,7 @@ pub fn warning(bug: KnownBug, evidence: &str, is_accepted: bool) -> InvariantRes
     }
 
     let mut result = result.violated(bug.effect().to_owned(), explanation);
-    result.excuse(ExcuseKind::AcceptedBug.because(evidence));
+    result.excuse(ByWord::AcceptedBug.because(evidence));
     result
 }
 

@@ -423,6 +423,10 @@ impl Backend for SimBackend<'_> {
         self.nemesis.begin();
     }
 
+    fn timeline(&self) -> &ferret_engine::Scheduler {
+        &self.nemesis.scheduler
+    }
+
     fn timeline_delay(&self) -> Duration {
         self.nemesis.rolling_delay()
     }

@@ -56,8 +56,8 @@ impl SimulatedBroker {
         *self == Self::Warren || bug == Sabotage::SkipSync
     }
 
-    pub(crate) fn write(&self, out: &mut String) {
-        if *self != Self::Warren {
+    pub(crate) fn write(&self, is_named: bool, out: &mut String) {
+        if is_named || *self != Self::Warren {
             line(out, BROKER_KEY, quoted(self.name()));
         }
         if let Some(version) = self.version() {
@@ -77,7 +77,7 @@ impl Scenario {
     /// # Errors
     /// If the scenario has a setting that does not apply to `broker`.
     pub fn with_broker(&self, broker: SimulatedBroker) -> Result<Self, Vec<Problem>> {
-        if broker == self.broker {
+        if broker == self.broker && self.broker_option().is_some() {
             return Ok(self.clone());
         }
         let mut problems = Problems::new(&self.path, &self.text);
@@ -93,7 +93,8 @@ impl Scenario {
         let mut file = self.file();
         file.set_broker(&broker);
         file.tidy(Section::Cluster);
-        Ok(Self { text: file.text_aligned_with(&self.text), broker, ..self.clone() }.with_moved_steps())
+        Ok(Self { text: file.text_aligned_with(&self.text), broker, names_broker: true, ..self.clone() }
+            .with_moved_steps())
     }
 
     /// Returns the scenario with another `[cluster] from`, which is also written into its text.
@@ -121,9 +122,13 @@ impl Scenario {
     /// Returns the value of `--broker` that selects this scenario's broker whatever its file says, or `None` if the
     /// text names no broker.
     pub fn broker_option(&self) -> Option<&'static str> {
-        let names_broker = || toml::from_str::<File>(&self.text).is_ok_and(|file| file.cluster.broker.0.is_some());
-        let is_named = self.uses_rabbitmq() || (self.text.contains(SimulatedBroker::WARREN) && names_broker());
-        is_named.then(|| self.broker.name())
+        (self.names_broker || self.uses_rabbitmq()).then(|| self.broker.name())
+    }
+
+    /// Returns whether the scenario names a broker, or has a setting that only Warren has.
+    pub fn asks_for_broker(&self) -> bool {
+        let is_about_warren = self.sabotage.is_some() || self.run.chaos > 0.0 || self.from.is_some();
+        self.broker_option().is_some() || is_about_warren
     }
 }
 

@@ -219,6 +219,7 @@ impl Checker<'_> {
                 ),
             },
             broker,
+            names_broker: file.cluster.broker.0.is_some(),
             from: file.cluster.from.0.map(|at| at.value),
             rabbitmq_conf,
             rabbitmq,

@@ -45,7 +45,7 @@ impl Scenario {
 
     /// Returns a sentence for each step that the load is too short for, whatever the seed.
     pub fn steps_past_the_load(&self) -> Vec<String> {
-        let timed = self.steps.iter().filter(|step| step.trigger.is_none() && !step.may_miss && !step.outlasts_load);
+        let timed = self.steps.iter().filter(|step| step.trigger.is_none() && !step.may_miss);
         timed.filter_map(|step| self.overrun(step)).collect()
     }
 
@@ -87,22 +87,13 @@ impl Scenario {
             }
         }
 
-        if let Action::RollingRestart { node, down, pause, .. } = &step.action {
-            let turns = self.fewest_nodes(node).saturating_sub(1);
-            let last_turn = last_begins.saturating_add((*down + *pause).saturating_mul(turns));
-            let needed = format_duration(last_turn + *down);
-            let otherwise = if last_turn >= duration { "the run is vacuous" } else { "it is cut short" };
-            return (last_turn + *down > duration || last_turn >= duration)
-                .then(|| format!("{label} needs a `duration` of {needed}, or {otherwise}"));
-        }
-
-        let lasts = step.lasts?.min;
-        let remains = duration.saturating_sub(last_begins);
-        (lasts > remains).then(|| {
-            let remains = format_duration(remains);
-            let lasts = format_duration(lasts);
-            format!("{label} is cut short by the end of the load, after {remains} of {lasts}")
-        })
+        // Any other step has its whole length, because the load waits for it.
+        let Action::RollingRestart { node, down, pause, .. } = &step.action else { return None };
+        let turns = self.fewest_nodes(node).saturating_sub(1);
+        let last_turn = last_begins.saturating_add((*down + *pause).saturating_mul(turns));
+        let needed = format_duration(last_turn + *down);
+        (last_turn + *down > duration || last_turn >= duration)
+            .then(|| format!("{label} needs a `duration` of {needed}, or the run is vacuous"))
     }
 
     /// Returns a lower bound on the number of nodes that `targets` select.

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 
 use schemars::{Schema, SchemaGenerator, json_schema};
 
-use crate::{text::wildcard::matches, write::quoted};
+use crate::{
+    Invariant, Scenario,
+    scenario_file::{ScenarioFile, Section},
+    text::wildcard::matches,
+    write::quoted,
+};
 
-/// The fates that a scenario can expect. A loss is never one of them.
-const EXPECTABLE: [&str; 7] = ["queued", "purged", "rejected", "expired", "dropped", "unroutable", "returned"];
+/// The fates that a scenario can expect. `lost` covers only the losses that a correct broker can have.
+const EXPECTABLE: [&str; 8] = ["queued", "purged", "rejected", "expired", "dropped", "unroutable", "returned", "lost"];
 
 /// For each fate, the names of the queues or exchanges in which it is intended. `*` in a name matches any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +31,26 @@ impl ExpectedFates {
             format!("{fate} = [{}]", names.join(", "))
         };
         self.0.iter().map(entry).collect()
+    }
+}
+
+impl Scenario {
+    /// Returns whether the scenario accepts that a correct broker loses or drops messages of `queue`.
+    pub fn accepts_loss(&self, fate: &str, queue: &str) -> bool {
+        self.expect.fates.allows(fate, queue) || self.expect.tolerated.contains(&Invariant::NoConfirmedLoss)
+    }
+
+    /// Returns the scenario's file, in which `fates` also accepts the losses and drops of `queues`.
+    pub(crate) fn file_accepting_losses(&self, queues: &[String]) -> ScenarioFile {
+        let mut fates = self.expect.fates.0.clone();
+        for fate in ["lost", "dropped"] {
+            fates.entry(fate.to_owned()).or_default().extend(queues.iter().cloned());
+        }
+
+        let mut file = self.file();
+        let table = fates.into_iter().map(|(fate, names)| (fate, toml_edit::Array::from_iter(names)));
+        file.set(Section::Expect, "fates", toml_edit::InlineTable::from_iter(table));
+        file
     }
 }
 
@@ -62,8 +87,8 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_cannot_be_expected_and_a_mistake_gets_a_suggestion() {
-        assert!(parse("{ lost = ['q'] }").is_err());
+    fn a_fate_needs_a_list_and_a_mistake_gets_a_suggestion() {
+        assert!(parse("{ lost = ['q'] }").is_ok());
         assert!(parse("{ queued = 'q' }").is_err());
         let problems = parse("{ qeued = ['q'] }").unwrap_err();
         assert!(problems[0].help.as_ref().unwrap().contains("`queued`"), "{problems:?}");

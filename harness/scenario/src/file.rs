@@ -111,7 +111,8 @@ pub(super) struct ReproTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["duration"]))]
 pub(super) struct RunTable {
-    /// How long clients publish, in virtual time. Ferret then heals all faults, drains the queues and checks the run.
+    /// How long clients publish, in virtual time. A step with `for` and the recovery from it can take longer. Ferret
+    /// then heals all faults, drains the queues and checks the run.
     pub(super) duration: Field<DurationText>,
     /// The timeout for the final drain. Default 20s, which is extended as long as new messages arrive.
     pub(super) drain: Field<DurationText>,
@@ -183,7 +184,8 @@ pub(super) struct ClusterTable {
     #[schemars(range(min = 1, max = 7))]
     pub(super) nodes: Field<u64>,
     /// The broker of runs in virtual time. `rabbitmq` runs an installation or an `image` of RabbitMQ, and is much
-    /// slower. `--broker` overrides it. Default warren.
+    /// slower. `--broker` overrides it. By default Warren runs, and a run in which RabbitMQ could have lost messages is
+    /// undecided.
     pub(super) broker: Field<Name<names::BrokerName>>,
     /// With `broker = "rabbitmq"`: the version that must be installed. Ferret writes it into records and reproducers.
     /// Default: any version.
@@ -649,9 +651,9 @@ pub(super) struct ExpectTable {
     pub(super) tolerate_known_bugs: Field<bool>,
     /// With `tolerate-known-bugs`: the known bugs whose lost messages pass too. Default: none.
     pub(super) tolerate_losses: Field<Vec<At<Name<names::KnownBugName>>>>,
-    /// The queues in which an application's messages are meant to end without an ack: `{ queued = ["audit"] }`. For
-    /// `unroutable` and `returned`, name the exchange. `*` matches any text. `purged` also allows a runbook to purge or
-    /// delete a queue of the built-in clients.
+    /// The queues in which messages may end without an ack: `{ queued = ["audit"] }`. For `unroutable` and `returned`,
+    /// name the exchange. `*` matches any text. `lost` accepts the losses that a correct broker can have, as with a
+    /// wiped disk, at-most-once dead letters or automatic acks. `dropped` accepts RabbitMQ's default delivery limit.
     #[schemars(schema_with = "crate::fates::schema")]
     pub(super) fates: BTreeMap<String, Vec<At<String>>>,
     /// The minimum number of faults that must have an effect, regardless of `may-miss`. Default 0.

@@ -48,6 +48,7 @@ mod target;
 pub mod text;
 mod topology;
 mod trigger;
+mod unlimited;
 mod values;
 mod write;
 

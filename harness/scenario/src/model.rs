@@ -32,6 +32,8 @@ pub struct Scenario {
     pub cluster: Cluster,
     /// The broker of simulated runs. Change it with [`Scenario::with_broker`], which also changes the text.
     pub broker: SimulatedBroker,
+    /// Whether the text has the key `broker`.
+    pub names_broker: bool,
     /// The older Warren version that the nodes start with. See `ferret_run::Release`.
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.

@@ -46,7 +46,7 @@ pub(super) struct StepTable {
     pub(super) lasts: Field<DurationRangeText>,
     /// Allow the step to have no effect. Default false: a fault without effect fails the run.
     pub(super) may_miss: Field<bool>,
-    /// Let the fault last for the whole of `for`, even past the end of the load. Only with `[[processes]]`.
+    /// Let the fault last for the whole of `for` after the load, even with `may-miss`. Only with `[[processes]]`.
     pub(super) outlasts_load: Field<bool>,
     /// End a server's outage early, when a message has been retried this often through the broker. Only for `kill` of
     /// a process and `fail-request`, with `for`.

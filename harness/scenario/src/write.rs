@@ -35,7 +35,7 @@ impl Scenario {
         self.write_run(out);
         out.push_str("\n[cluster]\n");
         line(out, "nodes", self.cluster.nodes);
-        self.broker.write(out);
+        self.broker.write(self.names_broker, out);
         if let Some(balancer) = &self.application.balancer {
             line(out, "connect-through", quoted(balancer));
         }

@@ -5,12 +5,14 @@ use ferret_record::{Fate, InvariantVerdict};
 use ferret_run::simulate_losses;
 use ferret_scenario::Scenario;
 
+const ACCEPT: &str = "expect.fates.lost = ['one']";
 const WIPE: &str = "timeline.steps = [{ at = '1500ms', for = '500ms', wipe = { node = 'leader:one' } }]";
 
 /// Returns the violated invariants, and the number of lost messages.
 fn outcome(tables: &str, bug: Option<&str>) -> (Vec<String>, u64) {
     let bug = bug.map(|name| format!("sabotage = '{name}'")).unwrap_or_default();
-    let text = format!("version = 1\nname = 's'\n{bug}\ncluster.nodes = 3\nrun.duration = '2500ms'\n{tables}");
+    let text =
+        format!("version = 1\nname = 's'\n{bug}\ncluster.nodes = 3\nrun.duration = '2500ms'\n{ACCEPT}\n{tables}");
     let scenario = Scenario::parse("s.toml", &text).unwrap_or_else(|problems| panic!("{problems:?}"));
     let (raw, _) = simulate_losses(&scenario, 1, None);
 

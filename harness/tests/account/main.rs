@@ -42,6 +42,13 @@ struct Totals {
     unreported: BTreeMap<Fate, u64>,
     /// The same, from the clients' events alone.
     unreported_without_logs: BTreeMap<Fate, u64>,
+    /// The scenarios that have destroyed a confirmed message.
+    with_victims: u64,
+    /// Those of them in which the clients' events leave no invariant violated or undecided.
+    passing_without_control: u64,
+    /// Those that also pass the control run, and their destroyed messages.
+    passing: u64,
+    destroyed_in_passing: u64,
     /// The messages whose fates from both adapters were compared.
     compared: u64,
     /// Those of them that the bounds of only one adapter can decide, by both fates.
@@ -65,9 +72,20 @@ impl Judged {
         self.fates.iter().filter(|(_, fate)| **fate == wanted).map(|(id, _)| *id).collect()
     }
 
+    fn passes(&self) -> bool {
+        self.first_with(InvariantVerdict::Violated).or(self.first_with(InvariantVerdict::Undecided)).is_none()
+    }
+
     fn first_with(&self, verdict: InvariantVerdict) -> Option<&InvariantResult> {
         self.results.iter().find(|result| result.verdict() == verdict)
     }
+}
+
+fn without_logs(history: &History) -> History {
+    let mut of_clients = history.clone();
+    of_clients.retain(|event| !matches!(event, EventKind::Observed { .. }));
+    of_clients.conditions.unreceived.clear();
+    of_clients
 }
 
 /// One drawn scenario, after its run.
@@ -80,13 +98,18 @@ struct Trial {
     without_logs: Judged,
     /// `None` if the proxy's recording would need the requests of an admin.
     through_proxy: Option<BTreeMap<MessageId, Fate>>,
+    /// The run without the TTLs and limits that explain missing messages, if it has victims and passes otherwise.
+    control: Option<Judged>,
 }
 
 impl Trial {
     fn run(seed: u64) -> Self {
         // Ferret refuses some draws, such as a publisher whose messages reach no queue.
         let valid = (0..).find_map(|attempt| {
-            let drawn = draw::draw(seed * 1000 + attempt);
+            let mut drawn = draw::draw(seed * 1000 + attempt);
+            if drawn.has_auto_acks {
+                drawn.text.insert_str(0, "expect.fates.lost = ['*']\n");
+            }
             Some((Scenario::parse("drawn.toml", &drawn.text).ok()?, drawn))
         });
         let (scenario, mut drawn) = valid.unwrap();
@@ -98,18 +121,24 @@ impl Trial {
         let (raw, destroyed) = simulate_losses(&scenario, seed, plan.clone());
         assert!(raw.failure.is_none(), "seed {seed}: {:?}", raw.failure);
 
-        let mut of_clients = raw.history.clone();
-        of_clients.retain(|event| !matches!(event, EventKind::Observed { .. }));
-        of_clients.conditions.unreceived.clear();
+        let of_clients = without_logs(&raw.history);
         let confirms = of_clients.events.iter().filter_map(|event| match event.kind {
             EventKind::PublishOutcome { message, outcome: PublishOutcome::Confirmed } => Some(message),
             _ => None,
         });
 
+        let judged = Judged::of(&of_clients);
+        let doubted = ferret_engine::doubted_discards(ferret_check::inferred_discards(&of_clients), true);
+        let control = (judged.passes() && !destroyed.is_empty() && !doubted.is_empty()).then(|| {
+            let (raw, _) = simulate_losses(&ferret_engine::without_rules(&scenario, &doubted), seed, plan.clone());
+            Judged::of(&without_logs(&raw.history))
+        });
+
         Self {
             confirmed: confirms.collect(),
             with_logs: Judged::of(&raw.history),
-            without_logs: Judged::of(&of_clients),
+            without_logs: judged,
+            control,
             through_proxy: (!drawn.has_admins).then(|| recording::fates(&drawn, &of_clients, &raw.faults)),
             drawn,
             plan,
@@ -206,6 +235,16 @@ impl Trial {
                 if judged.fates[message] != Fate::Lost {
                     *unreported.entry(judged.fates[message]).or_default() += 1;
                 }
+            }
+        }
+
+        let victims = self.destroyed.intersection(&self.confirmed).count() as u64;
+        totals.with_victims += u64::from(victims > 0);
+        if victims > 0 && self.without_logs.passes() {
+            totals.passing_without_control += 1;
+            if self.control.as_ref().is_none_or(Judged::passes) {
+                totals.passing += 1;
+                totals.destroyed_in_passing += victims;
             }
         }
 

@@ -112,16 +112,20 @@ fn a_step_of_several_parts_must_finish_unless_it_may_miss() {
 }
 
 #[test]
-fn a_step_that_the_load_cuts_short_says_so() {
-    let cut = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '5s' }");
-    assert_eq!(cut.scenario().steps_past_the_load().len(), 1);
-    let output = cut.run();
-    assert!(output.record.faults[0].is_cut_short && warning(&output, "step-cut-short").is_some());
+fn a_step_has_its_whole_length_unless_it_may_miss() {
+    let late = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '5s' }");
+    assert_eq!(late.scenario().steps_past_the_load(), [""; 0]);
+    let output = late.run();
+    assert_passed(&output);
+    assert!(output.record.faults[0].ended_ns >= Some(8 * SECOND));
+
+    let optional = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '5s', may-miss = true }");
+    assert!(optional.run().record.faults[0].is_cut_short);
 
     let rolling =
         TestScenario::with_steps("{ at = '1s', rolling-restart = { node = ['n1', 'n2'], pause = '1500ms' } }");
     assert_eq!(rolling.scenario().steps_past_the_load().len(), 1);
-    assert!(warning(&rolling.run(), "step-cut-short").is_some());
+    assert_eq!(rolling.run().record.verdict(), Verdict::Vacuous);
 
     let whole = TestScenario::with_steps("{ at = '3s', kill = { node = 'n2' }, for = '1s' }");
     assert_eq!(whole.scenario().steps_past_the_load(), [""; 0]);
@@ -159,8 +163,10 @@ fn a_habit_that_never_occurs_is_named() {
         let clients = CLIENTS.replace("'con',", &format!("'con', cancel-every = '{every}',"));
         run_with(&format!("queues = [{{ name = 'q' }}]\n{clients}"))
     };
-    assert!(warning(&cancelling("60s"), "habit-unused").is_some_and(|text| text.contains("`cancel-every`")));
-    assert_eq!(warning(&cancelling("1s"), "habit-unused"), None);
+    let unused = cancelling("60s").record;
+    assert_eq!(unused.verdict(), Verdict::Vacuous);
+    assert!(unused.reason_texts()[0].contains("`cancel-every`"), "{:?}", unused.reason_texts());
+    assert_passed(&cancelling("1s"));
 }
 
 /// Returns the warning `habit-unused` of a run whose publisher has these keys.

@@ -69,11 +69,11 @@ fn a_healthy_queue_does_not_hide_an_unavailable_one() {
 
 #[test]
 #[ignore = "second tier: slow"]
-fn a_queue_that_had_not_recovered_when_the_load_ended_crosses_any_limit() {
-    // The kill causes the outage and ends at 5 s. The slow disks then delay the recovery until the load stops.
+fn a_recovery_is_measured_to_its_end_after_the_duration() {
+    // The kill causes the outage and ends at 5 s. The slow disks then delay the recovery for a minute.
     let steps = r#"{ at = "3s", kill = { node = "followers:small" }, for = "2s" },
                    { at = "4s", disk-slow = { node = "followers:small", sync = "10s" }, for = "60s" }"#;
     let output = fixture::run(&one_queue_down("9s", steps, r#""recovery.max" = "< 20s""#), 1);
     let reason = crossed_threshold(&output);
-    assert!(reason.contains("recovery.max is at least 4.0s"), "{reason}");
+    assert!(reason.contains("recovery.max is 60."), "{reason}");
 }

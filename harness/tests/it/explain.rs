@@ -397,7 +397,7 @@ fn a_diff_names_what_only_one_of_two_runs_has() {
     record.invariants.push(added);
     record.invariants.amend(|result| {
         if result.name == "liveness" {
-            result.excuse(ferret_record::ExcuseKind::Unrecoverable.because(""));
+            result.excuse(ferret_record::ByWord::Unrecoverable.because(""));
         }
     });
     record.sometimes.push(SometimesResult { name: "rarely".to_owned(), required: false, count: 3 });

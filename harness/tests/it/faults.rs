@@ -198,7 +198,7 @@ fn a_restart_ends_the_kill_that_it_undoes() {
 #[ignore = "second tier: slow"]
 fn an_active_fault_is_healed_when_the_load_stops() {
     let output = TestScenario::with_steps(
-        r#"{ at = "2s", disk-stall = { node = "one-follower:orders" }, for = "1min" },
+        r#"{ at = "2s", disk-stall = { node = "one-follower:orders" }, for = "1min", may-miss = true },
            { at = "3.5s", pause = { node = "n2" } }"#,
     )
     .run();

@@ -48,7 +48,7 @@ A step of several parts fails the run in the same way if it does not finish: a `
 of its nodes, or a step with `every` that does not reach its `count`. `may-miss = true` allows both for one step.
 `effective-faults` under `[expect]` sets a minimum over all steps. A run without any messages also fails.
 
-The end of the load ends every fault. A step that it cuts short gives the warning `step-cut-short`.
+A step with `for` has its whole length, even past `duration`, unless it has `may-miss`. The end of the load ends every other fault.
 
 ## Backends
 
@@ -145,25 +145,25 @@ fn the_page_of_scenario_keys_is_current() {
 }
 
 const EXCUSES_INTRO: &str = "\
-Ferret never removes something that it has found. If that does not fail the run, it has an *excuse*. The report lists
+Ferret never removes something that it has found. If that does not fail the run, it has an *excuse*. An excuse rests on
+your word, on an experiment, or on evidence of the run. That the broker is not to blame is no excuse. The report lists
 each excuse that was used, with its evidence. `run.json` has them under `details.findings[].standing`, and under
 `details.set_aside` for a run without a verdict. A severity of `fail` in the scenario overrules the excuses of a finding.
 
 This table does not have the [default severities](findings.md), the behaviour that [an invariant allows](invariants.md),
 or the [differences of the data](../design/exploration.md#excused-differences) that do not count.
 
-| excuse | result | condition |
-|---|---|---|
+| excuse | rests on | result | condition |
+|---|---|---|---|
 ";
 
 #[test]
 fn the_page_of_excuses_is_current() {
-    let row = |kind: &ExcuseKind| format!("| `{kind}` | {} | {} |\n", kind.effect().word(), kind.rule().1);
-    assert_current(
-        "excuses.md",
-        "Excuses",
-        &(EXCUSES_INTRO.to_owned() + &String::from_iter(ExcuseKind::ALL.iter().map(row))),
-    );
+    let row = |kind: &ExcuseKind| {
+        Some(format!("| `{kind}` | {} | {} | {} |\n", kind.ground()?, kind.effect().word(), kind.rule().1))
+    };
+    let rows = String::from_iter(ExcuseKind::ALL.iter().filter_map(row));
+    assert_current("excuses.md", "Excuses", &(EXCUSES_INTRO.to_owned() + &rows));
 }
 
 fn assert_current(file: &str, title: &str, body: &str) {

@@ -58,6 +58,7 @@ mod sweep;
 mod triggers;
 mod tutorials;
 mod user_files;
+mod verdicts;
 mod warnings;
 mod workspace;
 #[path = "../../sim/tests/it/worlds.rs"]

@@ -4,6 +4,7 @@
 mod answers;
 mod assertions;
 mod data;
+mod doubts;
 mod effort;
 mod hosts;
 mod images;
@@ -55,6 +56,14 @@ impl Shop {
 
     fn replace(self, file: &str, from: &str, to: &str) -> Self {
         self.0.write(file, &self.0.read(file).replacen(from, to, 1));
+        self
+    }
+
+    /// Switches off the comparison of the data, for programs that themselves report what the faults did.
+    fn without_data(self) -> Self {
+        let text = self.0.read("shop.toml");
+        let (scenario, expectations) = text.split_once("[expect]\n").unwrap_or((&text, ""));
+        self.0.write("shop.toml", &format!("{scenario}\n[expect]\nfindings.app-effects = 'off'\n{expectations}"));
         self
     }
 

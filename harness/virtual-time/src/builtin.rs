@@ -25,11 +25,12 @@ use warren_platform::NodeId;
 use crate::{
     error::{Error, node_error, simulation_error},
     rabbitmq_nodes::{
-        BOOT_SEED, Cluster, Installation, Remains, add_boot_findings, add_findings, add_state_findings,
+        BOOT_SEED, Cluster, Installation, Remains, add_boot_findings, add_findings, add_state_findings, controls,
         search::{self, Guide, GuidedClients},
         unsynced,
     },
     run::Sharing,
+    start_seed::start_delay,
     support::{check_support, rabbitmq_for},
     trial::{abandon, combined, report_late_wakeups},
 };
@@ -50,12 +51,13 @@ pub fn run_builtin(
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
     let scenario = &options.applied_to(scenario);
+    let has_planted_bug = home.is_some() || scenario.sabotage.is_some();
     let attempt = |scenario: &Scenario, guide: Option<Guide>, reuse| {
         check_support(scenario)?;
         let installation = rabbitmq_for(scenario)?.copied_to(home);
         let sharing = Sharing { reuse, ..sharing.clone() };
         let scenario = installation.adapt(scenario);
-        let trial = Trial { scenario, installation, seed, options: *options, sharing };
+        let trial = Trial { scenario, installation, seed, options: *options, sharing, has_planted_bug };
         let work = move |stop: &_, progress: &_| {
             let mut guide = guide;
             execute(&trial, guide.as_mut(), stop, progress).map(|output| (output, guide))
@@ -69,10 +71,8 @@ pub fn run_builtin(
     let result = search::run_seed(scenario, seed, |scenario, guide| {
         let (mut output, guide) = run(scenario, guide)?;
         let with_steps = guide.as_ref().map(Guide::scenario);
-        if let Some(control) = unsynced::control_scenario(with_steps.as_ref().unwrap_or(scenario), &output) {
-            let (control, _) = run(&control, None)?;
-            unsynced::apply_control(&mut output, control);
-        }
+        let again = |control: &Scenario| run(control, None).map(|(output, _)| output);
+        controls::decide(with_steps.as_ref().unwrap_or(scenario), &mut output, has_planted_bug, again)?;
         Ok((output, guide))
     });
     let mut output = result.unwrap_or_else(|error| {
@@ -93,6 +93,7 @@ struct Trial {
     seed: u64,
     options: RunOptions,
     sharing: Sharing,
+    has_planted_bug: bool,
 }
 
 fn execute(
@@ -101,7 +102,7 @@ fn execute(
     stop: &Arc<AtomicBool>,
     progress: &Progress,
 ) -> Result<FinishedRun, Error> {
-    let Trial { ref scenario, ref installation, seed, ref options, ref sharing } = *trial;
+    let Trial { ref scenario, ref installation, seed, ref options, ref sharing, has_planted_bug } = *trial;
     let cluster = Cluster::new(scenario, installation.clone(), seed, &sharing.clusters, sharing.reuse, stop);
     let seeds = RunSeeds { start: BOOT_SEED, run: seed };
     let mut backend = SimBackend::build_with_broker(scenario, seeds, options, progress, Some(Rc::clone(&cluster) as _));
@@ -111,7 +112,7 @@ fn execute(
         // A swarm varies the clients, so the runs share nothing after the boot.
         backend.reseed(seed);
         cluster.begin_timeline();
-        backend.wait(stop, scenario.rabbitmq.start_delay, Faults::Off, |_| false).await.map_err(simulation_error)?;
+        backend.wait(stop, start_delay(seed), Faults::Off, |_| false).await.map_err(simulation_error)?;
         cluster.set_up(&mut backend, scenario, stop).await.map_err(node_error)?;
         let state = backend.start_clients(stop).await.map_err(simulation_error)?;
         let mut clients = BuiltinClients { scenario, state, stop };
@@ -130,7 +131,7 @@ fn execute(
     }
     progress.enter(Phase::Judging);
     let booting = backend.booting_nodes();
-    let mut raw = backend.into_raw_run();
+    let mut raw = RawRun { has_planted_bug, ..backend.into_raw_run() };
     let with_steps = guide.map(|guide| installation.adapt(&guide.finish(&mut raw)));
     let scenario = with_steps.as_ref().unwrap_or(scenario);
 
@@ -169,6 +170,8 @@ impl EndedRun<'_> {
         }
         let coverage = nodes.as_mut().map(|nodes| mem::take(&mut nodes.remains.coverage));
         let warnings = nodes.map(|nodes| nodes.add_to(&mut raw, scenario)).unwrap_or_default();
+        // A cell of the table is accepted in the gate policy.
+        let at_risk = if scenario.is_of_table() { Vec::new() } else { unsynced::queues_at_risk(&raw, scenario) };
 
         let evaluation = Evaluation { scenario, seed, options, raw, clients: Clients::Builtin };
         let mut output = ferret_sim::without_watchdog(|| evaluate(evaluation));
@@ -177,6 +180,7 @@ impl EndedRun<'_> {
         let record = &mut output.record;
         record.coverage = coverage.filter(|coverage| !coverage.0.is_empty());
         record.invariants.extend(warnings);
+        unsynced::explain_losses(record, &at_risk);
         start_error.into_iter().for_each(|error| abandon(record, error));
         let late_wakeups = report_late_wakeups(record, programs.late_wakeups.clone());
         record.invariants.extend(late_wakeups.into_iter().next().map(late_wakeup_warning));

@@ -97,8 +97,14 @@ impl Repetition {
         symptoms.extend(undecided.chain(record.warnings()).map(of_result));
         let difference = judged.observations.application.data.as_ref().and_then(|data| data.differences.first());
         symptoms.extend(difference.map(|it| symptom("", &it.kind, vec![it.table.clone()])));
-        if record.verdict() != Verdict::Pass {
-            symptoms.insert(symptom("", record.verdict().name(), Vec::new()));
+
+        // A shortcut can also hide damage, so the first passing run with each kind of fault is repeated too.
+        let mut faults = Vec::new();
+        if record.verdict() == Verdict::Pass {
+            faults.extend(record.faults.iter().filter(|fault| fault.bit).map(|fault| fault.kind.to_string()));
+        }
+        if record.verdict() != Verdict::Pass || !faults.is_empty() {
+            symptoms.insert(symptom("", record.verdict().name(), faults));
         }
         symptoms
     }

@@ -170,6 +170,10 @@ impl Backend for WithHelpers<'_, '_, '_> {
         self.host.begin_timeline();
     }
 
+    fn timeline(&self) -> &ferret_engine::Scheduler {
+        self.host.timeline()
+    }
+
     fn timeline_delay(&self) -> Duration {
         self.host.timeline_delay()
     }

@@ -341,10 +341,8 @@ impl Host for SimHost<'_> {
         self.variant.silent_queue.clone()
     }
 
-    fn delivery_pause(&self) -> Option<Duration> {
-        /// This is the usual interval of a load. A longer pause would make publishers send their messages again.
-        const PAUSE: Duration = Duration::from_millis(100);
-        self.variant.is_paced.then_some(PAUSE)
+    fn repeats_load(&self) -> bool {
+        self.variant.repeats_load
     }
 
     fn scripts(&self) -> Vec<ferret_analysis::flow::script::Script> {
@@ -415,6 +413,10 @@ impl Backend for SimHost<'_> {
             self.programs.call(|supervisor| supervisor.track_unsynced(seed));
         }
         self.backend.begin_timeline();
+    }
+
+    fn timeline(&self) -> &ferret_engine::Scheduler {
+        self.backend.timeline()
     }
 
     fn timeline_delay(&self) -> Duration {

@@ -201,7 +201,10 @@ impl Boot {
             cluster.prepare_for_programs(&mut backend, enables_khepri, stop).await.map_err(node_error)?;
             backend.reseed(seed);
             cluster.begin_timeline();
-            backend.wait(stop, start_delay(seed), Faults::Off, |_| false).await.map_err(simulation_error)?;
+            backend
+                .wait(stop, crate::start_seed::start_delay(seed), Faults::Off, |_| false)
+                .await
+                .map_err(simulation_error)?;
             serve(&mut backend, Rc::clone(&cluster) as _, programs, results, stop)
         });
 
@@ -209,17 +212,6 @@ impl Boot {
         add_cpu(nodes.cpu_time);
         if nodes.must_repeat { Err(Error::Diverged.into()) } else { result }
     }
-}
-
-/// Each cluster comes from one snapshot. Without a delay, its first program would always see the same clock, and the
-/// same phase of the nodes' timers. A value that follows those would then look constant.
-fn start_delay(seed: u64) -> Duration {
-    /// Successive boots spread over the usual periods of 1 s and 5 s.
-    const STRIDE_MS: u64 = 1_618;
-    const DELAY_MAX_MS: u64 = 5_000;
-
-    let turn = (seed >> 32) + (seed & u64::from(u32::MAX));
-    Duration::from_millis(turn * STRIDE_MS % DELAY_MAX_MS)
 }
 
 /// Runs programs until their sender is dropped.

@@ -1,7 +1,7 @@
 //! The run without faults, with which the runs of a command are compared, and at whose events a swarm aims.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -10,10 +10,11 @@ use std::{
 };
 
 use ferret_analysis::{
+    findings::Doubts,
     flow::Flow,
     outcome::{Measurements, Outcome, Rules, Variant, is_shutdown_harmless},
 };
-use ferret_app::{Observations, RunData, compares_data, is_delayed_by_silence, is_failure_of_load, written_queues};
+use ferret_app::{Observations, RunData, compares_data, is_delayed_by_silence, is_failure_of_load};
 use ferret_engine::FinishedRun;
 use ferret_record::{InvariantResult, Source, Verdict};
 use ferret_scenario::{RequestSpan, Scenario, Survey};
@@ -28,6 +29,7 @@ type Slot<T> = Arc<Mutex<Option<Option<Arc<T>>>>>;
 
 pub(crate) struct Reference {
     pub flow: Flow,
+    pub doubts: Doubts,
     pub survey: Survey,
     pub data: Option<RunData>,
     pub waits: Waits,
@@ -37,8 +39,6 @@ pub(crate) struct Reference {
     verdict: Verdict,
     has_assertions: bool,
     variants: Mutex<BTreeMap<Variant, Slot<Outcome>>>,
-    /// The queues whose messages each lead to a write in the paced variant.
-    written_queues: Slot<BTreeSet<String>>,
 }
 
 impl Reference {
@@ -49,7 +49,7 @@ impl Reference {
             return None;
         }
 
-        let Observations { events, frames, flow, load_began_ns, data, .. } = observations;
+        let Observations { events, frames, flow, load_began_ns, data, doubts, .. } = observations;
         let mut survey = Survey::default();
         for event in &events {
             *survey.events.entry((event.group.clone(), event.kind)).or_default() += 1;
@@ -72,6 +72,7 @@ impl Reference {
         let has_assertions = record.invariants.iter().any(|it| it.finding.source == Source::Assertion);
         Some(Self {
             flow,
+            doubts,
             survey,
             has_assertions,
             data: data.and_then(Result::ok),
@@ -80,7 +81,6 @@ impl Reference {
             waits: Waits::default(),
             measurements: Measurements::default(),
             variants: Mutex::default(),
-            written_queues: Slot::default(),
         })
     }
 
@@ -95,7 +95,7 @@ impl Reference {
             return !compares_data(&self.scenario);
         };
         let data = &self.scenario.application.data;
-        let rules = Rules { is_exact: data.is_exact, ignored: data.ignored.clone(), ..Rules::default() };
+        let rules = Rules { is_exact: !data.is_lenient, ignored: data.ignored.clone(), ..Rules::default() };
         is_shutdown_harmless(&without.outcome, &with.outcome, &rules)
     }
 
@@ -165,24 +165,6 @@ impl Reference {
         let slot = Arc::clone(slots.entry(variant.clone()).or_default());
         drop(slots);
         fill(&slot, stop, make)
-    }
-
-    /// Returns whether each message of `queue` leads to a write in the paced variant, which `run` makes once.
-    pub fn writes_when_paced(
-        &self,
-        queue: &str,
-        stop: &AtomicBool,
-        run: impl FnOnce(&Scenario) -> FinishedRun<Observations>,
-    ) -> bool {
-        let make = || {
-            let usual = self.data.as_ref()?;
-            let Observations { flow, data, .. } = run(&self.scenario).observations;
-            if flow.is_truncated {
-                return None;
-            }
-            Some(Arc::new(written_queues(&flow, &data?.ok()?, usual)))
-        };
-        fill(&self.written_queues, stop, make).is_some_and(|queues| queues.contains(queue))
     }
 }
 

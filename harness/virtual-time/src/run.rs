@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +25,7 @@ use crate::{
     effort::EffortMeter,
     error::Error,
     isolation::Announcer,
-    rabbitmq_nodes::{Clusters, unsynced},
+    rabbitmq_nodes::{Clusters, controls},
     reference::{Reference, References},
     shortcuts::{Shortcuts, Skipping},
     start_seed::{first_of_block, with_other_start},
@@ -107,6 +108,8 @@ struct Variants<'a> {
     traffic: usize,
     /// The repetition of the run with a wait for late work, if the comparison has needed it.
     late: OnceCell<Observations>,
+    /// See [`Runs::resumes_with_more_input`].
+    resumes: OnceCell<Option<bool>>,
     /// The first difference, once it is known.
     provisional: RefCell<Option<Difference>>,
 }
@@ -139,10 +142,8 @@ impl RunMaker<'_> {
 
     fn compare(self, judged: &mut FinishedRun<Observations>, scenario: &Scenario) {
         if judged.observations.has_only_helpers {
-            if let Some(control) = unsynced::control_scenario(scenario, judged) {
-                let control = run_once(&control, self.context, Purpose::Verdict);
-                unsynced::apply_control(judged, control);
-            }
+            let again = |control: &Scenario| Ok::<_, Infallible>(run_once(control, self.context, Purpose::Verdict));
+            let Ok(()) = controls::decide(scenario, judged, scenario.sabotage.is_some(), again);
             return;
         }
 
@@ -167,11 +168,14 @@ impl RunMaker<'_> {
             exposure: Exposure::of(record, &observations.flow),
             traffic: traffic(&observations.flow),
             late: OnceCell::new(),
+            resumes: OnceCell::new(),
             provisional: RefCell::default(),
         });
         let baseline = variants.as_ref().map(|variants| Baseline {
             flow: &variants.reference.flow,
-            data: variants.reference.data.as_ref().map(|data| (data, variants as &dyn Runs)),
+            doubts: &variants.reference.doubts,
+            data: variants.reference.data.as_ref(),
+            runs: variants,
         });
         let mut compared = record.clone();
         compare_runs(&mut compared, observations, scenario, baseline);
@@ -247,7 +251,11 @@ impl RunMaker<'_> {
 
         let alone = Sharing { reuse: Reuse::Nothing, ..sharing.clone() };
         let mut cold = run_once(scenario, Context { sharing: &alone, ..self.context }, Purpose::Verdict);
-        self.compare(&mut cold, scenario);
+
+        // The failure is about to be reported, so it gets its own wait for late work.
+        let with_own_wait = Sharing { is_point: false, ..sharing.clone() };
+        let context = Context { sharing: &with_own_wait, ..self.context };
+        RunMaker { context, further_cpu: self.further_cpu }.compare(&mut cold, scenario);
         self.count_cpu(&cold);
         // An interrupted run neither confirms nor refutes the failure.
         if self.is_stopped() {
@@ -326,10 +334,19 @@ impl Runs for Variants<'_> {
         })
     }
 
-    fn writes_when_paced(&self, queue: &str) -> bool {
-        let paced = Variant { is_paced: true, ..Variant::default() };
-        let run = |scenario: &Scenario| self.runs.run_without_faults(scenario, &paced);
-        self.reference.writes_when_paced(queue, self.runs.context.stop, run)
+    fn resumes_with_more_input(&self) -> Option<bool> {
+        *self.resumes.get_or_init(|| {
+            let mut scenario = self.with_faults.clone();
+            scenario.application.keeps_data = false;
+            let record =
+                self.runs.run_for_data(&scenario, &Variant { repeats_load: true, ..Variant::default() }).record;
+
+            let results = [record.result(FindingName::Returns.name())?, record.result(FindingName::Publishes.name())?];
+            if results.iter().any(|result| result.is_suspected()) || record.verdict() == Verdict::Incomplete {
+                return None;
+            }
+            Some(results.iter().all(|result| !result.is_violated()))
+        })
     }
 
     fn delayed_by_silence(&self, queue: &str) -> Option<Arc<Outcome>> {
@@ -380,9 +397,7 @@ impl Runs for Variants<'_> {
 
 /// Returns whether the comparison of the data can change the verdict, and not only add a warning.
 fn can_data_decide(record: &RunResult, scenario: &Scenario) -> bool {
-    record.verdict() != Verdict::Pass
-        || scenario.application.checks.is_empty()
-        || effects_severity(scenario) == Some(Severity::Fail)
+    record.verdict() != Verdict::Pass || effects_severity(scenario) == Severity::Fail
 }
 
 /// Returns whether the findings of a run may come from its skipped shutdown. The checks run before that, and a shutdown
@@ -392,7 +407,7 @@ fn may_need_shutdown(judged: &FinishedRun<Observations>) -> bool {
     let differences = judged.observations.application.data.iter().flat_map(|data| &data.differences);
     let mut kinds = differences.map(|difference| &difference.kind);
     if record.verdict() == Verdict::Pass {
-        return kinds.any(|kind| kind == Kind::Missing.name());
+        return true;
     }
 
     let is_of_data = record.violated().all(|result| result.name == FindingName::Effects);

@@ -22,8 +22,28 @@ pub(crate) fn with_other_start(seed: u64, nth: u64) -> u64 {
     seed - seed % BLOCK + nth * OWN_START_EVERY
 }
 
+/// Returns the idle time between the boot of RabbitMQ and the start of its clients. Seed 1 has none.
+///
+/// All seeds share one boot. Without a delay, they would meet the same phase of the nodes' periodic timers, and a race
+/// with those would end alike in each.
+pub(crate) fn start_delay(seed: u64) -> std::time::Duration {
+    /// Successive seeds spread over the usual periods of 1 s and 5 s.
+    const STRIDE_MS: u64 = 1_618;
+    const DELAY_MAX_MS: u64 = 5_000;
+
+    let turn = (seed >> 32) + (seed & u64::from(u32::MAX)) + DELAY_MAX_MS - 1;
+    std::time::Duration::from_millis(turn * STRIDE_MS % DELAY_MAX_MS)
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn seeds_start_at_different_phases_of_the_timers() {
+        let delays: std::collections::BTreeSet<_> = (1..=100).map(super::start_delay).collect();
+        assert_eq!(delays.len(), 100);
+        assert!(super::start_delay(1).is_zero());
+    }
+
     #[test]
     fn most_seeds_share_the_start_of_the_first_in_their_block() {
         let seeds = [0, 1, 2, 15, 16, 17, 255, 256, 257, 300, u64::MAX];

@@ -18,7 +18,7 @@ use ferret_engine::{
     run_phases,
 };
 use ferret_events::{EventKind, Victim};
-use ferret_record::{ExcuseKind, REPLICATION_INVARIANTS, Reason, RunResult, Verdict};
+use ferret_record::{REPLICATION_INVARIANTS, Reason, RunResult, Verdict, WithoutVerdict};
 use ferret_run::{RunSeeds, SimBackend, release_of};
 use ferret_scenario::Scenario;
 use ferret_supervisor::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
@@ -423,7 +423,7 @@ pub(crate) fn report_late_wakeups(record: &mut RunResult, late_wakeups: Vec<Stri
     if record.verdict() == Verdict::Pass || reasons.is_empty() {
         return reasons;
     }
-    let excuse = ExcuseKind::LateWakeup.because(&reasons[0]);
+    let excuse = WithoutVerdict::LateWakeup.because(&reasons[0]);
     record.set_aside(&excuse, reasons.into_iter().map(|error| Reason::Internal { error }).collect());
     Vec::new()
 }
@@ -437,5 +437,5 @@ pub(crate) fn abandon(record: &mut RunResult, error: Error) {
         }
         _ => Reason::Abandoned { error: error.to_string() },
     };
-    record.set_aside(&ExcuseKind::Abandoned.because(error.to_string()), vec![reason]);
+    record.set_aside(&WithoutVerdict::Abandoned.because(error.to_string()), vec![reason]);
 }

@@ -90,11 +90,14 @@ pub struct FaultTarget {
 }
 
 /// The unsynced writes of an application that a power loss has undone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LostWrites {
     pub bytes: u64,
     /// The number of other file operations, such as renames.
     pub changes: u64,
+    /// A file with a shared mapping, whose unsynced writes are not known. They were kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown_file: Option<String>,
 }
 
 impl LostWrites {

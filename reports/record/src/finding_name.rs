@@ -14,9 +14,9 @@ named! {
     Crashes = "app-crashes" => Severity::Warn;
     Deprecated = "app-deprecated" => Severity::Warn;
     Differences = "app-differences" => Severity::Warn;
-    Drops = "app-drops" => Severity::Warn;
+    Drops = "app-drops" => Severity::Fail;
     Durability = "app-durability" => Severity::Warn;
-    Effects = "app-effects" => Severity::Warn;
+    Effects = "app-effects" => Severity::Fail;
     Finishes = "app-finishes" => Severity::Warn;
     Order = "app-order" => Severity::Fail;
     Patience = "app-patience" => Severity::Fail;
@@ -28,7 +28,7 @@ named! {
     Returns = "app-returns" => Severity::Fail;
     Routing = "app-routing" => Severity::Fail;
     Stalls = "app-stalls" => Severity::Warn;
-    Subscribers = "app-subscribers" => Severity::Warn;
+    Subscribers = "app-subscribers" => Severity::Fail;
     Tags = "app-tags" => Severity::Warn;
     Throughput = "app-throughput" => Severity::Fail;
     Transient = "app-transient" => Severity::Fail;

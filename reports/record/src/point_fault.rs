@@ -101,6 +101,7 @@ impl PointFault {
             Self::Situation(LongBlock) => "long block",
             Self::Situation(BlockedCut) => "blocked reset",
             Self::Situation(SlowQueue) => "delay-publish",
+            Self::Situation(NoConfirm) => "long delay-publish",
             Self::Situation(HalfOpen) => "client reset",
             Self::Situation(OldConnection) => "late refuse",
             Self::Situation(NodeDown) => "long kill node",
@@ -148,6 +149,7 @@ impl PointFault {
             Self::Situation(LongNack) => "the broker refuses every message for 3 s",
             Self::Situation(LongBlock) => "the broker blocks the connection for 30 s",
             Self::Situation(BlockedCut) => "the connection breaks while the broker blocks it",
+            Self::Situation(NoConfirm) => "one publish gets no confirm for minutes, on a healthy connection",
             Self::Situation(SlowQueue) => {
                 "a later publish to another queue is confirmed first, with and without a reset"
             }
@@ -201,6 +203,7 @@ impl PointFault {
             Self::Situation(LongBlock) => "long block",
             Self::Situation(BlockedCut) => "blocked cut",
             Self::Situation(SlowQueue) => "slow queue",
+            Self::Situation(NoConfirm) => "no confirm",
             Self::Situation(HalfOpen | OldConnection | NodeDown | ServerDown | LongServerDown | ServerErrors) => {
                 self.name()
             }

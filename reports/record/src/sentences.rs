@@ -141,6 +141,14 @@ impl RunResult {
                 Duration::from_nanos(*lasted_ns).as_secs_f64(),
                 Duration::from_nanos(*at_ns).as_secs_f64()
             ),
+            Reason::UnfinishedWait { metric } => format!(
+                "{}. Give each step a length with `for`, or raise `duration` under `[run]`",
+                self.open_threshold(metric).unwrap_or_default()
+            ),
+            Reason::NeedsRabbitMq { why } => format!(
+                "Warren lost nothing, but RabbitMQ can: {why}. Add `--broker rabbitmq`. To test only on Warren, write \
+                 `broker = \"warren\"` under `[cluster]`"
+            ),
             Reason::Stopped => "the run was stopped before its end".to_owned(),
             Reason::OutOfMemory => "the run ran out of memory: give it more, or lower its load, such as `rate`, \
                                     `count`, `body` or `duration`"
@@ -149,11 +157,17 @@ impl RunResult {
                 format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log")
             }
             Reason::Abandoned { error: text }
+            | Reason::NotTested { what: text }
             | Reason::SetupRefused { error: text }
             | Reason::Internal { error: text }
             | Reason::RunsDiffer { difference: text }
             | Reason::Untyped { text, .. } => text.clone(),
         }
+    }
+
+    fn open_threshold(&self, metric: &str) -> Option<String> {
+        let threshold = self.thresholds.iter().find(|threshold| threshold.name == metric && !threshold.held)?;
+        Some(format!("{metric} is {}, so it may not be {}", threshold.measured.as_ref()?, threshold.limit))
     }
 
     fn crossed_threshold(&self, metric: &str) -> Option<String> {
@@ -164,6 +178,13 @@ impl RunResult {
             None => format!("{metric} was not measured, so it is unknown whether it is {limit}"),
         })
     }
+}
+
+/// Returns the instruction that accepts `fate` in the queues or exchanges `names`, without a full stop.
+pub fn how_to_accept(fate: &str, names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    // A string of JSON is also one of TOML.
+    let names: Vec<String> = names.into_iter().map(|name| serde_json::json!(name.as_ref()).to_string()).collect();
+    format!("To accept that, write `fates.{fate} = [{}]` under `[expect]`", names.join(", "))
 }
 
 fn missed_step(fault: &FaultRecord) -> String {

@@ -15,6 +15,7 @@ pub enum Situation {
     LongBlock,
     BlockedCut,
     SlowQueue,
+    NoConfirm,
     SlowJob,
     Deploy,
     PowerLoss,
@@ -29,7 +30,7 @@ pub enum Situation {
 
 impl Situation {
     /// In the order of their columns.
-    pub const ALL: [Self; 20] = {
+    pub const ALL: [Self; 21] = {
         use Situation::*;
         [
             Outage,
@@ -47,6 +48,7 @@ impl Situation {
             LongBlock,
             BlockedCut,
             SlowQueue,
+            NoConfirm,
             OldConnection,
             NodeDown,
             ServerDown,

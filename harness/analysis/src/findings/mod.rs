@@ -6,6 +6,7 @@ mod broker;
 mod causes;
 mod consuming;
 pub mod differences;
+mod doubts;
 mod fates;
 pub mod lockouts;
 pub mod outages;
@@ -23,10 +24,11 @@ use ferret_record::{
 };
 use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
-use self::fates::{Copies, Verdicts};
+use self::fates::{Copies, Finding, Verdicts};
 pub(crate) use self::lockouts::Unserved;
 pub use self::{
     causes::{Cause, Scope, causes, causes_in_connections, crash_loop},
+    doubts::{Doubt, Doubts, Publication, Question},
     tags::{OrphanedTags, note as stale_tag_note},
 };
 use crate::ledger::{
@@ -57,6 +59,14 @@ pub struct Conclusion {
     /// Ferret did not wait for the messages that were published from this time on.
     pub recent_from: Time,
     pub checks: Checks,
+    /// Whether runs without faults can follow, as in virtual time.
+    pub has_references: bool,
+    /// When the first fault with an effect began.
+    pub first_fault: Option<Time>,
+    /// When each `delay-publish` step began.
+    pub delayed_publishes: Vec<Time>,
+    /// When each process got its last message or request.
+    pub last_inputs: BTreeMap<String, Time>,
     /// The scenario's processes that were not running at the end, with their last exit.
     pub ended: BTreeMap<String, ExitCause>,
     /// The processes whose work a `deploy` has given to a new one.
@@ -101,6 +111,10 @@ impl Conclusion {
             unfinished: None,
             recent_from: if ending.is_cut_short { ending.at.saturating_sub(2 * SECOND) } else { ending.at },
             checks: Checks::NoEvidence,
+            has_references: false,
+            first_fault: None,
+            delayed_publishes: Vec::new(),
+            last_inputs: BTreeMap::new(),
             ended: BTreeMap::new(),
             replaced: BTreeSet::new(),
             idle_processes: Vec::new(),
@@ -118,6 +132,7 @@ pub struct Findings {
     pub notes: Vec<String>,
     /// The stalls of clients, and the periods in which publishers could not connect.
     pub unserved: Vec<Unserved>,
+    pub doubts: Doubts,
 }
 
 pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
@@ -125,7 +140,7 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     let copies = Copies::of(ledger);
     let recovery = recovery::check(ledger, conclusion);
     let verdicts = Verdicts::of(ledger, &copies, &recovery.abandoned, conclusion);
-    let stalls = stalls::find(ledger, ending.at);
+    let stalls = stalls::find(ledger, conclusion);
 
     let mut results = broker::check(ledger, &verdicts, ending);
     results.extend(publishing::check(ledger, &verdicts, &copies));
@@ -135,7 +150,19 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     results.push(stalls::check(ledger.evidence, &stalls));
     results.push(tags::check(ledger.evidence.recording));
     let unserved = stalls.iter().map(stalls::Stall::unserved).chain(lockouts::find(ledger)).collect();
-    Findings { results, notes: verdicts.notes(), unserved }
+
+    let mut by_finding = recovery.doubts;
+    for (name, finding) in [
+        (FindingName::Acks, Finding::Acks),
+        (FindingName::Confirms, Finding::Confirms),
+        (FindingName::Drops, Finding::Drops),
+        (FindingName::Retries, Finding::Retries),
+        (FindingName::Routing, Finding::Routing),
+        (FindingName::Subscribers, Finding::Subscribers),
+    ] {
+        by_finding.insert(name, verdicts.doubts(finding));
+    }
+    Findings { results, notes: verdicts.notes(), unserved, doubts: Doubts::new(by_finding, ledger) }
 }
 
 /// A result that holds, or is vacuous if nothing was checked.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use ferret_events::QueueId;
-use ferret_record::{ExcuseKind, FaultRecord, FindingName, InvariantResult, Remedy};
+use ferret_record::{ByEvidence, FaultRecord, FindingName, InvariantResult, Remedy};
 use ferret_scenario::{Scenario, catalog::celery};
 
 use super::{Case, counted, duration, quoted, violated_by};
@@ -46,7 +46,7 @@ impl Outage {
             format!("a longer outage would drop {} at the delivery limit", counted(count, "message", "messages"))
         };
         *poison = violated_by(poison.clone(), ledger.evidence.recording, cases, summary, Some(Remedy::KeepDeadLetters));
-        poison.excuse(ExcuseKind::RiskyFate.because("the outage ended before the delivery limit"));
+        poison.excuse(ByEvidence::NothingMissing.because("the outage ended before the delivery limit"));
     }
 
     fn near_limit(&self, ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<Case> {

@@ -112,7 +112,9 @@ fn repeats(ledger: &Ledger<'_>, copies: &Copies<'_>) -> InvariantResult {
         let after_ack = redelivery_after_ack(account).map(|delivery| (delivery, "after its ack"));
         let (delivery, how) = after_ack.or_else(|| {
             let is_unanswered = matches!(account.publish.answer, Some((_, Answer::Interrupted)));
-            let LaterCopy::Found(retry) = copies.later_copy(account) else { return None };
+            let (LaterCopy::Found(retry) | LaterCopy::SameBody(retry)) = copies.later_copy(account) else {
+                return None;
+            };
             let delivery = ledger.accounts[retry].deliveries.first()?;
             (is_unanswered && !account.deliveries.is_empty()).then_some((delivery, "because its publisher retried"))
         })?;

@@ -9,7 +9,7 @@ use ferret_events::{ChannelId, ClientId, QueueId};
 use ferret_record::{FindingName, InvariantResult, Remedy, WitnessEvent, WitnessKind};
 
 use super::{
-    Case, Conclusion,
+    Case, Checks, Conclusion, Doubt,
     causes::{NOT_FOUND, missed_heartbeats},
     counted,
     fates::{Consumer, was_ack_lost},
@@ -60,6 +60,7 @@ pub(super) type AbandonedQueues = BTreeMap<QueueId, Consumer>;
 pub(super) struct Recovery {
     pub results: [InvariantResult; 5],
     pub abandoned: AbandonedQueues,
+    pub doubts: BTreeMap<FindingName, Vec<Doubt>>,
 }
 
 /// Counts the messages of each queue that no consumer finished.
@@ -105,6 +106,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let mut resumes = Vec::new();
     let mut publishes = Vec::new();
     let mut channels = Vec::new();
+    let mut doubts: BTreeMap<FindingName, Vec<Doubt>> = BTreeMap::new();
     let mut consumer_remedies = Vec::new();
     let mut publisher_remedies = Vec::new();
     let activities = activities(evidence);
@@ -144,7 +146,13 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             let has_left_work = waiting.is_some() && has_quit(evidence, conclusion, activity.channel, *at);
             let could_resume = has_left_work || had_time(evidence, *at, exited);
             let lacks_channel = || is_refused && !is_replaced(recording, activity.channel, *at);
-            let had_to_resume = || activity.was_ongoing(evidence, *at) || lacks_channel();
+            // Its few messages show no rhythm. In virtual time, the run without faults shows whether it has more.
+            let may_have_more = || {
+                let is_own_source = connection.service().is_some_and(|name| !conclusion.last_inputs.contains_key(name));
+                let is_running = exited == ended && conclusion.has_references;
+                matches!(work, Work::Publishes(..)) && is_own_source && is_running
+            };
+            let had_to_resume = || activity.was_ongoing(evidence, *at) || lacks_channel() || may_have_more();
             if !could_resume || !had_to_resume() {
                 continue;
             }
@@ -171,10 +179,15 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 }
                 continue;
             }
+            let doubt = || match work {
+                Work::Publishes(..) => doubt_about_publisher(evidence, conclusion, activity.channel),
+                Work::Consumes(_) | Work::Subscribes(_) => Doubt::Final,
+            };
             let has_reconnected =
                 application(recording).any(|other| other.opened > *at && same_client(other, connection));
             if *end == EndCause::ConnectionLost && !has_reconnected {
                 returns.push(case());
+                doubts.entry(FindingName::Returns).or_default().push(doubt());
             }
             if let (Work::Consumes(queue), Some(_)) = (work, waiting) {
                 abandoned.insert(*queue, if is_refused { Consumer::ChannelClosed } else { Consumer::NeverResumed });
@@ -183,6 +196,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 _ if is_refused => channels.push(case()),
                 Work::Publishes(..) => {
                     publishes.push(case());
+                    doubts.entry(FindingName::Publishes).or_default().push(doubt());
                     publisher_remedies.push(if has_reconnected {
                         Remedy::ReplacePublisherChannel
                     } else {
@@ -259,7 +273,28 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
         ),
         backoff(recording),
     ];
-    Recovery { results, abandoned }
+
+    let is_uncertain = |doubt: &Doubt| match doubt {
+        Doubt::WithoutInput => true,
+        Doubt::Silent { .. } => conclusion.checks == Checks::Hold,
+        Doubt::Message { .. } | Doubt::Final => false,
+    };
+    let results = results.map(|result| match result.finding_name().and_then(|name| doubts.get(&name)) {
+        Some(doubts) if doubts.iter().all(is_uncertain) => result.as_suspicion(),
+        _ => result,
+    });
+    Recovery { results, abandoned, doubts }
+}
+
+/// A service can reconnect when its next input needs that. Without such an input, its silence shows nothing.
+fn doubt_about_publisher(evidence: &Evidence<'_>, conclusion: &Conclusion, channel: ChannelId) -> Doubt {
+    let process = evidence.recording.client_name(channel);
+    let Some(&last_input) = conclusion.last_inputs.get(process) else {
+        return Doubt::Silent { process: process.to_owned() };
+    };
+
+    let is_before_recovery = evidence.disturbances.active.overlapping(last_input, NEVER).next().is_some();
+    if is_before_recovery { Doubt::WithoutInput } else { Doubt::Final }
 }
 
 fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Activities<'a> {

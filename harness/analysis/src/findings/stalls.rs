@@ -1,24 +1,27 @@
 //! Finds clients that made no progress during or after a fault, although the cluster could have served them.
 //!
 //! Ferret is sure of that in three cases: a resource alarm blocks only publishers, a cluster of three or more nodes
-//! works without one of them, and a client can reconnect as soon as a short fault is over.
+//! works without one of them, and a client can reconnect as soon as a short fault is over. It also finds the publishers
+//! that wait without a timeout for a confirm that a step withholds.
 
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
 use ferret_record::{FindingName, InvariantResult, Remedy, Service};
 
-use super::{Case, Unserved, counted, duration, holds, violated_by};
+use super::{Case, Conclusion, Unserved, counted, duration, holds, violated_by};
 use crate::ledger::{
     Account, Evidence, Ledger,
     intervals::{Outage, TRANSIT_TIME_MAX},
-    recording::{Consumer, EndCause, ExitCause, NEVER, Process, SECOND, Time},
+    recording::{Consumer, EndCause, ExitCause, NEVER, Process, Publish, Recording, SECOND, Time},
 };
 
 /// A shorter pause can be an election, or a client's backoff.
 const STALL_MIN: Time = 10 * SECOND;
 /// A client may need this long to subscribe again after a short fault, besides the time for its current job.
 const RESUME_MAX: Time = 30 * SECOND;
+/// A publisher that waits for one confirm this long probably has no timeout. The usual ones are 30 s and 60 s.
+const CONFIRM_WAIT_MAX: Time = 120 * SECOND;
 /// A publisher is steady if it has sent this many messages, and has not paused for this many times its usual interval.
 const STEADY: u64 = 3;
 
@@ -32,7 +35,11 @@ pub struct Stall {
 
 impl Stall {
     pub fn unserved(&self) -> Unserved {
-        let service = if matches!(self.kind, Kind::Publisher(_)) { Service::Confirms } else { Service::Deliveries };
+        let service = if matches!(self.kind, Kind::Publisher(_) | Kind::WithheldConfirm) {
+            Service::Confirms
+        } else {
+            Service::Deliveries
+        };
         Unserved { queue: self.queue, service, from: self.from, length: self.length }
     }
 }
@@ -46,12 +53,15 @@ enum Kind {
     },
     Consumer(Outage),
     Publisher(Outage),
+    WithheldConfirm,
 }
 
 /// Returns the stalls, longest first.
-pub fn find(ledger: &Ledger<'_>, ended: Time) -> Vec<Stall> {
+pub fn find(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Vec<Stall> {
+    let ended = conclusion.ending.at;
     let mut stalls = blocked_consumers(ledger.evidence, ended);
     stalls.extend(late_consumers(ledger));
+    stalls.extend(conclusion.delayed_publishes.iter().filter_map(|began| withheld_confirm(ledger, *began, ended)));
     for outage in &ledger.evidence.disturbances.outages {
         let outage = Outage { to: outage.to.min(ended), ..*outage };
         if outage.to >= outage.from + STALL_MIN {
@@ -79,6 +89,10 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
                 "needed {length} to subscribe to queue {queue} again, although its connection had been closed and no \
                  fault was active"
             ),
+            Kind::WithheldConfirm => format!(
+                "waited {length} for a withheld confirm from queue {queue}, and published nothing meanwhile. Give that \
+                 wait a timeout, and send the message again"
+            ),
             Kind::Consumer(outage) => {
                 format!(
                     "consumed nothing from queue {queue} for {length}, while only {} was {}",
@@ -96,22 +110,10 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
         };
         Case { at: stall.from, channel: stall.channel, publish: None, text }
     };
-    let remedy = stalls.first().map(|stall| match stall.kind {
-        Kind::BlockedConsumer => Remedy::SeparateConnections,
-        Kind::LateConsumer { had_connected: true } => Remedy::SubscribeAfterReconnect,
-        Kind::LateConsumer { had_connected: false } => Remedy::ReconnectOnClose,
-        Kind::Consumer(outage) | Kind::Publisher(outage) => {
-            let closed = recording.connection(stall.channel).end.as_ref().map_or(NEVER, |(at, _)| *at);
-            match closed < outage.from + stall.length / 2 {
-                true => Remedy::TryEveryNode,
-                false if outage.is_partition => Remedy::LeaveStalledNode,
-                false => Remedy::ShorterHeartbeats,
-            }
-        }
-    });
+    let remedy = stalls.first().and_then(|stall| remedy(recording, stall));
     let blocks: usize = recording.connections.iter().map(|connection| connection.blocked.len()).sum();
     let lost = recording.consumers.iter().filter(|consumer| lost_at(consumer).is_some()).count();
-    let checked = blocks + evidence.disturbances.outages.len() + lost;
+    let checked = blocks + evidence.disturbances.outages.len() + lost + stalls.len();
     violated_by(
         holds(
             FindingName::Stalls,
@@ -124,6 +126,41 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
         |count| format!("{} although the cluster was available", counted(count, "client stalled", "clients stalled")),
         remedy,
     )
+}
+
+fn remedy(recording: &Recording, stall: &Stall) -> Option<Remedy> {
+    Some(match stall.kind {
+        Kind::BlockedConsumer => Remedy::SeparateConnections,
+        Kind::LateConsumer { had_connected: true } => Remedy::SubscribeAfterReconnect,
+        Kind::LateConsumer { had_connected: false } => Remedy::ReconnectOnClose,
+        Kind::WithheldConfirm => return None,
+        Kind::Consumer(outage) | Kind::Publisher(outage) => {
+            let closed = recording.connection(stall.channel).end.as_ref().map_or(NEVER, |(at, _)| *at);
+            match closed < outage.from + stall.length / 2 {
+                true => Remedy::TryEveryNode,
+                false if outage.is_partition => Remedy::LeaveStalledNode,
+                false => Remedy::ShorterHeartbeats,
+            }
+        }
+    })
+}
+
+/// Finds the publish that a `delay-publish` has held from `began` on, if its process did nothing but wait for it.
+fn withheld_confirm(ledger: &Ledger<'_>, began: Time, ended: Time) -> Option<Stall> {
+    let recording = ledger.evidence.recording;
+    let answered = |account: &Account<'_>| account.publish.answer.map_or(ended, |(at, _)| at.min(ended));
+    let mut later = ledger.accounts.iter().filter(|account| account.publish.at >= began);
+    let held = later.find(|it| it.publish.confirms && answered(it) >= it.publish.sent + CONFIRM_WAIT_MAX)?;
+
+    let Publish { sent, channel, .. } = *held.publish;
+    let waiting = sent + TRANSIT_TIME_MAX..answered(held);
+    let mut meanwhile = recording.publishes.iter().filter(|publish| waiting.contains(&publish.sent));
+    if meanwhile.any(|publish| recording.client_name(publish.channel) == recording.client_name(channel)) {
+        return None;
+    }
+
+    let queue = held.entries.iter().find_map(|entry| entry.queue)?;
+    Some(Stall { queue, length: waiting.end - sent, from: sent, channel, kind: Kind::WithheldConfirm })
 }
 
 /// The broker does not read a blocked connection, so the acks of its consumers wait too.

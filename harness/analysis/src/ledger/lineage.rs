@@ -20,6 +20,8 @@ pub struct Descent {
     pub generation: u32,
     /// How often the same message was consumed and published again before.
     pub rounds: u32,
+    /// If `rounds` is not 0: the publish of its first round.
+    pub origin: Option<usize>,
 }
 
 /// The descent of each publish. It follows a growing recording.
@@ -92,13 +94,15 @@ impl Lineage {
         let by_id = message_id(publish).and_then(|id| received.by_id.get(&id));
         let same_message =
             by_id.and_then(in_work).or_else(|| received.by_body.get(&publish.body.hash).and_then(in_work));
-        if let Some(cause) = same_message.map(descent_of) {
-            return Descent { generation: cause.generation + 1, rounds: cause.rounds + 1 };
+        if let Some(delivery) = same_message {
+            let cause = descent_of(delivery);
+            let origin = cause.origin.or(delivery.publish);
+            return Descent { generation: cause.generation + 1, rounds: cause.rounds + 1, origin };
         }
         received.publishes += 1;
         let cause = in_work(&received.latest).filter(|_| received.publishes <= PUBLISHES_MAX);
         let generation = cause.map_or(0, |cause| descent_of(cause).generation + 1);
-        Descent { generation, rounds: 0 }
+        Descent { generation, rounds: 0, origin: None }
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Outcome {
     pub period: Period,
     /// The names of the scenario's checks that have failed.
     pub failed_checks: BTreeSet<String>,
+    /// How often the processes have printed each line, without its digits. `None` if they have printed too many.
+    pub output: Option<BTreeMap<String, usize>>,
 }
 
 /// The Unix times, in seconds, between which the processes have run.

@@ -23,8 +23,8 @@ pub struct Variant {
     pub advances_sequences: bool,
     /// Its data is read after a long wait.
     pub is_late: bool,
-    /// Each process gets its deliveries one by one, with a pause after each.
-    pub is_paced: bool,
+    /// Once the faults have ended, each load starts again. This is a variant of the run with faults.
+    pub repeats_load: bool,
     /// The inputs that the loads send. Empty for their usual order.
     pub order: Vec<usize>,
     pub withheld: BTreeSet<Withheld>,
@@ -48,9 +48,10 @@ pub trait Runs {
         false
     }
 
-    /// Returns whether each message of the queue leads to a write in a [paced](Variant::is_paced) reference.
-    fn writes_when_paced(&self, _queue: &str) -> bool {
-        false
+    /// Repeats the run with faults with [more input](Variant::repeats_load). Returns whether all publishers resume
+    /// then, or `None` if that run does not show it.
+    fn resumes_with_more_input(&self) -> Option<bool> {
+        None
     }
 
     /// Returns the late outcome of a reference in which the queue is [silent](Variant::silent_queue). Returns `None`

@@ -10,7 +10,7 @@ use ferret_analysis::{
     flow::{Call, Flow, script::Script},
     outcome::{Difference, Judgement, Measurements, Outcome, Runs, Variant},
 };
-use ferret_record::{ExcuseKind, FindingName, InvariantResult, RunResult, Source};
+use ferret_record::{ByExperiment, FindingName, InvariantResult, RunResult, Source};
 use ferret_scenario::application::{Process, Role};
 
 use super::{Comparison, is_decided};
@@ -58,7 +58,7 @@ impl Comparison<'_> {
             record.allow_no_publish();
         }
 
-        let evidence = if is_decided(record) {
+        let evidence = if is_decided(record, &self.observations.doubts) {
             Some("another finding explains it")
         } else if is_data_judged {
             Some("the data was compared with a run that has the same inputs")
@@ -67,7 +67,7 @@ impl Comparison<'_> {
         };
         record.invariants.amend(|result| match evidence {
             _ if !is_failure_of_load(result) => {}
-            Some(evidence) => result.excuse(ExcuseKind::FailedLoad.because(evidence)),
+            Some(evidence) => result.excuse(ByExperiment::FailedLoad.because(evidence)),
             None => result.finding.circumstances.push(
                 "It got no error, and Ferret could not compare all data. So it may have waited for lost work"
                     .to_owned(),
@@ -81,7 +81,7 @@ pub(super) fn excuse_checks(record: &mut RunResult, reference: &Outcome, judgeme
     record.invariants.amend(|result| {
         let mut failed = reference.failed_checks.iter().chain(judgement.checks_without_parked.iter().flatten());
         if result.finding.source == Source::Check && failed.any(|name| *name == result.name) {
-            result.excuse(ExcuseKind::FailedLoad.because("the check also fails without the missing inputs"));
+            result.excuse(ByExperiment::FailedLoad.because("the check also fails without the missing inputs"));
         }
     });
 }

@@ -6,7 +6,7 @@ use ferret_analysis::{
     findings::{counted, holds},
     outcome::{Difference, Doubt, Gap, Judgement},
 };
-use ferret_record::{ExcuseKind, FindingName, InvariantResult};
+use ferret_record::{ByExperiment, FindingName, InvariantResult};
 use ferret_scenario::{Scenario, findings::Severity};
 
 use super::{SHOWN, causes::Causes, effects_severity, rows};
@@ -17,8 +17,8 @@ pub(super) const NOT_COMPARED: &str = "not-compared";
 const PROMISE: &str = "the data is the same as in a run without faults";
 const REPEATED_REQUEST: &str = "The load repeated a request that had failed, and both attempts took effect. To require \
                                 one effect, give the `[[load]]` an `Idempotency-Key` header";
-const BOOKKEEPING: &str = "That is probably bookkeeping, so it does not fail the run. To make it count, write \
-                           `compare-data = \"exact\"` under `[application]`";
+const BOOKKEEPING: &str = "That is probably bookkeeping, so it does not fail the run. To make it count, remove \
+                           `compare-data` under `[application]`";
 
 pub(super) struct DataFinding<'a> {
     pub judgement: &'a Judgement,
@@ -54,7 +54,7 @@ impl DataFinding<'_> {
         if !differences.is_empty() {
             return self.violated(result, differences, None);
         }
-        if let Some(gap) = self.gaps.iter().find(|gap| rules.is_exact || is_own_dump(gap)) {
+        if let Some(gap) = self.gaps.iter().find(|gap| !rules.is_lenient || is_own_dump(gap)) {
             return with_kind(result.undecided(format!("{}. {}", rows::describe_gap(gap), remedy(gap))), NOT_COMPARED);
         }
         if let Some(doubt) = doubt {
@@ -96,7 +96,7 @@ impl DataFinding<'_> {
             }
         };
 
-        let is_exact = self.scenario.application.data.is_exact;
+        let is_exact = !self.scenario.application.data.is_lenient;
         match doubt {
             Doubt::Request if !is_exact => return self.repeated_request(result, differences),
             Doubt::ParkedWork if !is_exact => return self.warning(result, differences, reason),
@@ -104,7 +104,7 @@ impl DataFinding<'_> {
         }
 
         let found = self.violated(result.clone(), differences, Some(reason));
-        if effects_severity(self.scenario) != Some(Severity::Fail) {
+        if effects_severity(self.scenario) != Severity::Fail {
             return found;
         }
         let mut result =
@@ -115,7 +115,7 @@ impl DataFinding<'_> {
 
     fn repeated_request(&self, result: InvariantResult, differences: &[Difference]) -> InvariantResult {
         let mut result = with_kind(self.violated(result, differences, Some(REPEATED_REQUEST)), "repeated-request");
-        result.excuse(ExcuseKind::RepeatedRequest.because("the data fits a run with the request twice"));
+        result.excuse(ByExperiment::RepeatedRequest.because("the data fits a run with the request twice"));
         result
     }
 
@@ -161,16 +161,13 @@ impl DataFinding<'_> {
 pub(super) fn not_compared(reason: &NotCompared, scenario: &Scenario) -> InvariantResult {
     let result = holds(FindingName::Effects, PROMISE, 0, "rows");
     let sentence = describe_not_compared(reason);
-    let application = &scenario.application;
     let remedy = reason.remedy();
 
-    // A scenario can run in both modes. In real time, its checks decide the verdict.
-    let result = if *reason == NotCompared::RealTime && !application.checks.is_empty() {
-        result.at_risk(sentence, format!("Only the checks have judged the data. {remedy}"))
-    } else if application.data.is_exact {
-        result.undecided(format!("{sentence}. {remedy}, or remove `compare-data` and rely on `[[checks]]`"))
+    let result = if scenario.application.data.is_lenient || effects_severity(scenario) != Severity::Fail {
+        result.at_risk(sentence, remedy.to_owned())
     } else {
-        result.at_risk(sentence, format!("{remedy}, or set `app-effects` to `off` and rely on `[[checks]]`"))
+        let line = "`findings.app-effects = \"off\"` under `[expect]`";
+        result.undecided(format!("{sentence}. {remedy}. To rely on the traffic and your checks alone, write {line}"))
     };
     with_kind(result, NOT_COMPARED)
 }

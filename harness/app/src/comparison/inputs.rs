@@ -37,7 +37,7 @@ pub(super) struct RunInputs {
 pub(super) fn rules(scenario: &Scenario, flow: &Flow) -> Rules {
     let data = &scenario.application.data;
     Rules {
-        is_exact: data.is_exact,
+        is_exact: !data.is_lenient,
         ignored: data.ignored.clone(),
         may_repeat: data.may_repeat.clone(),
         replicas: interchangeable_processes(scenario, flow),

@@ -1,40 +1,38 @@
 //! Compares a judged run with runs without faults. That adds the finding `app-effects`, and the report's story.
 //!
 //! `inputs` decides whether the runs can be compared, and `ferret_analysis::outcome` compares their data. `finding` and
-//! `rows` describe the result, and `causes` names the request or the message behind it. `lost_messages` lowers the
-//! findings that the data refutes, with the help of `wake_ups`. `requests` has the rules for the servers whose data
-//! cannot be read, and `failed_load` those for a test suite that has given up.
+//! `rows` describe the result, and `causes` names the request or the message behind it. `doubts` decides the
+//! findings that the traffic leaves open, with the help of `wake_ups`. `requests` has the rules for the servers whose
+//! data cannot be read, and `failed_load` those for a test suite that has given up.
 
 mod causes;
+mod doubts;
 pub(crate) mod failed_load;
 mod finding;
 mod inputs;
-mod lost_messages;
 mod requests;
 mod rows;
 pub(crate) mod wake_ups;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
 };
 
 use ferret_analysis::{
-    findings::{counted, holds},
+    findings::{Doubts, counted, holds},
     flow::{Call, Flow, advice::Runs, effects, script::Script, story::Evidence},
-    outcome::{Gap, Judgement, Measurements, Parked, Runs as _, Variant},
+    outcome::{Gap, Judgement, Measurements, Outcome, Parked, Runs as _, Variant},
 };
-use ferret_engine::severity_rules;
 use ferret_record::{
-    Advice, DataComparison, ExcuseKind, FindingName, InvariantResult, InvariantVerdict, RunResult, SeverityRules,
-    Source, Verdict,
+    Advice, ByExperiment, DataComparison, FindingName, InvariantResult, InvariantVerdict, RunResult, Source, Verdict,
 };
 use ferret_scenario::{Scenario, application::Role, findings::Severity, text::wildcard};
 
+pub use self::failed_load::is_failure_of_load;
 use self::{
     causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, inputs::RunInputs, requests::blocked_until,
 };
-pub use self::{failed_load::is_failure_of_load, lost_messages::written_queues};
 use crate::run::{NotCompared, Observations, RunData};
 
 /// An explanation describes at most this many differences.
@@ -44,22 +42,48 @@ const SHOWN: usize = 3;
 #[derive(Clone, Copy)]
 pub struct Baseline<'a> {
     pub flow: &'a Flow,
-    /// Its data, and the source of further runs.
-    pub data: Option<(&'a RunData, &'a dyn ferret_analysis::outcome::Runs)>,
+    pub doubts: &'a Doubts,
+    pub data: Option<&'a RunData>,
+    /// The source of further runs.
+    pub runs: &'a dyn ferret_analysis::outcome::Runs,
 }
 
-/// Returns whether the runs of a scenario need their data. A command after `--` is usually a test with its own checks.
-pub fn compares_data(scenario: &Scenario) -> bool {
-    match effects_severity(scenario) {
-        Some(severity) => severity != Severity::Off,
-        None => scenario.has_processes() && !scenario.application.has_command_line,
+/// A live run without faults. It has no data, and cannot be varied.
+#[derive(Clone)]
+pub struct LiveBaseline {
+    pub flow: Flow,
+    pub doubts: Doubts,
+}
+
+impl LiveBaseline {
+    pub fn as_baseline(&self) -> Baseline<'_> {
+        Baseline { flow: &self.flow, doubts: &self.doubts, data: None, runs: self }
     }
 }
 
-/// Returns the severity that the scenario gives to `app-effects`, if it gives one.
-pub fn effects_severity(scenario: &Scenario) -> Option<Severity> {
+impl ferret_analysis::outcome::Runs for LiveBaseline {
+    fn reference(&self, _: &Variant) -> Option<Arc<Outcome>> {
+        None
+    }
+
+    fn late_outcome(&self) -> Option<Arc<Outcome>> {
+        None
+    }
+
+    fn measurements(&self) -> &Measurements {
+        static NONE: LazyLock<Measurements> = LazyLock::new(Measurements::default);
+        &NONE
+    }
+}
+
+/// Returns whether the runs of a scenario need their data.
+pub fn compares_data(scenario: &Scenario) -> bool {
+    scenario.has_processes() && effects_severity(scenario) != Severity::Off
+}
+
+pub fn effects_severity(scenario: &Scenario) -> Severity {
     let configured = scenario.expect.severities.get(&FindingName::Effects).copied();
-    configured.or(scenario.application.data.is_exact.then_some(Severity::Fail))
+    configured.unwrap_or(FindingName::Effects.default_severity())
 }
 
 /// Returns whether [`compare_runs`] has a use for a run without faults.
@@ -67,8 +91,9 @@ pub fn needs_reference(record: &RunResult, observations: &Observations, scenario
     let flow = &observations.flow;
     let has_server = scenario.application.processes.iter().any(|it| it.role == Role::Helper || it.port.is_some());
     let may_have_lost_calls = blocked_until(record).is_some() || (has_server && !flow.changes.is_empty());
-    let has_data = matches!(observations.data, Some(Ok(_))) && !is_decided(record);
-    (has_data || !flow.calls.is_empty() || may_have_lost_calls) && has_faults(record)
+    let has_data = matches!(observations.data, Some(Ok(_))) && !is_decided(record, &observations.doubts);
+    let has_doubts = record.invariants.iter().any(|result| doubts::is_open(result, &observations.doubts));
+    (has_data || has_doubts || !flow.calls.is_empty() || may_have_lost_calls) && has_faults(record)
 }
 
 /// Completes the results of a run.
@@ -83,14 +108,24 @@ pub fn compare_runs(
     }
 
     let baseline = baseline.filter(|_| has_faults(record));
-    let mut comparison =
-        Comparison { observations, scenario, baseline, writes: Vec::new(), data: None, may_hide_loss: false };
+    let mut comparison = Comparison {
+        observations,
+        scenario,
+        baseline,
+        writes: Vec::new(),
+        data: None,
+        may_hide_loss: false,
+        is_data_equal: false,
+    };
     let has_calls = comparison.calls().next().is_some();
     if has_faults(record) {
         comparison.judge(record);
-    } else if has_calls {
-        let runs = Runs::new(&observations.flow, &observations.flow);
-        advise_failed_checks(record, |_| runs.advice_without_faults());
+    } else {
+        comparison.decide_doubts(record);
+        if has_calls {
+            let runs = Runs::new(&observations.flow, &observations.flow);
+            advise_failed_checks(record, |_| runs.advice_without_faults());
+        }
     }
 
     let Comparison { writes, data, .. } = comparison;
@@ -117,6 +152,9 @@ pub fn compare_runs(
 
     // An exploration keeps the observations of many runs.
     observations.data = None;
+    if has_faults(record) {
+        observations.doubts = Doubts::default();
+    }
 }
 
 struct Comparison<'a> {
@@ -128,6 +166,8 @@ struct Comparison<'a> {
     data: Option<DataComparison>,
     /// See [`Judgement::may_hide_loss`].
     may_hide_loss: bool,
+    /// Whether the run has data, and that is the data of a reference which got every message.
+    is_data_equal: bool,
 }
 
 impl<'a> Comparison<'a> {
@@ -178,6 +218,7 @@ impl<'a> Comparison<'a> {
         if let Some(result) = result {
             self.add_result(record, result);
         }
+        self.decide_doubts(record);
         self.excuse_failed_load(record, is_data_judged);
     }
 
@@ -187,16 +228,16 @@ impl<'a> Comparison<'a> {
         record: &mut RunResult,
         runs: Option<&Runs<'_>>,
     ) -> Result<Option<InvariantResult>, NotCompared> {
-        if !compares_data(self.scenario) || is_decided(record) {
+        if !compares_data(self.scenario) || is_decided(record, &self.observations.doubts) {
             return Ok(None);
         }
 
         let data = self.observations.data.as_ref().ok_or(NotCompared::RealTime)?.as_ref().map_err(Clone::clone)?;
-        let Some(Baseline { flow: usual_flow, data: Some((usual, further_runs)) }) = self.baseline else {
+        let Some(Baseline { flow: usual_flow, data: Some(usual), runs: further_runs, .. }) = self.baseline else {
             return Err(NotCompared::NoReference);
         };
         let flow = &self.observations.flow;
-        let has_lost_message = record.violated().any(lost_messages::is_about_lost_message);
+        let has_lost_message = record.invariants.iter().any(|it| doubts::is_open(it, &self.observations.doubts));
         let RunInputs { mut inputs, scripts, driver_with_loss } =
             inputs::inputs(self.scenario, data, flow, usual_flow, runs, has_lost_message)?;
         inputs.parked = data.parking.beyond(&usual.parking, self.has_outage(record));
@@ -223,10 +264,9 @@ impl<'a> Comparison<'a> {
         judgement.all_differences_mut().for_each(|difference| secrets.mask(difference));
         self.may_hide_loss = judgement.may_hide_loss();
         let unread = self.unread_servers();
-        let is_equal = unread.is_empty() && judgement.explains_compared_data();
-        if is_equal && inputs.parked.is_none() && !record.invariants.iter().any(is_failed_check) {
-            self.lower_lost_messages(record, !judgement.proves_equality(), &rules);
-        }
+        // A driver's script can leave out the very input whose work is in doubt.
+        let has_all_inputs = inputs.parked.is_none() && references.scripts.is_empty();
+        self.is_data_equal = judgement.explains_compared_data() && has_all_inputs && !self.may_hide_loss;
 
         let reason = "Ferret cannot read it".to_owned();
         judgement.gaps.extend(unread.iter().map(|it| Gap {
@@ -275,7 +315,7 @@ impl<'a> Comparison<'a> {
         record.invariants.amend(|result| {
             if result.finding.source == Source::Check && result.is_violated() && failed_checks.contains(&result.name) {
                 let evidence = "The check also fails without the parked messages, and the data agree".to_owned();
-                result.excuse(ExcuseKind::ParkedWork.because(&evidence));
+                result.excuse(ByExperiment::ParkedWork.because(&evidence));
                 result.finding.circumstances.push(evidence);
             }
         });
@@ -295,17 +335,16 @@ impl<'a> Comparison<'a> {
         self.remark("data", finding::describe_not_compared(reason));
 
         let Observations { data, flow, file_writers, .. } = self.observations;
-        let is_exact = self.scenario.application.data.is_exact;
         let may_have_data = match reason {
-            // Without `exact`, the user has chosen a mode in which the rules for requests apply.
-            NotCompared::RealTime => is_exact,
+            // A live run rests on the traffic and the checks.
+            NotCompared::RealTime => false,
             NotCompared::NotIsolated | NotCompared::Unreadable(_) => true,
             _ => {
                 let is_stored = |table: &ferret_analysis::outcome::Table| {
                     table.kind != ferret_analysis::outcome::TableKind::Messages
                 };
                 let has_rows = matches!(data, Some(Ok(data)) if data.outcome.tables.values().any(is_stored));
-                is_exact || has_rows || !file_writers.is_empty() || flow.calls.iter().any(Call::may_write)
+                has_rows || !file_writers.is_empty() || flow.calls.iter().any(Call::may_write)
             }
         };
         may_have_data.then(|| finding::not_compared(reason, self.scenario))
@@ -323,7 +362,9 @@ impl<'a> Comparison<'a> {
         let is_asked_for = configured.is_some_and(|severity| severity != Severity::Off);
         let is_unobserved = is_asked_for && !self.observations.flow.has_links;
         let has_data = matches!(self.observations.data, Some(Ok(_)));
-        if (has_data && is_decided(record)) || (self.calls().next().is_none() && !is_unobserved) {
+        if (has_data && is_decided(record, &self.observations.doubts))
+            || (self.calls().next().is_none() && !is_unobserved)
+        {
             return None;
         }
 
@@ -337,38 +378,16 @@ impl<'a> Comparison<'a> {
         self.data = None;
         self.remark(FindingName::Effects.name(), format!("{} was not checked, because {why}", FindingName::Effects));
 
-        let keys = if self.scenario.application.data.is_exact {
-            "`[expect]`, and remove `compare-data`"
-        } else {
-            "`[expect]`"
-        };
-        let why = format!("{why}. To run without this check, remove it from {keys}");
+        let why = format!("{why}. To run without this check, remove it from `[expect]`");
         (configured == Some(Severity::Fail))
             .then(|| holds(FindingName::Effects, requests::PROMISE, 0, "messages").undecided(why))
     }
 
     fn add_result(&self, record: &mut RunResult, mut result: InvariantResult) {
-        // The damage fails the run in place of the test that has failed.
-        let has_failed_test = self.severity().is_none() && record.violated().any(is_failure_of_load);
-        let is_final =
-            result.is_warning() || result.is_violated() && (has_failed_test || self.has_lost_unsynced_data(record));
-        if !is_final {
-            let configured = self
-                .severity()
-                .map(|severity| (FindingName::Effects, severity))
-                .into_iter()
-                .collect::<BTreeMap<_, _>>();
-            result.apply(SeverityRules { configured: &configured, ..severity_rules(self.scenario, true) });
+        if !result.is_warning() {
+            result.apply(&self.scenario.expect.severities);
         }
         record.invariants.push(result);
-    }
-
-    /// Returns whether a power loss has destroyed finished work in a file. Like a lost message, that fails the run,
-    /// unless the scenario has its own checks or severity.
-    fn has_lost_unsynced_data(&self, record: &RunResult) -> bool {
-        let is_unconfigured = self.severity().is_none() && self.scenario.application.checks.is_empty();
-        let has_lost_writes = record.faults.iter().any(|fault| !fault.lost_writes.is_empty());
-        is_unconfigured && has_lost_writes && self.data.as_ref().is_some_and(|data| data.has_loss_in_files)
     }
 
     /// Returns whether the outcome shows the writes to a server: in its own data, or in what it has written elsewhere.
@@ -405,10 +424,6 @@ impl<'a> Comparison<'a> {
         self.observations.flow.calls.iter().chain(self.baseline.into_iter().flat_map(|it| &it.flow.calls))
     }
 
-    fn severity(&self) -> Option<Severity> {
-        effects_severity(self.scenario)
-    }
-
     fn remark(&mut self, subject: &str, text: String) {
         self.data.get_or_insert_default().add_remark(subject, text, false);
     }
@@ -419,10 +434,10 @@ fn has_faults(record: &RunResult) -> bool {
 }
 
 /// Returns whether a finding fails the run whatever its data is. Missing data would only be its consequence.
-fn is_decided(record: &RunResult) -> bool {
-    record.violated().any(|it| {
-        it.finding.source == Source::Ferret && !lost_messages::is_about_lost_message(it) && !is_failure_of_load(it)
-    })
+fn is_decided(record: &RunResult, doubts: &Doubts) -> bool {
+    record
+        .violated()
+        .any(|it| it.finding.source == Source::Ferret && !doubts::is_open(it, doubts) && !is_failure_of_load(it))
 }
 
 fn is_failed_check(result: &InvariantResult) -> bool {

@@ -5,14 +5,13 @@
 //! later, which shows that the messages start visible work. Its data must be equal, which shows that this work does not
 //! need them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ferret_analysis::{
-    flow::Flow,
+    flow::{self, Call, Flow, Origin, Work},
     outcome::{Inputs, Measurements, Outcome, Rules, Runs, Variant},
 };
 
-use super::lost_messages::{is_delivery_from, write_times};
 use crate::run::RunData;
 
 /// A write that does not depend on the messages moves by less than this. It exceeds the 20 ms within which the writes
@@ -39,10 +38,29 @@ pub fn is_delayed_by_silence(queue: &str, usual: (&Flow, &RunData), silent: (&Fl
     next_write(usual).zip(next_write(silent)).is_some_and(|(usual, silent)| silent >= usual + DELAY_MIN_NS)
 }
 
-/// The references for a run that has already waited for late work.
-struct AfterLateWork<'a> {
-    runs: &'a dyn Runs,
-    outcome: &'a Arc<Outcome>,
+/// Returns when a process has written to servers and files, in order. A transaction counts once.
+fn write_times(process: &str, flow: &Flow, file_writes: &[u64]) -> Vec<u64> {
+    let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
+    let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
+    let mut writes =
+        Vec::from_iter(transactions.collect::<BTreeMap<_, _>>().into_values().chain(file_writes.iter().copied()));
+    writes.sort();
+    writes
+}
+
+fn is_delivery_from(name: &str, work: &Work) -> bool {
+    matches!(&work.origin, Origin::Delivery { queue, .. } if queue == name)
+}
+
+fn is_stored(call: &Call) -> bool {
+    let is_result_of_celery = call.request.object().is_some_and(ferret_scenario::catalog::celery::is_table);
+    call.is_write() && call.outcome == flow::Outcome::Committed && !is_result_of_celery
+}
+
+/// The references for a run whose `outcome` is final.
+pub(super) struct AfterLateWork<'a> {
+    pub runs: &'a dyn Runs,
+    pub outcome: &'a Arc<Outcome>,
 }
 
 impl Runs for AfterLateWork<'_> {

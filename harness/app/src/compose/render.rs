@@ -277,7 +277,6 @@ impl Writer<'_> {
         if self.draft.cluster.nodes > 0 && self.draft.has_application() {
             self.line("amqp-variables = false  # your services keep their own addresses, and get no AMQP_URL");
         }
-        self.line("compare-data = \"exact\"  # fails a run whose data differs from that of a run without faults");
         if self.draft.processes.iter().any(|process| process.runs_celery()) {
             self.line("ignore-data = [  # the results and the schedules of Celery, which differ after a retry");
             for pattern in ferret_scenario::catalog::celery::IGNORED_DATA {

@@ -110,9 +110,13 @@ fn a_second_delivery_needs_the_redelivered_flag() {
 #[test]
 fn automatic_acks_lose_messages_with_their_connection() {
     let run = |pause, sent| {
-        start().consume("q", true).publish(1).deliver(0).wait(pause).publish(sent).disconnect(false).found()
+        start().consume("q", true).publish(1).deliver(0).wait(pause).publish(sent).disconnect(false).wait(1).found()
     };
-    assert_eq!([run(10, 0), run(1500, 0), run(1500, 1)], ["app-acks", "", "app-acks"]);
+    // No pause proves that a job was finished.
+    assert_eq!(
+        [run(10, 0), run(1500, 0), run(1500, 1)],
+        ["app-acks?", "app-acks?", "app-acks app-returns app-resumes"]
+    );
 }
 
 #[test]

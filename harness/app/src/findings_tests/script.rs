@@ -17,7 +17,7 @@ use ferret_analysis::ledger::{
     topology::{Definitions, Exports},
 };
 use ferret_events::QueueId;
-use ferret_record::{ClientOrigin, Fate, InvariantResult, InvariantVerdict, SeverityRules};
+use ferret_record::{Fate, InvariantResult, InvariantVerdict};
 use serde_json::{Value, json};
 use warren_platform::NodeId;
 use warren_protocol::codec;
@@ -325,10 +325,8 @@ impl Script {
         let mut results = self.judge(|ledger| findings(ledger, &conclusion).results);
 
         // In a run, the evaluation applies the scenario's severities.
-        let rules = SeverityRules { configured: &conclusion.severities, clients: ClientOrigin::Application };
-        for result in
-            results.iter_mut().filter(|it| it.has_occurred() && rules.configured.keys().any(|name| it.name == *name))
-        {
+        let rules = &conclusion.severities;
+        for result in results.iter_mut().filter(|it| it.has_occurred() && rules.keys().any(|name| it.name == *name)) {
             result.apply(rules);
         }
 

@@ -114,7 +114,7 @@ fn an_idle_consumer_beside_waiting_messages_is_on_the_wrong_queue_unless_it_wait
     assert!(reason(&run(json!({}), AS_IT_IS)).contains("worker received nothing from queue other"));
     assert_eq!(
         [run(json!({}), AS_IT_IS).found(), run(json!({}), CHECKS_HOLD).found()],
-        ["app-unconsumed", "app-unconsumed~"]
+        ["app-unconsumed", "app-unconsumed?"]
     );
     assert_eq!(run(json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "other"}), AS_IT_IS).found(), "");
 }
@@ -224,13 +224,12 @@ fn a_killed_worker_with_automatic_acks_loses_what_it_may_have_held() {
         let mut script = with_messages(5);
         script.consume("q", true).repeat(5, Script::deliver).wait(pause).exit(cause).end(change).found()
     };
-    assert_eq!([run(500, ExitCause::Killed, CHECKS_HOLD), run(9000, ExitCause::Finished, AS_IT_IS)], ["app-acks", ""]);
-    assert_eq!(run(500, ExitCause::Finished, AS_IT_IS), "app-acks~");
-    assert_eq!(
-        [run(3000, ExitCause::Failed, AS_IT_IS), run(3000, ExitCause::Killed, CHECKS_HOLD)],
-        ["app-acks", "app-acks~"]
-    );
-    assert_eq!(run(60_000, ExitCause::Killed, AS_IT_IS), "app-acks~");
+    assert_eq!(run(9000, ExitCause::Finished, AS_IT_IS), "");
+
+    // Neither a passing check nor a long pause shows that the jobs were finished.
+    assert_eq!(run(500, ExitCause::Killed, CHECKS_HOLD), "app-acks?");
+    assert_eq!(run(3000, ExitCause::Failed, AS_IT_IS), "app-acks?");
+    assert_eq!(run(60_000, ExitCause::Killed, AS_IT_IS), "app-acks?");
 }
 
 #[test]
@@ -249,7 +248,7 @@ fn a_purge_is_reported() {
 }
 
 #[test]
-fn a_retry_under_a_new_id_needs_a_check_that_holds() {
+fn a_passing_check_does_not_prove_a_retry_under_a_new_id() {
     let run = |later, change: Change| {
         let mut script = Script::with_queue(json!({}));
         script.process("publisher").send("", "q", false, "a").broker(nack_publish()).publish(later);
@@ -257,7 +256,7 @@ fn a_retry_under_a_new_id_needs_a_check_that_holds() {
     };
     assert_eq!(
         [run(1, CHECKS_HOLD), run(1, AS_IT_IS), run(0, CHECKS_HOLD)],
-        ["app-retries (note)", "app-retries", "app-retries"]
+        ["app-retries?", "app-retries", "app-retries"]
     );
 }
 
@@ -279,7 +278,7 @@ fn a_later_crash_does_not_excuse_a_publisher_that_had_moved_on() {
         script.process("publisher").send("", "q", false, "a").broker(nack_publish()).wait(pause).publish(1);
         script.wait(1).exit(ExitCause::Killed).end(AS_IT_IS).drain([1]).found()
     };
-    assert_eq!([run(10), run(3000)], ["app-retries~", "app-retries"]);
+    assert_eq!([run(10), run(3000)], ["app-retries?", "app-retries"]);
 }
 
 #[test]
@@ -393,13 +392,13 @@ fn an_unknown_tag_is_reported_only_if_it_was_held_on_an_earlier_channel() {
 }
 
 #[test]
-fn a_failed_publish_of_a_handler_is_a_note_only_if_its_input_came_again_and_the_checks_hold() {
+fn a_failed_publish_of_a_handler_is_in_doubt_only_if_its_input_came_again_and_the_checks_hold() {
     let run = |is_acked, change: Change| {
         let mut script = with_messages(1);
         script.consume("q", false).deliver(0).send("", "q", false, "retry").when(is_acked, Script::ack);
         script.disconnect(false).process("worker").consume("q", false);
         script.when(!is_acked, |it| redeliver(it, 0).ack()).end(change).found()
     };
-    assert_eq!(run(false, CHECKS_HOLD), "app-retries (note)");
+    assert_eq!(run(false, CHECKS_HOLD), "app-retries?");
     assert_eq!([run(false, AS_IT_IS), run(true, CHECKS_HOLD)], ["app-retries"; 2]);
 }

@@ -37,10 +37,6 @@ pub struct RunData {
     pub outcome: Arc<Outcome>,
     /// See [`ferret_analysis::outcome::Inputs::failures`].
     pub failures: Vec<usize>,
-    /// The number of distinct messages of each kind that were delivered.
-    pub messages: BTreeMap<MessageKind, usize>,
-    /// The kinds of which a message was acked automatically.
-    pub automatic: BTreeSet<MessageKind>,
     /// When each process has written files.
     pub file_writes: BTreeMap<String, Vec<u64>>,
     /// Whether the run has ended with as long a silence as a wait for late work would add.
@@ -48,14 +44,6 @@ pub struct RunData {
     pub parking: Parking,
     /// The secrets that the rows of `outcome` can have.
     pub secrets: Secrets,
-}
-
-/// One queue can carry several tasks, and a periodic one does not stand for a lost one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MessageKind {
-    /// Without its generated parts.
-    pub queue: String,
-    task: Option<String>,
 }
 
 /// Why the data of a run is not compared. Each text can follow "because".
@@ -113,7 +101,7 @@ impl AppRun<'_> {
 
     /// `began` is the Unix time, in seconds, that the processes saw at the start of the run's clock.
     pub fn data(&self, StoredData { parts, servers }: StoredData, failures: Vec<usize>, began: f64) -> RunData {
-        let queues = Queues::of(&self.recorder.read());
+        let left = messages_left(&self.recorder.read());
         let mask = self.masker();
         let unix_time = |at_ns: u64| began + Duration::from_nanos(at_ns).as_secs_f64();
         let period = Period { began, ended: unix_time(self.recorder.now()) };
@@ -124,8 +112,9 @@ impl AppRun<'_> {
             .map(|run| run.check.name.clone())
             .collect::<BTreeSet<_>>();
 
-        let mut outcome = Outcome { servers, period, failed_checks, ..Outcome::default() };
-        for part in parts.into_iter().chain(queues.left) {
+        let mut outcome =
+            Outcome { servers, period, failed_checks, output: self.printed_lines(), ..Outcome::default() };
+        for part in parts.into_iter().chain(left) {
             outcome.add(part, &mask);
         }
         let last_writes = self.last_writes();
@@ -133,14 +122,9 @@ impl AppRun<'_> {
             table.written_until = table.written_until.or(last_writes.get(&id.store).copied().map(unix_time));
         }
 
-        let masked = |kind: MessageKind| MessageKind { queue: mask(&kind.queue), ..kind };
-        let messages =
-            queues.seen.into_iter().map(|(kind, seen)| (masked(kind), seen.len())).collect::<BTreeMap<_, _>>();
         RunData {
             outcome: Arc::new(outcome),
             failures,
-            messages,
-            automatic: queues.automatic.into_iter().map(masked).collect::<BTreeSet<_>>(),
             file_writes: self.file_writes.clone(),
             has_waited: self.has_waited,
             parking: Parking::of(&self.recorder.read(), &mask),
@@ -148,6 +132,23 @@ impl AppRun<'_> {
                 .known_secrets()
                 .without_words_of(mask_scenario(&self.scenario.text, &self.scenario.application)),
         }
+    }
+
+    fn printed_lines(&self) -> Option<BTreeMap<String, usize>> {
+        /// A process keeps only about this many of its lines.
+        const LINES_MAX: usize = 1_000;
+
+        let mut counts = BTreeMap::new();
+        for instance in self.services.under_test() {
+            let lines = instance.output.borrow().lines();
+            if lines.len() >= LINES_MAX {
+                return None;
+            }
+            for line in lines {
+                *counts.entry(line.text.replace(|it: char| it.is_ascii_digit(), "")).or_default() += 1;
+            }
+        }
+        Some(counts)
     }
 
     /// Notes the writes and the timers of the processes, before they are stopped.
@@ -177,64 +178,53 @@ impl AppRun<'_> {
     }
 }
 
-#[derive(Default)]
-struct Queues {
-    seen: BTreeMap<MessageKind, BTreeSet<MessageKey>>,
-    automatic: BTreeSet<MessageKind>,
-    left: Vec<Part>,
-}
-
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MessageKey {
     id: Option<String>,
     body_hash: u64,
 }
 
-impl Queues {
-    fn of(recording: &Recording) -> Self {
-        let mut queues = Self::default();
-        let mut consumed = BTreeSet::new();
-        let mut is_truncated = false;
-        for delivery in &recording.deliveries {
-            let Some(publish) = delivery.publish.map(|index| &recording.publishes[index]) else { continue };
-            if publish.is_control_traffic() {
-                continue;
-            }
-
-            let queue = &recording.queue(delivery.queue).name;
-            let name = name_pattern(queue);
-            let properties = Properties::decode(&publish.properties);
-            let kind = MessageKind { queue: name.clone(), task: crate::flow::name(publish, &properties) };
-            let key = MessageKey { id: properties.message_id, body_hash: publish.body.hash };
-            queues.seen.entry(kind.clone()).or_default().insert(key.clone());
-            if recording.connection(delivery.channel).is_of_application() {
-                queues.automatic.extend(delivery.no_ack.then_some(kind));
-                consumed.extend(delivery.acked().map(|_| (delivery.queue, key)));
-                continue;
-            }
-
-            // The copy of a consumed message is no further work.
-            if consumed.contains(&(delivery.queue, key.clone())) {
-                continue;
-            }
-            is_truncated |= publish.body.head.is_empty() && publish.body.bytes > 0;
-            let mut row =
-                BTreeMap::from_iter([("body".to_owned(), String::from_utf8_lossy(&publish.body.head).into_owned())]);
-            if publish.body.bytes > publish.body.head.len() as u64 {
-                row.insert("whole_body".to_owned(), digest(publish.body.bytes, publish.body.hash));
-            }
-            if name != **queue {
-                row.insert("queue".to_owned(), queue.to_string());
-            }
-            row.extend(key.id.map(|id| ("message_id".to_owned(), id)));
-            let table = Table { store: QUEUES.to_owned(), name, kind: TableKind::Messages, ..Table::default() };
-            queues.left.push(Part::Table(Table { rows: vec![row], ..table }));
+/// Returns the messages that the final drain has found, as rows.
+fn messages_left(recording: &Recording) -> Vec<Part> {
+    let mut left = Vec::new();
+    let mut consumed = BTreeSet::new();
+    let mut is_truncated = false;
+    for delivery in &recording.deliveries {
+        let Some(publish) = delivery.publish.map(|index| &recording.publishes[index]) else { continue };
+        if publish.is_control_traffic() {
+            continue;
         }
 
-        if is_truncated {
-            let reason = "the run has too many messages".to_owned();
-            queues.left = vec![Part::Gap(Gap { store: QUEUES.to_owned(), reason, ..Gap::default() })];
+        let queue = &recording.queue(delivery.queue).name;
+        let name = name_pattern(queue);
+        let properties = Properties::decode(&publish.properties);
+        let key = MessageKey { id: properties.message_id, body_hash: publish.body.hash };
+        if recording.connection(delivery.channel).is_of_application() {
+            consumed.extend(delivery.acked().map(|_| (delivery.queue, key)));
+            continue;
         }
-        queues
+
+        // The copy of a consumed message is no further work.
+        if consumed.contains(&(delivery.queue, key.clone())) {
+            continue;
+        }
+        is_truncated |= publish.body.head.is_empty() && publish.body.bytes > 0;
+        let mut row =
+            BTreeMap::from_iter([("body".to_owned(), String::from_utf8_lossy(&publish.body.head).into_owned())]);
+        if publish.body.bytes > publish.body.head.len() as u64 {
+            row.insert("whole_body".to_owned(), digest(publish.body.bytes, publish.body.hash));
+        }
+        if name != **queue {
+            row.insert("queue".to_owned(), queue.to_string());
+        }
+        row.extend(key.id.map(|id| ("message_id".to_owned(), id)));
+        let table = Table { store: QUEUES.to_owned(), name, kind: TableKind::Messages, ..Table::default() };
+        left.push(Part::Table(Table { rows: vec![row], ..table }));
     }
+
+    if is_truncated {
+        let reason = "the run has too many messages".to_owned();
+        left = vec![Part::Gap(Gap { store: QUEUES.to_owned(), reason, ..Gap::default() })];
+    }
+    left
 }

@@ -44,6 +44,9 @@ struct HeldProcess {
     had_begun: bool,
 }
 
+/// A publisher that waits this long for a confirm has a standstill.
+const STALL_MIN: std::time::Duration = std::time::Duration::from_secs(1);
+
 struct ActiveFault {
     step: ProcessStep,
     began: Time,
@@ -309,9 +312,11 @@ impl ProcessFaults {
         let kind = step.action.fault;
         let on_link = if let Link(_) | PowerLoss = kind { self.links.end_fault(step.fault) } else { Effect::default() };
         let mut hits = hits + self.interceptor.hits(step.fault) + on_link.hits + self.hosts.end_fault(step.fault);
-        if kind == DelayPublish {
-            // The first hit is the delay itself, and the others are the publishes that have overtaken it.
-            hits = hits.saturating_sub(1);
+        // The first hit is the delay itself, and the others are the publishes that have overtaken it. Without those, a
+        // delay has an effect only if it is long enough to stall its publisher.
+        let is_stall = step.lasts.is_none_or(|lasts| lasts >= STALL_MIN);
+        if kind == DelayPublish && hits == 1 && !is_stall {
+            hits = 0;
         }
         if kind == PowerLoss {
             hits = targets.len() as u64;
@@ -351,7 +356,8 @@ impl ProcessFaults {
             LoseAck => "dropped an ack and cut its connection".to_owned(),
             Nack if hits == 1 => "nacked a publish".to_owned(),
             Nack => format!("nacked {hits} publishes"),
-            DelayPublish => format!("delayed a publish, which {hits} overtook"),
+            DelayPublish if hits <= 1 => "delayed a publish and its confirm".to_owned(),
+            DelayPublish => format!("delayed a publish, which {} overtook", hits - 1),
             Refuse => format!("cut or refused {}", counted("connection")),
             CloseOnAccept => format!("closed {}", counted("connection")),
             Forget => format!("forgot {}", counted("connection")),
@@ -382,7 +388,7 @@ fn lose_unsynced(begun: &mut [ActiveFault]) {
     let owners: Vec<_> = losses.iter().flat_map(|fault| &fault.targets).collect();
     let Some(child) = owners.first().and_then(|owner| owner.child.borrow().clone()) else { return };
     let lost = child.lose_unsynced(&Vec::from_iter(owners.iter().map(|owner| owner.name.clone())));
-    losses.into_iter().for_each(|fault| fault.lost = lost);
+    losses.into_iter().for_each(|fault| fault.lost = lost.clone());
 }
 
 /// Returns whether a `restart` has ended a power loss early.

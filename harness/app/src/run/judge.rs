@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_analysis::{
-    findings::{Checks, Conclusion, Ending, Wait, differences, duration, findings, outages, stale_tag_note},
+    findings::{Checks, Conclusion, Doubts, Ending, Wait, differences, duration, findings, outages, stale_tag_note},
     flow::{Flow, script::messages_of_failed_requests},
     ledger::{
         Evidence, Ledger,
@@ -14,8 +14,8 @@ use ferret_analysis::{
     },
 };
 use ferret_engine::{Clients, Evaluation, FinishedRun, RawRun, RunOptions, Stall, evaluate};
-use ferret_events::{History, Nanos, nanos};
-use ferret_record::{ApplicationRecord, FaultRecord, InvariantVerdict, MessageLedger};
+use ferret_events::{History, Nanos};
+use ferret_record::{ApplicationRecord, FaultKind, FaultRecord, InvariantVerdict, MessageLedger, RecordedKind};
 use ferret_scenario::{
     Scenario,
     application::{FrameEvent, ProtocolEvent},
@@ -67,6 +67,8 @@ pub struct Observations {
     pub stale_tag: Option<String>,
     /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
     pub flow: Flow,
+    /// The questions that only a run without faults can answer. The comparison empties it.
+    pub doubts: Doubts,
     /// The flow of the same run with a wait for late work, if the comparison of its data has needed that.
     pub late_flow: Option<Flow>,
     /// The hash of the trace when the application had finished. A run that then waits for late work has the same.
@@ -104,6 +106,13 @@ impl AppRun<'_> {
         let flow = if interim.is_none() { self.flow(recording) } else { Flow::default() };
         let loads = self.services.instances.iter().filter(|it| it.is_own_load()).map(|it| it.owner.name.as_str());
         conclusion.of_failed_requests = messages_of_failed_requests(&flow, &loads.collect::<BTreeSet<_>>());
+        conclusion.has_references = self.quiet.limits.has_virtual_time && interim.is_none();
+        conclusion.first_fault = raw.faults.iter().filter(|fault| fault.bit).filter_map(|fault| fault.began_ns).min();
+        let delays = raw.faults.iter().filter(|fault| fault.kind == RecordedKind::Known(FaultKind::DelayPublish));
+        conclusion.delayed_publishes = delays.filter_map(|fault| fault.began_ns).collect();
+        for work in flow.works.iter().filter(|work| !work.is_control()) {
+            conclusion.last_inputs.insert(work.peer.process.clone(), work.began.at_ns);
+        }
 
         let exports = self.interceptor.exports.borrow();
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
@@ -125,7 +134,6 @@ impl AppRun<'_> {
         };
         let findings = findings(&ledger, &conclusion);
         application.notes.extend(conclusion.notes.iter().cloned().chain(findings.notes));
-        application.notes.extend(raw.faults.iter().find_map(|fault| self.shortened(fault)));
         application.notes.extend(self.services.notes());
         application.notes.extend(self.services.launcher.environment.unset_note(&self.scenario.application));
         if self.scenario.application.outside.is_some() && !self.services.launcher.hosts.has_addresses() {
@@ -147,6 +155,8 @@ impl AppRun<'_> {
         });
         raw.found.extend(findings.results);
         raw.found.extend(differences::check(&ledger, &raw.faults, conclusion.ending.at, &conclusion.severities));
+        raw.loss_on_rabbitmq =
+            differences::loss_on_rabbitmq(&ledger, &raw.faults, conclusion.ending.at, &conclusion.expected);
         raw.found.extend(command);
         raw.found.extend(of_processes.into_iter().flatten());
         for check in &self.checks {
@@ -193,6 +203,7 @@ impl AppRun<'_> {
             load_began_ns: self.load_began,
             stale_tag,
             flow,
+            doubts: findings.doubts,
             ..Observations::default()
         });
         self.mask_secrets(&mut judged);
@@ -214,26 +225,6 @@ impl AppRun<'_> {
             result.witness.retain(|event| event.at_ns <= failed_at);
         }
         results
-    }
-
-    /// Describes a fault that the end of the load has reduced to less than half of its duration.
-    fn shortened(&self, fault: &FaultRecord) -> Option<String> {
-        let step = self.scenario.steps.iter().find(|step| step.number == fault.step && !step.may_miss)?;
-        // Such a fault has ended for a reason of its own.
-        if step.outlasts_load || step.max_retries.is_some() {
-            return None;
-        }
-
-        let planned = nanos(step.lasts?.min);
-        let lasted = fault.ended_ns.filter(|ended| *ended >= self.healed)?.checked_sub(fault.began_ns?)?;
-        (lasted < planned / 2 && self.scenario.has_processes()).then(|| {
-            format!(
-                "Step {} ended with the load, after {} of its {}. To test all of it, write `outlasts-load = true`",
-                step.number,
-                duration(lasted),
-                duration(planned)
-            )
-        })
     }
 
     fn flow(&self, recording: &Recording) -> Flow {

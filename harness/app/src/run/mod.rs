@@ -11,6 +11,7 @@ mod idle;
 mod judge;
 mod late_work;
 mod limits;
+mod loads;
 mod monitoring;
 mod parking;
 mod phases;
@@ -118,13 +119,15 @@ pub struct AppRun<'a> {
     began: Time,
     /// When the timeline began.
     load_began: Time,
-    /// When the faults were last healed.
-    healed: Time,
+    /// When the load was to end.
+    load_ended: Time,
     /// Until this time, a fault can be the reason why a process keeps failing.
     calm_from: Time,
     /// When the application last became quiet, or Ferret last stopped waiting for it.
     waited_until: Time,
     conclusion: Option<Conclusion>,
+    /// The load processes that a fault has kept from publishing at the end of the load, each with the time of that.
+    interrupted_loads: BTreeMap<String, Time>,
     /// When each process has written files, as of the end of that wait.
     file_writes: BTreeMap<String, Vec<Time>>,
     /// See [`RunData::has_waited`].
@@ -156,7 +159,6 @@ impl<'a> AppRun<'a> {
         let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
         interceptor.withhold(host.withheld_messages());
         interceptor.silence(host.silent_queue());
-        interceptor.pace_deliveries(host.delivery_pause());
         let proxy =
             |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };
 
@@ -227,11 +229,12 @@ impl<'a> AppRun<'a> {
             final_activity: Activity::Finished,
             began: recorder.now(),
             load_began: 0,
-            healed: Time::MAX,
+            load_ended: Time::MAX,
             calm_from: 0,
             idle: IdleState::default(),
             waited_until: 0,
             conclusion: None,
+            interrupted_loads: BTreeMap::new(),
             file_writes: BTreeMap::new(),
             has_waited: false,
             reported: Reported::default(),
@@ -332,7 +335,6 @@ impl<'a> AppRun<'a> {
 
     /// Ends the faults of processes and connections.
     pub fn heal(&mut self, host: &mut impl Host) {
-        self.healed = self.recorder.now();
         self.faults.heal(host.scheduler(), &mut self.services.instances);
     }
 

@@ -38,7 +38,7 @@ impl AppRun<'_> {
         let Some(monitor) = self.services.launcher.monitor.clone() else { return };
         let stage = if scheduler.elapsed().is_none() {
             Stage::StartingProcesses
-        } else if self.healed == Time::MAX {
+        } else if self.load_ended == Time::MAX {
             Stage::Load
         } else if self.checks.iter().any(CheckRun::has_failed) {
             Stage::Rechecking

@@ -1,6 +1,7 @@
 //! Finds the messages that wait in a dead-letter queue at the end of a run, and their counterparts in a reference.
 //!
-//! Some libraries publish a failed message to an error queue themselves. That counts too, if it keeps its id or body.
+//! Some libraries publish a failed message to an error queue themselves. That counts too, if each copy keeps the id or
+//! the body of the one before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,10 @@ pub struct Parking {
     parked: Vec<ParkedMessage>,
     /// The identities of the publishes to each exchange and routing key, in their order.
     publishes: BTreeMap<(String, String), Vec<String>>,
+    /// Each publish, without a queue.
+    origins: Vec<Withheld>,
+    /// The queues that have delivered each of `origins` to the application.
+    queues: BTreeMap<Withheld, BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -31,14 +36,19 @@ struct ParkedMessage {
 impl Parking {
     pub fn of(recording: &Recording, mask: &dyn Fn(&str) -> String) -> Self {
         let mut parking = Self::default();
-        let mut positions = Vec::new();
         let identities: Vec<String> = recording.publishes.iter().map(Publish::identity).collect();
         for (publish, identity) in recording.publishes.iter().zip(&identities) {
-            let address = (publish.address.exchange.name.to_string(), publish.address.key.clone());
-            let earlier = parking.publishes.entry(address).or_default();
-            positions.push(earlier.len());
+            let exchange = publish.address.exchange.name.to_string();
+            let routing_key = publish.address.key.clone();
+            let earlier = parking.publishes.entry((exchange.clone(), routing_key.clone())).or_default();
+            let position = earlier.len();
+            parking.origins.push(Withheld { queue: String::new(), exchange, routing_key, identity: None, position });
             earlier.push(identity.clone());
         }
+
+        // A copy stands for the message from which it descends, even if it has a new id.
+        let lineage = Lineage::of(recording);
+        let family = |index: usize| &identities[lineage.descent(index).origin.unwrap_or(index)];
 
         let mut received: BTreeMap<&String, Vec<&Delivery>> = BTreeMap::new();
         let mut left = Vec::new();
@@ -47,17 +57,18 @@ impl Parking {
                 continue;
             };
             if recording.connection(delivery.channel).is_of_application() {
-                received.entry(&identities[index]).or_default().push(delivery);
+                received.entry(family(index)).or_default().push(delivery);
+                let queues = parking.queues.entry(parking.origins[index].clone()).or_default();
+                queues.insert(recording.queue(delivery.queue).name.to_string());
             } else {
                 left.push((index, delivery));
             }
         }
 
-        let lineage = Lineage::of(recording);
         for (index, delivery) in left {
             let first_death = delivery.deaths.last();
             let (queue, origin) = if lineage.descent(index).rounds > 0 {
-                let Some(earlier) = received.get(&identities[index]) else { continue };
+                let Some(earlier) = received.get(family(index)) else { continue };
                 let queue = earlier[earlier.len() - 1].queue;
                 let first = earlier.iter().find(|it| it.queue == queue).and_then(|it| it.publish).unwrap_or(index);
                 (recording.queue(queue).name.to_string(), first)
@@ -67,11 +78,8 @@ impl Parking {
                 continue;
             };
 
-            let address = &recording.publishes[origin].address;
-            let exchange = address.exchange.name.to_string();
-            let routing_key = address.key.clone();
             parking.parked.push(ParkedMessage {
-                origin: Withheld { queue, exchange, routing_key, identity: None, position: positions[origin] },
+                origin: Withheld { queue, ..parking.origins[origin].clone() },
                 waits_in: mask(&name_pattern(&recording.queue(delivery.queue).name)),
             });
         }
@@ -96,6 +104,15 @@ impl Parking {
             }
         }
         (!parked.messages.is_empty()).then_some(parked)
+    }
+
+    /// Returns the deliveries of `usual` that correspond to the publish with this index.
+    pub(crate) fn deliveries_like(&self, publish: usize, usual: &Self) -> BTreeSet<Withheld> {
+        let Some(message) = self.origins.get(publish).and_then(|origin| self.counterpart(origin, usual)) else {
+            return BTreeSet::new();
+        };
+        let queues = usual.queues.get(&Withheld { identity: None, ..message.clone() }).into_iter().flatten();
+        queues.map(|queue| Withheld { queue: queue.clone(), ..message.clone() }).collect()
     }
 
     /// Counts the distinct messages in each queue. A queue for results fills without faults too.

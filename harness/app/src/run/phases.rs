@@ -55,6 +55,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         if Duration::from_nanos(self.recorder.now() - began) > self.scenario.application.quiet / 4 {
             self.quiet.disturb(self.recorder.now());
         }
+        self.finish_loads(host).await?;
         self.run_checks(host).await?;
         host.note_rest();
         if host.has_virtual_time() {
@@ -132,9 +133,10 @@ impl AppRun<'_> {
         let now = self.recorder.now();
         let has_exited = self.services.command().is_some_and(|it| it.is_over());
         self.conclusion = Some(Conclusion::at(self.ending(!has_exited)));
+        self.load_ended = now;
         self.quiet.limits.load_ended = now;
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Settle));
-        self.retire(|role| role == Role::Load);
+        self.retire_loads(host.scheduler().started_faults().next().is_some());
         if let Some(command) = self.services.command() {
             command.retire(now);
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
@@ -226,7 +228,7 @@ impl AppRun<'_> {
         }
     }
 
-    fn retire(&mut self, is_chosen: impl Fn(Role) -> bool) {
+    pub(super) fn retire(&mut self, is_chosen: impl Fn(Role) -> bool) {
         let chosen = self.services.instances.iter_mut().filter(|instance| is_chosen(instance.spec.role));
         chosen.for_each(|instance| instance.retire(self.recorder.now()));
     }

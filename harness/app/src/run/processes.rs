@@ -7,7 +7,7 @@ use ferret_analysis::{
     flow::Flow,
     ledger::{Evidence, recording::ExitCause},
 };
-use ferret_record::{ExcuseKind, FindingName, InvariantResult, InvariantVerdict};
+use ferret_record::{ByEvidence, FindingName, InvariantResult, InvariantVerdict};
 use ferret_scenario::{application::Role, findings::Severity};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
@@ -52,7 +52,7 @@ impl AppRun<'_> {
             has_restarted && !is_down && crash_loop(evidence, &scope_of(instance)).is_none()
         };
         if follows_fault && crashed.iter().all(|(instance, _)| has_recovered(instance)) {
-            result.excuse(ExcuseKind::Restarted.because("each process ran again at the end, without a crash loop"));
+            result.excuse(ByEvidence::Restarted.because("each process ran again at the end, without a crash loop"));
         }
         result
     }

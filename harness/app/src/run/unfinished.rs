@@ -202,6 +202,7 @@ impl Search<'_> {
                 // The queue that dead-letters the message can take longer than the message's TTL.
                 (_, Some(Patience::Recovery)) if entry.is_dead_letter => Some(Patience::Long),
                 (_, Some(patience)) => Some(*patience),
+                (_, None) if self.will_expire_in_retry(account, entry) => Some(Patience::Long),
                 (_, None) if has_idle_process && !entry.is_dead_letter => None,
                 (_, None) => return None,
             };
@@ -215,6 +216,15 @@ impl Search<'_> {
         let state = if recording.publishes[publish].confirms { "was waiting in" } else { "was still expected from" };
         let what = format!("{} {state} queue {}", recording.message_name(publish), recording.queue(queue));
         Some(Unfinished::required(what, patience))
+    }
+
+    /// Returns whether a consumer has passed the message on to a queue that will drop it. It is not parked there.
+    fn will_expire_in_retry(&self, account: &Account<'_>, entry: &Entry) -> bool {
+        let recording = self.evidence.recording;
+        let publisher = recording.client_name(account.publish.channel);
+        let is_of_consumer = || recording.consumers.iter().any(|it| recording.client_name(it.channel) == publisher);
+        let expires = self.evidence.ttl(account, entry).is_some_and(|ttl| !self.limits.is_out_of_reach(ttl));
+        expires && (entry.is_dead_letter || is_of_consumer())
     }
 
     /// Returns the queues that the application reads, each with the time that its readers can need for a message.

@@ -1,10 +1,12 @@
 //! The adapter between a history of the built-in clients and `fates`.
 //!
 //! `traffic` and `model` describe the run, and `logs` adds what simulated Warren reports. The checkers read the fates
-//! through [`Ledger::account`]. `excuses` names the lost messages for which the broker is not to blame.
+//! through [`Ledger::account`]. `causes` names the lost messages for which the broker is not to blame.
+//! `doubts` has the fates that only a further run can decide.
 
+mod causes;
+mod doubts;
 mod drain;
-mod excuses;
 mod logs;
 mod model;
 mod totals;
@@ -18,11 +20,12 @@ use crate::fates::{
     Bookkeeper, Discard, Entry, MessageAccount, Outcome, PublishAnswer, SentMessage, SizeLimit, TimeRange,
 };
 
+pub(crate) use self::{causes::LossCause, totals::add_pruned};
 pub use self::{
+    doubts::{InferredDiscard, RabbitMqLoss, inferred_discards},
     drain::drain_wait,
     totals::{AccountTotals, DiscardCause, Discards, UnseenWait, fates_by_message},
 };
-pub(crate) use self::{excuses::LossExcuse, totals::add_pruned};
 use self::{model::HistoryModel, traffic::HistoryTraffic};
 use crate::{
     analysis::ledger::{Attempt, Ledger},
@@ -187,7 +190,7 @@ impl Ledger<'_> {
 /// have been removed legitimately.
 pub fn absence_is_explained<'l>(ledger: &'l Ledger<'_>) -> impl Fn(&Attempt) -> bool + 'l {
     let account = ledger.account();
-    let lost = account.copies(ledger).filter(|copy| copy.is_unexcused_loss(ledger) && copy.last_receipt().is_none());
+    let lost = account.copies(ledger).filter(|copy| copy.is_fault_of_broker(ledger) && copy.last_receipt().is_none());
     let lost: BTreeSet<(MessageId, QueueId)> = lost.map(|copy| (copy.attempt.id, copy.attempt.queue)).collect();
     move |attempt| attempt.confirmed().is_some() && !lost.contains(&(attempt.id, attempt.queue))
 }

@@ -139,10 +139,14 @@ impl BrokerModel for HistoryModel<'_, '_> {
         self.ledger.level_in(self.publish(message).id, queue).into()
     }
 
-    fn bytes_max(&self, _message: usize, queue: QueueId) -> Option<u64> {
-        let [_, largest] = *self.ledger.history.bodies.get(queue.0 as usize)?;
+    fn bytes_max(&self, message: usize, queue: QueueId) -> Option<u64> {
+        // A stored history has only the range of the sizes.
+        let history = self.ledger.history;
+        let [_, largest] = *history.bodies.get(queue.0 as usize)?;
+        let body = history.conditions.body_size(self.publish(message).id).unwrap_or(largest);
+
         let properties = if self.ledger.promises(queue).counts_only_bodies { 0 } else { PROPERTIES_BYTES_MAX };
-        largest.checked_add(properties)
+        body.checked_add(properties)
     }
 
     fn applied_by(&self, at: Nanos) -> Option<Nanos> {
@@ -172,7 +176,12 @@ impl BrokerModel for HistoryModel<'_, '_> {
     fn doubt(&self, copy: &MissingCopy) -> Option<Outcome> {
         let proof = self.ledger.drain_evidence();
         let proof = match &*proof {
+            Ok(proof) if proof.is_of_intact_queues && self.ledger.unrecoverable_loss_of(copy.queue).is_some() => {
+                return None;
+            }
             Ok(proof) => proof,
+            // No drain will ever read such a queue.
+            Err(_) if self.ledger.unrecoverable_loss_of(copy.queue).is_some() => return None,
             Err(reason) => return Some(Outcome::Unchecked(reason.to_string())),
         };
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{History, MessageId, Nanos, PrunedEvents, QueueId};
 use ferret_record::{Fate, MessageLedger};
 
-use super::{AccountedCopy, HistoryAccount, LossExcuse};
+use super::{AccountedCopy, HistoryAccount, InferredDiscard, RabbitMqLoss};
 use crate::{
     analysis::{
         ledger::{Attempt, Ledger},
@@ -24,6 +24,9 @@ pub struct AccountTotals {
     pub queues: BTreeMap<QueueId, QueueTotals>,
     pub discards: Discards,
     pub waits: Vec<UnseenWait>,
+    pub inferred_discards: Vec<InferredDiscard>,
+    /// In a run on Warren: the queues whose messages RabbitMQ can have lost.
+    pub losses_on_rabbitmq: BTreeSet<(QueueId, RabbitMqLoss)>,
 }
 
 /// Counts of the confirmed messages of one queue, each with its dead letters.
@@ -33,7 +36,7 @@ pub struct QueueTotals {
     pub undelivered: u64,
     /// A consumer has rejected them, and they did not arrive as dead letters.
     pub missing_dead_letters: u64,
-    /// The broker has lost them. An excuse does not change that, except that of a rejected message's dead letter.
+    /// The broker has lost them. An excuse does not change that.
     pub lost: u64,
     /// The others of `undelivered` and `missing_dead_letters`, unless they are unchecked.
     pub dropped: u64,
@@ -50,8 +53,6 @@ pub struct Discards {
     pub uncertain: BTreeSet<(QueueId, DiscardCause)>,
     /// Cases in which unconfirmed messages are missing. The queue may never have had them.
     pub unconfirmed: BTreeSet<(QueueId, DiscardCause)>,
-    /// Whether a count rests only on the absence of messages, which no log confirms.
-    pub are_unverified: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,8 +107,10 @@ impl AccountTotals {
             for copy in &copies {
                 totals.discards.add(ledger, copy);
                 totals.waits.extend(unseen_wait(ledger, copy));
+                totals.inferred_discards.extend(InferredDiscard::of(copy));
             }
         }
+        totals.losses_on_rabbitmq = RabbitMqLoss::find_all(ledger);
         totals
     }
 
@@ -127,10 +130,8 @@ impl AccountTotals {
                 && own().filter(|copy| copy.entry.is_dead_letter).all(|copy| copy.entry.last_delivery.is_none());
 
             let is_unchecked = own().any(|copy| matches!(copy.entry.outcome, Outcome::Unchecked(_)));
-            let is_lost = own().any(|copy| {
-                let is_allowed = is_missing_letter && matches!(copy.excuse(ledger), Some(LossExcuse::AtMostOnce(_)));
-                matches!(copy.entry.outcome, Outcome::Lost(_)) && !is_allowed || copy.is_destroyed_by_operator(ledger)
-            });
+            let is_lost = own()
+                .any(|copy| matches!(copy.entry.outcome, Outcome::Lost(_)) || copy.is_destroyed_by_operator(ledger));
 
             let totals = self.queues.entry(routed.attempt.queue).or_default();
             totals.undelivered += u64::from(is_undelivered);
@@ -156,7 +157,6 @@ impl Discards {
                     self.uncertain.insert(case);
                 } else {
                     self.counted.entry(case).or_insert((0, copy.attempt.id)).0 += 1;
-                    self.are_unverified |= inference.is_some_and(|it| !it.is_logged);
                 }
             }
             Outcome::Unknown => {

@@ -3,18 +3,65 @@
 use std::collections::BTreeSet;
 
 use ferret_events::{ChannelId, EventKind, History, MessageId, QueueId, Settle};
-use warren_platform::Observation;
+use warren_platform::{GroupId, Observation};
 
 use super::{applied_log::group_of_effect, ledger::Ledger};
 
+/// A history without the events of some queues.
+pub(crate) struct PartialHistory {
+    pub history: History,
+    pub removed: BTreeSet<QueueId>,
+}
+
+/// Returns the history without the Raft groups that have had an unrecoverable loss. Returns `None` if the metadata is
+/// among them, because a cluster that has lost it creates every group again.
+pub(crate) fn history_of_intact_groups(ledger: &Ledger<'_>) -> Option<History> {
+    let damaged = ledger.damaged_groups();
+    if damaged.contains(&GroupId::META) {
+        return None;
+    }
+
+    let mut history = ledger.history.clone();
+    history.retain(|event| match event {
+        EventKind::Observed { observation, .. } => group_of(observation).is_none_or(|it| !damaged.contains(&it)),
+        _ => true,
+    });
+    Some(history)
+}
+
+fn group_of(observation: &Observation) -> Option<GroupId> {
+    match *observation {
+        Observation::Recovered(ref state) => Some(state.group),
+        Observation::GroupOpened { group, .. }
+        | Observation::GroupClosed { group, .. }
+        | Observation::Members { group, .. }
+        | Observation::ChangeBegan { group, .. }
+        | Observation::BecameLeader { group, .. }
+        | Observation::SteppedDown { group, .. }
+        | Observation::Appended { group, .. }
+        | Observation::Persisted { group, .. }
+        | Observation::VoteGranted { group, .. }
+        | Observation::AppendAcknowledged { group, .. }
+        | Observation::Committed { group, .. }
+        | Observation::Applied { group, .. }
+        | Observation::SnapshotInstalled { group, .. }
+        | Observation::Compacted { group, .. }
+        | Observation::EnteredTerm { group, .. }
+        | Observation::HardStatePersisted { group, .. }
+        | Observation::Whole { group, .. }
+        | Observation::Delivered { group, .. } => Some(group),
+        _ => group_of_effect(observation),
+    }
+}
+
 /// Returns the history of the queues that no unrecoverable loss can have affected, or `None` if there are none.
-pub(crate) fn history_of_intact_queues(ledger: &Ledger<'_>) -> Option<History> {
+pub(crate) fn history_of_intact_queues(ledger: &Ledger<'_>) -> Option<PartialHistory> {
     let all = (0..).map(QueueId).take(ledger.history.queues.len());
     history_without(ledger, all.filter(|queue| ledger.unrecoverable_loss_of(*queue).is_some()).collect::<BTreeSet<_>>())
 }
 
 /// Returns the history without `queues` and their dead-letter routes, or `None` if no queue remains.
-pub(crate) fn history_without(ledger: &Ledger<'_>, queues: BTreeSet<QueueId>) -> Option<History> {
+pub(crate) fn history_without(ledger: &Ledger<'_>, queues: BTreeSet<QueueId>) -> Option<PartialHistory> {
     let queues = with_connected_queues(ledger, queues);
     if queues.len() == ledger.history.queues.len() {
         return None;
@@ -29,7 +76,7 @@ pub(crate) fn history_without(ledger: &Ledger<'_>, queues: BTreeSet<QueueId>) ->
 
     let mut history = ledger.history.clone();
     history.retain(|event| !filter.is_affected(event));
-    Some(history)
+    Some(PartialHistory { history, removed: filter.queues })
 }
 
 /// Adds the queues that dead-letter routes connect with `affected`.

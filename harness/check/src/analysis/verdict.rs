@@ -6,7 +6,7 @@ use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
     QueueId, Settle, Stray, Victim,
 };
-use ferret_record::{Excuse, InvariantResult, Subjects, WitnessEvent, WitnessKind};
+use ferret_record::{ByWord, Excuse, InvariantResult, Subjects, WitnessEvent, WitnessKind};
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{
@@ -33,8 +33,8 @@ pub(crate) struct Judgement {
 enum Outcome {
     /// The invariant holds, with an optional remark for the user.
     Holds(Option<String>),
-    /// The broker may do what happened, but the user should know. `lost` states the effect.
-    Warning {
+    /// The broker may do what happened, and the scenario accepts it. `lost` states the effect.
+    AcceptedLoss {
         lost: String,
         witness: Witness,
     },
@@ -140,9 +140,9 @@ impl Judgement {
     }
 
     /// Turns a passing result into a warning. Other results are unchanged.
-    pub(crate) fn with_warning(self, lost: String, witness: Witness) -> Self {
+    pub(crate) fn with_accepted_loss(self, lost: String, witness: Witness) -> Self {
         match self.outcome {
-            Outcome::Holds(_) => Self { outcome: Outcome::Warning { lost, witness }, ..self },
+            Outcome::Holds(_) => Self { outcome: Outcome::AcceptedLoss { lost, witness }, ..self },
             _ => self,
         }
     }
@@ -189,7 +189,7 @@ impl Judgement {
     ) -> InvariantResult {
         result.required = true;
         result.finding.cases = self.cases;
-        if let Outcome::Warning { witness, .. } | Outcome::Violated(witness) = &self.outcome {
+        if let Outcome::AcceptedLoss { witness, .. } | Outcome::Violated(witness) = &self.outcome {
             let finding = &mut result.finding;
             finding.subjects = ledger.subjects(witness);
             finding.cases_by_queue.clone_from(&witness.cases_by_queue);
@@ -199,7 +199,10 @@ impl Judgement {
 
         match self.outcome {
             Outcome::Holds(remark) => result.explanation = remark,
-            Outcome::Warning { lost, witness } => result = result.at_risk(lost, witness.explanation),
+            Outcome::AcceptedLoss { lost, witness } => {
+                result = result.violated(lost, witness.explanation);
+                result.excuse(ByWord::AcceptedLoss.because("`fates` has the queue under `lost`"));
+            }
             Outcome::Violated(witness) => result = result.violated(impact, witness.explanation),
             Outcome::Undecided(reason) => result = result.undecided(reason),
             Outcome::NotRecoverable(excuse) => {

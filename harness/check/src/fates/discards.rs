@@ -5,8 +5,8 @@ use std::{cell::OnceCell, time::Duration};
 use ferret_events::{Nanos, QueueId};
 
 use crate::fates::{
-    BrokerModel, Certainty, Discard, LATENCY_MAX, MissingCopy, ObservedTraffic, OverflowMode, PublishAnswer,
-    ReleaseKind, RemovalRules, SeenDelivery, SizeLimit, TimeRange, absence::AbsenceProofs, later_by,
+    BrokerModel, Certainty, Discard, FaultExposure, LATENCY_MAX, MissingCopy, ObservedTraffic, OverflowMode,
+    PublishAnswer, ReleaseKind, RemovalRules, SeenDelivery, SizeLimit, TimeRange, absence::AbsenceProofs, later_by,
     occupancy::Occupancy, stays::last_dispatched, time::earlier,
 };
 
@@ -186,6 +186,35 @@ impl<'a> Bookkeeper<'a> {
             Discard::Rejected | Discard::LengthLimit | Discard::DeliveryLimit => discard.earliest,
         });
         discards
+    }
+
+    /// Returns whether a fault has hit the copy before one of `discards` removed it.
+    ///
+    /// For example, the TTL is 2 s, and a node loses power at 5 s. A message from 1 s had expired by then. A message
+    /// from 4 s was certainly still there, so its absence does not show that it has expired.
+    pub(crate) fn fault_exposure(&self, copy: &MissingCopy, discards: &[PossibleDiscard]) -> FaultExposure {
+        let stay = TimeRange::between(copy.entered.from, copy.gone);
+        let rules = self.broker.rules(copy.queue, stay);
+        let is_exhausted = rules.iter().all(|it| it.delivery_limit.is_some_and(|limit| copy.deliveries > limit));
+        if is_exhausted {
+            return FaultExposure::None;
+        }
+
+        // The longest TTL that the queue may have had is the one that has certainly passed.
+        let own_ttl = if copy.source.is_none() { self.traffic.messages[copy.message].ttl } else { None };
+        let ttls = rules.iter().map(|rules| rules.ttl.into_iter().chain(own_ttl).min());
+        let ttl = ttls.collect::<Option<Vec<_>>>().and_then(|ttls| ttls.into_iter().max());
+        let expired = copy.entered.to.zip(ttl).map(|(at, ttl)| later_by(at, ttl + self.broker.clock_error(stay)));
+
+        let has_fault_until = |at: Nanos| self.broker.node_faults(TimeRange::between(copy.last_seen, at)) > 0;
+        let latest = expired.map_or(copy.gone, |expired| expired.min(copy.gone)).max(copy.last_seen);
+        if !has_fault_until(latest) {
+            FaultExposure::None
+        } else if discards.iter().all(|discard| has_fault_until(discard.earliest)) {
+            FaultExposure::Certain
+        } else {
+            FaultExposure::Possible
+        }
     }
 
     fn earliest_discard(

@@ -128,6 +128,17 @@ pub struct Inference {
     pub other_discard: Option<Discard>,
     /// Whether its source may still keep it, because a full target has refused it.
     pub may_be_held: bool,
+    /// For a discard: whether a fault explains the absence too.
+    pub exposure: FaultExposure,
+}
+
+/// Whether a queue still had a copy when a fault hit a node. The fault may then have destroyed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultExposure {
+    None,
+    /// A TTL or a limit may have removed it before.
+    Possible,
+    Certain,
 }
 
 impl RemovalCause {
@@ -177,6 +188,18 @@ impl Outcome {
 }
 
 impl Entry {
+    /// Returns the worst exposure on the copy's way since a client last saw it. `entries` are those of its message.
+    pub fn fault_exposure(&self, entries: &[Self]) -> FaultExposure {
+        let path = std::iter::successors(Some(self), |entry| Some(&entries[entry.source?]));
+        let unseen = path.map_while(Self::inference).filter(|inference| !inference.is_logged);
+        unseen.map(|inference| inference.exposure).max().unwrap_or(FaultExposure::None)
+    }
+
+    /// Returns the time by which the copy had left its queue, if no client saw that.
+    pub fn gone(&self) -> Option<Nanos> {
+        self.inference().map(|inference| inference.gone)
+    }
+
     pub(crate) fn inference(&self) -> Option<Inference> {
         match self.proof {
             Proof::Inferred(inference) => Some(inference),

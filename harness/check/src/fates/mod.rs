@@ -29,7 +29,7 @@ mod traffic;
 
 pub use self::{
     discards::{Bookkeeper, QueueIndexes},
-    fate::{Discard, Entry, Loss, Outcome, RemovalCause, Subscribers, fate_of_publish},
+    fate::{Discard, Entry, FaultExposure, Loss, Outcome, RemovalCause, Subscribers, fate_of_publish},
     model::{BrokerModel, Forwarding, LetterRoute, MissingCopy, OverflowMode, RemovalRules, SizeLimit},
     summary::{AccountNames, add_to_ledger, describe},
     time::{LATENCY_MAX, TimeRange},

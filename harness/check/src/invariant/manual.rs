@@ -77,13 +77,15 @@ clients' events explain its absence. The rules are the same on every broker, and
 | It met a length limit. | Enough other messages can have been in the queue during its stay. With `drop-head`, a full queue must remain. |
 | It met a delivery limit. | Its consumers can have lost that many deliveries, for example with their connections. |
 | It was purged or deleted. | The request overlaps its stay in the queue. It explains no more messages than the broker has counted. |
-| It was not synced. | Its queue has `may-lose-unsynced`, and a node that stores the queue lost power later. |
+| It was not synced. | The scenario accepts that, and a node that stores its classic queue or stream lost power later. |
 
 A stay ends at the latest when the queue is found empty, delivers a later message of the same priority, or leaves a
 consumer idle for 2 s.
 
 In a simulation of Warren, the queue's log must also show that removal of that message. The log never excuses one.
-Without a log, a loss within these bounds is not detected. A `dead-letters` queue makes every drop visible.
+On RabbitMQ, a fault of a node or a planted bug can explain the same absence. Ferret then makes a *control run*: the same
+seed without that TTL or limit. If it loses those messages, it replaces the run, which fails. If it decides nothing,
+or the run is live, `no-hidden-loss` is undecided. A `dead-letters` queue makes every drop visible, and needs no control.
 
 A confirmed message is `unchecked`, and the run is *undecided*, in these cases:
 
@@ -103,8 +105,8 @@ active when it begins: `duplicate`, a `latency`, `reorder`, `disk-slow` or `cloc
 to 0.1%, and a `clock-drift` of up to 1%.
 
 No broker can recover from [some losses of fsynced data](output-and-library.md#not-recoverable).
-Where this excuses a later violation, the verdict is *not recoverable* and the run passes. A violation that was visible
-before the loss still fails the run.
+Such a loss fails the run, unless `fates.lost` names each damaged queue. A later violation is then *not recoverable*,
+and the run passes. A violation that was visible before the loss still fails the run.
 
 ";
 
@@ -144,7 +146,11 @@ fn the_page_is_current() {
          an excuse of its own.\n",
         names_where(|it| matches!(it, DataLoss::ExcusesOwnQueues))
     );
-    page += "- For `liveness`, the other queues must still serve their consumers.\n";
+    page += &format!(
+        "- For {}, it excuses only the Raft group that lost its data.\n",
+        names_where(|it| matches!(it, DataLoss::ExcusesOwnGroup))
+    );
+    page += "- For `liveness`, the other queues must still serve their clients.\n";
     page += LIVENESS;
     page.extend(CHECKS.iter().map(check_item));
     if std::env::var("UPDATE_DOCS").as_deref() == Ok("1") {

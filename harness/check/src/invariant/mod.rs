@@ -50,6 +50,8 @@ pub(crate) enum DataLoss {
     Excuses,
     /// Only in the queues that lost their data, and in those that dead-letter routes connect with them.
     ExcusesOwnQueues,
+    /// Only in the Raft groups that lost their data.
+    ExcusesOwnGroup,
     /// Only if a voter had undetected data loss. A node with an empty disk can detect the loss and must not vote.
     ExcusesAfterAmnesiacElection,
     /// The checker excuses only the missing messages of the queues that lost their data.

@@ -228,6 +228,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "logs that share an entry's index and term are identical up to that entry",
         unit: "comparisons of entries",
         impact: "the replicas of a queue have different logs",
+        data_loss: DataLoss::ExcusesOwnGroup,
         ..Descriptor::new(Invariant::LogMatching, |ledger, _| raft::progress::log_matching(ledger))
     },
     Descriptor {
@@ -236,6 +237,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "committed entries",
         impact: "a committed entry of a queue's log was lost",
         excuses: "Data loss does not excuse bootstrapping a group again while a reachable node has its log.",
+        data_loss: DataLoss::ExcusesOwnGroup,
         ..Descriptor::new(Invariant::CommittedStays, |ledger, _| raft::replication::committed_stays(ledger))
     },
     Descriptor {
@@ -243,6 +245,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "replicas that have applied the same entries have the same state",
         unit: "comparisons of replicas",
         impact: "the replicas of a queue have different messages",
+        data_loss: DataLoss::ExcusesOwnGroup,
         ..Descriptor::new(Invariant::ReplicaAgreement, |ledger, _| raft::replication::replica_agreement(ledger))
     },
     Descriptor {
@@ -250,6 +253,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "a majority of the voters has every committed entry, and voters change one at a time",
         unit: "commits and membership changes",
         impact: "a queue committed without a majority of its replicas",
+        data_loss: DataLoss::ExcusesOwnGroup,
         ..Descriptor::new(Invariant::Quorum, |ledger, _| raft::quorum::quorum(ledger))
     },
     Descriptor {
@@ -257,6 +261,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         guarantee: "a node's term, commit index and applied index never go backwards",
         unit: "steps",
         impact: "a node went back to an earlier state",
+        data_loss: DataLoss::ExcusesOwnGroup,
         ..Descriptor::new(Invariant::Monotonic, |ledger, _| raft::progress::monotonic(ledger))
     },
     Descriptor {

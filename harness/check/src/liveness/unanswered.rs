@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_events::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind, QueueId};
 
 use crate::analysis::{
     ledger::{Attempt, Ledger},
@@ -18,6 +18,11 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
     if !ledger.groups.is_empty() {
         return None;
     }
+    find_late_answer(ledger, bound, &BTreeSet::new())
+}
+
+/// Like [`find_unanswered_publish`], on any broker. It skips publishes that also wait for an `ignored` queue.
+pub(super) fn find_late_answer(ledger: &Ledger<'_>, bound: u64, ignored: &BTreeSet<QueueId>) -> Option<Witness> {
     let blocked = blocked_intervals(ledger);
     let waited_until = |attempt: &Attempt| {
         let closed = ledger.channels.get(&attempt.channel).and_then(|channel| channel.lost);
@@ -33,7 +38,9 @@ pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option
         }
         waited_until(attempt) > due
     };
-    let late: Vec<&Attempt> = ledger.attempts.iter().filter(is_late).collect();
+    let is_of_own_queues =
+        |attempt: &&Attempt| ignored.iter().all(|queue| ledger.copy_in(attempt.id, *queue).is_none());
+    let late: Vec<&Attempt> = ledger.attempts.iter().filter(is_late).filter(is_of_own_queues).collect();
     let first = late.first()?;
     let channels: BTreeSet<ChannelId> = late.iter().map(|attempt| attempt.channel).collect();
     let describe = |id: &ChannelId| {

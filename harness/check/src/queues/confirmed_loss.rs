@@ -1,17 +1,22 @@
 //! `no-confirmed-loss`: every confirmed message has a fate other than lost or unchecked.
 //!
 //! It reads the account. The loss of a message that a client has received is a violation of `settle-applied` or
-//! `dead-letter` instead.
+//! `dead-letter` instead, if the broker is to blame. Every other loss that the scenario does not accept is reported
+//! here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ClientId, EventKind, QueueId, conditions::Broker};
-use ferret_record::ExcuseKind;
+use ferret_record::ByWord;
 use warren_platform::{NodeId, Observation};
 
-use super::{drained::DrainProof, loss_causes, returned::count_by_queue};
+use super::{
+    drained::DrainProof,
+    loss_causes::{self, UnacceptedLoss},
+    returned::count_by_queue,
+};
 use crate::{
-    account::{AccountedCopy, LossExcuse},
+    account::{AccountedCopy, LossCause},
     analysis::{
         ledger::{Attempt, Ledger, Position},
         subjects::Subject,
@@ -27,9 +32,9 @@ struct MissingCopies<'a> {
     /// An operator's command has purged or deleted them, and the scenario does not expect that.
     destroyed: Vec<AccountedCopy<'a>>,
     unchecked: Vec<AccountedCopy<'a>>,
-    /// A consumer without acks may have taken any number of messages, so the broker may have lost these too.
-    maybe_taken: Vec<AccountedCopy<'a>>,
-    excused: Vec<(AccountedCopy<'a>, LossExcuse)>,
+    /// The broker is not to blame for these, and the scenario does not accept their loss.
+    unaccepted: Vec<UnacceptedLoss<'a>>,
+    excused: Vec<(AccountedCopy<'a>, LossCause)>,
     taken: Vec<AccountedCopy<'a>>,
     unroutable: Vec<AccountedCopy<'a>>,
     removed: Vec<AccountedCopy<'a>>,
@@ -50,6 +55,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         let drain = drain.as_ref().as_ref().expect("only a conclusive drain shows a loss");
         let mut witness = build_witness(ledger, choose_witness(ledger, &missing.lost), drain);
         missing.lost.append(&mut missing.destroyed);
+        missing.lost.extend(missing.unaccepted.iter().map(|loss| loss.copy));
         missing.lost.sort_by_key(|copy| copy.attempt.published);
         witness.cases_by_queue = count_by_queue(ledger, &missing.lost);
         return Judgement::violated(checked, witness).cases(count_messages(&missing.lost));
@@ -58,6 +64,12 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         let mut witness = loss_causes::witness_of_removal(ledger, &missing.destroyed);
         witness.cases_by_queue = count_by_queue(ledger, &missing.destroyed);
         return Judgement::violated(checked, witness).cases(count_messages(&missing.destroyed));
+    }
+    if !missing.unaccepted.is_empty() {
+        let copies: Vec<AccountedCopy<'_>> = missing.unaccepted.iter().map(|loss| loss.copy).collect();
+        let mut witness = loss_causes::witness_of_unaccepted(ledger, &missing.unaccepted);
+        witness.cases_by_queue = count_by_queue(ledger, &copies);
+        return Judgement::violated(checked, witness).cases(count_messages(&copies));
     }
     if let Some(reason) = missing.why_undecided(ledger) {
         return Judgement::undecided(checked, reason);
@@ -81,19 +93,16 @@ impl<'a> MissingCopies<'a> {
         let has_other_checker = was_received && (copy.entry.last_delivery.is_some() || copy.entry.is_dead_letter);
         match copy.entry.outcome {
             _ if copy.is_destroyed_by_operator(ledger) => self.destroyed.push(copy),
-            Outcome::Lost(Loss::AutoAck) if was_received => {}
-            Outcome::Lost(Loss::AutoAck) if copy.is_surely_taken(ledger) => self.taken.push(copy),
-            Outcome::Lost(Loss::AutoAck) => self.maybe_taken.push(copy),
-            Outcome::Lost(_) => match copy.excuse(ledger) {
-                None if !has_other_checker => self.lost.push(copy),
-                // `dead-letter` warns of these.
-                None | Some(LossExcuse::AtMostOnce(_)) => {}
-                Some(excuse) => self.excused.push((copy, excuse)),
+            Outcome::Lost(Loss::AutoAck) => self.add_loss(ledger, copy, LossCause::AutoAck),
+            Outcome::Lost(_) => match copy.cause(ledger) {
+                None if has_other_checker => {}
+                None => self.lost.push(copy),
+                Some(cause) => self.add_loss(ledger, copy, cause),
             },
             // The checks of a history that does not name its broker end with the first delivery.
             Outcome::Unchecked(_) if was_received && ledger.history.conditions.broker == Broker::Unknown => {}
-            Outcome::Unchecked(_) => match copy.excuse(ledger) {
-                Some(excuse @ LossExcuse::Unrecoverable(_)) => self.excused.push((copy, excuse)),
+            Outcome::Unchecked(_) => match copy.cause(ledger) {
+                Some(cause @ LossCause::Unrecoverable(_)) => self.add_loss(ledger, copy, cause),
                 _ => self.unchecked.push(copy),
             },
             Outcome::Unroutable(_) => self.unroutable.push(copy),
@@ -103,27 +112,24 @@ impl<'a> MissingCopies<'a> {
         }
     }
 
-    fn why_undecided(&self, ledger: &Ledger<'_>) -> Option<String> {
-        if let Some(first) = self.unchecked.first()
-            && let Outcome::Unchecked(why) = &first.entry.outcome
-        {
-            return Some(format!(
-                "{} not seen (the first is {} in {}), but {why}",
-                confirmed_messages(&self.unchecked),
-                ledger.message(first.attempt.id),
-                ledger.queue(first.queue())
-            ));
+    fn add_loss(&mut self, ledger: &Ledger<'_>, copy: AccountedCopy<'a>, cause: LossCause) {
+        match (copy.unaccepted_queue(ledger, &cause), &cause) {
+            (Some(queue), _) => self.unaccepted.push(UnacceptedLoss { copy, cause, queue }),
+            (None, LossCause::AutoAck) => self.taken.push(copy),
+            // `dead-letter` warns of these.
+            (None, LossCause::AtMostOnce(_)) => {}
+            (None, _) => self.excused.push((copy, cause)),
         }
+    }
 
-        if self.maybe_taken.is_empty() {
-            return None;
-        }
-        let queues: BTreeSet<String> = self.maybe_taken.iter().map(|copy| ledger.queue(copy.queue())).collect();
+    fn why_undecided(&self, ledger: &Ledger<'_>) -> Option<String> {
+        let first = self.unchecked.first()?;
+        let Outcome::Unchecked(why) = &first.entry.outcome else { return None };
         Some(format!(
-            "{} not seen ({}), but may have been on the way to a consumer that does not acknowledge, or that acked all \
-             deliveries with tag 0",
-            confirmed_messages(&self.maybe_taken),
-            queues.into_iter().collect::<Vec<_>>().join(", ")
+            "{} not seen (the first is {} in {}), but {why}",
+            confirmed_messages(&self.unchecked),
+            ledger.message(first.attempt.id),
+            ledger.queue(first.queue())
         ))
     }
 
@@ -143,21 +149,21 @@ impl<'a> MissingCopies<'a> {
         let counts = places.into_iter().map(|(queue, count)| format!("{count} in {}", ledger.queue(queue)));
         let which = format!("{}; the first is {name}", counts.collect::<Vec<_>>().join(", "));
         match excuse {
-            LossExcuse::Unrecoverable(loss) => {
-                Some(ExcuseKind::Unrecoverable.because(format!("{messages} not seen ({which}); {}", loss.reason)))
+            LossCause::Unrecoverable(loss) => {
+                Some(ByWord::Unrecoverable.because(format!("{messages} not seen ({which}); {}", loss.reason)))
             }
-            LossExcuse::AcceptedBug => Some(ExcuseKind::AfterAcceptedBug.because(format!(
+            LossCause::AcceptedBug => Some(ByWord::AfterAcceptedBug.because(format!(
                 "a bug that the scenario accepts has lost {} confirmed messages ({which})",
                 count_messages(&copies)
             ))),
-            LossExcuse::Unsynced(loss) => Some(ExcuseKind::DocumentedLoss.because(format!(
+            LossCause::Unsynced(loss) => Some(ByWord::DocumentedLoss.because(format!(
                 "{messages} lost with the power of a node. The first is {name}: {} confirms without an fsync, and {} \
                  lost power at {}",
                 ledger.queue(loss.queue),
                 loss.node,
                 seconds(loss.at.0)
             ))),
-            LossExcuse::AtMostOnce(_) => None,
+            LossCause::AtMostOnce(_) | LossCause::AutoAck => None,
         }
     }
 
@@ -179,7 +185,7 @@ impl<'a> MissingCopies<'a> {
         if !self.taken.is_empty() {
             let count = count_messages(&self.taken);
             remarks.push(format!(
-                "{count} were in `basic.get` replies or deliveries that never arrived: allowed without acks"
+                "{count} were in `basic.get` replies or deliveries that never arrived: accepted by `fates`"
             ));
         }
         let shovelled = ledger.receipts.iter().filter(|receipt| receipt.shovelled).count();

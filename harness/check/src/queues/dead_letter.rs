@@ -11,7 +11,7 @@ use warren_platform::{GroupId, Observation, Reason};
 
 use super::{confirmed_loss::count_messages, drained::DrainProof, loss_causes, returned::witness_after_delivery};
 use crate::{
-    account::{AccountedCopy, LossExcuse},
+    account::{AccountedCopy, LossCause},
     analysis::{
         ledger::{Ledger, Position, Receipt},
         queue_rules::{dead_letter_targets, describe_drop_reason},
@@ -19,7 +19,7 @@ use crate::{
         verdict::{Judgement, Tally, Witness},
     },
     clients::{self, dead_letters},
-    fates::Outcome,
+    fates::{Discard, Outcome, Proof},
 };
 
 /// A message that its queue dropped or dead-lettered.
@@ -66,8 +66,21 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         return judgement.and(Tally::violated(count as u64, witness)).cases(count);
     }
 
+    if let Some(copy) = account.copies(ledger).find(is_dead_letter_without_reject) {
+        let witness = witness_after_delivery(ledger, &copy, drain, "it came back as a dead letter without any reject");
+        return judgement.and(Tally::violated(1, witness));
+    }
+
     let lost = account.copies(ledger).filter(|copy| copy.entry.outcome.is_loss_in_broker());
     warn_of_permitted_losses(ledger, judgement, lost, drain)
+}
+
+/// In a retry loop, the latest `x-death` entry names the waiting queue. So only the account shows such a dead letter.
+fn is_dead_letter_without_reject(copy: &AccountedCopy<'_>) -> bool {
+    copy.entry.outcome == Outcome::DeadLettered(Discard::Rejected)
+        && matches!(copy.entry.proof, Proof::Death(_))
+        && copy.entry.last_delivery.is_some()
+        && !copy.message.deliveries.iter().any(|delivery| delivery.is_rejected())
 }
 
 /// Checks only that no dead letter is lost.
@@ -83,7 +96,7 @@ pub(crate) fn check_lost_letters(ledger: &Ledger<'_>) -> Judgement {
 fn find_lost_letters(ledger: &Ledger<'_>, drain: &DrainProof) -> Option<(usize, Witness)> {
     let account = ledger.account();
     let unseen = account.copies(ledger).filter(|it| it.entry.is_dead_letter && it.entry.last_delivery.is_none());
-    let lost = unseen.filter(|it| it.is_unexcused_loss(ledger) && (it.last_receipt().is_some() || !it.is_confirmed()));
+    let lost = unseen.filter(|it| it.is_fault_of_broker(ledger) && (it.last_receipt().is_some() || !it.is_confirmed()));
     let lost: Vec<AccountedCopy<'_>> = lost.collect();
 
     let count = count_messages(&lost);
@@ -117,15 +130,20 @@ fn witness_of_lost_letter(ledger: &Ledger<'_>, lost: &AccountedCopy<'_>, count: 
     [lost.queue()].into_iter().chain(passed).map(Subject::Queue).fold(witness, Witness::about)
 }
 
-/// Turns a passing result into a warning if at-most-once forwarding has lost dead letters.
+/// Turns a passing result into a warning if at-most-once forwarding has lost dead letters, and the scenario accepts
+/// that.
 fn warn_of_permitted_losses<'a>(
     ledger: &Ledger<'_>,
     judgement: Judgement,
     lost: impl Iterator<Item = AccountedCopy<'a>>,
     drain: &DrainProof,
 ) -> Judgement {
-    let mut permitted = lost.filter_map(|copy| match copy.excuse(ledger) {
-        Some(LossExcuse::AtMostOnce(source)) => Some((copy, source)),
+    let mut permitted = lost.filter_map(|copy| match copy.cause(ledger) {
+        // `no-confirmed-loss` reports those that the scenario does not accept.
+        Some(LossCause::AtMostOnce(source)) if ledger.history.conditions.accepted_losses.contains(&source) => {
+            Some((copy, source))
+        }
+
         _ => None,
     });
     let Some((first, source)) = permitted.next() else { return judgement };
@@ -145,7 +163,7 @@ fn warn_of_permitted_losses<'a>(
         .about(Subject::Queue(source));
 
     let lost = if count == 1 { "1 dead letter was lost".to_owned() } else { format!("{count} dead letters were lost") };
-    judgement.and(Tally::holds(count)).with_warning(lost, witness)
+    judgement.and(Tally::holds(count)).with_accepted_loss(lost, witness)
 }
 
 /// Checks that the target queue enqueued something before the source queue settled a dead letter. This uses the logs,

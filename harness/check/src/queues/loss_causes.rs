@@ -1,9 +1,11 @@
-//! Names what an operator did to a lost message: a purge, a delete, a shovel or a wiped disk.
+//! Names what has lost a message, if the broker is not to blame: an operator, a wiped disk, or a setting.
 
 use std::collections::BTreeSet;
 
+use ferret_events::QueueId;
+
 use crate::{
-    account::AccountedCopy,
+    account::{AccountedCopy, LossCause},
     analysis::{
         ledger::{Ledger, Position},
         subjects::Subject,
@@ -11,6 +13,50 @@ use crate::{
     },
     fates::TimeRange,
 };
+
+pub(super) struct UnacceptedLoss<'a> {
+    pub copy: AccountedCopy<'a>,
+    pub cause: LossCause,
+    /// The queue to name under `fates`.
+    pub queue: QueueId,
+}
+
+/// Explains the first of `losses`, and says how to accept those with the same kind of cause.
+pub(super) fn witness_of_unaccepted(ledger: &Ledger<'_>, losses: &[UnacceptedLoss<'_>]) -> Witness {
+    let UnacceptedLoss { copy, cause, queue } = &losses[0];
+    let publish = copy.attempt;
+    let confirmed = publish.confirmed().unwrap_or(publish.published);
+    let mut events = vec![publish.published, confirmed];
+    events.extend(copy.last_receipt().map(|index| ledger.receipts[index].received));
+
+    let name = ledger.queue(*queue);
+    let why = match cause {
+        LossCause::Unrecoverable(loss) => {
+            events.push(loss.at);
+            loss.reason.clone()
+        }
+        LossCause::AtMostOnce(_) => format!(
+            "its dead letter left `{name}` during a fault, and never reached `{}`. That is RabbitMQ's default, \
+             at-most-once. To keep dead letters, use a quorum queue with `dead-letter-strategy = \"at-least-once\"`. In \
+             RabbitMQ's definitions, it also needs the overflow `reject-publish`",
+            ledger.queue(copy.queue())
+        ),
+        LossCause::AutoAck => format!(
+            "`{name}` sent it to a client with automatic acks, whose connection ended before it arrived. Use `ack = \
+             \"manual\"`"
+        ),
+        LossCause::AcceptedBug | LossCause::Unsynced(_) => unreachable!("the scenario accepts these"),
+    };
+
+    let alike = losses.iter().filter(|loss| std::mem::discriminant(&loss.cause) == std::mem::discriminant(cause));
+    let explanation = format!(
+        "message {} was confirmed at {}; {why}. {}",
+        ledger.message(publish.id),
+        ledger.clock(confirmed),
+        ledger.how_to_accept_losses(alike.map(|loss| loss.queue).collect())
+    );
+    Witness::new(explanation, events).about(Subject::Message(publish.id)).about(Subject::Queue(*queue))
+}
 
 /// Returns the witness for the copies that an operator's commands have removed. There must be one.
 pub(super) fn witness_of_removal(ledger: &Ledger<'_>, copies: &[AccountedCopy<'_>]) -> Witness {

@@ -18,7 +18,7 @@ pub(crate) fn check_returned_messages(ledger: &Ledger<'_>, evidence: &Evidence) 
 
     let account = ledger.account();
     let delivered = account.copies(ledger).filter(|copy| copy.entry.last_delivery.is_some());
-    let lost: Vec<AccountedCopy<'_>> = delivered.filter(|copy| copy.is_unexcused_loss(ledger)).collect();
+    let lost: Vec<AccountedCopy<'_>> = delivered.filter(|copy| copy.is_fault_of_broker(ledger)).collect();
     let Some(first) = lost.first() else { return Tally::holds(checked) };
 
     let consequence = "it was never delivered again, although no client acked it and the final drain found every queue \

@@ -46,7 +46,7 @@ fn unconfirmed_messages_may_vanish() {
 #[test]
 fn a_message_in_flight_to_a_no_ack_consumer_is_not_reported_lost() {
     let story = |story: Story| story.put(m(1)).lost(CON).last_round().drained();
-    story(story_with(Story::subscribe_no_ack)).has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
+    story(story_with(Story::subscribe_no_ack)).has_verdict(NoConfirmedLoss, InvariantVerdict::Holds);
     story(story_with(|s, channel| s.subscribe(channel, 0))).rejected(NoConfirmedLoss, "pub-1/1");
     // The no-ack consumer disconnected before the publish, so it cannot explain the loss.
     story_with(Story::subscribe_no_ack).lost(CON).wait(20).put(m(1)).drained().rejected(NoConfirmedLoss, "pub-1/1");

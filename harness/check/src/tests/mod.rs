@@ -86,6 +86,11 @@ fn story() -> Story {
         queues: names(&["orders", "other"]),
         nodes: vec![N1, N2, N3],
         faults: names(&["isolate n1 for 2 s"]),
+        // A test of an unaccepted loss clears this.
+        conditions: ferret_events::conditions::Conditions {
+            accepted_losses: (0..8).map(ferret_events::QueueId).collect(),
+            ..Default::default()
+        },
         ..History::default()
     };
     let mut story = Story { history, now: 0, tags: BTreeMap::new(), bound: std::time::Duration::from_secs(5) };

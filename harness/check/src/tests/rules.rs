@@ -362,7 +362,7 @@ fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
             story().event(taker).put(m(1)).wait(2).lost(CON).last_round().drained(),
         )
     };
-    unseen(Some(1_000), true).has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
+    unseen(Some(1_000), true).has_verdict(NoConfirmedLoss, InvariantVerdict::Holds);
     unseen(Some(1_000), false).rejected(NoConfirmedLoss, "never seen again");
     // Without a TTL, the message cannot have reached the dead-letter queue.
     unseen(None, true).rejected(NoConfirmedLoss, "never seen again");

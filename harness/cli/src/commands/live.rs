@@ -126,6 +126,10 @@ pub(crate) fn live(
         let _ = write!(streams.out, "{heading}{text}").and_then(|()| streams.out.flush());
     });
     let records: Vec<RunResult> = outcomes?.into_iter().map(|outcome| outcome.record).collect();
+    let unseen = unseen_conditions(&records);
+    for (scenario, condition) in &unseen {
+        writeln!(streams.out, "{:<17} {scenario}: `{condition}` should have happened at least once", "not seen")?;
+    }
     // The search needs the CPU, so it waits until no live run can be disturbed.
     for (run, record) in planned.iter().zip(&records) {
         if let Some(scenario) = &trials[run.scenario as usize].simulated
@@ -136,7 +140,9 @@ pub(crate) fn live(
         }
     }
 
-    let verdict = sweep::verdict(&records, planned.len(), None, false);
+    // What was not tested has not passed.
+    let of_untested = if skipped.runs.is_empty() && unseen.is_empty() { Verdict::Pass } else { Verdict::Vacuous };
+    let verdict = sweep::verdict(&records, planned.len(), None, false).max(of_untested);
     let sweep = SweepRecord {
         version: SWEEP_VERSION,
         build: build_id::build_label(),
@@ -171,6 +177,16 @@ pub(crate) fn live(
     artifacts.finish(verdict, format, streams)
 }
 
+/// Returns each scenario with each of its `sometimes` conditions that none of its runs has shown.
+fn unseen_conditions(records: &[RunResult]) -> BTreeSet<(&str, &str)> {
+    let conditions = |is_seen: bool| {
+        let all = records.iter().flat_map(|record| record.sometimes.iter().map(move |it| (record, it)));
+        let chosen = all.filter(|(_, condition)| condition.required && (condition.count > 0) == is_seen);
+        chosen.map(|(record, it)| (record.scenario.name.as_str(), it.name.as_str())).collect::<BTreeSet<_>>()
+    };
+    &conditions(false) - &conditions(true)
+}
+
 /// Prints the scenarios that the broker cannot run, and returns them for the reports.
 fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> io::Result<SkippedRuns> {
     let mut skipped = SkippedRuns { why: "this version of the broker lacks a feature".to_owned(), runs: Vec::new() };
@@ -190,9 +206,6 @@ fn describe_run(run: &Outcome, width: usize, verbose: bool, style: Style) -> Str
     for fault in faults {
         let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
         text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);
-    }
-    for condition in record.sometimes.iter().filter(|condition| condition.required && condition.count == 0) {
-        text += &format!("  {:<15} {} (`ferret live` does not require `sometimes`)\n", "not seen", condition.name);
     }
     text += &failure(record, "", verbose, style);
     text.extend(observations.iter().map(|observations| application_summary(record, observations, verbose, style)));

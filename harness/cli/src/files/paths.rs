@@ -140,7 +140,7 @@ impl Selection {
         self.regression_seeds.clear();
         for scenario in std::mem::take(&mut self.scenarios) {
             let file = PathBuf::from(&scenario.path);
-            let is_unchanged = scenario.broker.name() == broker.name();
+            let is_unchanged = scenario.broker_option() == Some(broker.name());
             match if is_unchanged { Ok(scenario) } else { scenario.with_broker(broker.clone()) } {
                 Ok(scenario) => self.add(scenario, &file),
                 Err(problems) => self.invalid.push((file, problems)),

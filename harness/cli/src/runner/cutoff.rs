@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_record::{ExcuseKind, Reason, RunResult, Verdict};
+use ferret_record::{Reason, RunResult, Verdict, WithoutVerdict};
 
 use crate::runner::{interrupt::Interrupt, ticker::now};
 
@@ -57,7 +57,7 @@ pub(crate) fn mark_stopped(record: &mut RunResult, reason: Reason) {
     }
 
     record.thresholds.clear();
-    record.set_aside(&ExcuseKind::Interrupted.because("the run was in progress at the stop"), vec![reason]);
+    record.set_aside(&WithoutVerdict::Interrupted.because("the run was in progress at the stop"), vec![reason]);
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool};
 
 use ferret_app::Observations;
-use ferret_engine::{FinishedRun, Support, progress::Progress};
+use ferret_engine::{FinishedRun, RunOptions, Support, progress::Progress};
 use ferret_run::ReleaseError;
 use ferret_scenario::{Scenario, failures::Questions};
 use ferret_virtual_time::{Announcer, Effort, EffortMeter, NodeSurvey, Reuse, Sharing, SupportError, SurveyError};
@@ -47,14 +47,18 @@ impl Simulate for Simulator {
         progress: &Progress,
     ) -> FinishedRun<Option<Observations>> {
         let RunRequest { scenario, seed, options, reuse, stacks_at, planted_home, leaves_results, is_point } = request;
+        let options = RunOptions { is_about_rabbitmq: true, ..options };
         let sharing =
             || self.shared().map_or_else(Sharing::nothing, |it| Sharing { reuse, leaves_results, ..it.clone() });
         if scenario.has_processes() {
             let sharing = Sharing { effort: Arc::clone(&self.effort), is_point, ..sharing() };
-            let run = match stacks_at {
+            let mut run = match stacks_at {
                 Some(point) => ferret_virtual_time::run_for_stacks(scenario, seed, &options, &sharing, point, stop),
                 None => ferret_virtual_time::run(scenario, seed, &options, &sharing, stop, progress),
             };
+            if is_point {
+                run.record.leave_to_rabbitmq();
+            }
             return run.map_observations(Some);
         }
 

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use ferret_analysis::flow::Flow;
-use ferret_app::{Baseline, Observations, compare_runs};
+use ferret_app::{LiveBaseline, Observations, compare_runs};
 use ferret_engine::{FinishedRun, progress::Progress};
 use ferret_live::{App, Broker, LiveError, LiveRun, Runner, supported_scenario};
 use ferret_record::{Reason, RunResult};
@@ -59,7 +58,7 @@ pub(crate) struct Trial<'a, 'broker> {
     /// The command that repeats the run.
     pub(crate) command: String,
     /// The flow without faults, for a live run. A simulation makes its own.
-    pub(crate) reference: Option<&'a Flow>,
+    pub(crate) reference: Option<&'a LiveBaseline>,
     /// The name of the exploration to which the run belongs.
     pub(crate) exploration: Option<&'a str>,
 }
@@ -220,7 +219,7 @@ impl Trials<'_> {
                 self.artifacts.record_write(self.artifacts.output().take_back(&nodes));
                 let mut run = outcome?;
                 if let Some(observations) = &mut run.observations {
-                    let baseline = trial.reference.map(|flow| Baseline { flow, data: None });
+                    let baseline = trial.reference.map(LiveBaseline::as_baseline);
                     compare_runs(&mut run.record, observations, &scenario, baseline);
                 }
                 run

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{ExcuseKind, InvariantResult, SometimesResult};
+use ferret_record::{ByWord, InvariantResult, SometimesResult};
 use ferret_scenario::{Expect, Invariant, Sometimes};
 
 use crate::measure::RunMetrics;
@@ -10,7 +10,7 @@ use crate::measure::RunMetrics;
 /// Excuses a violation that the scenario tolerates.
 pub(super) fn tolerate(expect: &Expect, result: &mut InvariantResult) {
     if expect.tolerated.iter().any(|invariant| invariant.name() == result.name) {
-        result.excuse(ExcuseKind::Tolerated.because("the scenario tolerates it"));
+        result.excuse(ByWord::Tolerated.because("the scenario tolerates it"));
     }
 }
 

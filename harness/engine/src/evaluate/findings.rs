@@ -1,23 +1,12 @@
-//! Findings about the clients of a run: their severity, and the findings about built-in clients.
+//! Findings about the built-in clients.
 
 use ferret_check::{DiscardCause, Discards};
 use ferret_events::{History, QueueId};
-use ferret_record::{ClientOrigin, InvariantResult, SeverityRules, grouped};
+use ferret_record::{ByEvidence, ByWord, Excuse, InvariantResult, grouped, how_to_accept};
 use ferret_scenario::{
     Scenario,
     findings::{FindingName, Severity},
 };
-
-/// Returns what decides the severities of the scenario's findings.
-pub fn severity_rules(scenario: &Scenario, has_application: bool) -> SeverityRules<'_> {
-    let clients = match has_application {
-        true if scenario.application.checks.is_empty() => ClientOrigin::Application,
-        true => ClientOrigin::ApplicationWithChecks,
-        false if scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations) => ClientOrigin::Generated,
-        false => ClientOrigin::Builtin,
-    };
-    SeverityRules { configured: &scenario.expect.severities, clients }
-}
 
 /// Returns the findings about built-in clients: each one that is violated, and each one whose severity the scenario
 /// sets to `fail`.
@@ -31,7 +20,10 @@ pub(super) fn of_builtin_clients(
     let of_settings = |result: InvariantResult, lost: &str| {
         let found = risks.iter().filter(|risk| risk.is_certain && risk.finding == result.name);
         let sentences: Vec<String> = found.map(|risk| risk.explanation.clone()).collect();
-        violated_by(result, lost.to_owned(), &sentences)
+        let mut result = violated_by(result, lost.to_owned(), &sentences);
+        let excuse = ByEvidence::NothingMissing.because("`no-confirmed-loss` reports each message that is lost");
+        result.excuse(of_drawn_clients(scenario).unwrap_or(excuse));
+        result
     };
     let of_messages = |name, promise| {
         discarded(InvariantResult::holding(name, promise, published, "publishes"), scenario, history, discards)
@@ -64,12 +56,17 @@ pub(super) fn of_builtin_clients(
     // The backend reports crashes.
     failing.retain(|name, severity| *severity == Severity::Fail && *name != FindingName::BrokerCrashes);
     results.retain(|result| {
-        result.finding_name().and_then(|name| failing.remove(&name)).is_some() || result.is_violated()
+        result.finding_name().and_then(|name| failing.remove(&name)).is_some() || result.has_occurred()
     });
     results.extend(
         failing.keys().map(|name| InvariantResult::holding(name, "checked only for an application", 0, "applications")),
     );
     results
+}
+
+fn of_drawn_clients(scenario: &Scenario) -> Option<Excuse> {
+    let swarm = scenario.swarm.as_ref()?;
+    swarm.combinations.then(|| ByWord::GeneratedClients.because("`[swarm]` has `combinations`"))
 }
 
 /// Adds the discarded messages that belong to the finding `result`.
@@ -80,7 +77,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         Some((name, why_not_kept(scenario, queue as usize, cause)))
     };
     let mut total = 0;
-    let mut may_hide_loss = false;
+    let mut unaccepted = Vec::new();
     let mut sentences = Vec::new();
     for (case, (count, first)) in &discards.counted {
         let Some((queue, why)) = dead_end(case) else { continue };
@@ -94,7 +91,12 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         let publisher = history.clients.get(first.publisher.0 as usize).map_or("?", String::as_str);
         sentences.push(format!("{} {how} `{queue}` (first: {publisher}/{}). {why}.", grouped(*count), first.sequence));
         total += count;
-        may_hide_loss |= discards.are_unverified && case.1 != DiscardCause::Rejected;
+
+        // The user has set every other rule, and has asked the clients for their rejects.
+        let is_default = case.1 == DiscardCause::DeliveryLimit && scenario.queues[case.0.0 as usize].has_default_limit;
+        if is_default && !scenario.accepts_loss("dropped", queue) {
+            unaccepted.push(queue);
+        }
     }
     let lacks_confirms = scenario.publishers.iter().any(|group| !group.confirms && !group.transactions);
     let mut uncertain = discards.uncertain.iter().chain(discards.unconfirmed.iter().filter(|_| lacks_confirms));
@@ -109,8 +111,14 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
     }
     let lost = format!("{} {} dropped", grouped(total), if total == 1 { "message was" } else { "messages were" });
     let mut result = violated_by(result, lost, &sentences);
-    if let Some(explanation) = result.explanation.as_mut().filter(|_| may_hide_loss) {
-        explanation.push_str(" Ferret sees only that the messages are missing, so it cannot rule out a loss.");
+    if let Some(excuse) = of_drawn_clients(scenario) {
+        result.excuse(excuse);
+    } else if unaccepted.is_empty() {
+        result.excuse(ByWord::OwnRule.because("the scenario has the rule that has dropped them"));
+    } else if let Some(explanation) = &mut result.explanation {
+        result.finding.subjects.queues = unaccepted.iter().map(|name| (*name).clone()).collect();
+        let accept = how_to_accept("dropped", unaccepted);
+        *explanation += &format!(" That limit is RabbitMQ's default, and not one that you have set. {accept}.");
     }
     result
 }
@@ -202,23 +210,26 @@ mod tests {
     }
 
     #[test]
-    fn a_drop_that_no_log_shows_is_not_stated_as_certain() {
-        let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
-                    queues = [{ name = 'q', ttl = '1s' }]\npublishers = [{ name = 'p', queue = 'q', rate = 1 }]";
-        let scenario = Scenario::parse("s.toml", text).expect("the scenario is valid");
-        let first = MessageId { publisher: ClientId(0), sequence: 1, attempt: 1 };
-        for are_unverified in [true, false] {
-            let counted = [((QueueId(0), DiscardCause::Expired), (1, first))].into();
-            let discards = Discards { counted, are_unverified, ..Discards::default() };
-            let result = discarded(
-                InvariantResult::holding(FindingName::Drops, "", 1, "publishes"),
-                &scenario,
-                &History::default(),
-                &discards,
+    fn a_drop_at_the_default_limit_fails_unless_the_scenario_sets_or_accepts_it() {
+        let verdict = |has_default_limit: bool, expect: &str| {
+            let text = format!(
+                "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n{expect}\n\
+                 queues = [{{ name = 'q' }}]\npublishers = [{{ name = 'p', queue = 'q', rate = 1 }}]"
             );
-            let explanation = result.explanation.expect("the finding is violated");
-            assert_eq!(explanation.contains("cannot rule out a loss"), are_unverified, "{explanation}");
-        }
+            let mut scenario = Scenario::parse("s.toml", &text).expect("the scenario is valid");
+            scenario.queues[0].has_default_limit = has_default_limit;
+
+            let first = MessageId { publisher: ClientId(0), sequence: 1, attempt: 1 };
+            let counted = [((QueueId(0), DiscardCause::DeliveryLimit), (1, first))].into();
+            let holding = InvariantResult::holding(FindingName::Poison, "", 1, "publishes");
+            discarded(holding, &scenario, &History::default(), &Discards { counted, ..Discards::default() })
+        };
+
+        assert!(verdict(true, "").is_violated());
+        assert!(verdict(true, "").explanation.is_some_and(|text| text.contains(r#"`fates.dropped = ["q"]`"#)));
+        assert!(verdict(true, "expect.fates.dropped = ['other']").is_violated());
+        assert!(verdict(true, "expect.fates.dropped = ['q']").is_warning());
+        assert!(verdict(false, "").is_warning());
     }
 
     #[test]

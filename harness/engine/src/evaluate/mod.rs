@@ -1,7 +1,8 @@
 //! Turns the raw results of a run into its record: measures the history, checks the invariants and decides the verdict.
 
+pub(crate) mod doubts;
 pub(crate) mod expectations;
-pub(crate) mod findings;
+mod findings;
 mod panic;
 pub(crate) mod record;
 mod settings;
@@ -18,13 +19,16 @@ use ferret_events::{
     simulation::SimError,
 };
 use ferret_record::{
-    CLUSTER_STATE, Circumstances, ExcuseKind, FaultKind, InvariantResult, REPLICATION_INVARIANTS, Reason, RecordedKind,
-    RunResult, Service, Standstill,
+    CLUSTER_STATE, Circumstances, FaultKind, InvariantResult, REPLICATION_INVARIANTS, Reason, RecordedKind, RunResult,
+    Service, Standstill, WithoutVerdict,
 };
 use ferret_scenario::{Action, ClientFault, KnownBug, MachineFault, Scenario, Setting, Step, findings::FindingName};
 
 pub use self::settings::{differing_settings, unknown_release};
-use crate::{ClientRole, Demand, FinishedRun, Meter, RawRun, RunOptions, blank_record, measure::RunMetrics};
+use crate::{
+    ClientRole, Demand, FinishedRun, Meter, RawRun, RunOptions, blank_record, initial_history::accepted_losses,
+    measure::RunMetrics,
+};
 
 /// The input of [`evaluate()`], for a simulated or a live run.
 pub struct Evaluation<'a> {
@@ -72,7 +76,11 @@ fn measure_application(scenario: &Scenario, raw: &mut RawRun, stalls: &[Stall]) 
     let role = |name: &String| ClientRole { name: name.clone(), role: "application" };
     raw.roles = history.clients.iter().map(role).collect();
     // The other conditions describe the scenario's queues and built-in clients, not those of the application.
-    history.conditions = Conditions { impacts: mem::take(&mut history.conditions.impacts), ..Conditions::default() };
+    history.conditions = Conditions {
+        impacts: mem::take(&mut history.conditions.impacts),
+        accepted_losses: accepted_losses(scenario, history.queues.iter()),
+        ..Conditions::default()
+    };
 
     // In virtual time, `stalls` has the time in which the connections of the application were refused.
     let is_live = raw.from_outside && !raw.has_supervised_nodes;
@@ -91,7 +99,13 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, meter: Option<Meter>) -> Fi
         Clients::Application { stalls, .. } => measure_application(scenario, &mut raw, stalls),
     });
 
-    let mut evaluator = Evaluator { scenario, has_application, raw, record: blank_record(scenario, seed, options) };
+    let mut evaluator = Evaluator {
+        scenario,
+        has_application,
+        raw,
+        record: blank_record(scenario, seed, options),
+        problems: Vec::new(),
+    };
     evaluator.record.faults = mem::take(&mut evaluator.raw.faults);
     evaluator.mark_faults_without_effect();
     let found = evaluator.take_found();
@@ -110,7 +124,11 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, meter: Option<Meter>) -> Fi
 
     let has_tested_clients = evaluator.has_tested_clients(&found);
     let mut results = evaluator.weigh_results(checked, found, account.as_ref().map(|account| &account.discards));
+    results.extend(account.as_ref().and_then(|account| evaluator.check_hidden_losses(account)));
     results.extend(evaluator.check_faithfulness(&metrics));
+    if options.has_stand_in(scenario) {
+        evaluator.check_stand_in(account.as_ref());
+    }
     evaluator.check_metrics(&metrics);
     evaluator.judge(results, has_tested_clients);
 
@@ -135,6 +153,8 @@ struct Evaluator<'a> {
     has_application: bool,
     raw: RawRun,
     record: RunResult,
+    /// The reasons against a pass that belong to no result. They count only in a complete run.
+    problems: Vec<Reason>,
 }
 
 /// Such a result has something to check even if no client does anything.
@@ -247,11 +267,12 @@ impl Evaluator<'_> {
             result.required = is_of_user || expectations::required(&scenario.expect, &result.name);
         }
         for result in &mut results[first_found..] {
-            result.apply(findings::severity_rules(scenario, self.has_application));
+            result.apply(&scenario.expect.severities);
         }
         if self.raw.from_outside || self.has_application {
             let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside && !self.raw.has_supervised_nodes);
-            unchecked::excuse(scenario, self.has_application, unplanted, &mut results);
+            self.problems.extend(unplanted.map(unchecked::unplanted_bug));
+            unchecked::make_optional(scenario, self.has_application, &mut results);
         }
         for destroyed in &self.raw.destroyed {
             results.iter_mut().for_each(|result| destroyed.apply(result));
@@ -263,19 +284,63 @@ impl Evaluator<'_> {
         results
     }
 
-    /// Returns a warning for each way in which the run differs from its scenario.
-    fn check_faithfulness(&self, metrics: &RunMetrics) -> Vec<InvariantResult> {
-        let Self { scenario, raw, record, .. } = self;
+    fn check_hidden_losses(&self, account: &AccountTotals) -> Option<InvariantResult> {
+        let Self { scenario, raw, .. } = self;
+        // The table has a copy of each such queue, without its TTL and limits.
+        if scenario.is_of_table() || !raw.from_outside {
+            return None;
+        }
+
+        let has_planted_bug = raw.has_planted_bug || self.record.sabotage.is_some();
+        let doubted = doubts::doubted_discards(account.inferred_discards.clone(), has_planted_bug);
+        doubts::hidden_loss(scenario, &raw.history, doubted, !raw.has_supervised_nodes)
+    }
+
+    /// Adds a problem if RabbitMQ could have lost a message in this run on Warren.
+    fn check_stand_in(&mut self, account: Option<&AccountTotals>) {
+        let of_account = account.and_then(|it| doubts::loss_on_rabbitmq(self.scenario, &it.losses_on_rabbitmq));
+        let has_node_fault = self.record.faults.iter().any(|fault| fault.bit && !fault.nodes.is_empty());
+        let of_settings = (has_node_fault && !self.scenario.rabbitmq_conf.is_empty())
+            .then(|| "a node has failed, and Warren ran without your settings for RabbitMQ".to_owned());
+
+        let why = of_account.or(self.raw.loss_on_rabbitmq.take()).or(of_settings);
+        self.problems.extend(why.map(|why| Reason::NeedsRabbitMq { why }));
+    }
+
+    /// Returns a warning for each way in which the run differs from its scenario. A part that it lacks is a problem.
+    fn check_faithfulness(&mut self, metrics: &RunMetrics) -> Vec<InvariantResult> {
+        let Self { scenario, raw, record, problems, .. } = self;
         let is_live = raw.from_outside && !raw.has_supervised_nodes;
         let is_complete = !raw.stopped && raw.failure.is_none();
 
-        let mut warnings = Vec::from_iter(shortened::warning(&record.faults));
+        for fault in &record.faults {
+            if let Some(file) = &fault.lost_writes.unknown_file {
+                let error = format!(
+                    "{} could not undo the writes to {file}, which a process had mapped and not synced since. Call \
+                     `msync` after `mmap`, so that Ferret learns its contents",
+                    fault.label()
+                );
+                problems.push(Reason::Abandoned { error });
+            }
+        }
+
+        // An application can finish its work before a step ends. Nothing is left to test then.
+        let mut warnings = Vec::new();
+        match shortened::describe(&record.faults) {
+            Some(what) if self.has_application => warnings.push(shortened::warning(what)),
+            Some(what) => problems.push(Reason::NotTested { what }),
+            None => {}
+        }
         warnings.extend(settings::unknown_release(raw.history.conditions.broker));
         warnings.extend(settings::reversed_limits(scenario));
         warnings.extend(settings::of_rabbitmq(scenario).filter(|_| !raw.from_outside));
         if !self.has_application {
             warnings.extend(settings::changed(scenario, if is_live { Setting::Live } else { Setting::Simulation }));
-            warnings.extend(settings::unused_habits(scenario, &metrics.habits, &record.faults).filter(|_| is_complete));
+            if is_complete {
+                let unused = settings::UnusedHabits::of(scenario, &metrics.habits, &record.faults);
+                problems.extend(unused.problem());
+                warnings.extend(unused.warning());
+            }
         }
         warnings
     }
@@ -285,6 +350,10 @@ impl Evaluator<'_> {
         let expect = &self.scenario.expect;
         let record = &mut self.record;
         record.thresholds = expect.thresholds.iter().map(|threshold| thresholds::judge(threshold, record)).collect();
+        for threshold in expect.thresholds.iter().filter(|threshold| thresholds::is_open(threshold, record)) {
+            self.problems.push(Reason::UnfinishedWait { metric: threshold.metric.name().to_owned() });
+        }
+
         record.sometimes = expectations::sometimes(metrics, &expect.sometimes);
         if self.raw.from_outside {
             // A live run cannot observe many of these conditions, so a count of zero does not show that one never
@@ -295,7 +364,7 @@ impl Evaluator<'_> {
 
     fn judge(&mut self, mut results: Vec<InvariantResult>, has_tested_clients: bool) {
         let has_ended_early = self.raw.stopped || self.raw.failure.is_some();
-        let mut problems = Vec::new();
+        let mut problems = if has_ended_early { Vec::new() } else { mem::take(&mut self.problems) };
         if let Some(failure) = &self.raw.failure {
             match panic::of_broker(self.scenario, &self.raw.history, failure) {
                 Some(violation) => results.push(violation),
@@ -328,7 +397,7 @@ impl Evaluator<'_> {
                 "some clients never started, because the broker refused the scenario's topology: {refusal}. Change \
                  `[[queues]]` or `[[exchanges]]` to what the broker has or allows"
             );
-            self.record.set_aside(&ExcuseKind::Abandoned.because(&error), vec![Reason::SetupRefused { error }]);
+            self.record.set_aside(&WithoutVerdict::Abandoned.because(&error), vec![Reason::SetupRefused { error }]);
         }
     }
 

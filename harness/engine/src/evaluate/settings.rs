@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ferret_events::{ClientId, conditions::Broker, releases::NEWEST_SERIES};
-use ferret_record::{FaultRecord, FindingName, InvariantResult};
+use ferret_record::{FaultRecord, FindingName, InvariantResult, Reason};
 use ferret_scenario::{Consumers, DisconnectMode, OnCancel, Publishers, Scenario, Setting};
 
 use crate::measure::{Habit, Habits};
@@ -67,45 +67,70 @@ pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
         "a threshold points the wrong way",
         &scenario.reversed_limits(),
     )?;
-    result.apply(super::findings::severity_rules(scenario, false));
+    result.apply(&scenario.expect.severities);
     Some(result)
 }
 
-pub(super) fn unused_habits(scenario: &Scenario, habits: &Habits, faults: &[FaultRecord]) -> Option<InvariantResult> {
-    // The user cannot change the habits that a swarm draws.
-    if scenario.swarm.as_ref().is_some_and(|swarm| swarm.clients || swarm.combinations) {
-        return None;
-    }
+/// The options of the built-in clients that never took effect. Each is a clause.
+#[derive(Default)]
+pub(super) struct UnusedHabits {
+    /// Those that follow a schedule, so that another seed would not help.
+    scheduled: Vec<String>,
+    /// Those that depend on chance or on the broker's speed.
+    others: Vec<String>,
+}
 
-    // The publishers have the first ids, and the consumers the next ones.
-    let mut next_id = 0;
-    let mut members = |count: u32| {
-        next_id += count;
-        (next_id - count..next_id).map(ClientId)
-    };
-
-    let mut missing = Vec::new();
-    for group in &scenario.publishers {
-        let clients = Vec::from_iter(members(group.count));
-        if clients.iter().any(|client| habits.has_shown(*client, Habit::Publish)) {
-            if has_time_for_full_rate(scenario, group, faults) {
-                missing.extend(unreached_rate(group, &clients, habits));
-            }
-        } else {
-            missing.push(format!("`{}` never published", group.name));
+impl UnusedHabits {
+    pub(super) fn of(scenario: &Scenario, habits: &Habits, faults: &[FaultRecord]) -> Self {
+        let mut unused = Self::default();
+        // The user cannot change the habits that a swarm draws.
+        if scenario.swarm.as_ref().is_some_and(|swarm| swarm.clients || swarm.combinations) {
+            return unused;
         }
-    }
-    for group in &scenario.consumers {
-        let clients = members(group.count);
-        for (key, habit) in asked_habits(group) {
-            if !clients.clone().any(|client| habits.has_shown(client, habit)) {
-                missing.push(format!("`{key}` of `{}` never occurred", group.name));
+
+        // The publishers have the first ids, and the consumers the next ones.
+        let mut next_id = 0;
+        let mut members = |count: u32| {
+            next_id += count;
+            (next_id - count..next_id).map(ClientId)
+        };
+
+        for group in &scenario.publishers {
+            let clients = Vec::from_iter(members(group.count));
+            if !clients.iter().any(|client| habits.has_shown(*client, Habit::Publish)) {
+                unused.scheduled.push(format!("`{}` never published", group.name));
+            } else if has_time_for_full_rate(scenario, group, faults) {
+                unused.others.extend(unreached_rate(group, &clients, habits));
             }
         }
+        for group in &scenario.consumers {
+            let clients = members(group.count);
+            for (key, habit) in asked_habits(group) {
+                if clients.clone().any(|client| habits.has_shown(client, habit)) {
+                    continue;
+                }
+                let is_scheduled = matches!(habit, Habit::Cancel | Habit::Leave);
+                let list = if is_scheduled { &mut unused.scheduled } else { &mut unused.others };
+                list.push(format!("`{key}` of `{}` never occurred", group.name));
+            }
+        }
+
+        // Steps that may miss, such as those of a swarm, can keep any client from working.
+        if faults.iter().any(|fault| fault.may_miss) {
+            unused.others.append(&mut unused.scheduled);
+        }
+        unused
     }
 
-    let lost = "the clients did not do all that the scenario asks for";
-    warning("habit-unused", "each habit of the clients occurs", lost, &missing)
+    pub(super) fn problem(&self) -> Option<Reason> {
+        let what = format!("{}. Raise `duration`, or remove that from the scenario", self.scheduled.join("; "));
+        (!self.scheduled.is_empty()).then_some(Reason::NotTested { what })
+    }
+
+    pub(super) fn warning(&self) -> Option<InvariantResult> {
+        let lost = "the clients did not do all that the scenario asks for";
+        warning("habit-unused", "each habit of the clients occurs", lost, &self.others)
+    }
 }
 
 /// Returns whether the publishers had a whole second at their full `rate` in which no fault can have delayed them.

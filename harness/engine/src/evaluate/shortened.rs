@@ -22,22 +22,20 @@ pub(super) fn mark(faults: &mut [FaultRecord], load_ended_ns: Option<u64>, scena
     }
 }
 
-/// Returns a warning about the steps of the file that were cut short and have no `may-miss`.
-pub(super) fn warning(faults: &[FaultRecord]) -> Option<InvariantResult> {
-    let mut cut = faults.iter().filter(|fault| fault.is_cut_short && !fault.may_miss && fault.written_at().is_some());
-    let first = cut.next()?;
+/// Describes the first step of the file that was cut short and has no `may-miss`.
+pub(super) fn describe(faults: &[FaultRecord]) -> Option<String> {
+    let first = faults.iter().find(|fault| fault.is_cut_short && !fault.may_miss && fault.written_at().is_some())?;
     let lasted = first.ended_ns?.saturating_sub(first.began_ns?);
-
-    let lost = match cut.count() {
-        0 => "the end of the load cut a step short".to_owned(),
-        others => format!("the end of the load cut {} steps short", others + 1),
-    };
-    let explanation = format!(
+    Some(format!(
         "{} was cut short, {}. Raise `duration`, or shorten the step",
         first.label(),
         describe_length(first, lasted)
-    );
-    Some(InvariantResult::warning("step-cut-short", "each step lasts as long as the scenario says", lost, explanation))
+    ))
+}
+
+pub(super) fn warning(explanation: String) -> InvariantResult {
+    let lost = "the end of the load cut a step short".to_owned();
+    InvariantResult::warning("step-cut-short", "each step lasts as long as the scenario says", lost, explanation)
 }
 
 fn lasted_if_cut_short(fault: &FaultRecord, load_ended_ns: u64, tick: Duration) -> Option<u64> {

@@ -88,22 +88,34 @@ pub fn measured(metric: Metric, record: &RunResult) -> Option<Measured> {
     }
 }
 
-/// Returns a run's value for a threshold of a policy.
-///
-/// A policy also covers scenarios whose faults last until the end. So it ignores a wait that had not ended with the
-/// load and was still within the limit. A value that may be too low counts only if it crosses the limit.
-pub fn measured_for_policy(threshold: &Threshold, record: &RunResult) -> Option<Measured> {
-    let Threshold { metric, comparison, limit, .. } = *threshold;
-    let is_within = |measured: &Measured| measured.keeps_to(comparison, limit);
-    let value = match unfinished(metric, record) {
-        Some(waited) if !is_within(&waited) => measured(metric, record),
-        Some(_) if metric == Metric::RecoveryMax => record.latency.recovered_max_ns.map(|length| time(length, None)),
-        _ => reading(metric, record),
-    };
+/// A run's value for a threshold of a policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PolicyReading {
+    Value(Measured),
+    /// A wait had not ended with the load, and was still within the limit.
+    Open(Measured),
+}
 
-    let is_sampled = metric.needs_node_state() && record.broker.is_some();
-    let may_be_too_low = is_sampled || unwatched_queue(metric, record).is_some();
-    value.filter(|value| !may_be_too_low || !is_within(value))
+/// Returns `None` for a value that may be too low because no client or sample shows all of it, unless it crosses the
+/// limit. A policy also covers such scenarios.
+pub fn measured_for_policy(threshold: &Threshold, record: &RunResult) -> Option<PolicyReading> {
+    let value = measured(threshold.metric, record)?;
+    if is_open(threshold, record) {
+        return Some(PolicyReading::Open(value));
+    }
+
+    let is_sampled = threshold.metric.needs_node_state() && record.broker.is_some();
+    let may_be_too_low = is_sampled || unwatched_queue(threshold.metric, record).is_some();
+    let is_within = value.keeps_to(threshold.comparison, threshold.limit);
+    (!may_be_too_low || !is_within).then_some(PolicyReading::Value(value))
+}
+
+/// Returns whether a wait had not ended with the load, and nothing has crossed the limit so far.
+pub(super) fn is_open(threshold: &Threshold, record: &RunResult) -> bool {
+    let Threshold { metric, comparison, limit, .. } = *threshold;
+    // A client that has not resumed by the end of a run never will.
+    let Some(waited) = unfinished(metric, record).filter(|_| metric != Metric::StandstillMax) else { return false };
+    [Some(waited), reading(metric, record)].into_iter().flatten().all(|value| value.keeps_to(comparison, limit))
 }
 
 /// Compares a threshold of the scenario with the measured value.

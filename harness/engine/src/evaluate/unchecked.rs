@@ -2,7 +2,7 @@
 //! invariants about the built-in clients do not apply to an application.
 
 use ferret_check::{Invariant, limit_without_internal_events, needs_only_client_events};
-use ferret_record::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict, Reason};
 use ferret_scenario::Scenario;
 
 const UNCHECKED: &str = "a live run, a run on RabbitMQ or a run of an application may be unable to check it. Use \
@@ -24,14 +24,8 @@ pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult
 }
 
 /// Makes the vacuous invariants that only `all` selects optional, so that one scenario serves every backend. One stays
-/// required if the scenario names it, or if the run could have checked it. Adds a warning about a bug that was not
-/// planted.
-pub(super) fn excuse(
-    scenario: &Scenario,
-    has_application: bool,
-    unplanted: Option<String>,
-    results: &mut Vec<InvariantResult>,
-) {
+/// required if the scenario names it, or if the run could have checked it.
+pub(super) fn make_optional(scenario: &Scenario, has_application: bool, results: &mut [InvariantResult]) {
     let named = &scenario.expect.named;
     for result in results.iter_mut().filter(|result| result.verdict() == InvariantVerdict::Vacuous) {
         match Invariant::from_name(&result.name) {
@@ -43,15 +37,13 @@ pub(super) fn excuse(
             None => {}
         }
     }
+}
 
-    if let Some(bug) = unplanted {
-        results.push(InvariantResult::warning(
-            "not-checked",
-            "the run tests everything that the scenario names",
-            format!("this run did not test the planted bug {bug}"),
-            "Use `ferret run` with the built-in clients for that".to_owned(),
-        ));
-    }
+pub(super) fn unplanted_bug(bug: String) -> Reason {
+    let what = format!(
+        "the bug {bug} was not planted, because a live run cannot do that. Use `ferret run`, or remove `sabotage`"
+    );
+    Reason::NotTested { what }
 }
 
 /// States the limit of each invariant that was checked only from client events.
@@ -106,10 +98,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_that_was_not_planted_gives_a_warning() {
-        let warning = |line| live_application(line).warnings().next().and_then(|warning| warning.lost.clone());
-        assert_eq!(warning("expect.invariants = ['all']"), None);
-        assert_eq!(warning("sabotage = 'skip-sync'").unwrap(), "this run did not test the planted bug skip-sync");
+    fn a_bug_that_was_not_planted_is_a_reason_not_to_pass() {
+        let is_reported = |line| live_application(line).reason_texts().iter().any(|it| it.contains("was not planted"));
+        assert!(!is_reported("expect.invariants = ['all']"));
+        assert!(is_reported("sabotage = 'skip-sync'"));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Counts the messages that a queue has repeated or reordered, as its consumers see them. A publish that is sent again
-//! is the same message.
+//! Counts the messages that a queue has repeated or reordered, as the consumers of the load see them. A publish that is
+//! sent again is the same message.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -63,6 +63,8 @@ struct MessageCopy {
 /// The samples from one delivery.
 #[derive(Default)]
 pub(super) struct Delivered {
+    /// Whether no client has received the message from this queue before.
+    pub(super) is_first: bool,
     /// The end-to-end latency, if this is the message's first delivery from the queue.
     pub(super) latency: Option<u64>,
     pub(super) ready_since: Option<u64>,
@@ -145,7 +147,9 @@ impl Messages {
     ) -> Delivered {
         // Dead letters arrive in the order of their deaths.
         let is_routed = |message: &Message| message.copies.iter().any(|copy| copy.queue == queue && copy.is_routed);
-        if let Some(id) = delivery.message.filter(|id| self.known.get(id).is_some_and(is_routed)) {
+        if let Some(id) = delivery.message.filter(|id| self.known.get(id).is_some_and(is_routed))
+            && !is_draining
+        {
             self.arrivals.deliver(queue, id);
         }
 
@@ -272,7 +276,7 @@ impl Message {
         // No client waits for a further copy that only the drain reads, such as a dead letter.
         let is_parked = is_draining && (is_unread || !copy.is_routed) && !is_first;
         let latency = (!is_parked).then(|| at.saturating_sub(self.published));
-        Delivered { latency, ready_since: self.enqueued.filter(|_| copy.is_routed) }
+        Delivered { latency, ready_since: self.enqueued.filter(|_| copy.is_routed), is_first: true }
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Waits {
     /// Whether a fault has begun. Until then, the time that a client needs for its first connection does not count.
     is_disturbed: bool,
     is_draining: bool,
-    /// The latest delivery, unless it was a redelivery. An [`EventKind::CameDead`] refers to it.
+    /// The latest delivery, unless a client had received it before. An [`EventKind::CameDead`] refers to it.
     fresh: Option<(MessageId, QueueId)>,
     /// The waits of the messages that went to consumers whose own waits do not count. They show a backlog.
     untimed_waits: Vec<UnseenWait>,
@@ -175,7 +175,9 @@ impl Waits {
 
     pub(super) fn deliver(&mut self, at: u64, channel: ChannelId, queue: QueueId, delivery: Delivery) -> Delivered {
         let delivered = self.messages.deliver(at, (channel, queue), delivery, self.is_draining);
-        self.fresh = delivery.message.filter(|_| !delivery.redelivered).map(|message| (message, queue));
+        // The queue also flags a message whose earlier delivery never arrived.
+        let is_fresh = !delivery.redelivered || delivered.is_first;
+        self.fresh = delivery.message.filter(|_| is_fresh).map(|message| (message, queue));
 
         self.gets.serve(at, queue, &mut self.log);
         if self.demand.is_timed(self.client_of(channel)) {

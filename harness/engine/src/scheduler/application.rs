@@ -112,7 +112,7 @@ impl Scheduler {
         self.active.keys().copied()
     }
 
-    /// Returns how long an active fault will last, if its step has `outlasts-load`.
+    /// Returns how long an active fault will last, if it goes on after the load of an application.
     pub fn time_to_outlast(&self, fault: u32) -> Option<Duration> {
         let ends = self.outlasting.get(&fault).filter(|_| self.active.contains_key(&fault))?;
         Some(Duration::from_nanos(ends.0.saturating_sub(self.recorder.now().0)))
@@ -122,7 +122,11 @@ impl Scheduler {
     pub(super) fn activate(&mut self, fault: u32, step: &DrawnStep) {
         self.active.insert(fault, step.lasts.is_some());
         self.finishing.insert(fault, (step.step, Vec::new()));
-        if let Some(lasts) = step.lasts.filter(|_| self.scenario.steps[step.step].outlasts_load) {
+
+        // The load of an application ends on time, so that it sends the same inputs as without faults.
+        let written = &self.scenario.steps[step.step];
+        let must_outlast = written.outlasts_load || !written.may_miss && self.scenario.has_processes();
+        if let Some(lasts) = step.lasts.filter(|_| must_outlast) {
             self.outlasting.insert(fault, Nanos(self.recorder.now().0.saturating_add(nanos(lasts))));
         }
     }
@@ -130,6 +134,21 @@ impl Scheduler {
     /// Returns whether a step will begin or end at a known time.
     pub fn has_timed_work(&self) -> bool {
         !self.pending.is_empty() || !self.due_for_processes.is_empty() || self.active.values().any(|ends| *ends)
+    }
+
+    /// Returns whether a step has not had its length yet. A step with `may-miss` may be cut short.
+    pub fn has_unfinished_step(&self) -> bool {
+        self.active.iter().any(|(fault, has_length)| *has_length && !self.fault_record(*fault).may_miss)
+    }
+
+    /// Returns when the last step without `may-miss` began and ended, unless a fault is still active.
+    pub(crate) fn last_interruption(&self) -> Option<[Nanos; 2]> {
+        if self.has_active_fault() {
+            return None;
+        }
+        let required = self.records.iter().filter(|record| !record.may_miss);
+        let periods = required.filter_map(|record| Some([Nanos(record.began_ns?), Nanos(record.ended_ns?)]));
+        periods.max_by_key(|[_, ended]| *ended)
     }
 
     /// Returns the time until the earliest step that has a time is due.

@@ -201,6 +201,10 @@ impl Backend for LiveHost {
         self.backend.begin_timeline();
     }
 
+    fn timeline(&self) -> &ferret_engine::Scheduler {
+        self.backend.timeline()
+    }
+
     fn timeline_delay(&self) -> Duration {
         self.backend.timeline_delay()
     }

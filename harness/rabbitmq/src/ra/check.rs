@@ -7,7 +7,7 @@ use ferret_events::{
     Event, EventKind, History, Nanos,
     conditions::{Broker, Harm},
 };
-use ferret_record::{ExcuseKind, InvariantResult, InvariantVerdict, MessageReference};
+use ferret_record::{ByEvidence, InvariantResult, InvariantVerdict, MessageReference};
 use ferret_scenario::KnownBug;
 use warren_platform::Observation;
 
@@ -129,7 +129,7 @@ impl Replicas {
         };
         if self.hides_states && !self.shows_states {
             let why = "not checked, because correct replicas of RabbitMQ 3.13 can differ";
-            agreement.excuse(ExcuseKind::ReplicasMayDiffer.because(why));
+            agreement.excuse(ByEvidence::ReplicasMayDiffer.because(why));
             if agreement.excuses().is_empty() {
                 *agreement = InvariantResult::holding(&agreement.name, &agreement.promise, 0, &agreement.unit);
                 agreement.explanation = Some(why.to_owned());

@@ -54,7 +54,7 @@ fn step_fault(column: PointFault) -> ProcessFault {
         PointFault::Situation(Situation::Forgotten) => ProcessFault::Forget,
         PointFault::Situation(Situation::Deploy) => ProcessFault::Deploy,
         PointFault::Situation(Situation::PowerLoss) => ProcessFault::PowerLoss,
-        PointFault::Situation(Situation::SlowQueue) => ProcessFault::DelayPublish,
+        PointFault::Situation(Situation::SlowQueue | Situation::NoConfirm) => ProcessFault::DelayPublish,
     }
 }
 

@@ -7,8 +7,8 @@ use super::Command;
 /// A pattern names a store, `store:table` or `store:table.column`. `*` stands for any text.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DataRules {
-    /// Whether the key `compare-data` is `exact`.
-    pub is_exact: bool,
+    /// Whether the key `compare-data` is `lenient`.
+    pub is_lenient: bool,
     /// The key `ignore-data`.
     pub ignored: Vec<String>,
     /// The key `may-repeat`.

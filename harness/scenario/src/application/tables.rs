@@ -75,7 +75,7 @@ pub(crate) struct ApplicationTable {
     shortcuts: Field<bool>,
     /// With `exact`, every difference of the data fails the run unless `ignore-data` names it, and data that cannot be
     /// compared makes the run undecided. With `lenient`, a difference that looks like bookkeeping is a warning, and so
-    /// is such data. Default lenient.
+    /// is such data. Default exact.
     compare_data: Field<Name<names::CompareDataName>>,
     /// The data that `app-effects` does not compare: a store, `store:table` or `store:table.column`, with `*` for any
     /// text.
@@ -289,7 +289,7 @@ impl Checker<'_> {
         }
 
         super::DataRules {
-            is_exact: table.compare_data.name() == Some("exact"),
+            is_lenient: table.compare_data.name() == Some("lenient"),
             ignored: table.ignore_data.value().cloned().unwrap_or_default(),
             may_repeat: table.may_repeat.value().cloned().unwrap_or_default(),
             dumps,

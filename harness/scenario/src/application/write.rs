@@ -49,7 +49,7 @@ impl Application {
                 "outside",
                 self.outside.as_ref().map(|servers| Vec::from_iter(servers.iter().map(ToString::to_string)).into()),
             ),
-            ("compare-data", self.data.is_exact.then(|| "exact".into())),
+            ("compare-data", self.data.is_lenient.then(|| "lenient".into())),
             ("ignore-data", list(&self.data.ignored)),
             ("may-repeat", list(&self.data.may_repeat)),
             ("dumps", (!dumps.is_empty()).then(|| dumps.into())),

@@ -64,8 +64,6 @@ pub struct RabbitMqSetup {
     pub keeps_unsynced_writes: bool,
     /// An installation or an image to run in place of the usual one. No key sets this. It is for `gate --against`.
     pub other_release: Option<String>,
-    /// The idle time between the boot and the start of the clients. No key sets this. It is for `gate --against` too.
-    pub start_delay: std::time::Duration,
 }
 
 /// Whether a quorum queue keeps a dead letter until its destination has confirmed it.

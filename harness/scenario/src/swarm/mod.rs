@@ -164,10 +164,43 @@ impl Scenario {
             Err(_) if swarm.growth => concrete(&Swarm { growth: false, ..swarm.clone() }),
             drawn => drawn,
         };
-        let mut concrete =
+        let concrete =
             drawn.unwrap_or_else(|(problems, text)| panic!("the swarm drew an invalid scenario: {problems:?}\n{text}"));
+        let mut concrete = self.accepting_drawn_risks(concrete);
         concrete.swarm = self.swarm;
         concrete
+    }
+
+    /// Returns `drawn`, which then accepts by name the losses that the swarm inflicts.
+    fn accepting_drawn_risks(&self, drawn: Self) -> Self {
+        let inflicted = self.queues_with_drawn_risks(&drawn);
+        if inflicted.is_empty() {
+            return drawn;
+        }
+        drawn.file_accepting_losses(&inflicted).validate(&self.path).expect("`fates` takes any name")
+    }
+
+    /// Returns the queues of `drawn` that lose messages on a correct broker because of what the swarm has added: a
+    /// queue, a dead-letter route, or a client with automatic acks. The user cannot change those.
+    fn queues_with_drawn_risks(&self, drawn: &Self) -> Vec<String> {
+        let has_automatic_acks = |scenario: &Self, name: &str| {
+            let consumers = scenario.consumers.iter().map(|group| (group.queue, group.ack));
+            let mut readers = consumers.chain(scenario.getters.iter().map(|group| (group.queue, group.ack)));
+            readers.any(|(queue, ack)| scenario.queues[queue].name == name && ack == crate::AckMode::Auto)
+        };
+
+        let mut names = Vec::new();
+        for queue in drawn.queues.iter().filter(|queue| !drawn.expect.fates.allows("lost", &queue.name)) {
+            let has_route = |queue: &crate::Queue| queue.rules.letter_queues().next().is_some();
+            let is_changed = match self.queues.iter().find(|own| own.name == queue.name) {
+                Some(own) => has_route(queue) && !has_route(own),
+                None => true,
+            };
+            if is_changed || has_automatic_acks(drawn, &queue.name) && !has_automatic_acks(self, &queue.name) {
+                names.push(queue.name.clone());
+            }
+        }
+        names
     }
 
     /// Returns the scenario with a swarm of only those faults that always have an effect, if its swarm has any.

@@ -3,10 +3,7 @@
 //! A seed gives another run on another build. So the drawn plan is kept, and run with further seeds on both releases.
 //! Failures count as the same if they have one invariant, type of queue and set of features, in whichever plan.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::releases::DEFAULT_DELIVERY_LIMIT;
 use ferret_record::{InvariantResult, Reason, RunResult, Verdict};
@@ -23,13 +20,8 @@ const ROUNDS_OF_OLDER_ALONE: u64 = 3;
 const ROUNDS_MAX: u64 = 24;
 /// A failure that is rarer than one in this many runs cannot become significant within [`ROUNDS_MAX`].
 const RARITY_MAX: u64 = 4;
-/// Keeps the further seeds of a plan apart from the seeds of a gate.
+/// Keeps the further seeds of a plan apart from the seeds of a gate. Each seed has another phase of the nodes' timers.
 const SEED_STRIDE: u64 = 1_000_003;
-/// A node's periodic timers start at its boot, which no seed changes. A failure that needs a fault just before a tick
-/// would then occur in every run of one build, and in none of the other. So each round starts its load later, by a
-/// stride that spreads over the usual periods of 1 s and 5 s.
-const DELAY_STRIDE_MS: u64 = 1_618;
-const DELAY_MAX_MS: u64 = 5_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FailureKey {
@@ -125,10 +117,8 @@ impl FailureComparison {
 
             // The first round has the seed that failed, which often fails on a similar build too.
             let seed = plan.seed.wrapping_add(plan.rounds * SEED_STRIDE);
-            let mut scenario = plan.scenario.clone();
-            scenario.rabbitmq.start_delay = Duration::from_millis(plan.rounds * DELAY_STRIDE_MS % DELAY_MAX_MS);
             for side in sides {
-                repeats.push(Repeat { side, scenario: scenario.clone(), seed, plan: index });
+                repeats.push(Repeat { side, scenario: plan.scenario.clone(), seed, plan: index });
             }
             self.plans[index].rounds += 1;
         }

@@ -120,7 +120,7 @@ impl<'a> FailedRun<'a> {
 
     /// A power loss is tried only if no crash has failed, so the lost writes make the difference.
     fn for_lost_writes(&self) -> Option<Advice> {
-        let lost = self.run.faults.iter().map(|fault| fault.lost_writes).find(|lost| !lost.is_empty())?;
+        let lost = self.run.faults.iter().map(|fault| &fault.lost_writes).find(|lost| !lost.is_empty())?;
         Some(Remedy::SyncFirst.because(format!("the runs with a mere crash passed, and the power loss undid {lost}")))
     }
 

@@ -170,7 +170,16 @@ fn demands(point: &Point) -> Vec<Demand> {
             vec![Demand::Situation(own), Demand::Situation(Situation::BlockedCut), outage, Block, Interruption]
         }
         (Some(own @ Situation::BlockedCut), _) => vec![Demand::Situation(own), Block, Interruption],
-        (Some(own @ (Situation::Forgotten | Situation::SlowQueue | Situation::SlowJob | Situation::Deploy)), _) => {
+        (
+            Some(
+                own @ (Situation::Forgotten
+                | Situation::SlowQueue
+                | Situation::NoConfirm
+                | Situation::SlowJob
+                | Situation::Deploy),
+            ),
+            _,
+        ) => {
             vec![Demand::Situation(own), Interruption]
         }
     }

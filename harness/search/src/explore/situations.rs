@@ -251,6 +251,13 @@ impl SituationPlanner<'_> {
         }
         let nacks = format!("the broker nacks every publish for {}", format_duration(NACKS));
         points.push(self.point(anchor, Situation::LongNack, &nacks, [anchor.fault(Nack).lasting(NACKS)]));
+        let withheld = format!("the broker withholds one confirm for {}", format_duration(LONG_OUTAGE));
+        points.push(self.point(
+            anchor,
+            Situation::NoConfirm,
+            &withheld,
+            [anchor.fault(DelayPublish).lasting(LONG_OUTAGE)],
+        ));
         if let Some((index, gap)) = self.overtaken_publish(anchor) {
             let anchor = Anchor { index, ..anchor };
             let delay = || anchor.fault(DelayPublish).lasting(gap + CUT_DELAY);
@@ -419,7 +426,7 @@ fn rank(situation: Situation) -> usize {
         Situation::SlowJob => 56,
         Situation::Outage | Situation::LongOutage => 75,
         Situation::SecondCut | Situation::Balancer | Situation::NoDns => 76,
-        Situation::LongNack | Situation::SlowQueue => 95,
+        Situation::LongNack | Situation::SlowQueue | Situation::NoConfirm => 95,
         Situation::Forgotten | Situation::Silence => 96,
         Situation::LongBlock | Situation::Deploy => 155,
         Situation::PowerLoss => 25,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_engine::{Measured, measured_for_policy, unwatched_queue};
+use ferret_engine::{Measured, PolicyReading, measured_for_policy, unwatched_queue};
 use ferret_record::{RunResult, counted};
 use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, KNOWN_BUG_CHECK, Stopped, Verdict};
 use ferret_scenario::{KnownBug, Sometimes, Threshold};
@@ -202,8 +202,8 @@ const LACKS_RUNS: &str = "; some runs were not made";
 
 /// Returns whether one run is enough to fail a policy's threshold.
 pub fn crosses_threshold(threshold: &Threshold, record: &RunResult) -> bool {
-    let measured = measured_for_policy(threshold, record).filter(|_| !is_exempt(record));
-    measured.is_some_and(|measured| !measured.keeps_to(threshold.comparison, threshold.limit))
+    let Some(PolicyReading::Value(measured)) = measured_for_policy(threshold, record) else { return false };
+    !is_exempt(record) && !measured.keeps_to(threshold.comparison, threshold.limit)
 }
 
 fn is_exempt(record: &RunResult) -> bool {
@@ -220,10 +220,16 @@ fn check_threshold(
 ) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
     let (exempt, records): (Vec<_>, Vec<_>) = all.iter().copied().partition(|record| is_exempt(record));
-    let measured: Vec<(Measured, &RunResult)> = records
-        .into_iter()
-        .filter_map(|record| Some((measured_for_policy(&threshold.what, record)?, record)))
-        .collect();
+    let mut measured: Vec<(Measured, &RunResult)> = Vec::new();
+    let mut open = None;
+    for record in records {
+        match measured_for_policy(&threshold.what, record) {
+            Some(PolicyReading::Value(value)) => measured.push((value, record)),
+            Some(PolicyReading::Open(value)) => _ = open.get_or_insert((value, record)),
+            None => {}
+        }
+    }
+
     let upward = comparison.holds(0, 1);
     // Select the first run with the worst value.
     let worst = match upward {
@@ -231,7 +237,13 @@ fn check_threshold(
         false => measured.iter().min_by_key(|(measured, _)| measured.amount),
     };
     let crossed = measured.iter().filter(|(measured, _)| !measured.keeps_to(*comparison, *limit)).count();
+    let open = open.filter(|_| crossed == 0);
     let (verdict, finding) = match worst {
+        _ if let Some((value, record)) = &open => {
+            let place = format!("{} in {} seed {}", value.text, record.scenario.name, record.seed);
+            let remedy = format!("Give each step a length with `for`, or give the scenario the tag `{NO_THRESHOLDS}`");
+            (Verdict::Undecided, format!("{place}. {remedy}"))
+        }
         None if lacks_runs => (Verdict::Vacuous, format!("no run measured it{LACKS_RUNS}")),
         None => (Verdict::Threshold, "no run measured it".to_owned()),
         Some((worst, record)) => {
@@ -248,7 +260,7 @@ fn check_threshold(
             }
         }
     };
-    let replay = worst.filter(|_| crossed > 0).map(|(_, record)| {
+    let replay = worst.filter(|_| crossed > 0).or(open.as_ref()).map(|(_, record)| {
         if !is_of_sweep(record) {
             return record.replay.clone();
         }

@@ -145,7 +145,7 @@ pub(super) struct CellsTable {
     pub(super) queues: Vec<String>,
     /// A regular expression that selects queues, as in a policy of RabbitMQ.
     pub(super) pattern: Field<String>,
-    /// The names of columns, such as `power-loss`.
+    /// The names of columns, such as `power-loss`. `untested` accepts that the queues have no row.
     #[schemars(extend("minItems" = 1))]
     pub(super) failures: Vec<String>,
 }

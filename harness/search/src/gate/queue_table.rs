@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_check::Invariant;
 use ferret_engine::Measured;
 use ferret_record::{
-    CLUSTER_STATE, InvariantResult, InvariantVerdict, LongestOutage, QueueFigures, Reason, RunResult, Service, counted,
+    CLUSTER_STATE, Finding, InvariantResult, InvariantVerdict, LongestOutage, QueueFigures, Reason, RunResult, Service,
+    counted,
 };
 use ferret_reports::{
     CellRun, DeadLetterQueue, Downtime, FailureColumn, GateCheck, QueueCell, QueueNote, QueueRow, QueueTable,
@@ -36,7 +37,10 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunResult], thresholds: &[Thre
         by_scenario.entry(&record.scenario.name).or_default().push(record);
     }
 
-    let mut cells = vec![vec![untested(); plan.failures.len()]; plan.classes.len()];
+    let mut cells: Vec<Vec<QueueCell>> = Vec::new();
+    for class in &plan.classes {
+        cells.push(plan.failures.iter().map(|failure| untested(class.accepted.contains(&failure.name()))).collect());
+    }
     for scenario in &plan.scenarios {
         let runs = by_scenario.remove(scenario.name.as_str()).unwrap_or_default();
         let classes = scenario.classes.iter().map(|class| &plan.classes[*class]);
@@ -59,7 +63,10 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunResult], thresholds: &[Thre
     });
 
     let untested = plan.untested.clone().into_iter();
-    let untested = untested.map(|(it, queues)| UntestedQueues { reason: it.text, queues, are_durable: it.is_durable });
+    let untested = untested.map(|(it, queues)| {
+        let unaccepted = queues.iter().filter_map(|label| plan.required.get(label)).cloned().collect();
+        UntestedQueues { reason: it.text, queues, are_durable: it.is_durable, unaccepted }
+    });
     QueueTable {
         nodes: plan.nodes,
         failures: plan.failures.iter().map(column).collect(),
@@ -106,7 +113,8 @@ pub fn remove_unselected_failures(table: &mut QueueTable, plan: &FailurePlan, se
     }
 }
 
-/// Says which queues were tested. It fails if a cell has a violation or no result, or a run had another failure.
+/// Says which queues were tested. It fails if a cell has a violation or no result, if a run had another failure, or if
+/// a durable queue has no row.
 pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
     let tested: usize = table.rows.iter().map(|row| row.queues.len()).sum();
     let all = tested + table.untested.iter().map(|it| it.queues.len()).sum::<usize>();
@@ -124,13 +132,34 @@ pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
         [Verdict::Violated, Verdict::Vacuous, Verdict::Undecided, Verdict::Incomplete].into_iter().find_map(with);
     let problem = table.worst_damage(Verdict::Violated).into_iter().next().or_else(|| failed?.problem.clone());
     finding.extend(problem.map(|problem| format!("; {problem}")));
+
+    let mut verdict = failed.map_or(Verdict::Pass, |cell| cell.verdict);
+    if let Some(line) = line_for_untested(table) {
+        verdict = verdict.max(Verdict::Vacuous);
+        finding += &format!("; to accept what was not tested, write `{line}` under `[expect]` of a gate policy");
+    }
     GateCheck {
         name: "queues".to_owned(),
-        verdict: failed.map_or(Verdict::Pass, |cell| cell.verdict),
+        verdict,
         finding,
         line,
         replay: failed.and_then(|cell| Some(cell.worst_run.as_ref()?.replay.clone())),
     }
+}
+
+/// Returns the entry of a gate policy that accepts the queues without a row, and the cells without a run.
+fn line_for_untested(table: &QueueTable) -> Option<String> {
+    let entry = |queues: &[String], failure: &str| {
+        format!("{{ queues = {}, failures = [\"{failure}\"] }}", serde_json::json!(queues))
+    };
+
+    let without_row: Vec<String> = table.untested.iter().flat_map(|it| it.unaccepted.clone()).collect();
+    let mut entries = Vec::from_iter((!without_row.is_empty()).then(|| entry(&without_row, failures::UNTESTED)));
+    for row in &table.rows {
+        let cells = row.cells.iter().zip(&table.failures).filter(|(cell, _)| cell.is_untested && !cell.is_accepted);
+        entries.extend(cells.map(|(_, failure)| entry(&row.queues, &failure.name)));
+    }
+    (!entries.is_empty()).then(|| format!("accept-cells = [{}]", entries.join(", ")))
 }
 
 /// The figures of one row in one run.
@@ -300,10 +329,10 @@ impl CellReader<'_> {
 
     /// A violation that names no tested queue counts for all of them.
     fn is_affected_by(&self, result: &InvariantResult) -> bool {
-        let queues = &result.finding.subjects.queues;
-        let is_of_none = !queues.iter().any(|queue| self.tested.contains(queue.as_str()));
-        result.finding.cases_by_queue.is_empty()
-            && (is_of_none || queues.iter().any(|queue| self.class.run_queues.contains(queue)))
+        let Finding { subjects, further, cases_by_queue, .. } = &result.finding;
+        let mut queues = subjects.queues.iter().chain(further.iter().flat_map(|violation| &violation.queues));
+        let is_of_none = !subjects.queues.iter().any(|queue| self.tested.contains(queue.as_str()));
+        cases_by_queue.is_empty() && (is_of_none || queues.any(|queue| self.class.run_queues.contains(queue)))
     }
 
     fn downtime(&self, run: &RunResult, service: Service, longest: LongestOutage) -> Downtime {
@@ -349,9 +378,10 @@ fn violation(result: &InvariantResult) -> String {
 }
 
 /// Only a stream has no scenario for a failure.
-fn untested() -> QueueCell {
+fn untested(is_accepted: bool) -> QueueCell {
     let problem = Some("Ferret cannot restore the replicas of a stream".to_owned());
-    QueueCell { verdict: Verdict::Pass, is_untested: true, problem, ..without_runs() }
+    let verdict = if is_accepted { Verdict::Pass } else { Verdict::Vacuous };
+    QueueCell { verdict, is_untested: true, is_accepted, problem, ..without_runs() }
 }
 
 fn without_runs() -> QueueCell {

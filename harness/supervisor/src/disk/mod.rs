@@ -60,6 +60,8 @@ pub struct PowerLoss {
     pub shared_with: BTreeSet<String>,
     /// For each of the commands that has changed the machine's own files, the first of those. They were kept.
     pub outside: BTreeMap<String, PathBuf>,
+    /// A file with a shared mapping, whose unsynced writes are not known. They were kept.
+    pub mapped: Option<PathBuf>,
 }
 
 /// Identifies a file whatever its names are. Unlike a real inode number, it is the same in every run.

@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     Files,
+    mappings::Look,
     unsynced::{BegunSync, Unsynced, View, read_range},
     writers::FileWriters,
 };
@@ -69,7 +70,12 @@ impl Files {
     }
 
     /// Begins to record unsynced changes, with a machine for each command name. `processes` are those that exist.
-    pub fn track_machines<'a>(&mut self, seed: u64, processes: impl Iterator<Item = (&'a str, &'a Tracee)>) {
+    pub fn track_machines<'a>(
+        &mut self,
+        seed: u64,
+        clock: &Clock,
+        processes: impl Iterator<Item = (&'a str, &'a Tracee)>,
+    ) {
         let unsynced = self.unsynced.insert(Unsynced::with_machines(seed));
         self.pending_syncs.clear();
         for (command, process) in processes {
@@ -77,7 +83,15 @@ impl Files {
             for fd in process.descriptors().unwrap_or_default() {
                 unsynced.note_descriptor(&self.volume, process.fd_path(fd).as_ref(), machine);
             }
+            unsynced.note_mappings(&self.volume, process, Look::Start, Origin { machine, time: clock.wall() });
         }
+    }
+
+    /// Records what a process has written through its mappings. They end with it.
+    pub fn note_kill(&mut self, command: &str, process: &Tracee, clock: &Clock) {
+        let Some(unsynced) = self.unsynced.as_mut().filter(|unsynced| unsynced.has_machines()) else { return };
+        let origin = Origin { machine: unsynced.machine(command), time: clock.wall() };
+        unsynced.note_mappings(&self.volume, process, Look::Kill(command), origin);
     }
 
     pub fn lose_power(&mut self, names: &[String], clock: &Clock) -> io::Result<PowerLoss> {
@@ -186,6 +200,11 @@ impl Files {
             Some(fd) => Some(Vec::from_iter(caller.fd_id(fd))),
             None => (caller.registers.number() == Sysno::msync as u64).then(|| mapped_files(caller)),
         };
+        if unsynced.has_machines() {
+            let origin = Origin { machine, time: context.clock.wall() };
+            unsynced.note_mappings(&self.volume, caller, Look::Sync(files.as_deref()), origin);
+            unsynced.note_synced_mappings(&self.volume, files.as_deref(), origin);
+        }
         self.pending_syncs.push(PendingSync { end, sync: unsynced.begin_sync(machine, files.as_deref()) });
     }
 

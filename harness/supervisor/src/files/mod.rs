@@ -25,6 +25,7 @@ mod importer;
 mod inodes;
 mod listing;
 mod machines;
+mod mappings;
 mod named_pipe;
 mod ownership;
 mod portable_listing;

@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     absolute,
     machines::Machines,
+    mappings::Mappings,
     read_path,
     rollback::Rollback,
     times::FileTimes,
@@ -48,6 +49,7 @@ pub(super) struct Unsynced {
     emptied: BTreeMap<Inode, Nanos>,
     /// `None` if all commands are on one machine.
     machines: Option<Machines>,
+    pub(super) mappings: Mappings,
 }
 
 /// The record of a call, if it succeeds.
@@ -135,6 +137,11 @@ impl Unsynced {
         Self { inodes: restored.files(&self.inodes), ..self.clone() }
     }
 
+    /// Returns whether each command has its own machine. The nodes of a broker map no data.
+    pub fn has_machines(&self) -> bool {
+        self.machines.is_some()
+    }
+
     pub fn machine(&mut self, command: &str) -> Machine {
         self.machines.as_mut().map(|machines| machines.of(command)).unwrap_or_default()
     }
@@ -157,7 +164,10 @@ impl Unsynced {
         let mut random = Pcg64Mcg::seed_from_u64(xxh3_64_with_seed(&now.to_le_bytes(), machines.seed));
         let loss = journal.lose_power(extent, &mut random, now);
         Rollback { volume, times, inodes: &mut self.inodes, now }.apply(loss.steps)?;
-        Ok(PowerLoss { bytes: loss.bytes, changes: loss.changes, shared_with, outside: BTreeMap::new() })
+        self.refresh_mappings(volume);
+
+        let mapped = names.iter().filter_map(|name| self.mappings.unknown.remove(name)).min();
+        Ok(PowerLoss { bytes: loss.bytes, changes: loss.changes, shared_with, outside: BTreeMap::new(), mapped })
     }
 
     /// Notes that a machine is about to open a file, for reading or for writing.

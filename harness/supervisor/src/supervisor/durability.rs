@@ -50,7 +50,7 @@ impl Supervisor {
     pub fn track_unsynced(&mut self, seed: u64) {
         let processes = self.scheduler.threads().filter(|thread| thread.tracee().is_main_thread());
         let named = processes.map(|thread| (self.programs.command(thread.command()).name(), thread.tracee()));
-        self.files.track_machines(seed, named);
+        self.files.track_machines(seed, &self.clock, named);
     }
 
     /// Undoes unsynced changes that the commands with these names have made in the data folder, as if they were one

@@ -318,6 +318,12 @@ impl Supervisor {
             Signal::Pause | Signal::Resume => self.scheduler.set_paused(command, signal == Signal::Pause),
             Signal::Terminate => self.terminate_command(command),
             Signal::Kill => {
+                let name = self.programs.command(command).name();
+                for thread in
+                    self.scheduler.threads().filter(|it| it.command() == command && it.tracee().is_main_thread())
+                {
+                    self.files.note_kill(name, thread.tracee(), &self.clock);
+                }
                 self.kill_command(command);
                 self.reap_dead();
             }

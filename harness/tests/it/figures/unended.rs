@@ -1,8 +1,7 @@
 //! Tests that a wait for a confirm which never came meets no limit.
 
-use ferret_engine::{measured_for_policy, reading};
+use ferret_engine::{PolicyReading, measured_for_policy};
 use ferret_record::RunResult;
-use ferret_scenario::Metric;
 
 use crate::fixture;
 
@@ -66,10 +65,10 @@ fn a_timeout_does_not_hide_a_confirm_that_never_came() {
 }
 
 #[test]
-fn a_policy_counts_an_unended_wait_with_its_length_so_far() {
+fn an_unended_wait_within_the_limit_is_undecided_for_a_scenario_and_for_a_policy() {
     let scenario = fixture::parse(&scenario("", &["due-to-confirm.max"], FILLS));
     let record = fixture::run(&scenario, 1).record;
 
-    let so_far = reading(Metric::from_name("due-to-confirm.max").unwrap(), &record);
-    assert_eq!(measured_for_policy(&scenario.expect.thresholds[0], &record), so_far);
+    assert_eq!(record.verdict(), ferret_record::Verdict::Undecided);
+    assert!(matches!(measured_for_policy(&scenario.expect.thresholds[0], &record), Some(PolicyReading::Open(_))));
 }

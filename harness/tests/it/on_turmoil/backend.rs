@@ -293,6 +293,10 @@ impl Backend for TurmoilBackend {
         self.shared.failure.take().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
+    fn timeline(&self) -> &Scheduler {
+        &self.scheduler
+    }
+
     fn begin_timeline(&mut self) {
         self.scheduler.begin();
     }

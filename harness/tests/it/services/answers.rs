@@ -110,7 +110,7 @@ fn other_words_change_no_verdict_plan_cause_or_diagram() {
         all.map(|(cause, details)| (cause.points.clone(), details.remedy.clone())).collect()
     };
     assert_eq!(causes(&first), causes(&other));
-    assert_eq!(first.cause_details[0].remedy, Some(ferret_record::Remedy::AckAfterWork));
+    assert_eq!(first.cause_details[0].remedy, Some(ferret_record::Remedy::AckAfterWork), "{:?}", first.causes);
 
     let failed = &first.points[first.causes[0].points[0]].folder;
     let page = |folder| shop.0.read(&format!("{folder}/{failed}/report.html"));

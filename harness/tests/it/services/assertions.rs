@@ -22,6 +22,7 @@ def observe(order):
 "#;
 
 fn with_assertions(shop: Shop) -> Shop {
+    let shop = shop.replace("shop.toml", "cluster =", "application.ignore-data = ['files:seen']\ncluster =");
     let shop = shop.replace("shop.py", "\ndef main(", &format!("{ASSERTIONS}\ndef main("));
     shop.replace("shop.py", "channel.receive()", "channel.receive(); observe(order)")
 }

@@ -35,6 +35,7 @@ const ADD_BILL: &str = "db.execute('insert or ignore into bills values (null, ?,
                         (order, '<i>' + str(uuid.uuid4()), time.time(), 'hunter' + '22'))";
 
 const EXACT: &str = "compare-data = 'exact'\n";
+const LENIENT: &str = "compare-data = 'lenient'\n";
 
 fn worker(setup: &str, handler: &str, rest: &str) -> Shop {
     let shop = Shop::with("");
@@ -69,17 +70,17 @@ fn the_printed_line_accepts_repeated_work_and_missing_work_still_fails() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn bookkeeping_is_a_warning_and_fails_with_exact_until_the_printed_block_is_added() {
+fn bookkeeping_fails_until_the_printed_block_is_added() {
     let setup = "db.execute('create table if not exists jobs (ref unique, attempts)')";
     let handler =
         "db.execute('insert into jobs values (?, 1) on conflict do update set attempts = attempts + 1', [order])";
-    worker(setup, handler, "").expect(
+    worker(setup, handler, LENIENT).expect(
         "ferret run shop.toml",
         0,
         "jobs.attempts of `order-2` is 2; without faults it is 1",
     );
 
-    let shop = worker(setup, handler, EXACT).replace("shop.toml", "expect.findings.app-effects = \"fail\"", "");
+    let shop = worker(setup, handler, "").replace("shop.toml", "expect.findings.app-effects = \"fail\"", "");
     shop.expect("ferret run shop.toml", 100, r#"# probably bookkeeping "shop.db:jobs.attempts","#);
     shop.run(
         "ferret run shop.toml | sed -n '/^ignore-data/,/^]/p' > block; cat block >> shop.toml; ferret run shop.toml",
@@ -89,13 +90,9 @@ fn bookkeeping_is_a_warning_and_fails_with_exact_until_the_printed_block_is_adde
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn an_exact_run_in_real_time_is_undecided_unless_it_has_checks() {
-    let shop = |rest: &str| {
-        let shop = worker(BILLS, ADD_BILL, &format!("{EXACT}{rest}"));
-        shop.replace("shop.toml", "expect.findings.app-effects = \"fail\"", "")
-    };
-    shop("").expect("ferret live shop.toml", 102, "only in virtual time");
-    shop("[[checks]]\nname = 'done'\ncommand = ['true']").expect("ferret live shop.toml", 0, "Only the checks have");
+fn a_run_in_real_time_says_that_it_has_read_no_data() {
+    let shop = worker(BILLS, ADD_BILL, "").replace("shop.toml", "expect.findings.app-effects = \"fail\"", "");
+    shop.expect("ferret live shop.toml", 0, "no data was read");
 }
 
 #[test]
@@ -206,8 +203,8 @@ fn a_store_that_ferret_cannot_read_is_named_until_a_command_dumps_it() {
         shop
     };
 
-    shop("").expect("ferret run shop.toml", 0, "warning app-effects (seed 1): the data of store was not compared");
-    shop(EXACT).expect("ferret run shop.toml", 102, r#"`ignore-data = ["store"]`"#);
+    shop(LENIENT).expect("ferret run shop.toml", 0, "warning app-effects (seed 1): the data of store was not compared");
+    shop("").expect("ferret run shop.toml", 102, r#"`ignore-data = ["store"]`"#);
     shop("dumps.store = ['python3', 'dump.py']").expect("ferret run shop.toml", 100, "is 4; without faults it is 3");
     shop("dumps.store = ['false']").expect("ferret run shop.toml", 102, "the dump failed");
 }

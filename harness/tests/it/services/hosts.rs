@@ -28,7 +28,7 @@ impl Shop {
         ));
         shop.0.write("server.py", SERVER);
         shop.0.write("client.py", &format!("{CLIENT}{script}"));
-        shop
+        shop.without_data()
     }
 
     fn with_broker_at(self, host: &str) -> Self {

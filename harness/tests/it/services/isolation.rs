@@ -106,7 +106,7 @@ fn an_allowed_server_is_named_in_every_report() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap().to_string();
     let allowing = format!("[application]\noutside = ['{address}']\n[[processes]]");
-    let shop = contacting(&server).replace("shop.toml", "[[processes]]", &allowing);
+    let shop = contacting(&server).replace("shop.toml", "[[processes]]", &allowing).without_data();
     for (verb, code) in [("run", 0), ("explore --max-fail 1", 100)] {
         shop.expect(&format!("MISTAKE=ack-early ferret {verb} shop.toml"), code, &address);
         for file in ["junit.xml", "summary.md", "report.html", "shop/seed-1/run.json"] {

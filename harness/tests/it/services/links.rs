@@ -134,7 +134,8 @@ fn run_client(steps: &str, client: &str) {
          [[processes]]\nname = 'client'\ncommand = ['python3', '-S', 'client.py']
          [[checks]]\nname = 'done'\ncommand = ['sh', '-c', 'test -e $FERRET_DATA/done']
          [timeline]\nsteps = [{steps}]"
-    ));
+    ))
+    .without_data();
     shop.0.write(
         "echo.py",
         "import socket, threading

@@ -34,18 +34,17 @@ fn the_correct_application_passes_the_faults_of_balancers_brokers_and_deploys() 
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_fault_outlasts_the_load_only_on_request_and_a_crash_loop_slows_down_meanwhile() {
+fn a_fault_has_its_length_unless_it_may_miss_and_a_crash_loop_slows_down_meanwhile() {
     let run = |key: &str| {
         let step = format!("{{ at = '100ms', refuse = {{ process = 'billing' }}, for = '5min'{key} }}");
         let shop = Shop::with_steps(&step).replace("shop.py", "print(\"reconnecting:\", error)", "raise");
-        let output = shop.run("ferret run shop.toml", 0);
-        assert_eq!(output.contains("write `outlasts-load = true`"), key.is_empty(), "{output}");
+        shop.run("ferret run shop.toml", 0);
         let record = shop.record();
         let lives = record["application"]["processes"][1]["lives"].as_array().unwrap();
         let started = lives.last().unwrap()["from_ns"].as_u64().unwrap();
         (started / 1_000_000_000, lives.len() < 30)
     };
-    assert_eq!([run(""), run(", outlasts-load = true")], [(2, true), (300, true)]);
+    assert_eq!([run(", may-miss = true"), run("")], [(2, true), (300, true)]);
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn the_shutdown_is_skipped_only_if_it_stores_nothing() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn a_lost_publish_that_is_made_again_needs_a_check_if_some_data_cannot_be_compared() {
+fn a_lost_publish_that_is_made_again_is_undecided_if_some_data_cannot_be_compared() {
     const RELAY: &str = "
 import time
 from amqp import Channel
@@ -114,8 +114,8 @@ for attempt in 'ab':
     except OSError:
         pass
 ";
-    // The failed dump leaves the run undecided, unless it is violated.
-    for (checks, code, text) in [(CHECK, 102, "warning app-confirms"), ("", 100, "app-confirms is violated")] {
+    // The failed dump leaves the run undecided, also with a check.
+    for (checks, code, text) in [(CHECK, 102, "warning app-confirms"), ("", 102, "warning app-confirms")] {
         let shop = shop(&[checks, "application.dumps.unreadable = ['false']"])
             .replace(
                 "shop.toml",

@@ -9,7 +9,7 @@ fn run_probe(steps: &str, script: &str) {
          [[checks]]\nname = 'probed'\ncommand = ['sh', '-c', 'test -e $FERRET_DATA/probed']
          [timeline]\nsteps = [{steps}]"
     ));
-    let shop = shop.replace("shop.toml", "\"2s\"", "'15s'");
+    let shop = shop.replace("shop.toml", "\"2s\"", "'15s'").without_data();
     let prelude = "import amqp, os, select, socket, time
 def connect(): return socket.create_connection(('127.0.0.1', int(os.environ['AMQP_PORT'])), 2)
 def fails(kind, call, *args):

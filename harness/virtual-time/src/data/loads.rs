@@ -1,6 +1,12 @@
 //! The inputs of a run's `[[load]]` tables: the order in which they are sent, and their receipts.
 
-use std::{cell::RefCell, collections::BTreeMap, mem, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    rc::Rc,
+    time::Duration,
+};
 
 use ferret_analysis::outcome::{Part, Table, TableKind, Variant};
 use ferret_app::{Launch, OutputSink, services::Receipt};
@@ -22,6 +28,8 @@ pub(crate) struct Loads<'a> {
     inputs: Vec<Input<'a>>,
     /// By the name of the load.
     receipts: BTreeMap<&'a str, Rc<RefCell<Vec<Receipt>>>>,
+    /// The loads that have started before.
+    started: BTreeSet<&'a str>,
 }
 
 struct Input<'a> {
@@ -40,7 +48,7 @@ impl<'a> Loads<'a> {
         }
         inputs.sort_by_key(|input| (input.number - 1) * option(input.load, "--every-us"));
 
-        Self { scenario, variant, inputs, receipts: BTreeMap::new() }
+        Self { scenario, variant, inputs, receipts: BTreeMap::new(), started: BTreeSet::new() }
     }
 
     /// Returns how much longer the loads of the variant may take.
@@ -64,6 +72,12 @@ impl<'a> Loads<'a> {
                     add("--after-us", &pause.as_micros().to_string());
                 }
             }
+        }
+
+        // An application may ignore an input that it has had before.
+        if process.is_simple_load() && self.variant.repeats_load && !self.started.insert(&process.name) {
+            add("--send", &(option(process, "--count") + 1).to_string());
+            add("--after-us", "0");
         }
 
         if process.is_simple_load() && self.is_delayed() {

@@ -57,7 +57,7 @@ impl<'a> Epilogue<'a> {
         let mut options = vec![
             ("--since", since.as_secs_f64().to_string()),
             ("--untouched", reads_untouched.to_string()),
-            ("--exact", rules.is_exact.to_string()),
+            ("--exact", (!rules.is_lenient).to_string()),
         ];
         options.extend(rules.ignored.iter().map(|pattern| ("--ignore", pattern.clone())));
 

@@ -348,7 +348,8 @@ impl Child for Process {
                 Vec::from_iter(loss.shared_with).join(", ")
             ));
         }
-        LostWrites { bytes: loss.bytes, changes: loss.changes }
+        let unknown_file = loss.mapped.map(|path| path.file_name().unwrap_or_default().to_string_lossy().into_owned());
+        LostWrites { bytes: loss.bytes, changes: loss.changes, unknown_file }
     }
 
     fn write_ages(&self) -> Vec<Duration> {

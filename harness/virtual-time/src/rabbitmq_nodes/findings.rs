@@ -118,7 +118,9 @@ fn accept(raw: &mut RawRun, occurrence: Occurrence, scenario: &Scenario) {
 
     if harm == Harm::LostMessages {
         let expect = &scenario.expect;
-        let may_lose = bug.loses_messages() && (!expect.only_tolerates || expect.tolerated_losses.contains(&bug));
+        // The built-in scenarios tolerate losses in their own queues. Only `accept` does that for the user's.
+        let is_tolerated = expect.tolerated_losses.contains(&bug) && !scenario.has_definitions_file();
+        let may_lose = bug.loses_messages() && (!expect.only_tolerates || is_tolerated);
         // This bug loses single messages, and leaves the rest of the stream intact.
         if bug != KnownBug::StreamResend {
             raw.destroyed.push(DestroyedData { bug, queue, from, covers_loss: may_lose && scenario.has_processes() });

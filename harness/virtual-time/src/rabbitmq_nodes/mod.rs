@@ -14,6 +14,7 @@ mod agent;
 mod boot;
 mod cluster;
 mod command;
+pub(crate) mod controls;
 mod effects;
 mod error;
 mod files;
@@ -37,7 +38,7 @@ pub mod search;
 mod settings_tests;
 mod state;
 mod survey;
-pub mod unsynced;
+pub(crate) mod unsynced;
 mod upgrade;
 mod vm;
 

@@ -1,44 +1,43 @@
-//! Finds the power losses that may destroy the confirmed messages of queues with `may-lose-unsynced`.
-//!
-//! The clients cannot see why a message is gone, so such a power loss would also hide a loss with another cause. A
-//! *control run* therefore repeats the seed with power losses that keep all writes, and allows no loss. A real power
-//! loss can have that outcome, so a violation in the control run is a violation of the scenario.
+//! Finds the power losses that can destroy the confirmed messages of classic queues and streams.
 
-use ferret_engine::{FinishedRun, RawRun, queue_id};
+use ferret_check::Invariant;
+use ferret_engine::{RawRun, queue_id};
 use ferret_events::{EventKind, NodeDown, conditions::UnsyncedLoss};
-use ferret_record::Verdict;
-use ferret_scenario::Scenario;
+use ferret_record::{RunResult, how_to_accept};
+use ferret_scenario::{Queue, QueueKind, Scenario};
 
-/// Returns the scenario of the control run, if `output` needs one.
-pub fn control_scenario<A>(scenario: &Scenario, output: &FinishedRun<A>) -> Option<Scenario> {
-    if output.history.conditions.unsynced_losses.is_empty() || output.record.verdict() != Verdict::Pass {
-        return None;
-    }
-
-    let mut control = scenario.clone();
-    control.rabbitmq.keeps_unsynced_writes = true;
-    Some(control)
+/// Returns the power losses that the scenario accepts. [`super::controls`] tests that they hide no other loss.
+pub(super) fn allowed_losses(raw: &RawRun, scenario: &Scenario) -> Vec<UnsyncedLoss> {
+    let mut losses = possible_losses(raw, scenario);
+    losses.retain(|loss| is_accepted(scenario, &scenario.queues[loss.queue.0 as usize]));
+    losses
 }
 
-/// Replaces `output` with its control run, if that run has a violation or could not exclude one.
-pub fn apply_control<A>(output: &mut FinishedRun<A>, mut control: FinishedRun<A>) {
-    let cpu = output.cpu.zip(control.cpu).map(|(own, further)| own + further);
-    if !matches!(control.record.verdict(), Verdict::Pass | Verdict::Vacuous | Verdict::Threshold) {
-        control.record.invariants.amend(|result| {
-            if result.is_violated()
-                && let Some(explanation) = &mut result.explanation
-            {
-                explanation
-                    .push_str("; in this run the power loss kept all writes, so `may-lose-unsynced` does not apply");
-            }
-        });
-        *output = control;
-    }
-    output.cpu = cpu;
+/// Returns the queues whose loss by a power loss the scenario does not accept.
+pub(crate) fn queues_at_risk(raw: &RawRun, scenario: &Scenario) -> Vec<String> {
+    let losses = possible_losses(raw, scenario);
+    let queues = losses.iter().map(|loss| &scenario.queues[loss.queue.0 as usize]);
+    queues.filter(|queue| !is_accepted(scenario, queue)).map(|queue| queue.name.clone()).collect()
+}
+
+/// Adds the line that accepts a loss, if it is one of the queues `at_risk`.
+pub(crate) fn explain_losses(record: &mut RunResult, at_risk: &[String]) {
+    record.invariants.amend(|result| {
+        let mut queues: Vec<&String> = result.finding.cases_by_queue.keys().collect();
+        queues.retain(|queue| at_risk.contains(queue));
+        if result.name == Invariant::NoConfirmedLoss.name() && result.is_violated() && !queues.is_empty() {
+            let accept = how_to_accept("lost", queues);
+            result.finding.circumstances.push(format!("Only a quorum queue syncs before it confirms. {accept}"));
+        }
+    });
+}
+
+fn is_accepted(scenario: &Scenario, queue: &Queue) -> bool {
+    queue.may_lose_unsynced || scenario.expect.fates.allows("lost", &queue.name)
 }
 
 /// A stream is on every node, and a classic queue only on one that has reported it.
-pub(super) fn allowed_losses(raw: &RawRun, scenario: &Scenario) -> Vec<UnsyncedLoss> {
+fn possible_losses(raw: &RawRun, scenario: &Scenario) -> Vec<UnsyncedLoss> {
     if scenario.rabbitmq.keeps_unsynced_writes {
         return Vec::new();
     }
@@ -48,7 +47,7 @@ pub(super) fn allowed_losses(raw: &RawRun, scenario: &Scenario) -> Vec<UnsyncedL
         let EventKind::NodeDown { node, how: NodeDown::PowerLost } = event.kind else { continue };
         for (index, queue) in scenario.queues.iter().enumerate() {
             let is_home = raw.sampled_leaders.iter().any(|it| it.group == queue.name && it.node == node.to_string());
-            if queue.may_lose_unsynced && (is_home || queue.is_stream()) {
+            if queue.kind == QueueKind::Classic && is_home || queue.is_stream() {
                 losses.push(UnsyncedLoss { queue: queue_id(index), node, at: event.at });
             }
         }

@@ -114,7 +114,7 @@ impl From<RunResult> for StoredRecord {
 
         let faults = record.faults.iter().map(|fault| FaultDetails {
             processes: fault.processes.clone(),
-            lost_writes: fault.lost_writes,
+            lost_writes: fault.lost_writes.clone(),
             planned_ns: fault.planned_ns,
             cut_short: fault.is_cut_short,
             unfinished: fault.unfinished.clone(),

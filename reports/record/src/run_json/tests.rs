@@ -21,7 +21,7 @@ fn record() -> RunResult {
 
     let mut note = InvariantResult::holding("app-repeats", "", 1, "messages")
         .violated("1 came twice".to_owned(), "it came again".to_owned());
-    note.excuse(ExcuseKind::CorrectFate.because("redelivered"));
+    note.excuse(ByEvidence::Restarted.because("restarted"));
 
     let mut record = empty_record();
     record.faults = vec![FaultRecord { began_ns: Some(1), effect: "n1 was down".to_owned(), ..FaultRecord::default() }];

@@ -17,10 +17,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::excuse::ExcuseEffect;
 pub(crate) use self::standing::Standing;
 pub use self::{
-    excuse::{Excuse, ExcuseKind},
+    excuse::{ByEvidence, ByExperiment, ByWord, Excuse, ExcuseKind, WithoutVerdict},
     result::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, WitnessEvent, WitnessKind, violated},
-    results::{Circumstances, Results},
-    standing::{ClientOrigin, SeverityRules},
+    results::{Circumstances, NEEDS_RABBITMQ, Results},
 };
 use crate::RunResult;
 
@@ -108,6 +107,18 @@ pub enum Reason {
     },
     /// The run was stopped, because too little memory was left for it.
     OutOfMemory,
+    /// The run lacks something that its scenario asks for. `what` is a sentence with the remedy.
+    NotTested {
+        what: String,
+    },
+    /// A wait had not ended with the load, and was still within the threshold.
+    UnfinishedWait {
+        metric: String,
+    },
+    /// The user has named no broker, and RabbitMQ can lose messages that Warren has kept. `why` is a clause.
+    NeedsRabbitMq {
+        why: String,
+    },
 }
 
 impl Reason {
@@ -121,12 +132,17 @@ impl Reason {
             | Self::NothingPublished
             | Self::NeverHappened { .. }
             | Self::NotObservable { .. }
+            | Self::NotTested { .. }
             | Self::BugNotDetected { .. } => Verdict::Vacuous,
-            Self::Threshold { .. } | Self::HostStalled { .. } => Verdict::Threshold,
+            Self::Threshold { .. } => Verdict::Threshold,
             Self::Stopped | Self::OutOfMemory => Verdict::Incomplete,
-            Self::Undecided { .. } | Self::StillBooting { .. } | Self::Abandoned { .. } | Self::SetupRefused { .. } => {
-                Verdict::Undecided
-            }
+            Self::Undecided { .. }
+            | Self::StillBooting { .. }
+            | Self::Abandoned { .. }
+            | Self::SetupRefused { .. }
+            | Self::UnfinishedWait { .. }
+            | Self::HostStalled { .. }
+            | Self::NeedsRabbitMq { .. } => Verdict::Undecided,
             Self::Violated { .. } => Verdict::Violated,
             Self::RunsDiffer { .. } => Verdict::NotDeterministic,
             Self::Internal { .. } => Verdict::Internal,
@@ -138,6 +154,7 @@ impl Reason {
     pub fn key(&self) -> String {
         let subject = match self {
             Self::Threshold { metric: name }
+            | Self::UnfinishedWait { metric: name }
             | Self::NotViolated { invariant: name }
             | Self::NeverHappened { condition: name, .. } => name.clone(),
             Self::Untyped { text, .. } => crate::run_json::without_numbers(text),

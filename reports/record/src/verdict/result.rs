@@ -172,8 +172,7 @@ pub enum InvariantVerdict {
     Undecided,
     /// There was nothing to check.
     Vacuous,
-    /// Violated only after damage that no broker can tolerate, such as a majority losing fsynced data. Counts as a
-    /// pass.
+    /// Violated only after damage that the scenario accepts, such as a majority losing fsynced data. Counts as a pass.
     NotRecoverable,
 }
 

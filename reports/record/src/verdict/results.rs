@@ -5,6 +5,9 @@ use std::{collections::BTreeMap, mem, ops::Deref};
 use super::{Excuse, InvariantResult, InvariantVerdict, Reason, violated};
 use crate::RunResult;
 
+/// See [`RunResult::leave_to_rabbitmq`].
+pub const NEEDS_RABBITMQ: &str = "needs-rabbitmq";
+
 /// The results of a run. One can be added or excused, but not removed.
 #[derive(Clone, Debug, Default)]
 pub struct Results {
@@ -39,7 +42,8 @@ impl RunResult {
     pub fn judge(&mut self, results: Vec<InvariantResult>, mut circumstances: Circumstances) {
         assert!(self.invariants.is_empty() && self.reasons().is_empty(), "a run is judged once");
         if !circumstances.has_ended_early {
-            circumstances.problems.splice(..0, self.shortcomings(circumstances.effective_faults));
+            let shortcomings = self.shortcomings(&circumstances);
+            circumstances.problems.splice(..0, shortcomings);
         }
         self.invariants = Results { all: results, circumstances, ..Results::default() };
         self.invariants.derive_reasons();
@@ -62,6 +66,16 @@ impl RunResult {
         self.invariants.derive_reasons();
     }
 
+    /// Replaces [`Reason::NeedsRabbitMq`] by the warning [`NEEDS_RABBITMQ`]. An exploration leaves such a point out.
+    pub fn leave_to_rabbitmq(&mut self) {
+        let problems = &mut self.invariants.circumstances.problems;
+        let Some(index) = problems.iter().position(|it| matches!(it, Reason::NeedsRabbitMq { .. })) else { return };
+        if let Reason::NeedsRabbitMq { why } = problems.remove(index) {
+            let lost = "RabbitMQ can lose messages that Warren has kept".to_owned();
+            self.invariants.push(InvariantResult::warning(NEEDS_RABBITMQ, "the result holds on RabbitMQ", lost, why));
+        }
+    }
+
     /// Withdraws all results, because the run cannot be judged. `reasons` say why.
     pub fn set_aside(&mut self, excuse: &Excuse, reasons: Vec<Reason>) {
         assert!(!reasons.is_empty(), "a run without results does not pass");
@@ -74,7 +88,8 @@ impl RunResult {
         self.invariants = Results::stored(Vec::new(), reasons, set_aside);
     }
 
-    fn shortcomings(&self, effective_faults: u64) -> Vec<Reason> {
+    fn shortcomings(&self, circumstances: &Circumstances) -> Vec<Reason> {
+        let effective_faults = circumstances.effective_faults;
         let required = || self.faults.iter().enumerate().filter(|(_, fault)| !fault.may_miss);
         let missed = required().filter(|(_, fault)| !fault.bit);
         let mut reasons: Vec<_> = missed.map(|(fault, _)| Reason::NoEffect { fault }).collect();
@@ -85,7 +100,11 @@ impl RunResult {
         }
 
         let crossed = self.thresholds.iter().filter(|threshold| !threshold.held);
-        reasons.extend(crossed.map(|threshold| Reason::Threshold { metric: threshold.name.clone() }));
+        for metric in crossed.map(|threshold| threshold.name.clone()) {
+            if !circumstances.problems.contains(&Reason::UnfinishedWait { metric: metric.clone() }) {
+                reasons.push(Reason::Threshold { metric });
+            }
+        }
         reasons
     }
 }
@@ -100,7 +119,7 @@ impl Results {
         self.derive_reasons();
     }
 
-    /// Lets `change` add texts, advice and excuses to each result.
+    /// Lets `change` add texts, advice and excuses to each result, or confirm a suspicion.
     ///
     /// # Panics
     /// If it replaces a result.
@@ -148,7 +167,8 @@ impl Results {
                 reasons.push(Reason::NotViolated { invariant: invariant() });
             }
             let is_required = result.required && !is_expected;
-            if result.must_be_decided || is_required && verdict == InvariantVerdict::Undecided {
+            let is_open = is_required || result.standing.is_suspicion;
+            if result.must_be_decided || is_open && verdict == InvariantVerdict::Undecided {
                 reasons.push(Reason::Undecided { invariant: invariant() });
             } else if is_required && verdict == InvariantVerdict::Vacuous {
                 reasons.push(Reason::NothingToCheck { invariant: invariant() });

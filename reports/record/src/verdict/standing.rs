@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Excuse, ExcuseEffect, ExcuseKind, InvariantResult, InvariantVerdict};
+use super::{ByWord, Excuse, ExcuseEffect, InvariantResult, InvariantVerdict};
 use crate::{FindingName, Severity};
 
 /// The facts that decide a result. The observation only gets worse, and the excuses only grow.
@@ -18,27 +18,14 @@ pub(crate) struct Standing {
     /// The severity in the scenario, which overrules the excuses.
     pub(super) configured: Option<Severity>,
     pub(super) excuses: Vec<Excuse>,
-}
-
-/// The parts of a scenario that decide the severities of its findings.
-#[derive(Clone, Copy)]
-pub struct SeverityRules<'a> {
-    pub configured: &'a BTreeMap<FindingName, Severity>,
-    pub clients: ClientOrigin,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ClientOrigin {
-    Builtin,
-    /// Built-in clients that a swarm has drawn.
-    Generated,
-    Application,
-    ApplicationWithChecks,
+    /// Whether the violation is possible, and not shown. Without an excuse, the result is then undecided.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_suspicion: bool,
 }
 
 impl Standing {
     pub(super) fn new(observed: InvariantVerdict, usual: Severity) -> Self {
-        Self { observed, usual, configured: None, excuses: Vec::new() }
+        Self { observed, usual, configured: None, excuses: Vec::new(), is_suspicion: false }
     }
 
     /// Returns the facts of a stored result that has only a verdict and a severity.
@@ -69,6 +56,9 @@ impl Standing {
             // It must not appear to hold.
             (_, Severity::Off) => (InvariantVerdict::Vacuous, Severity::Off),
             (InvariantVerdict::Violated, lower @ (Severity::Warn | Severity::Note)) => (InvariantVerdict::Holds, lower),
+            (InvariantVerdict::Violated, Severity::Fail) if self.is_suspicion => {
+                (InvariantVerdict::Undecided, Severity::Fail)
+            }
             other => other,
         }
     }
@@ -88,12 +78,33 @@ impl InvariantResult {
         if self.standing.configured == Some(Severity::Fail) { &[] } else { &self.standing.excuses }
     }
 
-    /// Adds an excuse to a violation. An undecided result takes one only if it does not become a warning or a note.
+    /// Whether a violation is suspected, and neither an excuse nor an experiment has decided it.
+    pub fn is_suspected(&self) -> bool {
+        self.standing.is_suspicion && self.verdict() == InvariantVerdict::Undecided
+    }
+
+    /// Marks a violation as one that the run does not prove.
+    #[must_use]
+    pub fn as_suspicion(mut self) -> Self {
+        self.standing.is_suspicion = self.standing.observed == InvariantVerdict::Violated;
+        self
+    }
+
+    /// Turns a suspicion into a violation. `evidence` is a sentence about the experiment that has shown it.
+    pub fn confirm(&mut self, evidence: String) {
+        if self.is_suspected() {
+            self.standing.is_suspicion = false;
+            self.finding.circumstances.push(evidence);
+        }
+    }
+
+    /// Adds an excuse to a violation or a suspicion. Another undecided result takes one only if it does not become
+    /// a warning or a note.
     pub fn excuse(&mut self, excuse: Excuse) {
         let is_lowering = matches!(excuse.kind.effect(), ExcuseEffect::Warning | ExcuseEffect::Note);
         match self.verdict() {
             InvariantVerdict::Violated => {}
-            InvariantVerdict::Undecided if !is_lowering => {}
+            InvariantVerdict::Undecided if !is_lowering || self.standing.is_suspicion => {}
             _ => return,
         }
         self.required &= !is_lowering;
@@ -101,19 +112,17 @@ impl InvariantResult {
     }
 
     /// Applies the scenario's severities to a result that is not from the checkers of the history.
-    pub fn apply(&mut self, rules: SeverityRules<'_>) {
+    pub fn apply(&mut self, severities: &BTreeMap<FindingName, Severity>) {
         let name = self.finding_name();
-        let configured = name.and_then(|name| rules.configured.get(&name)).copied();
+        let configured = name.and_then(|name| severities.get(&name)).copied();
         match (configured, name) {
             (Some(severity), _) => self.configure(severity),
-            (None, Some(name)) if self.verdict() == InvariantVerdict::Violated => {
-                self.apply_default(name, rules.clients)
-            }
+            (None, Some(name)) if self.is_violated() => self.standing.usual = name.default_severity(),
             (None, _) => {}
         }
 
         match self.verdict() {
-            InvariantVerdict::Undecided => self.must_be_decided = true,
+            InvariantVerdict::Undecided => self.must_be_decided = !self.standing.is_suspicion,
             // Other findings are vacuous if the application has no such traffic, and this one if a log is unusable.
             InvariantVerdict::Vacuous if name != Some(FindingName::BrokerCrashes) => {}
             _ => self.required |= configured == Some(Severity::Fail),
@@ -122,29 +131,13 @@ impl InvariantResult {
     }
 
     fn configure(&mut self, severity: Severity) {
-        if severity != Severity::Off && !self.has_occurred() {
+        if severity != Severity::Off && !self.has_occurred() && !self.is_suspected() {
             return;
         }
         if severity < self.severity() && self.standing.observed == InvariantVerdict::Violated {
             let evidence = format!("the scenario sets it to `{}`", severity.name());
-            self.standing.excuses.push(ExcuseKind::Configured.because(evidence));
+            self.standing.excuses.push(ByWord::Configured.because(evidence));
         }
         self.standing.configured = Some(severity);
-    }
-
-    fn apply_default(&mut self, name: FindingName, clients: ClientOrigin) {
-        let may_have_finished = matches!(name, FindingName::Publishes | FindingName::Returns);
-        match clients {
-            ClientOrigin::Generated if name != FindingName::BrokerCrashes => {
-                self.excuse(ExcuseKind::GeneratedClients.because("`[swarm]` has `combinations`"));
-            }
-            ClientOrigin::Builtin if name.default_severity() == Severity::Fail => {
-                self.excuse(ExcuseKind::BuiltinClients.because("the scenario has no application"));
-            }
-            ClientOrigin::ApplicationWithChecks if may_have_finished => {
-                self.excuse(ExcuseKind::ChecksDecide.because("the scenario has checks"));
-            }
-            _ => self.standing.usual = name.default_severity(),
-        }
     }
 }

@@ -37,20 +37,36 @@ fn each_excuse_removes_the_reason_and_keeps_the_finding_also_in_a_file() {
         let mut record = judged(vec![violation("durability")], Circumstances::default());
         assert_eq!(record.verdict(), Verdict::Violated);
 
-        record.invariants.amend(|result| result.excuse(kind.because("the facts")));
+        let excuse = super::Excuse { kind: *kind, evidence: "the facts".to_owned() };
+        record.invariants.amend(|result| result.excuse(excuse.clone()));
         for record in [stored(&record), record] {
             let result = &record.invariants[0];
             assert_eq!(record.verdict(), Verdict::Pass, "{kind}");
-            assert_eq!((result.impact(), result.excuses()), ("1 was lost", &[kind.because("the facts")][..]));
+            assert_eq!((result.impact(), result.excuses()), ("1 was lost", std::slice::from_ref(&excuse)));
         }
     }
+}
+
+#[test]
+fn a_suspicion_is_undecided_until_it_is_excused_or_confirmed() {
+    let suspected = || judged(vec![violation("app-acks").as_suspicion()], Circumstances::default());
+    assert_eq!(suspected().verdict(), Verdict::Undecided);
+    assert!(stored(&suspected()).invariants[0].is_suspected());
+
+    let mut excused = suspected();
+    excused.invariants.amend(|result| result.excuse(super::ByExperiment::DoneAfterAll.because("")));
+    assert_eq!(excused.verdict(), Verdict::Pass);
+
+    let mut confirmed = suspected();
+    confirmed.invariants.amend(|result| result.confirm("It is missing".to_owned()));
+    assert_eq!(confirmed.verdict(), Verdict::Violated);
 }
 
 #[test]
 fn an_undecided_result_cannot_become_a_warning() {
     let mut result = InvariantResult::holding("durability", "", 1, "messages").undecided("no drain".to_owned());
     result.required = true;
-    result.excuse(ExcuseKind::Tolerated.because(""));
+    result.excuse(ByWord::Tolerated.because(""));
     assert_eq!(judged(vec![result], Circumstances::default()).verdict(), Verdict::Undecided);
     assert_eq!(violation("durability").undecided(String::new()).verdict(), InvariantVerdict::Violated);
 }
@@ -59,9 +75,9 @@ fn an_undecided_result_cannot_become_a_warning() {
 fn the_severity_of_the_scenario_overrules_an_excuse() {
     let with = |severity| {
         let mut result = violation(FindingName::Crashes);
-        result.excuse(ExcuseKind::Restarted.because(""));
+        result.excuse(ByEvidence::Restarted.because(""));
         let configured = &BTreeMap::from([(FindingName::Crashes, severity)]);
-        result.apply(SeverityRules { configured, clients: ClientOrigin::Application });
+        result.apply(configured);
         (result.verdict(), result.excuses().len())
     };
     assert_eq!(with(Severity::Fail), (InvariantVerdict::Violated, 0));
@@ -71,7 +87,7 @@ fn the_severity_of_the_scenario_overrules_an_excuse() {
 #[test]
 fn a_run_that_is_set_aside_keeps_its_violations_and_does_not_pass() {
     let mut record = judged(vec![violation("durability")], Circumstances::default());
-    record.set_aside(&ExcuseKind::Interrupted.because("by a signal"), vec![Reason::Stopped]);
+    record.set_aside(&WithoutVerdict::Interrupted.because("by a signal"), vec![Reason::Stopped]);
     for record in [stored(&record), record] {
         assert_eq!((record.verdict(), record.invariants.len()), (Verdict::Incomplete, 0));
         assert_eq!(record.invariants.set_aside()[0].excuses()[0].kind, ExcuseKind::Interrupted);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
-use ferret_record::{FaultEffect::*, FaultRecord};
+use ferret_record::{FaultEffect::*, FaultKind, FaultRecord, RecordedKind::Known};
 use warren_platform::NodeId;
 
 use super::{
@@ -33,6 +33,8 @@ pub(super) struct NodeFault {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     Down,
+    /// The node also has an entry with [`Self::Down`].
+    LostPower,
     Paused,
     CutOff,
     SlowDisk,
@@ -44,7 +46,7 @@ impl NodeFault {
     }
 
     fn takes_node_out(&self) -> bool {
-        self.effect != Effect::SlowDisk
+        !matches!(self.effect, Effect::SlowDisk | Effect::LostPower)
     }
 
     fn stops_node(&self) -> bool {
@@ -56,6 +58,7 @@ impl std::fmt::Display for NodeFault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state = match self.effect {
             Effect::Down => "was down",
+            Effect::LostPower => "lost its power",
             Effect::Paused => "was paused",
             Effect::CutOff => "was cut off",
             Effect::SlowDisk => "had a disk fault",
@@ -71,6 +74,7 @@ pub(super) fn of_nodes(evidence: &Evidence<'_>, records: &[FaultRecord]) -> Vec<
         .collect();
     for record in records.iter().filter(|record| record.bit) {
         let effect = match record.kind.effect() {
+            _ if matches!(record.kind, Known(FaultKind::PowerLoss | FaultKind::Wipe)) => Effect::LostPower,
             Pauses => Effect::Paused,
             Partitions | CutsLinks => Effect::CutOff,
             DelaysWrites => Effect::SlowDisk,
@@ -179,6 +183,11 @@ pub(super) fn early_requeues(run: &Run<'_>) -> Vec<Case> {
 /// Finds the messages that were dead-lettered while a node was out of reach, from a queue whose settings let RabbitMQ
 /// drop a dead letter that its target does not take.
 pub(super) fn unprotected_dead_letters(run: &Run<'_>) -> Vec<Case> {
+    dead_letters_at_risk(run).into_iter().map(|(_, case)| case).collect()
+}
+
+/// Like [`unprotected_dead_letters`], with the source of each.
+pub(super) fn dead_letters_at_risk(run: &Run<'_>) -> Vec<(QueueId, Case)> {
     let Evidence { recording, topology, .. } = run.ledger.evidence;
     let case = |account: &Account<'_>| {
         let source = account.entries.iter().find_map(|entry| {
@@ -194,9 +203,39 @@ pub(super) fn unprotected_dead_letters(run: &Run<'_>) -> Vec<Case> {
         let message = quoted(recording, account.index);
         let queue = recording.queue(source);
         let text = format!("published {message}, which queue {queue} may have dead-lettered while {fault}");
-        Some(Case { at: account.publish.sent, channel: account.publish.channel, publish: Some(account.index), text })
+        let publish = account.publish;
+        Some((source, Case { at: publish.sent, channel: publish.channel, publish: Some(account.index), text }))
     };
     run.ledger.accounts.iter().filter_map(case).collect()
+}
+
+/// Finds the confirmed messages that a durable classic queue held when its node lost what it had not synced. A message
+/// that is not persistent is lost whenever that node stops.
+pub(super) fn unsynced_messages(run: &Run<'_>) -> Vec<(QueueId, Case)> {
+    let recording = run.ledger.evidence.recording;
+    let homes = Homes::of(run);
+    let case = |(account, entry): (&Account<'_>, &Entry)| {
+        let queue = entry.queue?;
+        let rules = run.ledger.evidence.rules_of(entry)?;
+        if !rules.known || !rules.kind.is_classic() || !rules.durable || rules.is_temporary() {
+            return None;
+        }
+
+        let confirmed = account.publish.confirmed()?;
+        let last_delivery = account.deliveries.iter().rfind(|delivery| delivery.queue == queue)?.at;
+        let home = homes.declaration(queue, confirmed).and_then(|declaration| node_of(run, declaration.channel));
+        let fault = run.faults.iter().find(|fault| {
+            let destroys = fault.effect == Effect::LostPower || fault.effect == Effect::Down && !account.persistent;
+            let is_home = home.is_none_or(|home| home == fault.node);
+            destroys && is_home && (confirmed..last_delivery).contains(&fault.window.earliest)
+        })?;
+
+        let message = quoted(recording, account.index);
+        let text = format!("published {message}, which the classic queue {} held when {fault}", recording.queue(queue));
+        let publish = account.publish;
+        Some((queue, Case { at: publish.sent, channel: publish.channel, publish: Some(account.index), text }))
+    };
+    run.ledger.entries().filter_map(case).collect()
 }
 
 fn node_of(run: &Run<'_>, channel: ChannelId) -> Option<NodeId> {

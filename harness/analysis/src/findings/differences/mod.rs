@@ -10,7 +10,7 @@ mod redeliveries;
 use std::collections::BTreeMap;
 
 use ferret_record::{FaultRecord, FindingName, InvariantResult};
-use ferret_scenario::findings::Severity;
+use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
 use self::{declarations::Declaration, faults::NodeFault};
 use super::{Case, holds, violated_by};
@@ -192,6 +192,25 @@ pub fn check(
     let applies = |finding: &Finding| ledger.evidence.recording.is_on_warren() || !finding.applies_only_to_warren;
     let results = [DEPRECATED, OF_WARREN].into_iter().filter(applies).map(|finding| judge(finding, &run));
     results.filter(|it| it.is_violated() || severities.keys().any(|name| it.name == *name)).collect()
+}
+
+/// Says why RabbitMQ can have lost a message of this run on Warren, unless the scenario accepts that loss.
+pub fn loss_on_rabbitmq(
+    ledger: &Ledger<'_>,
+    faults: &[FaultRecord],
+    ended: Time,
+    expected: &ExpectedFates,
+) -> Option<String> {
+    let recording = ledger.evidence.recording;
+    let faults = faults::of_nodes(ledger.evidence, faults);
+    if !recording.is_on_warren() || faults.is_empty() {
+        return None;
+    }
+
+    let run = Run { ledger, declarations: declarations::all(recording), faults, ended };
+    let mut losses = faults::unsynced_messages(&run).into_iter().chain(faults::dead_letters_at_risk(&run));
+    let (_, case) = losses.find(|(queue, _)| !expected.allows("lost", &recording.queue(*queue).name))?;
+    Some(format!("{} {}", recording.owner(case.channel), case.text))
 }
 
 /// The explanation has one example of each difference. The summary has no count, so that an exploration reports a

@@ -15,7 +15,7 @@ mod wording;
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use ferret_events::QueueId;
-use ferret_record::{ExcuseKind, FindingName, InvariantResult};
+use ferret_record::{ByEvidence, ByWord, FindingName, InvariantResult, how_to_accept};
 use ferret_scenario::findings::Severity;
 
 pub(super) use self::{
@@ -27,10 +27,10 @@ pub(super) use self::{
 use self::{
     kind::Kind,
     situations::Situations,
-    table::{NoConsumer, Situation, Verdict, verdict},
+    table::{NoConsumer, Situation, Verdict, question, verdict},
     wording::Wording,
 };
-use super::{Cause, Conclusion, SHOWN, recovery::AbandonedQueues, violated_by, were};
+use super::{Cause, Conclusion, Doubt, SHOWN, recovery::AbandonedQueues, violated_by, were};
 use crate::ledger::{Account, Entry, Ledger, recording::Delivery};
 
 /// A message that does not pass.
@@ -57,8 +57,9 @@ impl Subject<'_> {
 /// The most serious level is last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {
-    Note,
-    Warning,
+    Intended,
+    Kept,
+    Suspected,
     Undecided,
     Fail,
 }
@@ -81,9 +82,8 @@ impl<'a> Verdicts<'a> {
         let of_publishes =
             ledger.entries().map(|(account, entry)| (Subject::Publish(account, entry), situations.of(account, entry)));
         let foreign = ledger.evidence.recording.consumed().filter(|delivery| delivery.publish.is_none());
-        let of_others = foreign.filter_map(|delivery| {
-            Some((Subject::Foreign(delivery), Situation::AutoAcked(situations.automatic.exposure(delivery)?)))
-        });
+        let unfinished = foreign.filter(|delivery| situations.may_be_unfinished(delivery));
+        let of_others = unfinished.map(|delivery| (Subject::Foreign(delivery), Situation::AutoAcked));
         let mut outputs = BTreeSet::new();
         let judge = |(subject, situation)| {
             if let (Subject::Publish(_, entry), Situation::Unread(NoConsumer::Output, _)) = (subject, situation) {
@@ -91,8 +91,9 @@ impl<'a> Verdicts<'a> {
             }
             let (finding, level) = match verdict(situation, conclusion.checks) {
                 Verdict::Pass => return None,
-                Verdict::Note(finding) => (finding, Level::Note),
-                Verdict::Warning(finding) => (finding, Level::Warning),
+                Verdict::Intended(finding) => (finding, Level::Intended),
+                Verdict::Kept(finding) => (finding, Level::Kept),
+                Verdict::Suspected(finding) => (finding, Level::Suspected),
                 Verdict::Undecided(finding) => (finding, Level::Undecided),
                 Verdict::Fail(finding) => (finding, Level::Fail),
             };
@@ -141,9 +142,13 @@ impl<'a> Verdicts<'a> {
         Cause::add_all(causes, &mut result);
 
         match level {
-            Level::Fail => {}
-            Level::Warning => result.excuse(ExcuseKind::RiskyFate.because(kind.name())),
-            Level::Note => result.excuse(ExcuseKind::CorrectFate.because(kind.name())),
+            Level::Fail => result.finding.circumstances.extend(self.how_to_accept(&similar)),
+            Level::Suspected => {
+                result.finding.circumstances.extend(self.how_to_accept(&similar));
+                result = result.as_suspicion();
+            }
+            Level::Kept => result.excuse(ByEvidence::NothingMissing.because(kind.name())),
+            Level::Intended => result.excuse(ByWord::OwnRule.because(kind.name())),
             Level::Undecided => {
                 let first_case = result.explanation.unwrap_or_default();
                 let finding = result.finding;
@@ -158,14 +163,37 @@ impl<'a> Verdicts<'a> {
         result
     }
 
+    /// Returns the messages of `finding` that fail the run, or may.
+    pub fn doubts(&self, finding: Finding) -> Vec<Doubt> {
+        let open = self.judged.iter().filter(|judged| judged.finding == finding && judged.level >= Level::Suspected);
+        let doubt = |judged: &Judged<'_>| match (judged.subject, question(judged.situation)) {
+            (Subject::Publish(account, _), Some(question)) => Doubt::Message { publish: account.index, question },
+            _ => Doubt::Final,
+        };
+        open.filter(|judged| !judged.subject.is_control_traffic()).map(doubt).collect()
+    }
+
+    /// Returns the instruction that accepts the loss of these messages. The wording has that for queued ones.
+    fn how_to_accept(&self, similar: &[&Judged<'a>]) -> Option<String> {
+        let expectation = |judged: &&Judged<'a>| match judged.subject {
+            Subject::Publish(account, entry) => self.situations.expectation(account, entry, judged.situation),
+            Subject::Foreign(_) => None,
+        };
+        let (fate, _) = expectation(similar.first()?).filter(|(fate, _)| *fate != "queued")?;
+
+        let alike = similar.iter().filter_map(expectation).filter(|(other, _)| *other == fate);
+        Some(how_to_accept(fate, alike.map(|(_, name)| name).collect::<BTreeSet<_>>()))
+    }
+
     /// Returns the most serious message of a finding, followed by the others of its kind.
     fn most_serious(&self, finding: Finding, name: Option<FindingName>) -> Vec<&Judged<'a>> {
         // The scenario's severity decides whether a case outranks an undecided one.
         let severity = name.and_then(|name| self.situations.conclusion.severities.get(&name));
         let effective_level = |judged: &Judged<'_>| match (judged.level, severity) {
             (level @ Level::Undecided, _) | (level, None) => level,
+            (Level::Suspected, Some(Severity::Fail)) => Level::Suspected,
             (_, Some(Severity::Fail)) => Level::Fail,
-            (_, Some(_)) => Level::Warning,
+            (_, Some(_)) => Level::Kept,
         };
 
         // The broker must not lose even control traffic. For the application, it is no work.

@@ -23,7 +23,7 @@ pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
     use Situation::*;
 
     Some(match situation {
-        AutoAcked(_) | Lost(Loss::AutoAck) => Remedy::ManualAcks,
+        AutoAcked | Lost(Loss::AutoAck) => Remedy::ManualAcks,
         AckedAfter(Takeback::ForgottenAck) | Held(..) if facts.is_celery_result => Remedy::OtherResultBackend,
         AckedAfter(Takeback::ForgottenAck) | Held(Holding::Overtaken, _) => Remedy::AckOnEveryPath,
         _ if facts.has_other_cause => return None,
@@ -31,8 +31,8 @@ pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
         Poison | Republished => Remedy::LimitRetries,
         OverDefaultLimit => Remedy::StayWithinDeliveryLimit,
         Unread(NoConsumer::WrongQueue | NoConsumer::IdleConsumer, _) => Remedy::CheckBindings,
-        Discarded(Discarding::ByQueue) if facts.is_lost_dead_letter => Remedy::RouteDeadLetters,
-        Discarded(Discarding::ByQueue) => Remedy::KeepDeadLetters,
+        Discarded(Discarding::PastDeadLetters) if facts.is_lost_dead_letter => Remedy::RouteDeadLetters,
+        Discarded(Discarding::ByRule | Discarding::Rejected(_)) => Remedy::KeepDeadLetters,
 
         Discarded(Discarding::RefusedSilently) | Lost(Loss::WithoutConfirms) => Remedy::UseConfirms,
         Failed(failure, Retry::Never | Retry::OtherMessages | Retry::InputRedelivered) => match failure {
@@ -41,7 +41,7 @@ pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
             Failure::Uncommitted => Remedy::CommitPublishes,
             Failure::Unrouted => Remedy::HandleUnroutable,
         },
-        WithoutSubscriber if !facts.has_default_exchange => Remedy::BindDurableQueue,
+        WithoutSubscriber(_) if !facts.has_default_exchange => Remedy::BindDurableQueue,
         Lost(Loss::Transient | Loss::Confirmed) if facts.is_fragile => Remedy::MakeDurable,
         _ => return None,
     })
@@ -49,6 +49,7 @@ pub(super) fn remedy(situation: Situation, facts: Facts) -> Option<Remedy> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::table::Timing;
     use super::*;
     use crate::findings::Wait;
 
@@ -65,7 +66,11 @@ mod tests {
             (Remedy::AckOnEveryPath, held(Holding::Overtaken), held(Holding::Alone)),
             (Remedy::AckOnEveryPath, AckedAfter(Takeback::ForgottenAck), AckedAfter(Takeback::SlowJob)),
             (Remedy::CheckBindings, unread(NoConsumer::WrongQueue), unread(NoConsumer::NotDue)),
-            (Remedy::KeepDeadLetters, Discarded(Discarding::ByQueue), Discarded(Discarding::ByApplication)),
+            (
+                Remedy::KeepDeadLetters,
+                Discarded(Discarding::ByRule),
+                Discarded(Discarding::ByApplication(Timing::Unrelated)),
+            ),
             (Remedy::PublishUntilConfirmed, never(Failure::Unconfirmed), crashed(Failure::Unconfirmed)),
             (Remedy::CommitPublishes, never(Failure::Uncommitted), crashed(Failure::Uncommitted)),
             (Remedy::HandleUnroutable, never(Failure::Unrouted), crashed(Failure::Unrouted)),
@@ -88,8 +93,13 @@ mod tests {
             (Remedy::LimitRetries, Poison, plain, explained),
             (Remedy::StayWithinDeliveryLimit, OverDefaultLimit, plain, explained),
             (Remedy::OtherResultBackend, Held(Holding::Alone, Wait::Complete), celery_result, plain),
-            (Remedy::RouteDeadLetters, Discarded(Discarding::ByQueue), dead_letter, plain),
-            (Remedy::BindDurableQueue, WithoutSubscriber, plain, Facts { has_default_exchange: true, ..plain }),
+            (Remedy::RouteDeadLetters, Discarded(Discarding::PastDeadLetters), dead_letter, plain),
+            (
+                Remedy::BindDurableQueue,
+                WithoutSubscriber(Timing::Unrelated),
+                plain,
+                Facts { has_default_exchange: true, ..plain },
+            ),
             (Remedy::MakeDurable, Lost(Loss::Confirmed), Facts { is_fragile: true, ..plain }, plain),
         ] {
             assert_eq!(remedy(situation, facts), Some(expected.clone()));

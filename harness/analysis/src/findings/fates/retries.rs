@@ -1,19 +1,17 @@
 //! Decides whether a publisher sent a message again after the broker had not accepted it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::table::Retry;
 use crate::{
     findings::{Conclusion, Wait},
     ledger::{
-        Account, Ledger, Outcome,
+        Account, Entry, Ledger, Outcome,
         intervals::TRANSIT_TIME_MAX,
         recording::{Address, Answer, Delivery, ExitCause, Process, Publish, Time},
     },
 };
 
-/// A body that was accepted more often at one address does not identify a message.
-const SAME_BODY_MAX: usize = 3;
 /// The input of a publish is looked for among this many of its process's latest deliveries.
 const HELD_MAX: usize = 1_000;
 
@@ -22,6 +20,8 @@ pub struct Copies<'a> {
     ledger: &'a Ledger<'a>,
     /// The last publish of each id to each address, and (`None`) to any. A relay forwards an id to another address.
     last_by_id: BTreeMap<(&'a str, Option<&'a Address>), usize>,
+    /// The ids at each address whose message was acked in its only queue.
+    acked_ids: BTreeSet<(&'a str, &'a Address)>,
     by_body: BTreeMap<(u64, &'a Address), SameBody>,
     /// The last publish of each body to any address.
     last_by_body: BTreeMap<u64, usize>,
@@ -42,8 +42,10 @@ struct SameBody {
 pub enum LaterCopy {
     /// The index of the last copy.
     Found(usize),
+    /// The index of the last message with its body. At most one message with that body was accepted.
+    SameBody(usize),
     None,
-    /// Too many messages have the same body.
+    /// Several accepted messages have the same body.
     Unrecognisable,
 }
 
@@ -52,6 +54,7 @@ impl<'a> Copies<'a> {
         let mut copies = Self {
             ledger,
             last_by_id: BTreeMap::new(),
+            acked_ids: BTreeSet::new(),
             by_body: BTreeMap::new(),
             last_by_body: BTreeMap::new(),
             confirmed: BTreeMap::new(),
@@ -67,6 +70,9 @@ impl<'a> Copies<'a> {
             if let Some(id) = &account.message_id {
                 copies.last_by_id.insert((id, None), index);
                 copies.last_by_id.insert((id, Some(address)), index);
+                if let [Entry { outcome: Outcome::Acked, .. }] = account.entries[..] {
+                    copies.acked_ids.insert((id, address));
+                }
             }
             copies.last_by_body.insert(publish.body.hash, index);
             let same_body = copies.by_body.entry((publish.body.hash, address)).or_default();
@@ -94,10 +100,18 @@ impl<'a> Copies<'a> {
             _ => &publish.address,
         };
         match self.by_body.get(&(publish.body.hash, address)).filter(|same| same.last > account.index) {
-            Some(same) if same.accepted <= SAME_BODY_MAX => LaterCopy::Found(same.last),
-            Some(_) if account.message_id.is_none() => LaterCopy::Unrecognisable,
-            Some(_) | None => LaterCopy::None,
+            Some(same) if same.accepted <= 1 => LaterCopy::SameBody(same.last),
+            Some(_) => LaterCopy::Unrecognisable,
+            None => LaterCopy::None,
         }
+    }
+
+    /// Returns whether a consumer has acked the message, or another publish with its id, in the same queue.
+    pub fn was_acked(&self, account: &Account<'_>) -> bool {
+        let has_ack = |account: &Account<'_>| account.deliveries.iter().any(|delivery| delivery.acked().is_some());
+        let id = account.message_id.as_deref();
+        has_ack(account) && account.entries.len() == 1
+            || id.is_some_and(|id| self.acked_ids.contains(&(id, &*account.publish.address)))
     }
 
     /// Returns what the publisher did about a failed publish. `is_silent` means that the broker did not report it.
@@ -118,7 +132,10 @@ impl<'a> Copies<'a> {
             ending.is_cut_short && !waits_forever && learned.is_none_or(|at| at + TRANSIT_TIME_MAX >= ending.at);
         match (self.later_copy(account), exit.map(|exit| exit.cause)) {
             (LaterCopy::Found(_), _) => Retry::Resent,
+            // The last of several attempts stands for all. Without a further run, the body is the best evidence.
+            (LaterCopy::SameBody(last), _) if !conclusion.has_references || !self.is_accepted(last) => Retry::Resent,
             _ if !is_silent && conclusion.of_failed_requests.contains(&account.index) => Retry::LeftToCaller,
+            (LaterCopy::SameBody(_), _) => Retry::SameBody,
             (LaterCopy::Unrecognisable, _) if is_silent => Retry::Unrecognisable,
             (LaterCopy::None, _) if is_silent => Retry::Never,
             (_, Some(ExitCause::Retired)) => Retry::NoTime,
@@ -129,6 +146,11 @@ impl<'a> Copies<'a> {
             (LaterCopy::None, _) if self.was_input_redelivered(publish) => Retry::InputRedelivered,
             (LaterCopy::None, _) => Retry::Never,
         }
+    }
+
+    fn is_accepted(&self, publish: usize) -> bool {
+        let account = &self.ledger.accounts[publish];
+        !account.deliveries.is_empty() || account.publish.confirmed().is_some() && account.entries[0].queue.is_some()
     }
 
     /// Returns whether the publisher had acked its latest delivery just before the publish.

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ferret_check::fates::FaultExposure;
 use ferret_events::QueueId;
 use ferret_record::Fate;
 
 use super::{
     Copies,
-    automatic::AutomaticAcks,
+    automatic::was_interrupted,
     leftovers::Leftovers,
-    table::{Discarding, Failure, Loss, Retry, Situation, Takeback},
+    table::{Discarding, Failure, Loss, Retry, Situation, Takeback, Timing},
 };
 use crate::{
     findings::{Conclusion, Wait, causes::missed_heartbeats, recovery::AbandonedQueues},
@@ -17,7 +18,7 @@ use crate::{
         Account, Discard, Entry, Ledger, Outcome,
         intervals::TRANSIT_TIME_MAX,
         lineage::Lineage,
-        recording::{Delivery, NEVER},
+        recording::{Delivery, NEVER, Time},
         topology::{QueueRules, RemovalCause, Subscribers},
     },
 };
@@ -31,7 +32,6 @@ const TAKEBACKS_MAX: usize = 3;
 pub struct Situations<'a> {
     pub ledger: &'a Ledger<'a>,
     pub conclusion: &'a Conclusion,
-    pub automatic: AutomaticAcks,
     pub leftovers: Leftovers<'a>,
     pub lineage: Lineage,
     pub copies: &'a Copies<'a>,
@@ -54,7 +54,6 @@ impl<'a> Situations<'a> {
         Self {
             ledger,
             conclusion,
-            automatic: AutomaticAcks::of(ledger.evidence, conclusion.ending.at),
             leftovers: Leftovers::of(ledger, abandoned, conclusion),
             lineage: Lineage::of(recording),
             copies,
@@ -66,9 +65,47 @@ impl<'a> Situations<'a> {
         if self.is_over_default_limit(entry) && !self.is_poison(account, entry) {
             return Situation::OverDefaultLimit;
         }
-        if self.is_expected(account, entry) {
-            return Situation::Expected;
-        }
+        let situation = self.without_expectations(account, entry);
+        if self.is_expected(account, entry, situation) { Situation::Expected } else { situation }
+    }
+
+    /// Returns the fate and the name with which `[expect] fates` accepts the message.
+    pub fn expectation<'s>(
+        &'s self,
+        account: &'s Account<'_>,
+        entry: &Entry,
+        situation: Situation,
+    ) -> Option<(&'static str, &'s str)> {
+        let fate = match (situation, entry.outcome.fate()) {
+            (Situation::AutoAcked | Situation::Lost(Loss::Transient | Loss::AutoAck), _) => "lost",
+            (Situation::Lost(Loss::Confirmed), Fate::Lost) if self.is_documented_loss(account, entry) => "lost",
+            (_, Fate::Queued) => "queued",
+            (_, Fate::Purged) => "purged",
+            (_, Fate::Rejected) => "rejected",
+            (_, Fate::Expired) => "expired",
+            (_, Fate::Dropped) => "dropped",
+            (_, Fate::Unroutable) => "unroutable",
+            (_, Fate::Returned) => "returned",
+            _ => return None,
+        };
+
+        // The source of a dead letter is the queue that has failed to keep it.
+        let source = entry.source.filter(|_| entry.outcome.fate() == Fate::Lost && entry.deliveries == 0);
+        let address = &account.publish.address;
+        let name = match source.map_or(entry.queue, |source| account.entries[source].queue) {
+            Some(queue) => &self.ledger.evidence.recording.queue(queue).name,
+            None if address.exchange.name.is_empty() => address.key.as_str(),
+            None => &address.exchange.name,
+        };
+        Some((fate, name))
+    }
+
+    /// Returns whether a consumer with automatic acks was interrupted after the delivery.
+    pub fn may_be_unfinished(&self, delivery: &Delivery) -> bool {
+        was_interrupted(self.ledger.evidence, delivery, self.conclusion.ending.at)
+    }
+
+    fn without_expectations(&self, account: &Account<'_>, entry: &Entry) -> Situation {
         let queue = || entry.queue.expect("only an entry with a queue has this outcome");
         match entry.outcome {
             Outcome::Acked => self.acked(account, queue()),
@@ -87,10 +124,13 @@ impl<'a> Situations<'a> {
                 self.failed(account, entry, Failure::Uncommitted)
             }
             Outcome::RolledBack => Situation::RolledBack,
-            Outcome::Returned(Subscribers::Gone) | Outcome::Unroutable(Subscribers::Gone | Subscribers::None) => {
-                Situation::WithoutSubscriber
+            Outcome::Returned(Subscribers::Gone) | Outcome::Unroutable(Subscribers::Gone) => {
+                Situation::WithoutSubscriber(Timing::Unrelated)
             }
-            Outcome::Unroutable(Subscribers::Temporary) if !account.publish.confirms => Situation::WithoutSubscriber,
+            Outcome::Unroutable(Subscribers::None) => Situation::WithoutSubscriber(self.timing(account.publish.at)),
+            Outcome::Unroutable(Subscribers::Temporary) if !account.publish.confirms => {
+                Situation::WithoutSubscriber(Timing::Unrelated)
+            }
             Outcome::Returned(Subscribers::None | Subscribers::Temporary | Subscribers::Permanent)
             | Outcome::Unroutable(Subscribers::Temporary | Subscribers::Permanent) => {
                 self.failed(account, entry, Failure::Unrouted)
@@ -108,24 +148,29 @@ impl<'a> Situations<'a> {
         }
     }
 
-    fn is_expected(&self, account: &Account<'_>, entry: &Entry) -> bool {
-        let fate = match entry.outcome.fate() {
-            Fate::Queued => "queued",
-            Fate::Purged => "purged",
-            Fate::Rejected => "rejected",
-            Fate::Expired => "expired",
-            Fate::Dropped => "dropped",
-            Fate::Unroutable => "unroutable",
-            Fate::Returned => "returned",
-            _ => return false,
-        };
-        let address = &account.publish.address;
-        let name = match entry.queue {
-            Some(queue) => &self.ledger.evidence.recording.queue(queue).name,
-            None if address.exchange.name.is_empty() => address.key.as_str(),
-            None => &address.exchange.name,
-        };
-        self.conclusion.expected.allows(fate, name)
+    fn is_expected(&self, account: &Account<'_>, entry: &Entry, situation: Situation) -> bool {
+        self.expectation(account, entry, situation)
+            .is_some_and(|(fate, name)| self.conclusion.expected.allows(fate, name))
+    }
+
+    /// Returns whether RabbitMQ may lose the message in the fault of a node: in a queue without replicas, or as a dead
+    /// letter that is forwarded at most once.
+    fn is_documented_loss(&self, account: &Account<'_>, entry: &Entry) -> bool {
+        let is_unreplicated =
+            self.rules(entry).is_some_and(|it| it.known && it.kind.is_classic() || it.has_one_replica);
+        let source = entry.source.and_then(|source| self.rules(&account.entries[source]));
+        let is_at_most_once = entry.deliveries == 0 && source.is_some_and(|it| !it.dead_letters_at_least_once);
+
+        let faults = &self.ledger.evidence.disturbances.of_cluster;
+        (is_unreplicated || is_at_most_once) && faults.overlapping(account.publish.at, NEVER).next().is_some()
+    }
+
+    fn timing(&self, at: Time) -> Timing {
+        if self.conclusion.first_fault.is_some_and(|began| began <= at) {
+            Timing::AfterFault
+        } else {
+            Timing::Unrelated
+        }
     }
 
     fn rules(&self, entry: &Entry) -> Option<&QueueRules> {
@@ -134,8 +179,8 @@ impl<'a> Situations<'a> {
 
     fn acked(&self, account: &Account<'_>, queue: QueueId) -> Situation {
         let deliveries = account.consumed_from(queue, self.ledger.evidence.recording);
-        if let Some(exposure) = deliveries.clone().filter_map(|delivery| self.automatic.exposure(delivery)).min() {
-            return Situation::AutoAcked(exposure);
+        if deliveries.clone().any(|delivery| self.may_be_unfinished(delivery)) {
+            return Situation::AutoAcked;
         }
         let Some(last) = deliveries.clone().next_back() else { return Situation::Acked };
         let takeback = deliveries.filter_map(|delivery| self.takeback(delivery, last)).min();
@@ -222,10 +267,19 @@ impl<'a> Situations<'a> {
 
     fn discarding(&self, account: &Account<'_>, entry: &Entry, why: Discard) -> Discarding {
         let refuses = why == Discard::LengthLimit && self.rules(entry).is_some_and(|rules| rules.refuses);
+        let has_dead_letters = self.rules(entry).is_some_and(|rules| rules.dead_letter_exchange.is_some());
+        // Warren syncs and replicates every durable queue.
+        let may_be_lost = !self.ledger.evidence.recording.is_on_warren()
+            && entry.fault_exposure(&account.entries) != FaultExposure::None;
+
         match account.publish.confirms {
             false if self.is_notification(account, entry) => Discarding::Unwanted,
             false if refuses && !entry.is_dead_letter => Discarding::RefusedSilently,
-            false | true => Discarding::ByQueue,
+            _ if has_dead_letters && !refuses => Discarding::PastDeadLetters,
+            _ if why == Discard::Rejected && self.copies.was_acked(account) => Discarding::Rejected(Timing::Unrelated),
+            _ if why == Discard::Rejected => Discarding::Rejected(self.timing(entry.settled.map_or(NEVER, |at| at.0))),
+            _ if may_be_lost => Discarding::ByRuleOrFault,
+            _ => Discarding::ByRule,
         }
     }
 
@@ -236,15 +290,19 @@ impl<'a> Situations<'a> {
             return held;
         }
         let is_temporary = self.rules(entry).is_some_and(QueueRules::is_temporary);
+        let has_dead_letters = self.rules(entry).is_some_and(|rules| rules.dead_letter_exchange.is_some());
         let has_crashed =
             self.with_crashed_consumer.contains(&queue) && account.publish.at < self.conclusion.recent_from;
         Situation::Discarded(match cause {
             _ if !account.publish.confirms && self.is_notification(account, entry) => Discarding::Unwanted,
             RemovalCause::Purge | RemovalCause::Delete if is_temporary => Discarding::Unwanted,
-            RemovalCause::Purge | RemovalCause::Delete => Discarding::ByApplication,
-            RemovalCause::OwnerLeft if has_crashed => Discarding::ByQueue,
+            RemovalCause::Purge | RemovalCause::Delete => {
+                Discarding::ByApplication(self.timing(entry.gone().map_or(NEVER, |at| at.0)))
+            }
+            RemovalCause::OwnerLeft if has_crashed => Discarding::ByRule,
             RemovalCause::OwnerLeft => Discarding::Unwanted,
-            RemovalCause::OwnerLost | RemovalCause::Unused => Discarding::ByQueue,
+            RemovalCause::Unused if has_dead_letters => Discarding::PastDeadLetters,
+            RemovalCause::OwnerLost | RemovalCause::Unused => Discarding::ByRule,
             // The application has not asked for that, and `fates` does not expect it.
             RemovalCause::OperatorPurge | RemovalCause::OperatorDelete => return Situation::Lost(Loss::Confirmed),
         })
@@ -253,7 +311,12 @@ impl<'a> Situations<'a> {
     fn failed(&self, account: &Account<'_>, entry: &Entry, failure: Failure) -> Situation {
         let is_silent = matches!(entry.outcome, Outcome::Unroutable(_));
         let retry = match self.copies.retry(account, is_silent, self.conclusion) {
-            Retry::Never | Retry::OtherMessages | Retry::InputRedelivered | Retry::Unrecognisable
+            Retry::Never
+            | Retry::OtherMessages
+            | Retry::InputRedelivered
+            | Retry::Unrecognisable
+            | Retry::SameBody
+            | Retry::Crashed
                 if self.is_notification(account, entry) =>
             {
                 Retry::Notification

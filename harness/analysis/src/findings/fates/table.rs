@@ -3,7 +3,7 @@
 //! This table is the only place that lets a message pass. It has no default arm, so a new fate or circumstance does not
 //! compile until it has a verdict. `docs/reference/findings.md` summarizes the table.
 
-use crate::findings::{Checks, Wait};
+use crate::findings::{Checks, Question, Wait};
 
 /// The fate of a message in one queue, with the circumstances that decide its verdict. Where a finding has several
 /// situations, it describes the earliest one in this order.
@@ -15,7 +15,7 @@ pub enum Situation {
     /// The message was acked only after the broker had taken it back from a consumer.
     AckedAfter(Takeback),
     /// The consumer had automatic acks, and was interrupted after the delivery.
-    AutoAcked(Exposure),
+    AutoAcked,
     /// The message moved to another queue, where it has a separate fate.
     DeadLettered,
     /// The message was delivered again and again, and never acked.
@@ -38,7 +38,7 @@ pub enum Situation {
     /// The broker did not accept the message, or may not have.
     Failed(Failure, Retry),
     /// The message had no route, and its exchange had no lasting subscriber.
-    WithoutSubscriber,
+    WithoutSubscriber(Timing),
     /// The client sent `tx.rollback`.
     RolledBack,
     Lost(Loss),
@@ -52,17 +52,6 @@ pub enum Takeback {
     /// The consumer timeout passed during work that is slow, or that is due later.
     SlowJob,
     MissedHeartbeats,
-}
-
-/// How likely it is that a consumer with automatic acks had not finished a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Exposure {
-    /// The consumer was killed or cut off within a second of the delivery.
-    Recent,
-    /// The consumer was killed, and at one message a second it had not reached this one.
-    Backlog,
-    /// The consumer may have had time to finish.
-    Possible,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,13 +99,27 @@ pub enum NoConsumer {
 pub enum Discarding {
     /// A full queue refused the message, and a confirm would have reported that.
     RefusedSilently,
-    /// A TTL, a limit, a rejection or the unplanned end of the queue removed the message.
-    ByQueue,
+    /// The queue has a dead-letter exchange, and the message has not reached another queue through it.
+    PastDeadLetters,
+    /// A TTL or a limit explains why the message is missing, and so does the fault of a node.
+    ByRuleOrFault,
+    /// The application rejected the message, and its queue has no dead-letter exchange.
+    Rejected(Timing),
     /// The application purged or deleted a lasting queue.
-    ByApplication,
+    ByApplication(Timing),
+    /// A TTL, a limit or the end of a temporary queue removed the message.
+    ByRule,
     /// The subscriber of a temporary queue left in order, or the message was a notification: neither persistent nor
     /// confirmed, and only for a temporary queue.
     Unwanted,
+}
+
+/// Whether a fault can be the reason for something that the application has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Timing {
+    AfterFault,
+    /// No fault had begun, or the message was a copy of one that was acked.
+    Unrelated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,8 +141,10 @@ pub enum Retry {
     OtherMessages,
     /// It was handling messages that the broker then delivered again, so their work may have taken another course.
     InputRedelivered,
-    /// Many messages have the same body and no id.
+    /// Several later messages have its body, and none has its id.
     Unrecognisable,
+    /// One later message has its body, and not its id. A run without faults shows whether that is another message.
+    SameBody,
     /// Its process ended before it could retry.
     Crashed,
     /// The message is not persistent and is meant only for temporary queues.
@@ -183,72 +188,96 @@ pub enum Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Pass,
-    Warning(Finding),
-    /// A correct application can have this fate.
-    Note(Finding),
+    /// The finding is a warning, because the message is still in its queue or was acked.
+    Kept(Finding),
+    /// The finding is a warning, because the user's own rule or request has removed the message.
+    Intended(Finding),
+    /// The work may be lost. A run without faults can decide that, and so can the scenario.
+    Suspected(Finding),
+    /// Ferret stopped waiting too early, or could not see the queue.
     Undecided(Finding),
     Fail(Finding),
 }
 
 /// Returns the verdict, before the scenario's severities apply.
 ///
-/// Checks that hold turn a failure into a warning only where the wire cannot show whether the work was done.
+/// Where the wire cannot show whether the work was done, checks that hold turn a failure into a suspicion. They excuse
+/// nothing until a run without the message has shown that they can fail.
 pub fn verdict(situation: Situation, checks: Checks) -> Verdict {
     use Checks::{Hold, NoEvidence};
     use Finding::*;
     use Situation::*;
-    use Verdict::{Fail, Note, Pass, Undecided, Warning};
+    use Timing::{AfterFault, Unrelated};
+    use Verdict::{Fail, Intended, Kept, Pass, Suspected, Undecided};
     use Wait::{Abandoned, Brief, Complete, Skipped};
 
     match (situation, checks) {
         (Expected | Acked | DeadLettered | InFlight | AckLost | RolledBack, _) => Pass,
 
         (AckedAfter(Takeback::ForgottenAck), _) => Fail(Unacked),
-        (AckedAfter(Takeback::SlowJob | Takeback::MissedHeartbeats), _) => Warning(Unacked),
-
-        (AutoAcked(Exposure::Recent), _) | (AutoAcked(Exposure::Backlog), NoEvidence) => Fail(Acks),
-        (AutoAcked(Exposure::Backlog), Hold) | (AutoAcked(Exposure::Possible), _) => Warning(Acks),
+        (AckedAfter(Takeback::SlowJob | Takeback::MissedHeartbeats), _) => Kept(Unacked),
+        (AutoAcked, _) => Suspected(Acks),
 
         (Situation::Poison | OverDefaultLimit, _) | (Republished, NoEvidence) => Fail(Finding::Poison),
-        (Republished, Hold) => Warning(Finding::Poison),
+        (Republished, Hold) => Suspected(Finding::Poison),
 
         (Held(_, Complete) | Held(Holding::Overtaken, Brief), _) => Fail(Unacked),
         (Held(Holding::Alone | Holding::Behind, Brief) | Held(_, Abandoned), _) => Undecided(Unacked),
-        (Held(_, Skipped), _) => Warning(Unacked),
+        (Held(_, Skipped), _) => Kept(Unacked),
 
         (Left(Consumer::NeverResumed, _), _) => Fail(Resumes),
         (Left(Consumer::ChannelClosed, _), _) => Fail(Channels),
         (Left(Consumer::Exited, _) | Left(Consumer::Running, Complete), _) => Fail(Unconsumed),
         (Left(Consumer::KeptDown, _) | Left(Consumer::Running, Brief | Abandoned), _) => Undecided(Unconsumed),
-        (Left(Consumer::Released, _) | Left(Consumer::Running, Skipped), _) => Warning(Unconsumed),
+        (Left(Consumer::Released, _) | Left(Consumer::Running, Skipped), _) => Kept(Unconsumed),
 
         (Unread(NoConsumer::WrongQueue, Complete | Brief | Abandoned), NoEvidence) => Fail(Unconsumed),
-        (Unread(NoConsumer::WrongQueue, Complete | Brief | Abandoned), Hold) => Warning(Unconsumed),
-        (Unread(NoConsumer::WrongQueue, Skipped), _) => Warning(Unconsumed),
-        (Unread(NoConsumer::IdleConsumer | NoConsumer::IdleProcess, _), _) => Warning(Unconsumed),
-        (Unread(NoConsumer::NotDue, Brief | Abandoned), _) => Undecided(Unconsumed),
-        (Unread(NoConsumer::NotDue, Complete | Skipped), _) => Warning(Unconsumed),
+        (Unread(NoConsumer::WrongQueue, Complete | Brief | Abandoned), Hold) => Suspected(Unconsumed),
+        (Unread(NoConsumer::WrongQueue | NoConsumer::NotDue, Skipped), _) => Kept(Unconsumed),
+        (Unread(NoConsumer::IdleConsumer | NoConsumer::IdleProcess, _), _) => Kept(Unconsumed),
+        (Unread(NoConsumer::NotDue, Complete | Brief | Abandoned), _) => Undecided(Unconsumed),
         (Unread(NoConsumer::Parked | NoConsumer::Output, _), _) => Pass,
 
         (Discarded(Discarding::RefusedSilently), _) => Fail(Confirms),
-        (Discarded(Discarding::ByQueue | Discarding::ByApplication), _) => Warning(Drops),
+        (Discarded(Discarding::PastDeadLetters), _) => Fail(Drops),
+        (Discarded(Discarding::ByRuleOrFault), _) => Suspected(Drops),
+        (Discarded(Discarding::Rejected(AfterFault) | Discarding::ByApplication(AfterFault)), _) => Suspected(Drops),
+        (Discarded(Discarding::Rejected(Unrelated) | Discarding::ByApplication(Unrelated)), _) => Intended(Drops),
+        (Discarded(Discarding::ByRule), _) => Intended(Drops),
         (Discarded(Discarding::Unwanted), _) => Pass,
 
-        (Failed(_, Retry::Resent | Retry::NoTime | Retry::LeftToCaller), _) | (Failed(_, Retry::Crashed), Hold) => Pass,
+        (Failed(_, Retry::Resent | Retry::NoTime | Retry::LeftToCaller), _) => Pass,
         (Failed(failure, Retry::Never), _)
         | (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered), NoEvidence) => Fail(failure.finding()),
-        (Failed(failure, Retry::Unrecognisable), NoEvidence) => Undecided(failure.finding()),
-        (Failed(Failure::Unconfirmed, Retry::OtherMessages | Retry::InputRedelivered), Hold) => Note(Retries),
-        (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered | Retry::Unrecognisable), Hold)
-        | (Failed(failure, Retry::Crashed), NoEvidence)
-        | (Failed(failure, Retry::Notification), _) => Warning(failure.finding()),
-        (WithoutSubscriber, _) => Warning(Subscribers),
+        (Failed(failure, Retry::OtherMessages | Retry::InputRedelivered), Hold)
+        | (Failed(failure, Retry::Unrecognisable | Retry::SameBody | Retry::Crashed), _) => {
+            Suspected(failure.finding())
+        }
+        (Failed(failure, Retry::Notification), _) => Intended(failure.finding()),
+        (WithoutSubscriber(AfterFault), _) => Suspected(Subscribers),
+        (WithoutSubscriber(Unrelated), _) => Intended(Subscribers),
 
         (Lost(Loss::Confirmed), _) => Fail(ConfirmedLoss),
         (Lost(Loss::Transient), _) => Fail(Transient),
         (Lost(Loss::WithoutConfirms), _) => Fail(Confirms),
         (Lost(Loss::AutoAck), _) => Fail(Acks),
         (Unchecked, _) => Undecided(ConfirmedLoss),
+    }
+}
+
+/// Returns what a run without faults must show to excuse a message. `None` if nothing can.
+pub fn question(situation: Situation) -> Option<Question> {
+    use Situation::*;
+
+    match situation {
+        Failed(_, Retry::SameBody) => Some(Question::IsRetry),
+        Failed(_, Retry::Crashed) => Some(Question::WasAccepted),
+        Failed(..) | Lost(Loss::WithoutConfirms) | Discarded(Discarding::RefusedSilently) => Some(Question::HasArrived),
+        AutoAcked => Some(Question::WasFinished),
+        Lost(Loss::AutoAck) => Some(Question::WasDone),
+        Discarded(Discarding::Rejected(_) | Discarding::ByApplication(_)) => Some(Question::IsUsualDiscard),
+        WithoutSubscriber(_) => Some(Question::HasSubscriber),
+        _ => None,
     }
 }
 

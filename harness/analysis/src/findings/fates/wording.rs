@@ -9,7 +9,7 @@ use super::{
     kind::Kind,
     remedies::Facts,
     situations::Situations,
-    table::{Consumer, Discarding, Exposure, Failure, Holding, Loss, NoConsumer, Retry, Situation, Takeback},
+    table::{Consumer, Discarding, Failure, Holding, Loss, NoConsumer, Retry, Situation, Takeback},
 };
 use crate::{
     findings::{
@@ -71,7 +71,7 @@ impl Wording<'_, '_> {
         let mut deliveries = account.consumed_from(queue, recording);
         let ended = self.situations.conclusion.ending.at;
         let case = match situation {
-            Situation::AutoAcked(_) => deliveries.rfind(|it| it.no_ack).map(|delivery| self.automatic_ack(delivery)),
+            Situation::AutoAcked => deliveries.rfind(|it| it.no_ack).map(|delivery| self.automatic_ack(delivery)),
             Situation::AckedAfter(_) => deliveries.rev().nth(1).map(|delivery| {
                 let held = duration(delivery.until().saturating_sub(delivery.at));
                 self.received(delivery, &format!(", and had not acked it when the broker took it back {held} later"))
@@ -115,12 +115,7 @@ impl Wording<'_, '_> {
         let end = recording.channel(delivery.channel).end.as_ref();
         let cut = end.filter(|(_, end)| *end == EndCause::ConnectionLost).map(|(at, _)| (*at, "lost its connection"));
         let exit = recording.next_exit(delivery.channel, delivery.at).map(|exit| (exit.at, "its process ended"));
-        let is_recent = self.situations.automatic.exposure(delivery) == Some(Exposure::Recent);
-        let interruption = if is_recent {
-            cut.or(exit)
-        } else {
-            exit.filter(|(at, _)| *at < self.situations.conclusion.ending.at).or(cut)
-        };
+        let interruption = exit.filter(|(at, _)| *at < self.situations.conclusion.ending.at).or(cut);
         let rest =
             interruption.map(|(at, how)| format!(", and {how} {} later", duration(at.saturating_sub(delivery.at))));
         self.received(delivery, &format!(" with an automatic ack{}", rest.unwrap_or_default()))
@@ -194,8 +189,17 @@ impl Wording<'_, '_> {
             Situation::Held(_, wait) => Vec::from_iter(self.wait(wait)),
             Situation::Left(state, wait) => self.left(entry, state, wait, facts.has_other_cause),
             Situation::Unread(reason, wait) => self.unread(account, entry, reason, wait),
-            Situation::Discarded(Discarding::ByQueue) if facts.is_lost_dead_letter => {
+            Situation::Discarded(Discarding::PastDeadLetters) if facts.is_lost_dead_letter => {
                 vec!["The queue has a dead-letter exchange, but the dead letter had no route".to_owned()]
+            }
+            Situation::Discarded(Discarding::PastDeadLetters) => {
+                vec!["`x-expires` deletes a queue with its messages, and dead-letters none of them".to_owned()]
+            }
+            Situation::Discarded(Discarding::ByRuleOrFault) => {
+                vec![
+                    "A node had a fault while the queue held it. With a dead-letter queue, every drop is visible"
+                        .into(),
+                ]
             }
             Situation::Failed(Failure::Uncommitted, Retry::Never) => {
                 vec!["Its channel ended with an open transaction".to_owned()]
@@ -203,7 +207,7 @@ impl Wording<'_, '_> {
             Situation::Failed(_, retry) if !facts.has_other_cause => {
                 self.early_stop(account, retry).into_iter().chain(uncertainty(retry).map(str::to_owned)).collect()
             }
-            Situation::WithoutSubscriber if facts.has_default_exchange => {
+            Situation::WithoutSubscriber(_) if facts.has_default_exchange => {
                 vec!["The queue had ended, or the name is wrong".to_owned()]
             }
             Situation::Lost(Loss::Transient) => {
@@ -348,18 +352,14 @@ impl Wording<'_, '_> {
 /// Says why the wire does not show whether the message was lost.
 fn uncertainty(retry: Retry) -> Option<&'static str> {
     Some(match retry {
-        Retry::OtherMessages => {
-            "No later message has its id or its body, so only a check can show a retry under a new id"
-        }
-        Retry::InputRedelivered => {
-            "Its process was handling messages that were redelivered, so only a check can show a loss"
-        }
+        Retry::OtherMessages => "No later message has its id or its body",
+        Retry::InputRedelivered => "Its process was handling messages that were redelivered",
         Retry::Unrecognisable => {
-            "Many messages have the same body, so a retry cannot be recognised. Give each message a `message_id`"
+            "Several messages have its body, so a retry cannot be recognised. Give each message a `message_id`, and keep \
+             it in a retry"
         }
-        Retry::Crashed => {
-            "The process ended before it could retry. Only a check can show whether it had accepted that work"
-        }
+        Retry::SameBody => "One later message has its body, but not its `message_id`",
+        Retry::Crashed => "The process ended before it could retry",
         Retry::Never | Retry::Notification | Retry::NoTime | Retry::LeftToCaller | Retry::Resent => return None,
     })
 }

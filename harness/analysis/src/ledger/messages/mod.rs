@@ -136,10 +136,14 @@ impl<'a> Evidence<'a> {
 
     /// Returns the TTL after which the entry's queue dead-letters the message, if it does.
     pub fn delay(&self, account: &Account<'_>, entry: &Entry) -> Option<Time> {
-        let rules = self.rules_of(entry)?;
+        self.rules_of(entry)?.dead_letter_exchange.as_ref().and(self.ttl(account, entry))
+    }
+
+    /// Returns the TTL that the message has in the entry's queue.
+    pub fn ttl(&self, account: &Account<'_>, entry: &Entry) -> Option<Time> {
         // Dead-lettering removes the `expiration` property.
         let own = account.expiration.filter(|_| !entry.is_dead_letter);
-        rules.dead_letter_exchange.as_ref().and(rules.ttl().into_iter().chain(own).min())
+        self.rules_of(entry)?.ttl().into_iter().chain(own).min()
     }
 
     fn routed(&self, index: usize) -> Routed<'a> {

@@ -1,7 +1,7 @@
 //! The one list of names. It guesses which differences a correct system has after a retry or a crash.
 //!
-//! A guess excuses nothing. It sorts the lines that a command suggests. Without `compare-data = "exact"`, it also makes
-//! the difference a warning, because such scenarios were written when these differences did not count.
+//! A guess excuses nothing. It sorts the lines that a command suggests. With `compare-data = "lenient"`, it also makes
+//! the difference a warning.
 
 mod logs;
 

@@ -53,8 +53,6 @@ pub struct Owner {
     /// Whether it has connected to a node through a host name.
     pub(super) uses_host_name: Cell<bool>,
     holds: Cell<u32>,
-    /// Whether its next delivery must wait, in a run with paced deliveries.
-    pub(super) is_between_deliveries: Cell<bool>,
     relays: RefCell<Vec<Weak<RefCell<Relay>>>>,
 }
 
@@ -146,7 +144,6 @@ struct State {
     routes: BTreeMap<Rc<Address>, CachedRoute>,
     withheld: Withheld,
     silent_queue: Option<String>,
-    delivery_pause: Option<Duration>,
 }
 
 /// A step that waits for an event or for its delay.
@@ -219,25 +216,6 @@ impl Interceptor {
     /// Withholds every message of this queue.
     pub fn silence(&self, queue: Option<String>) {
         self.state.borrow_mut().silent_queue = queue;
-    }
-
-    /// With a pause, each process gets a delivery at most that often.
-    pub(crate) fn pace_deliveries(&self, pause: Option<Duration>) {
-        self.state.borrow_mut().delivery_pause = pause;
-    }
-
-    /// Begins the pause after a delivery to `owner`, if deliveries are paced.
-    pub(super) fn note_delivery(&self, owner: &Rc<Owner>, network: &Rc<dyn Network>) {
-        let Some(pause) = self.state.borrow().delivery_pause else { return };
-        owner.is_between_deliveries.set(true);
-
-        let owner = Rc::clone(owner);
-        let timers = Rc::clone(network);
-        network.spawn(Box::pin(async move {
-            timers.sleep(pause).await;
-            owner.is_between_deliveries.set(false);
-            owner.for_each_relay(|_| 0);
-        }));
     }
 
     /// Returns whether the event is the delivery of a withheld message.

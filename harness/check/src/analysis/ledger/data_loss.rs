@@ -4,7 +4,10 @@
 //! only if all founding members lose their disks. After `lose-file`, a node may refuse to start, but must not start
 //! with fsynced data missing.
 
+use std::collections::BTreeSet;
+
 use ferret_events::QueueId;
+use ferret_record::{ByWord, Excuse};
 use warren_platform::{GroupId, NodeId};
 
 use super::{Ledger, Position, UnrecoverableLoss};
@@ -21,6 +24,35 @@ impl Ledger<'_> {
     /// that had lost such data decided an election.
     pub(crate) fn unrecoverable_loss(&self) -> Option<UnrecoverableLoss> {
         self.memoize(all_unrecoverable_losses).first().cloned()
+    }
+
+    /// Returns the groups that have had such a loss.
+    pub(crate) fn damaged_groups(&self) -> BTreeSet<GroupId> {
+        self.memoize(all_unrecoverable_losses).iter().map(|loss| loss.group).collect()
+    }
+
+    /// Returns the excuse for damage that no broker can tolerate.
+    ///
+    /// # Errors
+    /// The reason and the line to add, if the scenario does not accept the losses of each damaged queue.
+    pub(crate) fn excuse_damage(&self, reason: &str) -> Result<Excuse, String> {
+        let all = (0..).map(QueueId).take(self.history.queues.len());
+        let mut queues: BTreeSet<QueueId> =
+            all.clone().filter(|it| self.unrecoverable_loss_of(*it).is_some()).collect();
+        if queues.is_empty() {
+            // The damage is to the nodes, or to a group that every queue can need.
+            queues.extend(all);
+        }
+
+        let unaccepted = &queues - &self.history.conditions.accepted_losses;
+        if unaccepted.is_empty() {
+            return Ok(ByWord::Unrecoverable.because(reason));
+        }
+        Err(format!("{reason}. {}", self.how_to_accept_losses(unaccepted)))
+    }
+
+    pub(crate) fn how_to_accept_losses(&self, queues: BTreeSet<QueueId>) -> String {
+        ferret_record::how_to_accept("lost", queues.into_iter().map(|queue| self.queue(queue)))
     }
 
     /// Returns the first such loss that can have destroyed messages of `queue`.

@@ -7,8 +7,8 @@ use ferret_events::Nanos;
 
 use super::{Arrival, Tracer, letters::Departure};
 use crate::fates::{
-    Certainty, Discard, Inference, LATENCY_MAX, LoggedEnds, Loss, MissingCopy, Outcome, OverflowMode, Proof,
-    PublishAnswer, ReleaseKind, RemovalCause, SeenDelivery, TimeRange, discards::PossibleDiscard, later_by,
+    Certainty, Discard, FaultExposure, Inference, LATENCY_MAX, LoggedEnds, Loss, MissingCopy, Outcome, OverflowMode,
+    Proof, PublishAnswer, ReleaseKind, RemovalCause, SeenDelivery, TimeRange, discards::PossibleDiscard, later_by,
     stays::last_dispatched,
 };
 
@@ -29,7 +29,16 @@ impl Search<'_> {
             None => self.copy.entered.to,
         };
         let MissingCopy { gone, due, may_be_held, .. } = self.copy;
-        Inference { ready, gone, due, is_logged: false, has_alternative: false, other_discard: None, may_be_held }
+        Inference {
+            ready,
+            gone,
+            due,
+            is_logged: false,
+            has_alternative: false,
+            other_discard: None,
+            may_be_held,
+            exposure: FaultExposure::None,
+        }
     }
 
     /// Returns false if the queue's log shows that the copy has not left in this way.
@@ -180,7 +189,8 @@ impl Tracer<'_> {
         let Some(first) = discards.first() else {
             let outcome = self.outcome_without_discard(search);
             if outcome.is_loss_in_broker()
-                && self.follow_unseen_move(&search.arrival, search.deliveries, search.inference())
+                && (self.follow_unseen_move(&search.arrival, search.deliveries, search.inference())
+                    || self.follow_wrong_letter(search))
             {
                 return;
             }
@@ -225,6 +235,31 @@ impl Tracer<'_> {
         self.add_inferred(search, outcome);
     }
 
+    /// Follows the only copy of a message that came back as a dead letter, although nothing allowed its discard.
+    ///
+    /// The built-in clients read only the latest `x-death` entry. In a retry loop, that names the waiting queue.
+    fn follow_wrong_letter(&mut self, search: &Search<'_>) -> bool {
+        let is_only_copy = self.message.targets.len() == 1 && self.matched.is_empty() && !self.have_copies_met;
+        let Some(last) = last_dispatched(search.deliveries).filter(|_| is_only_copy) else { return false };
+        let mut later = self.unmatched.iter().map(|stay| stay.first());
+        let Some(witness) = later.find(|it| it.received > last.received && !it.deaths.is_empty()) else { return false };
+
+        let entries_before = self.entries.len();
+        let letters_before = self.letters.len();
+        let stays_before = self.unmatched.len();
+        let range = TimeRange::between(last.received, witness.received);
+        let proof = Proof::Death(witness.id);
+        let departure = Departure { reason: Discard::Rejected, range, due: witness.received, proof };
+        self.discard(&search.arrival.proven(), search.deliveries, departure);
+
+        let has_arrived = self.unmatched.len() < stays_before;
+        if !has_arrived {
+            self.entries.truncate(entries_before);
+            self.letters.truncate(letters_before);
+        }
+        has_arrived
+    }
+
     fn possible_discards(&self, search: &Search<'_>) -> Vec<PossibleDiscard> {
         let mut discards = self.keeper.possible_discards(&search.copy);
         if self.refuted.includes(search.copy.queue, search.copy.entered) {
@@ -247,7 +282,9 @@ impl Tracer<'_> {
 
         let other_discard = discards.get(1).map(|discard| discard.reason);
         let is_logged = search.log.is_some();
-        let proof = Proof::Inferred(Inference { is_logged, has_alternative, other_discard, ..search.inference() });
+        let exposure = self.keeper.fault_exposure(copy, discards);
+        let proof =
+            Proof::Inferred(Inference { is_logged, has_alternative, other_discard, exposure, ..search.inference() });
 
         // A copy that was still there when the drain emptied the queue has been received.
         let emptied = self.keeper.traffic.queue(copy.queue).drain.map_or(copy.gone, |drain| drain.emptied);

@@ -5,8 +5,7 @@
 
 use std::{path::Path, sync::Arc, time::Instant};
 
-use ferret_analysis::flow::Flow;
-use ferret_app::Observations;
+use ferret_app::{LiveBaseline, Observations};
 use ferret_engine::{
     FinishedRun,
     progress::{Progress, monitor::Stage},
@@ -40,7 +39,7 @@ struct Execution<'a> {
     examples: Examples,
     /// The scenario of each point that has started.
     scenarios: Vec<Arc<Scenario>>,
-    reference: Option<Arc<Flow>>,
+    reference: Option<Arc<LiveBaseline>>,
     points_began: Instant,
     done: usize,
     failed: usize,
@@ -55,7 +54,7 @@ struct Job {
 
 enum Task {
     WithoutFaults,
-    Point { index: usize, reference: Option<Arc<Flow>> },
+    Point { index: usize, reference: Option<Arc<LiveBaseline>> },
     Stacks { index: usize, record: Box<RunResult>, kept: Option<Box<FinishedRun<Option<Observations>>>> },
 }
 

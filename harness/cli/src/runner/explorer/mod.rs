@@ -9,7 +9,7 @@ mod search;
 
 use std::{io, path::Path};
 
-use ferret_analysis::flow::Flow;
+use ferret_app::LiveBaseline;
 use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_record::RunResult;
 use ferret_reports::{ExplorationRecord, Slice, Verdict};
@@ -116,7 +116,7 @@ impl<'a> Explorer<'a> {
         Ok(scenario)
     }
 
-    fn trial<'run>(&'run self, scenario: &'run Scenario, reference: Option<&'run Flow>) -> Trial<'run, 'a> {
+    fn trial<'run>(&'run self, scenario: &'run Scenario, reference: Option<&'run LiveBaseline>) -> Trial<'run, 'a> {
         let folder = self.trials.artifacts.run_folder(&scenario.name, self.seed);
         let file = quoted_scenario_file(&folder);
         let command = match self.backend {

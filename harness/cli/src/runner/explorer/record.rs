@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, io};
 
+use ferret_record::NEEDS_RABBITMQ;
 use ferret_record::{ApplicationRecord, DataLine, RunResult, traffic::Traffic};
 use ferret_reports::{
     CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, Verdict,
@@ -103,7 +104,9 @@ impl PlannedPoint {
 
 impl Evidence {
     pub(crate) fn into_exploration(mut self, scenario: &Scenario, scope: Scope) -> Exploration {
+        let left_to_rabbitmq = self.remove_points_for_rabbitmq();
         let mut record = self.matrix();
+        record.untested.extend(left_to_rabbitmq);
         record.scenario.clone_from(&scenario.name);
         record.events = self.plan.events;
         record.runs = (self.runs > 0).then_some(self.runs);
@@ -121,6 +124,26 @@ impl Evidence {
 
         let verdict = runs.iter().map(RunResult::verdict).fold(shortfall, Verdict::max);
         Exploration { record, runs, verdict }
+    }
+
+    /// Removes the points that pass only because the broker is Warren. Returns a sentence that lists them.
+    fn remove_points_for_rabbitmq(&mut self) -> Option<String> {
+        let needs_rabbitmq = |planned: &mut PlannedPoint| {
+            planned
+                .run
+                .as_ref()
+                .is_some_and(|run| run.verdict() == Verdict::Pass && run.result(NEEDS_RABBITMQ).is_some())
+        };
+        let removed = self.points.extract_if(.., needs_rabbitmq);
+        let names: Vec<String> =
+            removed.map(|it| format!("{} where {}", it.point.fault.alias(), it.point.event)).collect();
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "left out, because RabbitMQ can lose messages there that Warren keeps: {}. Add `--broker rabbitmq --virtual`",
+            names.join("; ")
+        ))
     }
 
     /// Returns the causes so far. Their points are indexes into [`Self::points`].

@@ -1,7 +1,6 @@
 //! Plans the points of an exploration from its finished runs, and collects their evidence.
 
-use ferret_analysis::flow::Flow;
-use ferret_app::Observations;
+use ferret_app::{LiveBaseline, Observations};
 use ferret_record::{FindingName, RunResult, Verdict};
 use ferret_scenario::{Scenario, application::Application};
 use ferret_search::{
@@ -23,7 +22,7 @@ pub(super) struct Search<'a> {
     schedule: Schedule,
     pub(super) evidence: Evidence,
     /// The flow of the run without faults, once it has passed.
-    pub(super) reference: Option<Flow>,
+    pub(super) reference: Option<LiveBaseline>,
     known: KnownTraffic,
 }
 
@@ -64,7 +63,7 @@ impl<'a> Search<'a> {
         self.evidence.plan.untested.extend(self.evidence.plan.has_shortcuts.then(|| SHORTCUTS.to_owned()));
 
         self.evidence.plan.traffic = observations.application.traffic;
-        self.reference = Some(observations.flow);
+        self.reference = Some(LiveBaseline { flow: observations.flow, doubts: observations.doubts });
 
         self.evidence.plan.points.clone_from(&points);
         self.evidence.plan.is_deep = self.is_deep;

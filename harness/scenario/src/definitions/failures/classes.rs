@@ -23,6 +23,8 @@ pub(super) struct Sorted {
     pub(super) candidates: Vec<Candidate>,
     /// The labels of the other queues.
     pub(super) untested: BTreeMap<UntestedReason, Vec<String>>,
+    /// The label and the name of each durable queue that the gate policy requires a row for.
+    pub(super) required: BTreeMap<String, String>,
     /// A number for each queue of each virtual host. Queues with equal settings have the same number.
     pub(super) kinds: Vec<Vec<usize>>,
 }
@@ -50,11 +52,25 @@ pub(super) fn sort(export: &Export, hosts: &[Host], request: Request<'_>) -> Sor
     let selected: Option<BTreeSet<&String>> = request.queues.map(|queues| queues.iter().collect::<BTreeSet<_>>());
 
     let mut untested: BTreeMap<UntestedReason, Vec<String>> = BTreeMap::new();
+    let mut required = BTreeMap::new();
     let mut rows: BTreeMap<Signature, Vec<QueueIndex>> = BTreeMap::new();
     for (host_index, (host, exported)) in hosts.iter().zip(&export.hosts).enumerate() {
         for (name, entry) in &exported.queues {
             let is_selected = request.vhost.is_none_or(|vhost| vhost == host.name)
                 && selected.as_ref().is_none_or(|selected| selected.contains(name));
+
+            let mut accepted = BTreeSet::new();
+            for (cells, pattern) in request.accepted.iter().zip(&patterns) {
+                let is_matched = pattern.as_ref().is_some_and(|pattern| pattern.is_match(name).unwrap_or(false));
+                if is_matched || cells.queues.contains(name) {
+                    accepted.extend(cells.failures.iter().cloned());
+                }
+            }
+            let may_lack_row = accepted.remove(super::UNTESTED);
+            if is_selected && !may_lack_row && entry["durable"] != false {
+                required.insert(export.label(&host.name, name), name.clone());
+            }
+
             let found = match host.queues.binary_search_by(|queue| queue.name.cmp(name)) {
                 _ if !is_selected => Err("the gate policy selects other queues"),
                 Ok(index) => host.queues[index].obstacle.map_or(Ok(index), Err),
@@ -69,13 +85,6 @@ pub(super) fn sort(export: &Export, hosts: &[Host], request: Request<'_>) -> Sor
                 }
             };
 
-            let mut accepted = BTreeSet::new();
-            for (cells, pattern) in request.accepted.iter().zip(&patterns) {
-                let is_matched = pattern.as_ref().is_some_and(|pattern| pattern.is_match(name).unwrap_or(false));
-                if is_matched || cells.queues.contains(name) {
-                    accepted.extend(cells.failures.iter().cloned());
-                }
-            }
             rows.entry(signature(host, &kinds[host_index], index, accepted)).or_default().push((host_index, index));
         }
     }
@@ -87,7 +96,7 @@ pub(super) fn sort(export: &Export, hosts: &[Host], request: Request<'_>) -> Sor
         });
         Candidate { members, accepted: signature.accepted }
     });
-    Sorted { candidates: candidates.collect(), untested, kinds }
+    Sorted { candidates: candidates.collect(), untested, required, kinds }
 }
 
 fn number_kinds(hosts: &[Host]) -> Vec<Vec<usize>> {

@@ -36,6 +36,9 @@ pub use self::{
 use super::source::ExportError;
 use crate::{Placement, Scenario, Target};
 
+/// In the `failures` of `accept-cells`, this accepts that a durable queue has no row.
+pub const UNTESTED: &str = "untested";
+
 /// The name of the planned scenarios in a policy's `scenarios`.
 pub const FOLDER: &str = "builtin:rabbitmq/failures";
 /// The tag of each planned scenario.

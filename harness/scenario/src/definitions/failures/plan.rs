@@ -32,6 +32,8 @@ pub struct FailurePlan {
     pub classes: Vec<QueueClass>,
     /// The labels of the queues that no run tests.
     pub untested: BTreeMap<UntestedReason, Vec<String>>,
+    /// The label and the name of each durable queue that must have a row.
+    pub required: BTreeMap<String, String>,
     /// The other entries of the user's files that the runs lack, each as `entry: reason`.
     pub left_out: BTreeSet<String>,
     pub scenarios: Vec<PlannedScenario>,
@@ -94,7 +96,8 @@ impl Inquiry {
         let nodes = request.layout.node_count(request.conf);
         let failures = request.layout.failures(nodes, request.conf);
         let known: Vec<String> = failures.iter().map(Failure::name).collect();
-        if let Some(name) = request.accepted.iter().flat_map(|it| &it.failures).find(|name| !known.contains(name)) {
+        let mut accepted = request.accepted.iter().flat_map(|it| &it.failures);
+        if let Some(name) = accepted.find(|name| !known.contains(name) && *name != super::UNTESTED) {
             return Err(PlanError::UnknownFailure { name: name.clone(), known });
         }
 
@@ -134,6 +137,7 @@ impl Inquiry {
             failures,
             classes: Vec::new(),
             untested: sorted.untested,
+            required: sorted.required,
             left_out: export.hosts.iter().flat_map(|host| host.left_out.iter().cloned()).collect::<BTreeSet<_>>(),
             scenarios: Vec::new(),
             export,

@@ -125,7 +125,7 @@ impl FaultChain {
         let base = if swarm.combinations {
             swarm.ends_calm = rabbitmq_combinations::ends_calm(scenario, &swarm, seed);
             let (extended, _) = rabbitmq_combinations::draw(scenario, &swarm, seed);
-            with_drawn_load(&extended, &swarm, &mut rng)
+            with_drawn_load(&scenario.accepting_drawn_risks(extended), &swarm, &mut rng)
         } else {
             with_drawn_load(scenario, &swarm, &mut rng)
         };

@@ -85,11 +85,11 @@ fn a_run_that_ferret_could_not_finish_is_not_compared_and_proves_nothing() {
 #[test]
 fn both_releases_get_the_same_timing_in_a_round_and_another_in_the_next() {
     let mut comparison = FailureComparison::new(&[losing(&["orders"])]);
-    let mut delays = Vec::new();
+    let mut seeds = Vec::new();
     for _ in 0..8 {
         let round = comparison.next_round();
         assert!(round.iter().all(|it| (it.seed, &it.scenario) == (round[0].seed, &round[0].scenario)));
-        assert!(!delays.contains(&round[0].scenario.rabbitmq.start_delay));
-        delays.push(round[0].scenario.rabbitmq.start_delay);
+        assert!(!seeds.contains(&round[0].seed));
+        seeds.push(round[0].seed);
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn run(invariants: Vec<InvariantResult>) -> RunResult {
 
 fn warning(name: &str, kind: &str, cases: u64, process: &str) -> InvariantResult {
     let mut result = violation(name, "something happened");
-    result.excuse(ferret_record::ExcuseKind::RiskyFate.because(""));
+    result.excuse(ferret_record::ByEvidence::NothingMissing.because(""));
     result.finding.kind = kind.to_owned();
     result.finding.cases = cases;
     result.finding.subjects.clients.insert(process.to_owned());

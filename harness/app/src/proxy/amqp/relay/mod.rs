@@ -151,10 +151,7 @@ impl Relay {
             {
                 if !self.handle(side, &mut command) {
                     self.half(side).input.complete.push_front(command);
-                    let has_new_front = side == Side::Broker && self.move_confirm_before_paced_deliveries();
-                    if !has_new_front {
-                        break;
-                    }
+                    break;
                 }
             }
             self.half(side).input.hold();
@@ -173,19 +170,6 @@ impl Relay {
         }
         self.forget_if_idle();
         self.ending
-    }
-
-    /// A handler may wait for a confirm, and must finish during the pause. Returns whether a confirm has moved.
-    fn move_confirm_before_paced_deliveries(&mut self) -> bool {
-        if !self.proxy.as_ref().is_some_and(|proxy| proxy.owner.is_between_deliveries.get()) {
-            return false;
-        }
-
-        let waiting = &mut self.half(Side::Broker).input.complete;
-        let is_confirm = |command: &Command| matches!(command.method(), Some((_, [0, 60, 0, 80, ..])));
-        let Some(position @ 1..) = waiting.iter().position(is_confirm) else { return false };
-        waiting.make_contiguous()[..=position].rotate_right(1);
-        true
     }
 
     fn forget_if_idle(&mut self) {
@@ -243,10 +227,6 @@ impl Relay {
             self.consume_in_place_of_client(command);
             return true;
         }
-        let is_delivery = events.first().is_some_and(|event| event.kind == MessageCounter::Delivered);
-        if is_delivery && owner.is_between_deliveries.get() {
-            return false;
-        }
         if !mem::replace(&mut command.is_counted, true) {
             let frame = command.method().filter(|_| from == Side::Broker).and_then(|(_, it)| FrameEvent::name_of(it));
             let must_wait = match frame {
@@ -271,9 +251,6 @@ impl Relay {
                 }
                 if command.method().is_some_and(|(_, payload)| is_request_or_answer(from, payload)) {
                     self.awaits_answer = from == Side::Client;
-                }
-                if is_delivery {
-                    interceptor.note_delivery(&owner, &self.network);
                 }
                 self.forward(from, command);
                 return true;

@@ -1,4 +1,6 @@
 //! The reasons for which a correct broker can have lost a message. Each covers only the queues on its path.
+//!
+//! A cause clears the broker. The run passes only if the scenario also accepts the loss.
 
 use ferret_events::{QueueId, conditions::UnsyncedLoss};
 
@@ -8,7 +10,7 @@ use crate::{
     fates::{Entry, Outcome, TimeRange},
 };
 
-pub(crate) enum LossExcuse {
+pub(crate) enum LossCause {
     /// The faults have destroyed the data of one of its queues.
     Unrecoverable(UnrecoverableLoss),
     /// A bug that the scenario accepts has destroyed what the queue held.
@@ -17,12 +19,14 @@ pub(crate) enum LossExcuse {
     Unsynced(UnsyncedLoss),
     /// It was a dead letter during a fault, and this queue forwards at most once.
     AtMostOnce(QueueId),
+    /// It was on its way to a client with automatic acks.
+    AutoAck,
 }
 
 impl AccountedCopy<'_> {
     /// Returns whether the broker has lost the copy, and must not have.
-    pub(crate) fn is_unexcused_loss(&self, ledger: &Ledger<'_>) -> bool {
-        self.entry.outcome.is_loss_in_broker() && self.excuse(ledger).is_none()
+    pub(crate) fn is_fault_of_broker(&self, ledger: &Ledger<'_>) -> bool {
+        self.entry.outcome.is_loss_in_broker() && self.cause(ledger).is_none()
     }
 
     /// Returns whether an operator's command has purged or deleted the copy, and the scenario does not expect that.
@@ -33,48 +37,46 @@ impl AccountedCopy<'_> {
         !ledger.history.conditions.intended_purges.contains(&self.queue())
     }
 
-    /// Returns whether the history shows which request without acks has taken the copy.
-    ///
-    /// An unanswered `basic.get` takes at most one message. A dead letter needs only the log's word, because nothing
-    /// bounds the time of its arrival.
-    pub(crate) fn is_surely_taken(&self, ledger: &Ledger<'_>) -> bool {
-        let Some(inference) = self.entry.inference() else { return false };
-        let stay = TimeRange::between(self.entry.entered.from, inference.gone);
-
-        let traffic = ledger.traffic();
-        let chances = traffic.observed.queues[self.queue().0 as usize].lost_without_acks.iter();
-        let has_only_gets = chances.filter(|it| it.range.overlaps(stay)).all(|it| it.deliveries_max.is_some());
-        has_only_gets || (self.entry.is_dead_letter && inference.is_logged)
+    /// Returns the queue to name under `fates`, if the scenario does not accept the loss of the copy by this `cause`.
+    pub(crate) fn unaccepted_queue(&self, ledger: &Ledger<'_>, cause: &LossCause) -> Option<QueueId> {
+        let queue = match cause {
+            // The history has these causes only if the scenario accepts them.
+            LossCause::AcceptedBug | LossCause::Unsynced(_) => return None,
+            LossCause::AtMostOnce(source) => *source,
+            LossCause::AutoAck => self.queue(),
+            LossCause::Unrecoverable(loss) => ledger.queue_of_group(loss.group).unwrap_or(self.queue()),
+        };
+        (!ledger.history.conditions.accepted_losses.contains(&queue)).then_some(queue)
     }
 
     /// Returns why the broker may have lost the copy.
-    pub(crate) fn excuse(&self, ledger: &Ledger<'_>) -> Option<LossExcuse> {
+    pub(crate) fn cause(&self, ledger: &Ledger<'_>) -> Option<LossCause> {
         // A delivery shows that the message has survived the queues before it.
         let undelivered = self.path().take_while(|entry| entry.last_delivery.is_none()).count();
         let places = self.path().take(undelivered + 1);
 
         if let Some(loss) = self.unrecoverable_loss(ledger, places.clone()) {
-            return Some(LossExcuse::Unrecoverable(loss));
+            return Some(LossCause::Unrecoverable(loss));
         }
 
         for queue in places.clone().filter_map(|entry| entry.queue) {
             let Some(copy) = ledger.copy_in(self.attempt.id, queue) else { continue };
             if ledger.is_lost_by_accepted_bug(copy) {
-                return Some(LossExcuse::AcceptedBug);
+                return Some(LossCause::AcceptedBug);
             }
             if let Some(loss) = ledger.unsynced_loss_of(copy) {
-                return Some(LossExcuse::Unsynced(*loss));
+                return Some(LossCause::Unsynced(*loss));
             }
         }
 
         if self.message.delay.is_some()
             && let Some(loss) = ledger.unrecoverable_loss_outside_queues()
         {
-            return Some(LossExcuse::Unrecoverable(loss));
+            return Some(LossCause::Unrecoverable(loss));
         }
 
         let sources = places.filter_map(|letter| self.source_that_may_lose(ledger, letter));
-        sources.last().map(LossExcuse::AtMostOnce)
+        sources.last().map(LossCause::AtMostOnce)
     }
 
     /// Returns a loss of data that can have destroyed the copy in one of `places`, or kept it there for ever.
@@ -110,8 +112,13 @@ impl AccountedCopy<'_> {
 
     /// Returns the source of a dead letter, if it forwards at most once and a fault can have hit the letter.
     fn source_that_may_lose(&self, ledger: &Ledger<'_>, letter: &Entry) -> Option<QueueId> {
+        self.source_in_fault(ledger, letter).filter(|source| !ledger.forwarding(*source).keeps_letters())
+    }
+
+    /// Returns the source of a dead letter, if a fault of a node can have hit the letter on its way.
+    pub(super) fn source_in_fault(&self, ledger: &Ledger<'_>, letter: &Entry) -> Option<QueueId> {
         let source = &self.account.entries[letter.source?];
-        if !letter.is_dead_letter || ledger.forwarding(source.queue?).keeps_letters() {
+        if !letter.is_dead_letter {
             return None;
         }
 
@@ -125,6 +132,9 @@ impl AccountedCopy<'_> {
         let received = source.last_delivery.map(|index| ledger.time(ledger.receipts[index].received));
         let from = received.unwrap_or(source.entered.from);
         let at_risk = TimeRange { from, to: if is_replicated { letter.entered.to } else { None } };
-        source.queue.filter(|_| ledger.evidence().disturbances.has_node_fault(span_of(at_risk)))
+        if !ledger.evidence().disturbances.has_node_fault(span_of(at_risk)) {
+            return None;
+        }
+        source.queue
     }
 }
