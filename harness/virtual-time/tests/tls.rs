@@ -35,7 +35,9 @@ fn run(text: &str, seed: u64, sharing: &Sharing) -> FinishedRun<Observations> {
 fn shop(env: &str, moment: &str) -> String {
     let text = fs::read_to_string(SHOP).unwrap().replace("\"shop.py\"", &format!("'{SECURE_SHOP}'"));
     let step = format!("{{ {moment} = {{ acked = 5 }}, kill = {{ process = 'billing' }} }}");
-    format!("application.env = {{ {env} URL = '${{AMQPS_URL}}' }}\ntimeline.steps = [{step}]\n{text}")
+    // Reading the data would need `ferret` in `PATH`.
+    let expect = "expect.findings.app-effects = 'off'";
+    format!("application.env = {{ {env} URL = '${{AMQPS_URL}}' }}\ntimeline.steps = [{step}]\n{expect}\n{text}")
 }
 
 #[test]
@@ -48,7 +50,7 @@ fn a_run_with_tls_has_the_same_trace_with_and_without_a_snapshot() {
         let [shared, alone] = [&sharing, &Sharing::nothing()].map(|sharing| run(&text, 2, sharing));
 
         let record = shared.record;
-        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons());
+        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
         assert_eq!(record.messages.confirmed, 5);
         assert_eq!(record.trace_hash, alone.record.trace_hash);
         assert!(sharing.snapshots.counts().copies > 0, "{:?}", sharing.snapshots.take_reasons());
@@ -61,7 +63,7 @@ fn a_run_with_tls_has_the_same_trace_with_and_without_a_snapshot() {
 fn a_crash_comes_exactly_before_or_after_its_ack() {
     for (moment, redelivered) in [("before", 1), ("after", 0)] {
         let record = run(&shop("", moment), 1, &Sharing::nothing()).record;
-        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reasons());
+        assert_eq!(record.verdict(), Verdict::Pass, "{:?}", record.reason_texts());
         assert_eq!(record.messages.redelivered, redelivered, "{moment}");
     }
 }
