@@ -2,6 +2,7 @@
 
 mod application;
 mod exploration;
+mod formats;
 mod gate;
 mod html;
 mod junit;
