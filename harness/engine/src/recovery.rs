@@ -1,6 +1,6 @@
 //! Decides whether a built-in client still waits for its first service after the last fault.
 //!
-//! The load goes on until then, so that the outage has an end and a length.
+//! The load continues until that service, so that the whole outage is measured.
 
 use std::collections::{BTreeMap, BTreeSet};
 

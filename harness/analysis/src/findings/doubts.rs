@@ -1,4 +1,4 @@
-//! What the traffic of one run leaves open, as questions for a run without faults.
+//! The findings that the traffic of one run cannot decide. A run without faults decides them.
 
 use std::collections::BTreeMap;
 

@@ -27,12 +27,12 @@ pub(super) fn is_open(result: &InvariantResult, doubts: &Doubts) -> bool {
     (result.is_violated() || result.is_suspected()) && cases.is_some_and(|cases| !cases.contains(&Doubt::Final))
 }
 
-/// What the experiments show about one case. The worst answer is last.
+/// The result of the experiments for one case. The worst answer is last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer {
     /// The queues got as many such messages as without faults.
     Arrived,
-    /// The same happens without faults.
+    /// The run without faults has this finding too.
     Usual,
     /// The publisher resumes once it gets an input.
     Resumes,

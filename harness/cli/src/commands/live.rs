@@ -140,7 +140,7 @@ pub(crate) fn live(
         }
     }
 
-    // What was not tested has not passed.
+    // An untested scenario or condition does not pass.
     let of_untested = if skipped.runs.is_empty() && unseen.is_empty() { Verdict::Pass } else { Verdict::Vacuous };
     let verdict = sweep::verdict(&records, planned.len(), None, false).max(of_untested);
     let sweep = SweepRecord {

@@ -74,9 +74,9 @@ pub(super) fn reversed_limits(scenario: &Scenario) -> Option<InvariantResult> {
 /// The options of the built-in clients that never took effect. Each is a clause.
 #[derive(Default)]
 pub(super) struct UnusedHabits {
-    /// Those that follow a schedule, so that another seed would not help.
+    /// The habits that follow a schedule, so that another seed would not help.
     scheduled: Vec<String>,
-    /// Those that depend on chance or on the broker's speed.
+    /// The habits that depend on chance or on the broker's speed.
     others: Vec<String>,
 }
 
