@@ -39,10 +39,10 @@ pub struct QueueTable {
     pub untested: Vec<UntestedQueues>,
     /// The other entries of the definitions that the runs lack, each as `entry: reason`.
     pub left_out: Vec<String>,
-    /// The user's files with the changes that have helped, relative to the output folder.
+    /// The commands and files of the changes that have helped, relative to the output folder.
     #[serde(default)]
     pub advice_files: Vec<String>,
-    /// Why a failed row has no advice.
+    /// Why a failed row has no advice, and what the advice does to other queues.
     #[serde(default)]
     pub advice_notes: Vec<String>,
 }
@@ -137,6 +137,9 @@ pub struct QueueCell {
     /// Confirmed messages whose fates are unknown. If there are any, `lost` and `dropped` can be too low.
     #[serde(default)]
     pub unchecked: u64,
+    /// The publishes that got a nack.
+    #[serde(default)]
+    pub refused: u64,
     pub repeated: u64,
     pub reordered: u64,
     pub publish_outage: Option<Downtime>,
@@ -208,7 +211,9 @@ impl QueueTable {
             let files = list(&self.advice_files);
             sentences.insert(
                 0,
-                format!("The output folder has your files with the tested changes, without secrets: {files}."),
+                format!(
+                    "The output folder has the tested changes, as commands and as your files without secrets: {files}."
+                ),
             );
         }
         sentences
@@ -245,7 +250,7 @@ impl QueueRow {
     pub fn advice_lines(&self) -> Vec<String> {
         let Some(advice) = &self.advice else { return Vec::new() };
         let Some(proof) = &self.proof else {
-            return vec![format!("{advice} No cell has failed, so this was not tested.")];
+            return vec![format!("{advice} No cell has failed, so this was not tested, and is in no file.")];
         };
 
         let mut lines = vec![advice.clone()];

@@ -40,7 +40,7 @@ demo/shop.toml            twice             skip-repeats
 outbox/python/shop.toml   ack-early         ack-after-work
 outbox/python/shop.toml   auto-ack          manual-acks
 outbox/python/shop.toml   twice             skip-repeats
-outbox/python/shop.toml   skip-redelivered  none
+outbox/python/shop.toml   skip-redelivered  skip-repeats
 outbox/python/shop.toml   ignore-cancel     subscribe-after-cancel
 outbox/python/shop.toml   relay-ack-early   ack-after-confirm
 outbox/python/shop.toml   mark-early        outbox

@@ -164,6 +164,8 @@ fn message(recording: &Recording, index: usize, published: Instant, transit: Tra
         body_hash: publish.body.hash,
         id: id.map(Word::of),
         id_text: properties.message_id.clone(),
+        correlation_id: properties.correlation_id.as_deref().map(Word::of),
+        has_reply_address: properties.has_reply_address,
         work: None,
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferret_app::{ClusterLogin, DeclaredDefinitions};
-use ferret_engine::{Backend, Faults, PhaseResult, rebase_fault_times};
+use ferret_engine::{Backend, Faults, PhaseResult, RunOptions, rebase_fault_times};
 use ferret_events::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_rabbitmq::{LeaderSpans, installation::search_path, policies};
 use ferret_record::FaultRecord;
@@ -41,8 +41,8 @@ pub struct LiveBackend {
     pub cluster: Cluster,
     /// The broker and its version: "RabbitMQ 4.2.5".
     pub broker: String,
-    /// Whether the broker guarantees service to clients of nodes that no fault targets.
-    serves_untouched: bool,
+    /// Only Warren guarantees service to clients of nodes that no fault targets.
+    is_warren: bool,
     /// The address and credentials for clients of each node, in node order.
     endpoints: Vec<NodeEndpoint>,
     pub recorder: Rc<Recorder>,
@@ -101,7 +101,7 @@ impl LiveBackend {
         self.standstills = HostStalls::watch(folder, &self.recorder)?;
         let scenario = self.scenario.clone();
         let recorder = self.recorder.clone();
-        self.injector = FaultInjector::new(scenario, recorder, self.view.clone(), seed, !self.serves_untouched);
+        self.injector = FaultInjector::new(scenario, recorder, self.view.clone(), seed, !self.is_warren);
         Ok(self)
     }
 
@@ -136,7 +136,7 @@ impl LiveBackend {
         let mut scenario = Rc::new(scenario.clone());
         let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
         let view = View::default();
-        let serves_untouched = matches!(broker, Broker::Warren(_));
+        let is_warren = matches!(broker, Broker::Warren(_));
         let declared = has_app.then(|| DeclaredDefinitions::of(&scenario)).transpose();
         let declared = declared.map_err(LiveError::io("read `[cluster] definitions`"))?.unwrap_or_default();
         let setup = policies::without_those_of(declared.file.as_ref(), &declared.vhost, &scenario);
@@ -180,12 +180,12 @@ impl LiveBackend {
         let began = now();
         let recorder = start_recording(history, began, &cluster);
         let standstills = HostStalls::watch(folder, &recorder)?;
-        let injector = FaultInjector::new(scenario.clone(), recorder.clone(), view.clone(), seed, !serves_untouched);
+        let injector = FaultInjector::new(scenario.clone(), recorder.clone(), view.clone(), seed, !is_warren);
         Ok(Self {
             scenario,
             cluster,
             broker,
-            serves_untouched,
+            is_warren,
             endpoints,
             recorder,
             view,
@@ -206,6 +206,11 @@ impl LiveBackend {
             Some(shared) => Ok(shared.guard.check().await?),
             None => Ok(()),
         }
+    }
+
+    /// Returns the options with which this run is judged.
+    pub fn run_options(&self) -> RunOptions {
+        RunOptions { is_about_rabbitmq: self.is_warren, ..RunOptions::default() }
     }
 
     /// Returns the address and credentials for clients of each node.
@@ -302,7 +307,7 @@ impl Backend for LiveBackend {
             let tail = log_tail(&self.cluster.log(node));
             note(&format!("{node} is still booting after {} s{tail}", lasted.as_secs()));
             // Warren boots within seconds, so `liveness` judges this node as one that runs and refuses clients.
-            if self.serves_untouched && self.cluster.cancel_boot(node) {
+            if self.is_warren && self.cluster.cancel_boot(node) {
                 self.recorder.record(EventKind::NodeUp { node });
             }
         }

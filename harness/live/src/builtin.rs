@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool};
 
 use ferret_app::Observations;
 use ferret_engine::{
-    BuiltinClients, Evaluation, FinishedRun, RawRun, RunOptions, WorkloadState, client_roles, evaluate,
-    progress::Progress, run_phases,
+    BuiltinClients, Evaluation, FinishedRun, RawRun, WorkloadState, client_roles, evaluate, progress::Progress,
+    run_phases,
 };
 use ferret_record::{Reason, Verdict};
 use ferret_run::{add_patient_clients, declare_quorum_queues};
@@ -41,6 +41,7 @@ pub async fn execute(
     let zero = backend.zero;
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
     let sampled_leaders = backend.leaders.since(zero);
+    let options = &backend.run_options();
     let (history, faults) = backend.finish();
     let roles = client_roles(scenario);
     let raw = RawRun {
@@ -53,7 +54,6 @@ pub async fn execute(
         from_outside: true,
         ..RawRun::default()
     };
-    let options = &RunOptions::default();
     let FinishedRun { mut record, history, .. } =
         evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
     if let Some(shared) = shared

@@ -8,6 +8,7 @@ mod existing_runs;
 mod invalid_input;
 mod real_processes;
 mod refusals;
+mod table_advice;
 
 use std::{fs, path::Path};
 

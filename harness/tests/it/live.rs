@@ -413,3 +413,16 @@ fn unsupported_steps_are_reported_before_anything_starts() {
     assert!(output_text(&output).contains("short.toml: [swarm]"), "{}", output_text(&output));
     assert!(!folder.path().join("out").exists());
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_loss_that_only_warren_prevents_is_undecided_unless_the_user_asks_for_warren() {
+    let classic = SCENARIO.replace(r#"{ name = "orders" }"#, r#"{ name = "orders", type = "classic" }"#);
+    let scenario = classic + "timeline.steps = [{ at = '1s', for = '200ms', power-loss = { node = 'leader:orders' } }]";
+
+    for (args, code) in [([].as_slice(), 102), (&["--broker", "warren"], 0)] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let output = live(folder.path(), &scenario, args).output().expect("it runs");
+        assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    }
+}

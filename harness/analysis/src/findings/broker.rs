@@ -2,7 +2,7 @@
 //! liveness.
 
 use ferret_check::{Invariant, LivenessCheck};
-use ferret_record::InvariantResult;
+use ferret_record::{Facts, InvariantResult};
 
 use super::{
     Case, Ending,
@@ -59,7 +59,7 @@ fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
         recording,
         cases.collect::<Vec<_>>(),
         |count| format!("{} delivered twice as new", were(count)),
-        None,
+        Facts::NONE,
     )
 }
 
@@ -97,7 +97,7 @@ fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: End
         recording,
         cases.collect::<Vec<_>>(),
         summary,
-        None,
+        Facts::NONE,
     );
 
     if let Some(explanation) = &mut result.explanation {

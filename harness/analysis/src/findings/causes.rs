@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId};
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{Advice, Fact, Facts, InvariantResult};
 
 use super::{counted, duration, seconds};
 use crate::ledger::{
@@ -21,14 +21,14 @@ pub const NOT_FOUND: u16 = 404;
 /// An event that may explain a finding.
 pub struct Cause {
     pub sentence: String,
-    pub remedy: Option<Remedy>,
+    pub facts: Facts,
 }
 
 impl Cause {
-    /// Adds the causes to `result`. The first remedy replaces that of the finding, which only describes a symptom.
+    /// Adds the causes to `result`. Their remedy replaces that of the finding, which only describes a symptom.
     pub fn add_all(causes: Vec<Self>, result: &mut InvariantResult) {
-        if let Some(remedy) = causes.iter().find_map(|cause| cause.remedy.clone()) {
-            result.finding.advice = Some(remedy.into());
+        if let Some(advice) = Advice::earliest(causes.iter().filter_map(|cause| cause.facts.advice())) {
+            result.finding.advice = Some(advice);
         }
         result.finding.circumstances.extend(causes.into_iter().map(|cause| cause.sentence));
     }
@@ -36,7 +36,7 @@ impl Cause {
 
 impl From<String> for Cause {
     fn from(sentence: String) -> Self {
-        Self { sentence, remedy: None }
+        Self { sentence, facts: Facts::NONE }
     }
 }
 
@@ -94,7 +94,7 @@ pub fn causes(evidence: &Evidence<'_>, scope: &Scope) -> Vec<Cause> {
 
 /// Like [`causes`], without crash loops.
 pub fn causes_in_connections(evidence: &Evidence<'_>, scope: &Scope) -> Vec<Cause> {
-    let without_heartbeats = |sentence| Cause { sentence, remedy: Some(Remedy::UseHeartbeats) };
+    let without_heartbeats = |sentence| Cause { sentence, facts: Fact::DeadConnection.into() };
     let found = [
         // A client that has no channel may also stop serving its connection.
         abandoned_channel(evidence, scope).map(Cause::from).or_else(|| heartbeat_timeout(evidence, scope)),
@@ -146,7 +146,7 @@ fn heartbeat_timeout(evidence: &Evidence<'_>, scope: &Scope) -> Option<Cause> {
     // Only an unacked delivery shows that the client was working.
     let mut own = recording.deliveries.iter().filter(|it| std::ptr::eq(recording.connection(it.channel), connection));
     let was_working = own.any(|delivery| delivery.until() >= closed);
-    Some(Cause { sentence, remedy: was_working.then_some(Remedy::WorkOffConnectionThread) })
+    Some(Cause { sentence, facts: Facts::NONE.with(Fact::SilentDuringWork, was_working) })
 }
 
 /// A client closed its last channel during a fault, and kept its connection.

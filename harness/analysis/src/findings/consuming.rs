@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{FindingName, InvariantResult, Remedy};
+use ferret_record::{Fact, Facts, FindingName, InvariantResult};
 
 use super::{
     Case,
@@ -88,7 +88,7 @@ fn order(evidence: &Evidence<'_>) -> InvariantResult {
         *latest = index.max(*latest);
     }
 
-    let remedy = if handovers == cases.len() { Remedy::FinishBeforeCancel } else { Remedy::FinishInOrder };
+    let facts = Facts::from(Fact::AckedOutOfOrder).with(Fact::WorkedAfterCancel, handovers == cases.len());
     violated_by(
         holds(
             FindingName::Order,
@@ -99,7 +99,7 @@ fn order(evidence: &Evidence<'_>) -> InvariantResult {
         recording,
         cases,
         |count| format!("{} acked out of order", were(count)),
-        Some(remedy),
+        facts,
     )
 }
 

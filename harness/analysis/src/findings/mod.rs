@@ -19,9 +19,7 @@ mod throughput;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::ChannelId;
-use ferret_record::{
-    Advice, FindingName, InvariantResult, MessageReference, Remedy, WitnessEvent, WitnessKind, grouped,
-};
+use ferret_record::{Facts, FindingName, InvariantResult, MessageReference, WitnessEvent, WitnessKind, grouped};
 use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
 use self::fates::{Copies, Finding, Verdicts};
@@ -38,6 +36,8 @@ use crate::ledger::{
 
 /// A witness shows at most this many events.
 const SHOWN: usize = 5;
+/// RabbitMQ logs this instead of forwarding a dead letter to a queue that its `x-death` names.
+pub const CYCLE_LOG_LINE: &str = "Dead-letter queues cycle detected";
 
 /// The end of the application's work.
 #[derive(Clone, Copy)]
@@ -75,6 +75,8 @@ pub struct Conclusion {
     pub idle_processes: Vec<String>,
     /// The publishes for requests that the load has seen fail, by their indices.
     pub of_failed_requests: BTreeSet<usize>,
+    /// Whether a node has logged [`CYCLE_LOG_LINE`].
+    pub has_logged_cycle: bool,
     /// Facts about the wait that are not part of the verdict.
     pub notes: Vec<String>,
     pub expected: ExpectedFates,
@@ -119,6 +121,7 @@ impl Conclusion {
             replaced: BTreeSet::new(),
             idle_processes: Vec::new(),
             of_failed_requests: BTreeSet::new(),
+            has_logged_cycle: false,
             notes: Vec::new(),
             expected: ExpectedFates::default(),
             severities: BTreeMap::new(),
@@ -202,13 +205,13 @@ impl Case {
     }
 }
 
-/// Makes `result` a violation if there are `cases`. `summary` gets their number.
+/// Makes `result` a violation if there are `cases`. `summary` gets their number, and `facts` are those of the first.
 fn violated_by(
     result: InvariantResult,
     recording: &Recording,
     cases: impl IntoIterator<Item = Case, IntoIter: ExactSizeIterator>,
     summary: impl FnOnce(usize) -> String,
-    remedy: Option<Remedy>,
+    facts: Facts,
 ) -> InvariantResult {
     let cases = cases.into_iter();
     let count = cases.len();
@@ -223,7 +226,10 @@ fn violated_by(
     result.finding.cases = count as u64;
     result.finding.lists_cases = true;
     result.finding.subjects.clients = result.witness.iter().map(|event| event.who.clone()).collect::<BTreeSet<_>>();
-    result.finding.advice = remedy.map(Advice::from);
+    result.finding.advice = facts.advice();
+    if let Some(advice) = &mut result.finding.advice {
+        advice.process = result.witness.first().map(|event| event.who.clone());
+    }
     result
 }
 
@@ -235,7 +241,7 @@ fn violated_for(
     predicate: &str,
 ) -> InvariantResult {
     let cases = messages.into_iter().map(|(account, entry)| Case::of_message(ledger, account, entry));
-    violated_by(result, ledger.evidence.recording, cases, |count| format!("{} {predicate}", were(count)), None)
+    violated_by(result, ledger.evidence.recording, cases, |count| format!("{} {predicate}", were(count)), Facts::NONE)
 }
 
 /// The name of a message, and the start of its body.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use ferret_events::QueueId;
-use ferret_record::{ByEvidence, FaultRecord, FindingName, InvariantResult, Remedy};
+use ferret_record::{ByEvidence, Fact, FaultRecord, FindingName, InvariantResult};
 use ferret_scenario::{Scenario, catalog::celery};
 
 use super::{Case, counted, duration, quoted, violated_by};
@@ -45,7 +45,7 @@ impl Outage {
         let summary = |count| {
             format!("a longer outage would drop {} at the delivery limit", counted(count, "message", "messages"))
         };
-        *poison = violated_by(poison.clone(), ledger.evidence.recording, cases, summary, Some(Remedy::KeepDeadLetters));
+        *poison = violated_by(poison.clone(), ledger.evidence.recording, cases, summary, Fact::Discarded.into());
         poison.excuse(ByEvidence::NothingMissing.because("the outage ended before the delivery limit"));
     }
 

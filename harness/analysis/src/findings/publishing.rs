@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::{FindingName, InvariantResult, Remedy};
+use ferret_record::{Fact, Facts, FindingName, InvariantResult};
 
 use super::{
     Case,
@@ -100,7 +100,7 @@ fn durability(ledger: &Ledger<'_>) -> InvariantResult {
         recording,
         fragile.into_iter().map(case),
         |count| format!("{} confirmed that RabbitMQ can lose if a node fails", were(count)),
-        Some(Remedy::MakeDurable),
+        Fact::NotDurable.into(),
     )
 }
 
@@ -125,7 +125,7 @@ fn repeats(ledger: &Ledger<'_>, copies: &Copies<'_>) -> InvariantResult {
     let cases: Vec<Case> = ledger.accounts.iter().filter_map(case).collect();
     let result =
         holds(FindingName::Repeats, "work that is done twice does no harm", cases.len(), "messages that came twice");
-    violated_by(result, recording, cases, |count| format!("{} delivered twice", were(count)), None)
+    violated_by(result, recording, cases, |count| format!("{} delivered twice", were(count)), Facts::NONE)
 }
 
 fn redelivery_after_ack<'a>(account: &Account<'a>) -> Option<&'a Delivery> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId, QueueId};
-use ferret_record::{FindingName, InvariantResult, Remedy, WitnessEvent, WitnessKind};
+use ferret_record::{Fact, Facts, FindingName, InvariantResult, WitnessEvent, WitnessKind};
 
 use super::{
     Case, Checks, Conclusion, Doubt,
@@ -107,8 +107,8 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let mut publishes = Vec::new();
     let mut channels = Vec::new();
     let mut doubts: BTreeMap<FindingName, Vec<Doubt>> = BTreeMap::new();
-    let mut consumer_remedies = Vec::new();
-    let mut publisher_remedies = Vec::new();
+    // The facts of the first case of each finding.
+    let mut facts: BTreeMap<FindingName, Facts> = BTreeMap::new();
     let activities = activities(evidence);
     let mut interrupted_consumers = 0;
     let mut interrupted_publishers = 0;
@@ -173,7 +173,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                     activity.target
                 );
                 resumes.push(Case { text, ..case() });
-                consumer_remedies.push(Remedy::UseHeartbeats);
+                facts.entry(FindingName::Resumes).or_insert(Fact::DeadConnection.into());
                 if let Work::Consumes(queue) = work {
                     abandoned.insert(*queue, Consumer::NeverResumed);
                 }
@@ -183,9 +183,15 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 Work::Publishes(..) => doubt_about_publisher(evidence, conclusion, activity.channel),
                 Work::Consumes(_) | Work::Subscribes(_) => Doubt::Final,
             };
-            let has_reconnected =
-                application(recording).any(|other| other.opened > *at && same_client(other, connection));
+            let has_reconnected = has_reconnected(recording, connection, *at);
+            let stopped = if let Work::Publishes(..) = work { Fact::PublisherStopped } else { Fact::ConsumerStopped };
+            let own_facts = Facts::from(stopped)
+                .with(Fact::ConnectionLost, *end == EndCause::ConnectionLost)
+                .with(Fact::ConsumerCancelled, *end == EndCause::Cancelled)
+                .with(Fact::Reconnected, has_reconnected);
+
             if *end == EndCause::ConnectionLost && !has_reconnected {
+                facts.entry(FindingName::Returns).or_insert(own_facts);
                 returns.push(case());
                 doubts.entry(FindingName::Returns).or_default().push(doubt());
             }
@@ -197,20 +203,12 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 Work::Publishes(..) => {
                     publishes.push(case());
                     doubts.entry(FindingName::Publishes).or_default().push(doubt());
-                    publisher_remedies.push(if has_reconnected {
-                        Remedy::ReplacePublisherChannel
-                    } else {
-                        Remedy::Reconnect
-                    });
+                    facts.entry(FindingName::Publishes).or_insert(own_facts);
                 }
                 Work::Consumes(_) if waiting.is_none() => {}
                 Work::Consumes(_) | Work::Subscribes(_) => {
                     resumes.push(case());
-                    consumer_remedies.push(match end {
-                        EndCause::ConnectionLost if has_reconnected => Remedy::SubscribeAfterReconnect,
-                        EndCause::ConnectionLost => Remedy::Reconnect,
-                        _ => Remedy::SubscribeAfterCancel,
-                    });
+                    facts.entry(FindingName::Resumes).or_insert(own_facts);
                 }
             }
         }
@@ -220,6 +218,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let lost = application(recording)
         .filter(|connection| matches!(connection.end, Some((_, EndCause::ConnectionLost))))
         .count();
+    let facts_of = |name| facts.get(&name).copied().unwrap_or_default();
     let results = [
         violated_by(
             holds(
@@ -231,7 +230,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             recording,
             returns,
             |count| counted(count, "client never reconnected", "clients never reconnected"),
-            Some(Remedy::Reconnect),
+            facts_of(FindingName::Returns),
         ),
         violated_by(
             holds(
@@ -243,7 +242,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             recording,
             resumes,
             |count| counted(count, "consumer never resumed", "consumers never resumed"),
-            consumer_remedies.into_iter().next(),
+            facts_of(FindingName::Resumes),
         ),
         violated_by(
             holds(
@@ -255,7 +254,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             recording,
             publishes,
             |count| counted(count, "publisher never resumed", "publishers never resumed"),
-            publisher_remedies.into_iter().next(),
+            facts_of(FindingName::Publishes),
         ),
         violated_by(
             holds(
@@ -269,7 +268,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             |count| {
                 format!("{} closed by the broker and never replaced", counted(count, "channel was", "channels were"))
             },
-            Some(Remedy::HandleChannelClose),
+            Fact::ChannelAbandoned.into(),
         ),
         backoff(recording),
     ];
@@ -417,6 +416,11 @@ fn same_client(one: &Connection, other: &Connection) -> bool {
     one.process == other.process && names_match()
 }
 
+/// Returns whether the client of `lost` opened another connection after `at`.
+pub(super) fn has_reconnected(recording: &Recording, lost: &Connection, at: Time) -> bool {
+    application(recording).any(|other| other.opened > at && same_client(other, lost))
+}
+
 fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
     recording.connections.iter().filter(|connection| !connection.is_drain)
 }
@@ -479,7 +483,7 @@ fn backoff(recording: &Recording) -> InvariantResult {
     if let Some(burst) = starts.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
         let what = format!("failed to connect more than {limit} times within a second");
         result = result.violated(None, format!("the application {what}"));
-        result.finding.advice = Some(Remedy::BackOff.into());
+        result.finding.advice = Facts::from(Fact::RapidAttemptsToConnect).advice();
         result.witness = vec![WitnessEvent { at_ns: burst[0], who: "app".to_owned(), what, kind: WitnessKind::Client }];
     }
     result

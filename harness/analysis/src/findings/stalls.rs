@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
-use ferret_record::{FindingName, InvariantResult, Remedy, Service};
+use ferret_record::{Fact, Facts, FindingName, InvariantResult, Service};
 
 use super::{Case, Conclusion, Unserved, counted, duration, holds, violated_by};
 use crate::ledger::{
@@ -110,7 +110,7 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
         };
         Case { at: stall.from, channel: stall.channel, publish: None, text }
     };
-    let remedy = stalls.first().and_then(|stall| remedy(recording, stall));
+    let facts = stalls.first().map(|stall| facts(recording, stall)).unwrap_or_default();
     let blocks: usize = recording.connections.iter().map(|connection| connection.blocked.len()).sum();
     let lost = recording.consumers.iter().filter(|consumer| lost_at(consumer).is_some()).count();
     let checked = blocks + evidence.disturbances.outages.len() + lost + stalls.len();
@@ -124,25 +124,28 @@ pub fn check(evidence: &Evidence<'_>, stalls: &[Stall]) -> InvariantResult {
         recording,
         stalls.iter().map(case),
         |count| format!("{} although the cluster was available", counted(count, "client stalled", "clients stalled")),
-        remedy,
+        facts,
     )
 }
 
-fn remedy(recording: &Recording, stall: &Stall) -> Option<Remedy> {
-    Some(match stall.kind {
-        Kind::BlockedConsumer => Remedy::SeparateConnections,
-        Kind::LateConsumer { had_connected: true } => Remedy::SubscribeAfterReconnect,
-        Kind::LateConsumer { had_connected: false } => Remedy::ReconnectOnClose,
-        Kind::WithheldConfirm => return None,
-        Kind::Consumer(outage) | Kind::Publisher(outage) => {
-            let closed = recording.connection(stall.channel).end.as_ref().map_or(NEVER, |(at, _)| *at);
-            match closed < outage.from + stall.length / 2 {
-                true => Remedy::TryEveryNode,
-                false if outage.is_partition => Remedy::LeaveStalledNode,
-                false => Remedy::ShorterHeartbeats,
-            }
+fn facts(recording: &Recording, stall: &Stall) -> Facts {
+    match stall.kind {
+        Kind::BlockedConsumer => Fact::AcksBlocked.into(),
+        Kind::LateConsumer { had_connected } => {
+            Facts::from(Fact::SubscribedLate).with(Fact::Reconnected, had_connected)
         }
-    })
+        Kind::WithheldConfirm => Facts::NONE,
+        Kind::Consumer(outage) | Kind::Publisher(outage) => {
+            let connection = recording.connection(stall.channel);
+            let closed = connection.end.as_ref().map_or(NEVER, |(at, _)| *at);
+            let has_noticed = closed < outage.from + stall.length / 2;
+            Facts::from(Fact::WaitedForNode)
+                .with(Fact::ConnectionLost, has_noticed)
+                .with(Fact::NodeCutOff, outage.is_partition)
+                .with(Fact::DeadConnection, !has_noticed && !outage.is_partition)
+                .with(Fact::HasHeartbeats, connection.heartbeat > 0)
+        }
+    }
 }
 
 /// Finds the publish that a `delay-publish` has held from `began` on, if its process did nothing but wait for it.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, EventKind, Settle};
-use ferret_record::{FindingName, InvariantResult, Remedy};
+use ferret_record::{Fact, FindingName, InvariantResult};
 
 use super::{Case, counted, holds, quoted, violated_by};
 use crate::ledger::recording::{Delivery, EndCause, Process, Recording, Seen, Time};
@@ -74,7 +74,7 @@ pub(super) fn check(recording: &Recording) -> InvariantResult {
         recording,
         cases.collect::<Vec<_>>(),
         |count| format!("{} on a later channel", counted(count, "delivery tag was used", "delivery tags were used")),
-        Some(Remedy::DropStaleTags),
+        Fact::StaleTag.into(),
     )
 }
 

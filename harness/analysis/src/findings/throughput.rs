@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::QueueId;
-use ferret_record::{FindingName, InvariantResult, Remedy};
+use ferret_record::{Fact, FindingName, InvariantResult};
 
 use super::{Case, counted, holds, seconds, violated_by};
 use crate::ledger::{
@@ -59,7 +59,7 @@ pub(super) fn check(evidence: &Evidence<'_>, ended: Time) -> InvariantResult {
         recording,
         cases.collect::<Vec<_>>(),
         |count| format!("the consumers of {} stayed slow after the faults", counted(count, "queue", "queues")),
-        Some(Remedy::RestoreConsumers),
+        Fact::ConsumerSlowed.into(),
     )
 }
 

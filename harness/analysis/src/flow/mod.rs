@@ -12,7 +12,7 @@
 //! - [`order`] compares the order in which the two runs handled their messages.
 //! - [`script`] lets a run without faults have the inputs of a run whose load has failed.
 //! - [`story`] chooses the work that a report shows.
-//! - [`advice`] chooses a remedy.
+//! - [`advice`] finds the facts that decide a remedy.
 
 pub mod advice;
 mod attribution;

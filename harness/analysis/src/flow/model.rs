@@ -102,6 +102,10 @@ pub struct Message {
     pub id: Option<Word>,
     /// Its `message_id`.
     pub id_text: Option<String>,
+    /// The hash of its `correlation_id`.
+    pub correlation_id: Option<Word>,
+    /// Whether it has `reply_to`, and so is a request.
+    pub has_reply_address: bool,
     /// The work that published it. [`Flow::analyse`] sets this.
     pub work: Option<usize>,
 }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod certainty;
+mod chains;
 mod order;
 
 use ferret_record::{Arrow, ArrowOperation, FaultRecord};

@@ -16,6 +16,8 @@ pub struct Properties {
     pub priority: Option<u8>,
     pub expiration: Option<Time>,
     pub message_id: Option<String>,
+    pub correlation_id: Option<String>,
+    pub has_reply_address: bool,
     /// The property `type`.
     pub kind: Option<String>,
 }
@@ -38,6 +40,8 @@ impl Properties {
             priority: *properties.priority(),
             expiration: properties.expiration().as_ref().and_then(|text| text.as_str().parse().ok()).map(milliseconds),
             message_id: properties.message_id().as_ref().map(ToString::to_string).filter(|id| !id.is_empty()),
+            correlation_id: properties.correlation_id().as_ref().map(ToString::to_string),
+            has_reply_address: properties.reply_to().is_some(),
             kind: properties.kind().as_ref().map(ToString::to_string),
         }
     }

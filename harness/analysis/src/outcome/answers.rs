@@ -47,7 +47,6 @@ pub(crate) fn with_unknown_ids(run: &Outcome, usual: &Outcome, rules: &Rules) ->
                 identity: table.key.clone(),
                 is_of_time: false,
                 is_of_draw: false,
-                has_new_ids: false,
                 may_vary: false,
                 bookkeeping: BTreeSet::new(),
             }));

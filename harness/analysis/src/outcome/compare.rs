@@ -176,8 +176,9 @@ impl<'a> Comparison<'a> {
     fn is_accepted(&self, difference: &Difference) -> bool {
         let Difference { table, table_kind, kind, columns, .. } = difference;
         match (table_kind, kind) {
-            // RabbitMQ promises delivery at least once, so no publisher can avoid a duplicate.
-            (TableKind::Messages, Kind::Repeated) if !difference.has_new_ids => true,
+            // RabbitMQ promises delivery at least once, so no publisher can avoid a duplicate. Only a consumer can show
+            // that one does harm, also if it has a new id.
+            (TableKind::Messages, Kind::Repeated) => true,
             // A reference can send a request twice.
             (TableKind::Answers, Kind::Missing | Kind::Extra) => true,
             (TableKind::Keys, Kind::Missing) => may_have_expired(table, difference.row(), self.reference, self.run),
@@ -419,7 +420,6 @@ impl<'a> TableComparison<'_, 'a> {
             identity,
             is_of_time: false,
             is_of_draw: false,
-            has_new_ids: actual.iter().map(|row| &row.ids).collect::<BTreeSet<_>>().len() > expected.len(),
             may_vary: growth.is_some_and(|growth| !is_steady(&growth.steady_rows))
                 || (is_one_sided && self.variation().is_some_and(|it| it.has_varying_rest)),
             bookkeeping: BTreeSet::new(),

@@ -10,6 +10,10 @@ use serde_json::Value;
 
 use crate::outcome::{Extent, Gap, Part, Row, Table, TableKind};
 
+/// The commands that have opened a file which was written after the timeline began, with the names of the first such
+/// files.
+pub type FileWriters = BTreeMap<BTreeSet<String>, BTreeSet<String>>;
+
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub tables: BTreeMap<TableId, Table>,

@@ -26,8 +26,6 @@ pub struct Difference {
     pub is_of_time: bool,
     /// Whether only a random number is wrong, and far from those of the references.
     pub(crate) is_of_draw: bool,
-    /// Whether the copies of a repeated row have different hidden ids, so that they are no duplicates.
-    pub(crate) has_new_ids: bool,
     /// Whether references also differ in this way, so that it cannot be judged.
     pub(crate) may_vary: bool,
     /// The [patterns](Self::patterns) that probably name bookkeeping.
@@ -73,7 +71,6 @@ impl Difference {
             identity: Vec::new(),
             is_of_time: false,
             is_of_draw: false,
-            has_new_ids: false,
             may_vary: false,
             bookkeeping: BTreeSet::new(),
         }
@@ -136,7 +133,7 @@ impl Difference {
         (!self.columns.is_empty()).then_some(self)
     }
 
-    pub(crate) fn is_bookkeeping(&self) -> bool {
+    pub fn is_bookkeeping(&self) -> bool {
         self.patterns().iter().all(|pattern| self.bookkeeping.contains(pattern))
     }
 

@@ -35,7 +35,7 @@ mod tokens;
 mod variation;
 
 pub use self::{
-    data::{Outcome, Period, TableId, flattened},
+    data::{FileWriters, Outcome, Period, TableId, flattened},
     difference::{Difference, Kind},
     judge::{Doubt, Inputs, Judgement, Measurements, Runs, Variant, is_shutdown_harmless, judge},
     parked::{Parked, Withheld},

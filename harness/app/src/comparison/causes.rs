@@ -1,17 +1,22 @@
 //! Names the request or the message that has written a row twice, or never.
 //!
-//! The requests to a server are the best evidence. The writes to a file are not seen, so the deliveries stand for them.
+//! The requests to a server are the best evidence. The writes to a file are not seen, so the deliveries to the
+//! processes that write it stand for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ferret_analysis::{
-    flow::{Call, Flow, Origin, Outcome, Work, advice::Runs, effects},
-    outcome::{Difference, Kind, TableKind},
+    flow::{
+        Call, Flow, Outcome,
+        advice::{Chain, Runs},
+        effects,
+    },
+    outcome::{Difference, Kind},
     wire::Protocol,
 };
-use ferret_record::{InvariantResult, Remedy};
+use ferret_record::{Advice, InvariantResult};
 
-use super::{SHOWN, requests, rows};
+use super::{SHOWN, requests, rows, writers::Writers};
 
 pub(super) struct Causes<'a> {
     pub flow: &'a Flow,
@@ -19,10 +24,11 @@ pub(super) struct Causes<'a> {
     pub writes: &'a [effects::Difference],
     pub runs: Option<&'a Runs<'a>>,
     pub stale_tag: Option<&'a str>,
+    pub writers: Writers<'a>,
 }
 
 impl Causes<'_> {
-    /// Adds the evidence, and the remedy if the evidence supports one.
+    /// Adds the chain of events, and the remedy for its earliest link if the run shows one.
     pub fn explain(&self, differences: &[Difference], result: &mut InvariantResult) {
         let first = &differences[0];
         let finding = &mut result.finding;
@@ -36,25 +42,43 @@ impl Causes<'_> {
             finding.circumstances.push(format!("In this run, {sentence}"));
         }
 
+        let chain = self.chain(differences);
+        let of_chain = chain.as_ref().and_then(|chain| chain.advice.clone());
         if let Some(write) = self.explaining_write(differences) {
             finding.circumstances.insert(0, format!("On the wire, {}", write.describe(self.flow)));
             finding.subjects.clients.insert(self.flow.works[write.works[0]].peer.process.clone());
-            finding.advice = self.runs.and_then(|runs| runs.advice_for(write));
+            let of_write = self.runs.and_then(|runs| runs.advice_for(write));
+            finding.advice = Advice::earliest(of_write.into_iter().chain(of_chain));
             result.witness = requests::witness(write, self.flow);
             return;
         }
 
-        let of_requests = self.counted_requests(first);
-        if !self.flow.calls.is_empty() {
-            finding.advice = self.runs.and_then(Runs::advice_without_difference);
+        let of_calls = self.runs.filter(|_| !self.flow.calls.is_empty()).and_then(Runs::advice_without_difference);
+        finding.advice = Advice::earliest(of_calls.into_iter().chain(of_chain));
+        if let Some(Chain { summary, events, .. }) = chain {
+            // The finding itself now states that evidence.
+            finding.advice.iter_mut().for_each(|advice| _ = advice.evidence.take_if(|it| *it == summary));
+            finding.circumstances.insert(0, format!("In this run, {summary}"));
+            result.witness = events;
         }
-        if let Some((sentence, remedy)) = self.handling(first) {
-            if finding.advice.is_none() {
-                finding.advice = remedy.map(|remedy| remedy.because(sentence.clone()));
+        finding.circumstances.splice(..0, self.counted_requests(first));
+    }
+
+    /// Returns the chain of the first differences that has the earliest remedy, or else the first one.
+    fn chain(&self, differences: &[Difference]) -> Option<Chain> {
+        let runs = self.runs?;
+        let mut chains = Vec::new();
+        for difference in differences.iter().take(SHOWN) {
+            let mut chain = runs.chain(&self.writers.damage(difference), &self.writers.stores(difference));
+            // A counter of attempts is right to differ, so its name withholds the remedy. It still excuses nothing.
+            if let Some(chain) = chain.as_mut().filter(|_| difference.is_bookkeeping()) {
+                chain.advice = None;
             }
-            finding.circumstances.insert(0, format!("In this run, {sentence}"));
+            chains.extend(chain);
         }
-        finding.circumstances.splice(..0, of_requests);
+
+        let earliest = Advice::earliest(chains.iter().filter_map(|chain| chain.advice.clone()));
+        chains.into_iter().find(|chain| chain.advice == earliest)
     }
 
     /// Returns the id of a message that the row names.
@@ -97,56 +121,6 @@ impl Causes<'_> {
             times(count(&own, call)),
             times(count(&usual, call))
         ))
-    }
-
-    /// Finds the only message that was handled twice, or whose consumer ended just after its ack.
-    fn handling(&self, difference: &Difference) -> Option<(String, Option<Remedy>)> {
-        let is_transactional = difference.table_kind == TableKind::Rows;
-        if difference.kind != Kind::Missing
-            && let [(work, count)] = self.repeated_deliveries()[..]
-        {
-            let message = &self.flow.message_of(work)?.description;
-            let sentence = format!("{} received {message} {}", work.peer.group, times(count));
-            let is_repeated_work = difference.may_be_repeated_work() || difference.is_of_number();
-            return Some((sentence, (is_transactional && is_repeated_work).then_some(Remedy::SkipRepeats)));
-        }
-
-        let work = self.acked_before_end().filter(|_| matches!(difference.kind, Kind::Missing | Kind::Different))?;
-        let message = &self.flow.message_of(work)?.description;
-        let sentence = format!("{message} was the last message that {} acked before it ended", work.peer.process);
-        Some((sentence, None))
-    }
-
-    /// Returns the first delivery of each message that a group has acked after an earlier one, with their number.
-    fn repeated_deliveries(&self) -> Vec<(&Work, usize)> {
-        let mut deliveries: BTreeMap<_, Vec<&Work>> = BTreeMap::new();
-        for work in self.flow.works.iter().filter(|work| !work.is_control()) {
-            if let Some(message) = self.flow.message_of(work)
-                && let Origin::Delivery { queue, message: index, .. } = &work.origin
-            {
-                // Without an id, equal bodies may be different messages.
-                let identity = (message.id, index.filter(|_| message.id.is_none()));
-                deliveries.entry((queue, identity)).or_default().push(work);
-            }
-        }
-
-        // A prefetched message that was requeued has not been handled. Its consumer was still at the first one.
-        let mut repeated: Vec<_> = deliveries.into_values().filter(|works| works.len() > 1).collect();
-        repeated.sort_by_key(|works| works[0].began);
-        let is_answered = |works: &Vec<&Work>| matches!(works[0].origin, Origin::Delivery { answer: Some(_), .. });
-        if repeated.iter().any(is_answered) {
-            repeated.retain(is_answered);
-        } else {
-            repeated.truncate(1);
-        }
-        repeated.into_iter().map(|works| (works[0], works.len())).collect()
-    }
-
-    fn acked_before_end(&self) -> Option<&Work> {
-        let end = self.flow.changes.iter().find(|change| change.end.is_some() && change.is_injected)?;
-        let own = self.flow.works.iter().filter(|work| work.peer.process == end.process && !work.is_control());
-        let acked = own.filter(|work| matches!(work.origin, Origin::Delivery { is_acked: true, .. }));
-        acked.filter(|work| work.ended.is_some_and(|at| at.at_ns <= end.at_ns)).max_by_key(|work| work.ended)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Compares a judged run with runs without faults. That adds the finding `app-effects`, and the report's story.
 //!
 //! `inputs` decides whether the runs can be compared, and `ferret_analysis::outcome` compares their data. `finding` and
-//! `rows` describe the result, and `causes` names the request or the message behind it. `doubts` decides the
+//! `rows` describe the result, and `causes` names the request or the message behind it, among those of the
+//! row's `writers`. `doubts` decides the
 //! findings that the traffic leaves open, with the help of `wake_ups`. `requests` has the rules for the servers whose
 //! data cannot be read, and `failed_load` those for a test suite that has given up.
 
@@ -13,6 +14,7 @@ mod inputs;
 mod requests;
 mod rows;
 pub(crate) mod wake_ups;
+mod writers;
 
 use std::{
     collections::BTreeSet,
@@ -32,6 +34,7 @@ use ferret_scenario::{Scenario, application::Role, findings::Severity, text::wil
 pub use self::failed_load::is_failure_of_load;
 use self::{
     causes::Causes, failed_load::ScriptedRuns, finding::DataFinding, inputs::RunInputs, requests::blocked_until,
+    writers::Writers,
 };
 use crate::run::{NotCompared, Observations, RunData};
 
@@ -127,6 +130,8 @@ pub fn compare_runs(
             advise_failed_checks(record, |_| runs.advice_without_faults());
         }
     }
+
+    keep_earliest_advice(record);
 
     let Comparison { writes, data, .. } = comparison;
     let Observations { flow, application, .. } = observations;
@@ -289,6 +294,14 @@ impl<'a> Comparison<'a> {
             writes: &self.writes,
             runs,
             stale_tag: self.observations.stale_tag.as_deref(),
+            writers: Writers {
+                scenario: self.scenario,
+                flow,
+                usual: usual_flow,
+                data,
+                files: &self.observations.file_writers,
+                has_lost_writes: record.faults.iter().any(|fault| !fault.lost_writes.is_empty()),
+            },
         };
         Ok(DataFinding { judgement: &judgement, gaps: &gaps, causes, scenario: self.scenario }.result())
     }
@@ -405,7 +418,7 @@ impl<'a> Comparison<'a> {
             }
             self.calls().any(|call| call.client.process == name && call.may_write())
                 || flow.messages.iter().chain(usual_messages.clone()).any(|message| message.publisher == name)
-                || (shows_files && file_writers.iter().any(|writers| writers.contains(&name)))
+                || (shows_files && file_writers.keys().any(|writers| writers.contains(&name)))
         })
     }
 
@@ -448,6 +461,21 @@ fn advise_failed_checks(record: &mut RunResult, advice: impl Fn(&InvariantResult
     record.invariants.amend(|result| {
         if is_failed_check(result) {
             result.finding.advice = advice(result);
+        }
+    });
+}
+
+/// Leaves the failures only the remedy for the earliest link. The later ones can be its consequences.
+fn keep_earliest_advice(record: &mut RunResult) {
+    let is_failure = |result: &InvariantResult| result.is_violated() || result.is_suspected();
+    let of_failures = record.invariants.iter().filter(|result| is_failure(result));
+    let Some(earliest) = Advice::earliest(of_failures.filter_map(|result| result.finding.advice.clone())) else {
+        return;
+    };
+
+    record.invariants.amend(|result| {
+        if is_failure(result) {
+            result.finding.advice.take_if(|advice| advice.remedy != earliest.remedy);
         }
     });
 }

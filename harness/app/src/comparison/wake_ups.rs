@@ -39,7 +39,7 @@ pub fn is_delayed_by_silence(queue: &str, usual: (&Flow, &RunData), silent: (&Fl
 }
 
 /// Returns when a process has written to servers and files, in order. A transaction counts once.
-fn write_times(process: &str, flow: &Flow, file_writes: &[u64]) -> Vec<u64> {
+pub(super) fn write_times(process: &str, flow: &Flow, file_writes: &[u64]) -> Vec<u64> {
     let stored = flow.calls.iter().filter(|call| call.client.process == process && is_stored(call));
     let transactions = stored.filter(|call| call.changes_data()).map(|call| (call.transaction, call.sent.at_ns));
     let mut writes =

@@ -34,6 +34,18 @@ fn the_remedy_for_a_lost_consumer_depends_on_how_far_it_came() {
 }
 
 #[test]
+fn the_ack_of_a_lone_redelivery_counts_as_forgotten_only_if_the_first_delivery_was_acked() {
+    let run = |acks_first| {
+        let mut script = worker();
+        script.consume("q", false).deliver(0).when(acks_first, Script::ack).disconnect(false);
+        script.process("worker").consume("q", false).deliver_with("q", 0, true, &Value::Null);
+        remedy(script.end(|_| {}).drain([0]), "app-unacked")
+    };
+    assert_eq!(run(true), Some(Remedy::AckOnEveryPath));
+    assert_eq!(run(false), None);
+}
+
+#[test]
 fn a_publisher_needs_a_new_channel_only_if_it_has_reconnected() {
     let run = |reconnects| {
         let mut script = start();
@@ -98,7 +110,7 @@ fn missed_heartbeats_concern_a_message_only_if_their_connection_held_it() {
         script.consume("q", false).deliver(0).when(is_acked, Script::ack).wait(20_000).disconnect(false);
         script.judge(|ledger| {
             let scope = Scope::of_messages(ledger.evidence.recording, &[&ledger.accounts[0]]);
-            Vec::from_iter(causes(ledger.evidence, &scope).into_iter().map(|cause| cause.remedy))
+            Vec::from_iter(causes(ledger.evidence, &scope).into_iter().map(|cause| cause.facts.remedy()))
         })
     };
     assert_eq!(remedies(false), [Some(Remedy::WorkOffConnectionThread)]);
@@ -117,14 +129,14 @@ fn the_control_traffic_of_celery_needs_no_subscriber() {
 }
 
 #[test]
-fn a_retry_is_not_advised_for_a_publish_whose_input_may_be_acked_already() {
+fn a_retry_is_not_advised_for_a_publish_whose_input_is_acked_already() {
     let run = |after_ack| {
         let nack = AMQPClass::Basic(basic::AMQPMethod::Nack(basic::Nack { delivery_tag: 1, ..Default::default() }));
         let mut script = worker();
         script.client(select_confirms()).consume("q", false).deliver(0).ack().wait(after_ack);
         remedy(script.send("", "q", false, "result").broker(nack).wait(9000), "app-retries")
     };
-    assert_eq!(run(1), None);
+    assert_eq!(run(1), Some(Remedy::AckAfterConfirm));
     assert_eq!(run(5000), Some(Remedy::PublishUntilConfirmed));
 }
 
@@ -153,4 +165,30 @@ fn an_ack_of_everything_is_named_only_after_a_reconnect() {
     };
     assert!(note(true).unwrap().contains("delivery tag 0 and `multiple`"));
     assert_eq!(note(false), None);
+}
+
+#[test]
+fn a_publisher_that_has_not_reconnected_is_not_told_to_keep_its_message() {
+    let run = |reconnects| {
+        let mut script = start();
+        script.process("relay").send("", "q", false, "m").fault(0).disconnect(false);
+        remedy(script.when(reconnects, |script| script.process("relay")).wait(9000), "app-retries")
+    };
+    assert_eq!(run(false), Some(Remedy::ReconnectAndResend));
+    assert_eq!(run(true), Some(Remedy::PublishUntilConfirmed));
+}
+
+#[test]
+fn the_prefetch_is_blamed_only_if_several_messages_reach_the_limit_together() {
+    let run = |prefetched: usize| {
+        let mut script = Script::with_queue(json!({ "x-delivery-limit": 1 }));
+        script.publish(prefetched).repeat(2, |script, round| {
+            script.connect().consume("q", false);
+            script.repeat(prefetched, |script, index| script.deliver_with("q", index, round > 0, &Value::Null));
+            script.disconnect(false)
+        });
+        remedy(script.wait(1000), "app-poison")
+    };
+    assert_eq!(run(3), Some(Remedy::IsolateFailingMessage));
+    assert_eq!(run(1), Some(Remedy::KeepDeadLetters));
 }

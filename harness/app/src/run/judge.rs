@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use ferret_analysis::{
-    findings::{Checks, Conclusion, Doubts, Ending, Wait, differences, duration, findings, outages, stale_tag_note},
+    findings::{
+        CYCLE_LOG_LINE, Checks, Conclusion, Doubts, Ending, Wait, differences, duration, findings, outages,
+        stale_tag_note,
+    },
     flow::{Flow, script::messages_of_failed_requests},
     ledger::{
         Evidence, Ledger,
@@ -12,6 +15,7 @@ use ferret_analysis::{
         pauses::standstills,
         recording::{ExitCause, Recording},
     },
+    outcome::FileWriters,
 };
 use ferret_engine::{Clients, Evaluation, FinishedRun, RawRun, RunOptions, Stall, evaluate};
 use ferret_events::{History, Nanos};
@@ -48,9 +52,8 @@ pub struct Observations {
     pub drawn: Option<Scenario>,
     /// The time and the process of each fsync. A live run does not see them.
     pub fsyncs: Vec<(u64, String)>,
-    /// For each file that was written after the timeline began, the commands that have had it open for
-    /// writing. A live run does not see them.
-    pub file_writers: BTreeSet<BTreeSet<String>>,
+    /// A live run does not see them.
+    pub file_writers: FileWriters,
     pub used_files: crate::processes::code::UsedFiles,
     /// The files that a single run in virtual time is to leave.
     pub result_files: Vec<crate::result_files::ResultFile>,
@@ -110,6 +113,7 @@ impl AppRun<'_> {
         conclusion.first_fault = raw.faults.iter().filter(|fault| fault.bit).filter_map(|fault| fault.began_ns).min();
         let delays = raw.faults.iter().filter(|fault| fault.kind == RecordedKind::Known(FaultKind::DelayPublish));
         conclusion.delayed_publishes = delays.filter_map(|fault| fault.began_ns).collect();
+        conclusion.has_logged_cycle = raw.log.iter().any(|line| line.text.contains(CYCLE_LOG_LINE));
         for work in flow.works.iter().filter(|work| !work.is_control()) {
             conclusion.last_inputs.insert(work.peer.process.clone(), work.began.at_ns);
         }

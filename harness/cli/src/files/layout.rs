@@ -35,6 +35,7 @@ pub(crate) const SUMMARY_FILES: &[&str] =
 /// The user's files with the changes that a gate has tested, and their folder.
 const ADVICE_FOLDER: &str = "advice";
 pub(crate) const ADVICE_DEFINITIONS: &str = "advice/definitions.json";
+pub(crate) const ADVICE_COMMANDS: &str = "advice/commands.sh";
 pub(crate) const ADVICE_CONF: &str = "advice/rabbitmq.conf";
 
 /// Returns the folder of a run, relative to the output folder. `scenario` is one of [`folder_names`].

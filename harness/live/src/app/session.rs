@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ferret_app::{AppRun, Ending, Host, Observations};
-use ferret_engine::{Backend, Faults, FinishedRun, Halt, PhaseResult, RawRun, RunOptions, Workload};
+use ferret_engine::{Backend, Faults, FinishedRun, Halt, PhaseResult, RawRun, Workload};
 use ferret_record::InvariantVerdict;
 use ferret_scenario::{Action, Partition, Scenario};
 use serde_json::{Value, json};
@@ -135,7 +135,7 @@ impl Session<'_> {
         let (history, faults) = host.snapshot();
         let sampled_leaders = host.backend.leaders.since(host.backend.zero);
         let raw = RawRun { history, faults, sampled_leaders, from_outside: true, ..RawRun::default() };
-        let mut judged = self.run.evaluate(raw, self.seed, &RunOptions::default(), interim);
+        let mut judged = self.run.evaluate(raw, self.seed, &host.backend.run_options(), interim);
         judged.record.broker = Some(host.backend.broker.clone());
         host.backend.standstills.explain(&mut judged.record, host.backend.zero);
         self.run.mask_secrets(&mut judged);

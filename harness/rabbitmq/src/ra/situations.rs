@@ -26,10 +26,14 @@ impl Replicas {
         situations
     }
 
-    /// Returns whether a leader holds dead letters that their target has not confirmed.
-    pub fn has_pending_dead_letters(&self) -> bool {
-        let mut leaders = self.running.values().filter(|replica| replica.elected_at.is_some());
-        leaders.any(|leader| leader.state.is_some_and(|state| state.dead_letters > 0))
+    /// Returns whether a leader holds dead letters that their target has not confirmed, or `None` if that is unknown.
+    /// The probe sees neither a long queue nor one of RabbitMQ 3.13.
+    pub fn has_pending_dead_letters(&self) -> Option<bool> {
+        let leaders = || self.running.values().filter(|replica| replica.elected_at.is_some());
+        if leaders().any(|leader| leader.state.is_some_and(|state| state.dead_letters > 0)) {
+            return Some(true);
+        }
+        leaders().all(|leader| leader.state.is_some()).then_some(false)
     }
 }
 

@@ -415,10 +415,13 @@ fn dead_letters_are_pending_while_the_leader_holds_them() {
     let mut queue = Queue::new();
 
     (1..=3).for_each(|node| queue.step(node, &holding(1)));
-    assert!(queue.replicas.has_pending_dead_letters());
+    assert_eq!(queue.replicas.has_pending_dead_letters(), Some(true));
 
     queue.step(1, &holding(0));
-    assert!(!queue.replicas.has_pending_dead_letters());
+    assert_eq!(queue.replicas.has_pending_dead_letters(), Some(false));
+
+    queue.step(1, &json!({ "state": null }));
+    assert_eq!(queue.replicas.has_pending_dead_letters(), None);
 }
 
 #[test]

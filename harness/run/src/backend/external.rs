@@ -6,7 +6,7 @@ use ferret_clients::WorkloadState;
 use ferret_engine::{Backend, Faults, Halt, PhaseResult};
 use ferret_events::nanos;
 use ferret_record::ClusterStates;
-use ferret_scenario::Scenario;
+use ferret_scenario::{DeadLetterStrategy, Queue, Scenario};
 use ferret_sim::{MachineId, SimError, World};
 use warren_platform::NodeId;
 
@@ -112,8 +112,11 @@ impl SimBackend<'_> {
     }
 
     pub(super) async fn wait_for_external_dead_letters(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        let keeps_them = |queue: &Queue| queue.dead_letter_strategy() == DeadLetterStrategy::AtLeastOnce;
+        let can_be_pending = !self.scenario.steps.is_empty() && self.scenario.queues.iter().any(keeps_them);
         let are_forwarded = |backend: &Self| {
-            backend.nemesis.external.as_ref().is_none_or(|external| !external.broker.has_pending_dead_letters())
+            let external = backend.nemesis.external.as_ref();
+            !external.is_some_and(|it| it.broker.has_pending_dead_letters().unwrap_or(can_be_pending))
         };
         self.wait(stop, RESEND_TIMEOUT, Faults::Off, are_forwarded).await
     }

@@ -35,8 +35,8 @@ pub trait ExternalBroker {
     /// Returns whether the node's present process has finished booting.
     fn has_booted(&self, node: NodeId) -> bool;
 
-    /// Returns whether a queue is known to hold dead letters that their target has not confirmed.
-    fn has_pending_dead_letters(&self) -> bool;
+    /// Returns whether a queue holds dead letters that their target has not confirmed, or `None` if that is unknown.
+    fn has_pending_dead_letters(&self) -> Option<bool>;
 
     /// Discards unsynced writes of a node that is not running. Returns the number of lost bytes.
     fn lose_power(&self, node: NodeId) -> u64;

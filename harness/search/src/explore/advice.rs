@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use ferret_analysis::flow::{Flow, Protocol};
 use ferret_record::{
-    Advice, FindingName, InvariantResult, ProcessRecord, Remedy, RunResult, Source,
+    Advice, Fact, Facts, FindingName, InvariantResult, ProcessRecord, RunResult, Source,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
 use ferret_scenario::{
@@ -78,31 +78,21 @@ impl<'a> FailedRun<'a> {
     }
 
     fn advice(&self) -> Option<Advice> {
-        let (findings, checks): (Vec<_>, Vec<_>) = self
-            .run
-            .violated()
-            .filter(|it| it.name != FindingName::Effects)
-            .partition(|it| it.finding.source == Source::Ferret);
         // If the broker has broken a promise, the application need not change.
-        if !findings.iter().all(|finding| is_finding(&finding.name)) {
+        if self.run.violated().any(|it| it.finding.source == Source::Ferret && !is_finding(&it.name)) {
             return None;
         }
-        if let Some(advice) = self.for_lost_writes() {
-            return Some(advice);
-        }
 
-        let effects = self.run.violated().find(|result| result.name == FindingName::Effects);
-        let from_calls = checks.iter().copied().chain(effects).find_map(|result| result.finding.advice.clone());
-        let Some(fault) = self.last_fault() else { return from_calls.or_else(|| for_findings(&findings)) };
-        if let Some(advice) = self.ignored_cancel(&fault) {
-            return Some(advice);
-        }
+        let fault = self.last_fault();
+        let of_run = self.run.violated().filter_map(|result| result.finding.advice.clone());
+        let of_point = fault.iter().flat_map(|fault| [self.ignored_cancel(fault), self.stale_tag(fault)]);
+        let earliest = Advice::earliest(of_point.chain([self.for_lost_writes()]).flatten().chain(of_run));
 
-        // A finding is about the use of AMQP, which comes before any request of a handler.
-        if !findings.is_empty() {
-            return for_findings(&findings).or(from_calls);
-        }
-        self.stale_tag(&fault).or(from_calls).or_else(|| self.for_check(checks.first().copied().or(effects)?, &fault))
+        // A finding is about the use of AMQP, which comes before the work that a check names.
+        let has_finding =
+            self.run.violated().any(|it| it.finding.source == Source::Ferret && it.name != FindingName::Effects);
+        let check = self.run.violated().find(|it| it.finding.source != Source::Ferret && !has_finding);
+        earliest.or_else(|| self.for_check(check?, &fault?))
     }
 
     /// Returns `None` unless the fault was aimed at an AMQP event, and had an effect.
@@ -121,7 +111,8 @@ impl<'a> FailedRun<'a> {
     /// A power loss is tried only if no crash has failed, so the lost writes make the difference.
     fn for_lost_writes(&self) -> Option<Advice> {
         let lost = self.run.faults.iter().map(|fault| &fault.lost_writes).find(|lost| !lost.is_empty())?;
-        Some(Remedy::SyncFirst.because(format!("the runs with a mere crash passed, and the power loss undid {lost}")))
+        let evidence = format!("the runs with a mere crash passed, and the power loss undid {lost}");
+        Facts::from(Fact::UnsyncedWritesLost).because(evidence)
     }
 
     fn ignored_cancel(&self, fault: &Fault<'_>) -> Option<Advice> {
@@ -132,7 +123,7 @@ impl<'a> FailedRun<'a> {
         }
 
         let evidence = format!("{} sent no `basic.consume` after the broker had cancelled its consumer", fault.process);
-        Some(Remedy::SubscribeAfterCancel.because(evidence))
+        Facts::of(&[Fact::ConsumerCancelled, Fact::ConsumerStopped]).because(evidence)
     }
 
     /// Returns the ids of the messages that the last line of a failed check names.
@@ -160,7 +151,7 @@ impl<'a> FailedRun<'a> {
              channel had given it to another message",
             fault.process, last.tag
         );
-        Some(Remedy::DropStaleTags.because(evidence))
+        Facts::from(Fact::StaleTag).because(evidence)
     }
 
     /// Returns the fix that fits every message which a failed check names.
@@ -199,12 +190,12 @@ impl<'a> FailedRun<'a> {
         let is_input = |delivery: &&DeliveryTraffic| instances.contains(&delivery.process);
         if deliveries(self.traffic, id).filter(is_input).any(|delivery| delivery.acked_ns.is_some()) {
             let evidence = format!("{process} acked {id}, and its own message with that id reached no queue");
-            return Some(Remedy::AckAfterConfirm.because(evidence));
+            return Facts::of(&[Fact::OutputMissing, Fact::InputAcked]).because(evidence);
         }
         // A relay cannot forward a message that it never received.
         let is_relay = deliveries(self.baseline, id).any(|delivery| is_input(&delivery));
         let evidence = format!("{id} reached no queue, and {process} went on with later messages");
-        (!is_relay).then_some(Remedy::Outbox.because(evidence))
+        Facts::from(Fact::OutputMissing).with(Fact::StoredBeforePublish, !is_relay).because(evidence)
     }
 
     /// The ack of this id was the last one before the process was killed, and the broker did not deliver it again.
@@ -216,7 +207,7 @@ impl<'a> FailedRun<'a> {
         let acked = deliveries(self.traffic, id).find(|delivery| ack_before_fault(delivery) == Some(last_ack))?;
         let came_again = deliveries(self.traffic, id).any(|other| other.queue == acked.queue && other.at_ns > last_ack);
         let evidence = format!("{id} was the last message that {} acked before the fault", fault.process);
-        (fault.ends_process() && !came_again).then(|| Remedy::AckAfterWork.because(evidence))
+        Facts::NONE.with(Fact::AckedBeforeWrite, fault.ends_process() && !came_again).because(evidence)
     }
 
     /// Consumers of one queue finished this id more often than without faults.
@@ -228,14 +219,15 @@ impl<'a> FailedRun<'a> {
         // In a chain of queues, the last consumer is the one whose work is not a mere forwarding.
         let last = deliveries(self.traffic, id).filter(|it| is_repeated(&it.queue)).max_by_key(|it| it.at_ns)?;
         let count = acks(self.traffic, &last.queue);
-        self.skip_repeats(&last.process, format!("{count} deliveries of {id} from queue {} were acked", last.queue))
+        self.repeated_work(&last.process)
+            .because(format!("{count} deliveries of {id} from queue {} were acked", last.queue))
     }
 
     /// No transaction can include a request to another service, so a process that sends one gets no such advice.
-    fn skip_repeats(&self, process: &str, evidence: String) -> Option<Advice> {
+    fn repeated_work(&self, process: &str) -> Facts {
         let mut calls = self.flow.calls.iter().filter(|call| call.client.process == process);
         let calls_a_service = calls.any(|call| call.protocol == Protocol::Http && call.is_write());
-        (!calls_a_service).then(|| Remedy::SkipRepeats.because(evidence))
+        Facts::NONE.with(Fact::RepeatedWrite, !calls_a_service)
     }
 
     /// The process was killed while it held this id, and the redelivery was acked in the original order.
@@ -258,19 +250,8 @@ impl<'a> FailedRun<'a> {
 
         let process = fault.process;
         let evidence = format!("the fault ended {process} before its ack of {id}, which was then delivered again");
-        if self.traffic.has_orderly_stop {
-            return Some(Remedy::FinishOnSigterm.because(evidence));
-        }
-        self.skip_repeats(process, evidence)
+        self.repeated_work(process).with(Fact::ExitedBeforeAck, self.traffic.has_orderly_stop).because(evidence)
     }
-}
-
-/// Returns the remedy of the first finding that has one.
-fn for_findings(findings: &[&InvariantResult]) -> Option<Advice> {
-    let mut all = findings.iter().filter_map(|finding| finding.finding.advice.as_ref());
-    // A setting of the client explains the other findings.
-    let of_setting = all.clone().find(|it| matches!(it.remedy, Remedy::UseHeartbeats | Remedy::ManualAcks));
-    of_setting.or(all.next()).cloned()
 }
 
 fn with_id<'a>(traffic: &'a Traffic, id: &'a str) -> impl Iterator<Item = &'a MessageTraffic> {

@@ -1,8 +1,9 @@
 //! Groups the failed runs of an exploration by their probable cause, and states each cause in one sentence.
 //!
 //! If the requests of two runs show the place that must change, the runs share a cause if that place is the same and
-//! their remedies are related. Other runs need the same first symptom. A failure after an orderly stop is separate,
-//! because shutdown code has run. Failures from duplicates are one cause, whichever process the fault hit.
+//! their remedies are related. The process is enough if one of them shows no more. Other runs need the same first
+//! symptom. A failure after an orderly stop is separate, because shutdown code has run. Failures from duplicates are
+//! one cause, whichever process the fault hit.
 //!
 //! Otherwise the faults must hit the same process, and the remedies must be related. If either run has no remedy, one
 //! fault must include the other, as an outage includes a cut.
@@ -118,11 +119,21 @@ impl<'a> Signature<'a> {
         self.diagnosis.advice.as_ref()?.site.as_deref()
     }
 
+    /// Returns the process that must change.
+    fn culprit(&self) -> Option<&str> {
+        self.diagnosis.advice.as_ref()?.process.as_deref()
+    }
+
     /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
     fn explains(&self, other: &Self) -> bool {
         // One change at one place is one mistake, whichever fault exposes it.
         if let Some((own, others)) = self.site().zip(other.site()) {
             return own == others && self.has_related_remedy(other) == Some(true);
+        }
+
+        if self.culprit().is_some() && self.culprit() == other.culprit() && self.has_related_remedy(other) == Some(true)
+        {
+            return true;
         }
 
         let [own, others] = [self.diagnosis, other.diagnosis];

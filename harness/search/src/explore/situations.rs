@@ -85,7 +85,7 @@ pub struct SituationPlanner<'a> {
     pub has_virtual_time: bool,
     pub failover: Failover,
     /// For each file that was written in that run, the commands that had it open for writing.
-    pub file_writers: &'a BTreeSet<BTreeSet<String>>,
+    pub file_writers: &'a ferret_analysis::outcome::FileWriters,
 }
 
 /// A process in one role, and the event at which its situations begin.

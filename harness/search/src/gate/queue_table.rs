@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_check::Invariant;
 use ferret_engine::Measured;
 use ferret_record::{
-    CLUSTER_STATE, Finding, InvariantResult, InvariantVerdict, LongestOutage, QueueFigures, Reason, RunResult, Service,
-    counted,
+    CLUSTER_STATE, Fate, FaultKind, Finding, InvariantResult, InvariantVerdict, LongestOutage, QueueFigures, Reason,
+    RecordedKind, RunResult, Service, counted,
 };
 use ferret_reports::{
     CellRun, DeadLetterQueue, Downtime, FailureColumn, GateCheck, QueueCell, QueueNote, QueueRow, QueueTable,
@@ -245,6 +245,7 @@ impl CellReader<'_> {
             lost,
             dropped,
             unchecked,
+            refused: self.refused(run),
             is_stalled: false,
             repeated: figures.map_or(0, |figures| figures.repeated),
             reordered: figures.map_or(0, |figures| figures.reordered),
@@ -276,6 +277,12 @@ impl CellReader<'_> {
             cell.problem = Some("the loss is that of a copy without the TTL or limit that can hide it".to_owned());
         }
         cell
+    }
+
+    fn refused(&self, run: &RunResult) -> u64 {
+        let account = run.figures.as_ref().and_then(|figures| figures.account.as_ref());
+        let fates = account.and_then(|account| account.queues.get(&self.class.queue));
+        fates.and_then(|fates| fates.get(&Fate::Nacked)).copied().unwrap_or(0)
     }
 
     /// Returns each reason why the cell does not pass. A loss needs no text.
@@ -353,7 +360,11 @@ impl CellReader<'_> {
     fn repair_times(&self, run: &RunResult) -> Vec<u64> {
         match self.failure.turn_seconds() {
             Some(seconds) => run.timeline.down.iter().map(|down| down.from_ns + seconds * SECOND).collect(),
-            None => run.faults.first().and_then(|fault| fault.ended_ns).into_iter().collect(),
+            None => {
+                // The commands of an advice come first.
+                let failure = run.faults.iter().find(|fault| fault.kind != RecordedKind::Known(FaultKind::Runbook));
+                failure.and_then(|fault| fault.ended_ns).into_iter().collect()
+            }
         }
     }
 }
@@ -393,6 +404,7 @@ fn without_runs() -> QueueCell {
         lost: 0,
         dropped: 0,
         unchecked: 0,
+        refused: 0,
         is_stalled: false,
         repeated: 0,
         reordered: 0,
@@ -422,6 +434,7 @@ fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
         lost: worst.lost.max(other.lost),
         dropped: worst.dropped.max(other.dropped),
         unchecked: worst.unchecked.max(other.unchecked),
+        refused: worst.refused.max(other.refused),
         is_stalled: worst.is_stalled || other.is_stalled,
         repeated: worst.repeated.max(other.repeated),
         reordered: worst.reordered.max(other.reordered),

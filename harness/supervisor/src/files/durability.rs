@@ -113,12 +113,9 @@ impl Files {
     /// Notes that a command writes the regular file `fd`, or has opened it for that.
     pub fn note_writer(&mut self, context: &Context, fd: u64, file: FileId) {
         let command = context.command.name();
-        let is_of_run = || self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))).is_some();
         if !self.writers.knows(file, command) {
-            if !is_of_run() {
-                return;
-            }
-            self.writers.note(file, command);
+            let Some(path) = self.volume.entry_of_descriptor(Path::new(&context.caller.fd_path(fd))) else { return };
+            self.writers.note(file, &path, command);
         }
         self.writers.note_time(command, context.clock.elapsed());
     }

@@ -1,6 +1,9 @@
 //! Notes which commands write files. Unlike the tracking of unsynced changes, this is always on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use crate::{clock::Nanos, guest::FileId, kernel::Restored};
 
@@ -8,10 +11,12 @@ use crate::{clock::Nanos, guest::FileId, kernel::Restored};
 const BURST: Nanos = 20_000_000;
 /// A snapshot copies the times, so a command has at most this many. The last one is always that of its last burst.
 const BURSTS_MAX: usize = 1_000;
+/// A process has few databases, but it can write one file for each message.
+const NAMES_MAX: usize = 64;
 
 /// For each file of the run that was written after the start-up, the names of the commands that have ever
-/// opened it.
-pub type FileWriters = BTreeSet<BTreeSet<String>>;
+/// opened it. Each such set has the names of its first files, without their folders.
+pub type FileWriters = BTreeMap<BTreeSet<String>, BTreeSet<String>>;
 
 #[derive(Clone, Default)]
 pub(super) struct Writers {
@@ -24,9 +29,19 @@ pub(super) struct Writers {
 
 #[derive(Clone, Default)]
 struct FileUse {
+    name: String,
     commands: BTreeSet<String>,
     /// Whether `sets` has `commands`.
     is_listed: bool,
+}
+
+impl FileUse {
+    fn list_in(&self, sets: &mut FileWriters) {
+        let names = sets.entry(self.commands.clone()).or_default();
+        if names.len() < NAMES_MAX {
+            names.insert(self.name.clone());
+        }
+    }
 }
 
 impl Writers {
@@ -36,11 +51,12 @@ impl Writers {
     }
 
     /// Notes that a command writes a file of the run, or opens it for that.
-    pub fn note(&mut self, file: FileId, command: &str) {
+    pub fn note(&mut self, file: FileId, path: &Path, command: &str) {
         let known = self.files.entry(file).or_default();
+        known.name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         known.commands.insert(command.to_owned());
         known.is_listed = true;
-        self.sets.insert(known.commands.clone());
+        known.list_in(&mut self.sets);
     }
 
     pub fn note_time(&mut self, command: &str, now: Nanos) {
@@ -61,7 +77,7 @@ impl Writers {
     pub fn note_reader(&mut self, file: FileId, command: &str) {
         let known = self.files.entry(file).or_default();
         if known.commands.insert(command.to_owned()) && known.is_listed {
-            self.sets.insert(known.commands.clone());
+            known.list_in(&mut self.sets);
         }
     }
 
@@ -77,7 +93,9 @@ impl Writers {
 
     pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
         self.files.extend(restored.files(&saved.files));
-        self.sets.extend(saved.sets.iter().cloned());
+        for (commands, names) in &saved.sets {
+            self.sets.entry(commands.clone()).or_default().extend(names.iter().cloned());
+        }
         for (command, saved_times) in &saved.bursts {
             let times = self.bursts.entry(command.clone()).or_default();
             times.extend(saved_times);

@@ -241,7 +241,10 @@ for name in ('gone', 'folder/file', 'target'): os.close(put(name, b'kept'))";
         let (loss, contents) = cut_power(&mut driver, &["app"], &files);
         assert_eq!(contents, "yes old old kept kept kept - {} unsynced");
         assert_eq!([loss.bytes, loss.changes], [6, 6]);
-        assert_eq!(format!("{:?}", driver.supervisor.file_writers()), r#"{{"app"}, {"app", "setup"}, {"other"}}"#);
+        assert_eq!(
+            format!("{:?}", driver.supervisor.file_writers().keys()),
+            r#"[{"app"}, {"app", "setup"}, {"other"}]"#
+        );
         assert_eq!(cut_power(&mut driver, &["other"], &["own"]).1, "");
     };
     check(original);

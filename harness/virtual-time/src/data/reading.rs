@@ -26,6 +26,8 @@ pub(crate) struct Epilogue<'a> {
 pub(crate) enum DumpError {
     #[error("the dump could not start: {0}")]
     Start(#[from] io::Error),
+    #[error("the library reads the stores with the program `ferret`, which must be in PATH: {0}")]
+    NoProgram(io::Error),
     #[error("the dump could not continue: {0}")]
     Supervisor(#[from] ferret_supervisor::Error),
     #[error("the dump did not end within {DUMP_TIMEOUT:?}")]
@@ -64,7 +66,11 @@ impl<'a> Epilogue<'a> {
         let stores = Stores { programs: self.programs, servers: &self.servers, scenario, data_folder };
         let mut data = StoredData { servers: stores.names(), parts: Vec::new() };
         let program = stores.command("dump", "the dump", &options)?;
-        for line in self.run(program)?.lines() {
+        let output = self.run(program).map_err(|error| match error {
+            DumpError::Start(error) if !ferret_app::services::is_own_program() => DumpError::NoProgram(error),
+            error => error,
+        })?;
+        for line in output.lines() {
             data.parts.push(serde_json::from_str(line)?);
         }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use ferret_app::{Observations, ResultFile};
 use ferret_engine::FinishedRun;
 use ferret_record::{InvariantResult, Reason, Verdict};
-use ferret_scenario::Scenario;
+use ferret_scenario::{Scenario, application::Role};
 use ferret_supervisor::{Contact, Isolation, Target, WrittenFiles};
 
 use super::announcer::remedy;
@@ -165,7 +165,19 @@ fn refusal_remedy(contact: &Contact, scenario: &Scenario) -> String {
     let target = &contact.target;
     let setting =
         contact.variable.as_ref().map_or("the application's setting".to_owned(), |name| format!("{name} in `env`"));
+    let helpers = scenario.application.processes.iter().filter(|process| process.role == Role::Helper);
+    let servers = Vec::from_iter(helpers.filter_map(|process| Some(format!("{}:{}", process.name, process.port?))));
+    let is_usual_port = |port| service_for(port).0 != "stub";
+
     let replacement = match target {
+        Target::Tcp(address) if address.ip().is_loopback() && !is_usual_port(address.port()) && !servers.is_empty() => {
+            let port = address.port();
+            format!(
+                "No process listens on {target}. If Compose publishes a server on that port, change {setting} to its own \
+                 port ({}), or give it `port = {port}`. Otherwise add the server under `[services]`",
+                servers.join(", ")
+            )
+        }
         Target::Tcp(address) => {
             let (name, line) = service_for(address.port());
             let host = if address.ip().is_loopback() {

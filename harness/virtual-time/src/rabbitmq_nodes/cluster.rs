@@ -453,7 +453,7 @@ impl ExternalBroker for Cluster {
         self.process(node).is_some_and(|node| node.has_booted.get())
     }
 
-    fn has_pending_dead_letters(&self) -> bool {
+    fn has_pending_dead_letters(&self) -> Option<bool> {
         self.replicas.borrow().has_pending_dead_letters()
     }
 

@@ -79,7 +79,9 @@ pub(super) fn judge(raw: &RawRun, scenario: &Scenario, deleted: &BTreeSet<String
 fn is_work_of_operator(raw: &RawRun, scenario: &Scenario) -> bool {
     let leaves_node_empty =
         scenario.steps.iter().any(|step| matches!(step.action, Action::Wipe { replace: false, .. }));
-    let has_operator = scenario.has_runbook() || scenario.from.is_some() || leaves_node_empty;
+    // The runbook of a table only applies its advice. The state is the result of the failure after that.
+    let has_runbook = scenario.has_runbook() && !scenario.is_of_table();
+    let has_operator = has_runbook || scenario.from.is_some() || leaves_node_empty;
 
     // A step that may be missed can be the one that returns a node to service.
     let has_skipped_step = raw.faults.iter().any(|fault| fault.may_miss && fault.began_ns.is_none());

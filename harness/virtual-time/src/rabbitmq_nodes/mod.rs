@@ -10,6 +10,8 @@
 //! - `programs` performs the commands of the programs on which two releases are compared.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
 
+#[cfg(test)]
+mod advice_tests;
 mod agent;
 mod boot;
 mod cluster;

@@ -118,7 +118,7 @@ impl ReportedRules {
 
     /// Adds the changes to a history whose load began at `zero`, and whose nodes went from `initial` to `last`.
     ///
-    /// Returns the queues whose dead-letter settings have changed. The checkers allow their dead letters in any queue.
+    /// Returns the queues whose route of dead letters has changed. The checkers allow their dead letters in any queue.
     pub fn add_to(&self, history: &mut History, zero: Nanos, initial: Release, last: Release) -> BTreeSet<String> {
         let mut rerouted = BTreeSet::new();
         let mut changes = Vec::new();
@@ -148,8 +148,12 @@ impl ReportedRules {
             let original = first.definition.settings(kind, initial.into());
             for Version { definition, earliest, seen } in later {
                 let settings = definition.settings(kind, initial.into());
-                if letter_settings(&settings) != letter_settings(&original) {
+                if letter_route(&settings) != letter_route(&original) {
                     rerouted.insert(name.clone());
+                }
+                // Such a queue may forward a dead letter twice. A lost one fails the run with either strategy.
+                if let Some(traits) = history.conditions.queues.get_mut(index) {
+                    traits.dead_letters_at_least_once |= settings.dead_letters_at_least_once;
                 }
                 history.conditions.doubted_queues.extend(settings.doubt(name).map(|doubt| (queue, doubt)));
                 if settings.retry_delay_ms > 0 {
@@ -170,8 +174,8 @@ impl ReportedRules {
     }
 }
 
-fn letter_settings(settings: &QueueSettings) -> (&Option<String>, &Option<String>, bool) {
-    (&settings.letter_exchange, &settings.dead_letter_key, settings.dead_letters_at_least_once)
+fn letter_route(settings: &QueueSettings) -> (&Option<String>, &Option<String>) {
+    (&settings.letter_exchange, &settings.dead_letter_key)
 }
 
 fn allow_any_route(history: &mut History, queue: &str) {

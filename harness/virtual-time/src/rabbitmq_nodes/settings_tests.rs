@@ -27,7 +27,8 @@ use super::{BOOT_SEED, Cluster, Installation, agent::Request};
 use crate::{Sharing, run, run_builtin};
 
 const SEED: u64 = 138;
-const HEADER: &str = "version = 1\nname = 's'\nrun.duration = '6s'\n[cluster]\nnodes = 1\nbroker = 'rabbitmq'\n";
+pub(super) const HEADER: &str =
+    "version = 1\nname = 's'\nrun.duration = '6s'\n[cluster]\nnodes = 1\nbroker = 'rabbitmq'\n";
 
 /// Publishes as the built-in clients do, and stays for the same time.
 const APPLICATION: &str = "
@@ -47,13 +48,13 @@ connection.close()
 ";
 
 /// Draws a definitions file. Each queue has its own policies.
-struct Generator {
-    rng: Pcg64Mcg,
-    release: Version,
+pub(super) struct Generator {
+    pub rng: Pcg64Mcg,
+    pub release: Version,
 }
 
 impl Generator {
-    fn for_installation() -> Self {
+    pub fn for_installation() -> Self {
         let release = Installation::find(None).expect("RABBITMQ_HOME names an installation").release();
         Self { rng: Pcg64Mcg::seed_from_u64(SEED), release }
     }
@@ -94,7 +95,7 @@ impl Generator {
         choices
     }
 
-    fn arguments(&mut self, kind: QueueKind) -> Arguments {
+    pub fn arguments(&mut self, kind: QueueKind) -> Arguments {
         let mut keys = self.keys(&Self::limits(), 0.3);
         if kind == QueueKind::Quorum {
             keys.extend(self.keys(&self.of_quorum_queues(), 0.4));
@@ -108,7 +109,7 @@ impl Generator {
         self.keys(&json!({ "dead-letter-exchange": ["letters"] }), 0.3)
     }
 
-    fn policy(&mut self, queue: &str, priority: u32, is_of_operator: bool) -> Value {
+    pub fn policy(&mut self, queue: &str, priority: u32, is_of_operator: bool) -> Value {
         let mut keys = self.keys(&Self::limits(), 0.4);
         let mut of_one_type = json!({ "target-group-size": [1], "max-in-memory-length": [10] });
         if is_of_operator {
@@ -171,8 +172,9 @@ impl Generator {
     }
 }
 
-/// Imports the file into a node, and returns the settings with which it runs each queue.
-fn ask_node(file: Value) -> BTreeMap<String, RunningQueue> {
+/// Imports the file into a node, and runs each command of `rabbitmqctl`, or else imports it as a file. Returns the
+/// settings with which the node then runs each queue.
+pub(super) fn ask_node(file: Value, commands: Vec<Value>) -> BTreeMap<String, RunningQueue> {
     let work = move |stop: &Arc<AtomicBool>, progress: &Progress| {
         let scenario = Scenario::parse_for_application("s.toml", HEADER).unwrap();
         let installation = Installation::for_scenario(&scenario).unwrap();
@@ -184,9 +186,21 @@ fn ask_node(file: Value) -> BTreeMap<String, RunningQueue> {
 
         ferret_run::drive(&options, async {
             assert!(cluster.boot(&mut backend, &scenario, stop).await.is_ok());
-            let request = Request::ImportDefinitions(&file.to_string());
-            let Ok(reply) = cluster.complete(&mut backend, NodeId(1), &request, stop).await else { panic!("no reply") };
-            reply.expect("the node accepts the file");
+            assert!(commands.is_empty() || cluster.prepare_for_programs(&mut backend, false, stop).await.is_ok());
+
+            for step in [file].into_iter().chain(commands) {
+                let order = json!({
+                    "order": "tool", "tool": "rabbitmqctl", "vhost": "/", "words": step, "flags": {}, "definition": {},
+                });
+                let text = if step.is_array() { order.to_string() } else { step.to_string() };
+                let request = if step.is_array() { Request::Order(&text) } else { Request::ImportDefinitions(&text) };
+
+                let Ok(reply) = cluster.complete(&mut backend, NodeId(1), &request, stop).await else {
+                    panic!("no reply")
+                };
+                let reply = reply.expect("the node accepts the file");
+                assert!(!reply.contains("\"error\""), "{step}: {reply}");
+            }
 
             let pause = Duration::from_secs(2);
             assert!(backend.wait(stop, pause, Faults::Off, |_| false).await.is_ok());
@@ -204,7 +218,7 @@ fn ask_node(file: Value) -> BTreeMap<String, RunningQueue> {
 fn the_settings_of_500_drawn_queues_are_those_of_the_node() {
     let mut generator = Generator::for_installation();
     let file = generator.definitions(500);
-    let running = ask_node(file.clone());
+    let running = ask_node(file.clone(), Vec::new());
 
     assert_eq!(running.len(), 501, "the node has reported only {:?}", running.keys());
 

@@ -11,6 +11,7 @@ answer(Json) ->
     #{queue_arguments := OfQuorum, unsupported_policies := NotForQuorum} = rabbit_quorum_queue:capabilities(),
     rabbit_json:encode(#{
         version => list_to_binary(element(2, application:get_key(rabbit, vsn))),
+        uses_khepri => rabbit_khepri:is_enabled(),
         default_replicas => replicas(Quorum),
         arguments_not_for_quorum => OfClassic -- OfQuorum,
         keys_not_for_quorum => NotForQuorum,

@@ -147,7 +147,7 @@ impl From<InvariantEntry> for InvariantResult {
             explanation = Some(match split_first_case(&passage.prose, &result.witness) {
                 Some(first) => {
                     finding.lists_cases = true;
-                    finding.advice = first.remedy.map(|text| Remedy::Untyped(text.to_owned()).into());
+                    finding.advice = first.remedy.map(|text| crate::Advice::of(Remedy::Untyped(text.to_owned())));
                     first.case.to_owned()
                 }
                 None => passage.prose,

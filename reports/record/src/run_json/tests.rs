@@ -16,7 +16,7 @@ pub(crate) fn empty_record() -> RunResult {
 fn record() -> RunResult {
     let mut lost = InvariantResult::holding("app-retries", "", 3, "publishes")
         .violated("1 message was lost".to_owned(), "at 1 s, api published m-1".to_owned());
-    lost.finding.advice = Some(Remedy::Outbox.into());
+    lost.finding.advice = Some(crate::Advice::of(Remedy::Outbox));
     lost.finding.output.lines.push("Error: closed".to_owned());
 
     let mut note = InvariantResult::holding("app-repeats", "", 1, "messages")

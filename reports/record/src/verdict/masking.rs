@@ -65,7 +65,9 @@ impl InvariantResult {
         let mut texts = vec![name, promise, kind];
         texts.extend(lost.iter_mut().chain(explanation).chain(circumstances).chain(messages).chain(&mut output.lines));
         texts.extend(witness.iter_mut().flat_map(|event| [&mut event.who, &mut event.what]));
-        texts.extend(advice.iter_mut().flat_map(|advice| advice.evidence.iter_mut().chain(&mut advice.site)));
+        if let Some(crate::Advice { evidence, process, site, remedy: _ }) = advice {
+            texts.extend([evidence, process, site].into_iter().flatten());
+        }
         texts.extend(
             data_lines
                 .iter_mut()

@@ -9,7 +9,7 @@ mod redeliveries;
 
 use std::collections::BTreeMap;
 
-use ferret_record::{FaultRecord, FindingName, InvariantResult};
+use ferret_record::{Facts, FaultRecord, FindingName, InvariantResult};
 use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
 use self::{declarations::Declaration, faults::NodeFault};
@@ -228,7 +228,7 @@ fn judge(finding: Finding, run: &Run<'_>) -> InvariantResult {
             first_cases.entry(recording.owner(case.channel)).or_insert(case);
         }
         let cases = first_cases.into_values();
-        let found = violated_by(result.clone(), recording, cases, |_| String::new(), None);
+        let found = violated_by(result.clone(), recording, cases, |_| String::new(), Facts::NONE);
         let Some(explanation) = found.explanation else { continue };
         let explanation = format!("{explanation}. {}", difference.advice);
         topics.push(difference.topic);

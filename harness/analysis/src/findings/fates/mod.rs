@@ -1,12 +1,12 @@
 //! Gives every message a verdict, and reports the messages that do not pass.
 //!
 //! `situations` adds the circumstances to each fate of the ledger, `table` maps the pair to a verdict, `wording`
-//! describes it, and `remedies` chooses the fix.
+//! describes it, and `facts` has what decides the remedy.
 
 mod automatic;
+mod facts;
 mod kind;
 mod leftovers;
-mod remedies;
 mod retries;
 mod situations;
 mod table;
@@ -15,7 +15,7 @@ mod wording;
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use ferret_events::QueueId;
-use ferret_record::{ByEvidence, ByWord, FindingName, InvariantResult, how_to_accept};
+use ferret_record::{ByEvidence, ByWord, Fact, FindingName, InvariantResult, how_to_accept};
 use ferret_scenario::findings::Severity;
 
 pub(super) use self::{
@@ -128,15 +128,19 @@ impl<'a> Verdicts<'a> {
 
         let wording = Wording { situations: &self.situations };
         let causes = wording.causes(&subjects, situation);
-        let facts = wording.facts(subject, !causes.is_empty());
+        let has_other_cause = !causes.is_empty();
+        let facts = match subject {
+            Subject::Publish(account, entry) => self.situations.facts(account, entry, situation, has_other_cause),
+            Subject::Foreign(_) => Fact::AutomaticAck.into(),
+        };
         let cases = similar.iter().map(|judged| wording.case(judged.subject, judged.situation));
         let recording = self.situations.ledger.evidence.recording;
         let summary = |count| wording::summary(situation, count);
 
         let holding = result.clone();
-        let mut result = violated_by(result, recording, cases, summary, remedies::remedy(situation, facts));
+        let mut result = violated_by(result, recording, cases, summary, facts);
         result.finding.kind = kind.name();
-        for remark in wording.remarks(subject, situation, facts) {
+        for remark in wording.remarks(subject, situation, facts, has_other_cause) {
             result.explanation.get_or_insert_default().push_str(&format!(". {remark}"));
         }
         Cause::add_all(causes, &mut result);

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{EventKind, Settle};
+use ferret_record::{Fact, Facts};
 
 use super::{
     Subject,
     kind::Kind,
-    remedies::Facts,
     situations::Situations,
     table::{Consumer, Discarding, Failure, Holding, Loss, NoConsumer, Retry, Situation, Takeback},
 };
 use crate::{
     findings::{
-        Case, SHOWN, Wait,
+        CYCLE_LOG_LINE, Case, SHOWN, Wait,
         causes::{Cause, Scope, causes, closed_by_broker},
         counted, duration,
         publishing::durability_risk,
@@ -167,29 +167,24 @@ impl Wording<'_, '_> {
         })
     }
 
-    pub fn facts(&self, subject: Subject<'_>, has_other_cause: bool) -> Facts {
-        let Subject::Publish(account, entry) = subject else { return Facts::default() };
-        Facts {
-            has_other_cause,
-            is_lost_dead_letter: self.has_lost_dead_letter(entry),
-            has_default_exchange: account.publish.address.exchange.name.is_empty(),
-            is_fragile: durability_risk(self.situations.ledger, account, entry).is_some(),
-            follows_ack: self.situations.copies.follows_ack(account.publish),
-            is_celery_result: ferret_scenario::catalog::celery::is_rpc_result(&account.publish.body.preview),
-        }
-    }
-
     /// Returns the sentences that follow the first case: what else Ferret saw, and what it could not see.
-    pub fn remarks(&self, subject: Subject<'_>, situation: Situation, facts: Facts) -> Vec<String> {
+    pub fn remarks(
+        &self,
+        subject: Subject<'_>,
+        situation: Situation,
+        facts: Facts,
+        has_other_cause: bool,
+    ) -> Vec<String> {
         let Subject::Publish(account, entry) = subject else { return Vec::new() };
         match situation {
             Situation::AckedAfter(Takeback::ForgottenAck) => vec!["It acked later deliveries meanwhile".to_owned()],
             Situation::OverDefaultLimit => vec![DEFAULT_LIMIT.to_owned()],
+            Situation::Poison if facts.has(Fact::ReturnedWithOthers) => vec![self.prefetch(account, entry)],
             Situation::Republished => vec![self.expectation(entry)],
             Situation::Held(_, wait) => Vec::from_iter(self.wait(wait)),
-            Situation::Left(state, wait) => self.left(entry, state, wait, facts.has_other_cause),
+            Situation::Left(state, wait) => self.left(entry, state, wait, has_other_cause),
             Situation::Unread(reason, wait) => self.unread(account, entry, reason, wait),
-            Situation::Discarded(Discarding::PastDeadLetters) if facts.is_lost_dead_letter => {
+            Situation::Discarded(Discarding::PastDeadLetters) if facts.has(Fact::DeadLetterUnrouted) => {
                 vec!["The queue has a dead-letter exchange, but the dead letter had no route".to_owned()]
             }
             Situation::Discarded(Discarding::PastDeadLetters) => {
@@ -204,25 +199,32 @@ impl Wording<'_, '_> {
             Situation::Failed(Failure::Uncommitted, Retry::Never) => {
                 vec!["Its channel ended with an open transaction".to_owned()]
             }
-            Situation::Failed(_, retry) if !facts.has_other_cause => {
+            Situation::Failed(_, retry) if !has_other_cause => {
                 self.early_stop(account, retry).into_iter().chain(uncertainty(retry).map(str::to_owned)).collect()
             }
-            Situation::WithoutSubscriber(_) if facts.has_default_exchange => {
+            Situation::WithoutSubscriber(_) if account.publish.address.exchange.name.is_empty() => {
                 vec!["The queue had ended, or the name is wrong".to_owned()]
             }
             Situation::Lost(Loss::Transient) => {
                 let why = durability_risk(self.situations.ledger, account, entry).unwrap_or_default();
                 vec![format!("RabbitMQ does not promise to keep it: {why}")]
             }
-            Situation::Lost(Loss::Confirmed) => self.confirmed_loss(account, entry),
+            Situation::Lost(Loss::Confirmed) => self.confirmed_loss(account, entry, facts),
             _ => Vec::new(),
         }
     }
 
-    fn has_lost_dead_letter(&self, entry: &Entry) -> bool {
-        let rules = self.situations.ledger.evidence.rules_of(entry);
-        let dead_letters = rules.is_some_and(|it| it.dead_letter_exchange.is_some() && !it.refuses);
-        matches!(entry.outcome, Outcome::Discarded(_)) && dead_letters
+    fn prefetch(&self, account: &Account<'_>, entry: &Entry) -> String {
+        let consumer = self.recording().consumers.iter().find(|consumer| Some(consumer.queue) == entry.queue);
+        let prefetch = match consumer.map_or(0, |consumer| consumer.prefetch) {
+            0 => "no prefetch limit".to_owned(),
+            count => format!("a prefetch of {count}"),
+        };
+        let others = counted(self.situations.neighbours(account, entry), "other message", "other messages");
+        format!(
+            "Its consumer has {prefetch}, and each return was the end of its channel. That also counted a return for \
+             {others}, which the consumer may never have read"
+        )
     }
 
     /// Returns whether the consumer sent an ack for a delivery that it still holds, which only a transaction allows.
@@ -333,12 +335,23 @@ impl Wording<'_, '_> {
         })
     }
 
-    fn confirmed_loss(&self, account: &Account<'_>, entry: &Entry) -> Vec<String> {
+    fn confirmed_loss(&self, account: &Account<'_>, entry: &Entry, facts: Facts) -> Vec<String> {
+        if facts.has(Fact::DeadLetterCycle) {
+            let mut hints =
+                vec![format!("A node logged \"{CYCLE_LOG_LINE}\", and RabbitMQ forwards no such dead letter")];
+            if facts.has(Fact::CopiedDeathHeader) {
+                hints.push(
+                    "The message was published with an `x-death` header, which counts towards a cycle".to_owned(),
+                );
+            }
+            return hints;
+        }
+
         let ledger = self.situations.ledger;
         let risk = durability_risk(ledger, account, entry);
         let mut hints: Vec<_> = risk.map(|why| format!("A likely cause: {why}")).into_iter().collect();
-        if entry.is_dead_letter {
-            hints.push("RabbitMQ can lose dead letters unless `x-dead-letter-strategy` is `at-least-once`".to_owned());
+        if facts.has(Fact::DeadLetterLostInFault) && !facts.has(Fact::DeadLettersAtLeastOnce) {
+            hints.push("Its queue forwards dead letters at most once, and a node had a fault".to_owned());
         }
         hints.extend(ledger.evidence.topology.policy_caveat().map(str::to_owned));
         if !ledger.evidence.topology.has_definitions {

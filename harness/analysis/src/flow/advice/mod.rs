@@ -1,16 +1,19 @@
-//! Chooses a remedy from the calls of a run. Each rule has a precondition that similar mistakes do not meet.
+//! Finds the facts behind damaged data in the calls and the messages of a run. The remedy follows from them.
 //!
+//! - `chains` follows a damaged row back to the deliveries of its writer, also if no call shows the write.
 //! - `writes` explains a write that was repeated or omitted.
 //! - `publishes` finds a request that was accepted without its message.
 //! - `races` finds writes to one row that overlapped, or that changed their order.
 
+mod chains;
 mod publishes;
 mod races;
 mod writes;
 
-use ferret_record::{Advice, Remedy};
+use ferret_record::Advice;
 
-use crate::flow::{Call, Flow, Instant, Outcome, RequestKind};
+pub use self::chains::{Chain, Damage, Effect, Place, Stores};
+use crate::flow::{Call, Flow, Instant, Origin, Outcome, RequestKind, Work};
 
 /// A run with faults, and the same application without them.
 pub struct Runs<'a> {
@@ -76,7 +79,6 @@ fn has_same_object(one: &Call, other: &Call) -> bool {
     one.server.group == other.server.group && one.request.object().is_some_and(|it| other.request.object() == Some(it))
 }
 
-/// Returns advice about the code of `group` that makes or handles `request`.
-fn advice_at(group: &str, request: &str, remedy: Remedy, evidence: String) -> Advice {
-    Advice { site: Some(format!("{group}: {request}")), ..remedy.because(evidence) }
+fn is_acked(work: &Work) -> bool {
+    matches!(work.origin, Origin::Delivery { is_acked: true, .. })
 }

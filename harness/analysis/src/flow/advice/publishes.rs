@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_record::{Advice, Remedy};
+use ferret_record::{Advice, Fact, Facts};
 
-use super::{Runs, advice_at, has_changed_data};
+use super::{Runs, has_changed_data};
 use crate::flow::{Flow, Message, Origin, jobs::jobs};
 
 impl Runs<'_> {
@@ -32,15 +32,17 @@ impl Runs<'_> {
             let write = job.works.iter().flat_map(|work| self.run.calls(*work)).rfind(|call| has_changed_data(call));
             let Some(write) = write else {
                 let evidence = format!("{group} accepted {name}, and its message reached no queue");
-                let is_accepted = !flow.calls[request].has_failed();
-                return is_accepted.then(|| advice_at(group, name, Remedy::AnswerAfterConfirm, evidence));
+                let facts =
+                    Facts::from(Fact::OutputMissing).with(Fact::RequestAccepted, !flow.calls[request].has_failed());
+                return Some(facts.because(evidence)?.at(group, name));
             };
 
             let mut usual_writes = self.reference.calls(usual_work).filter(|call| has_changed_data(call));
             let publishes_after_commit =
                 usual_writes.all(|call| self.reference.commit_of(call) < usual_message.published);
             let evidence = format!("{group} committed {}, and its message reached no queue", write.request.name);
-            publishes_after_commit.then(|| advice_at(group, name, Remedy::Outbox, evidence))
+            let facts = Facts::from(Fact::OutputMissing).with(Fact::StoredBeforePublish, publishes_after_commit);
+            Some(facts.because(evidence)?.at(group, name))
         })
     }
 }

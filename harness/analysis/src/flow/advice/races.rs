@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ferret_record::{Advice, Remedy};
+use ferret_record::{Advice, Fact, Facts};
 
-use super::{IndexedFlow, Runs, advice_at, has_changed_data, has_same_object, is_read};
+use super::{IndexedFlow, Runs, has_changed_data, has_same_object, is_read};
 use crate::{
     flow::{Call, RequestKind},
     wire::Word,
@@ -23,9 +23,9 @@ impl Runs<'_> {
             if !was_stale || earlier.work == write.work {
                 continue;
             }
-            let remedy = match (write.request.kind, read.rows()) {
-                (RequestKind::Accumulate, Some(0)) => Remedy::LockOrConstrain,
-                (RequestKind::Write, _) => Remedy::WriteAtomically,
+            let fact = match (write.request.kind, read.rows()) {
+                (RequestKind::Accumulate, Some(0)) => Fact::BothInserted,
+                (RequestKind::Write, _) => Fact::LostUpdate,
                 // An increment does not depend on the value that was read.
                 _ => continue,
             };
@@ -33,7 +33,7 @@ impl Runs<'_> {
             let name = &write.request.name;
             let evidence =
                 format!("another handler committed {name} between this one's {} and its own write", read.request.name);
-            return Some(advice_at(&write.client.group, name, remedy, evidence));
+            return Some(Facts::from(fact).because(evidence)?.at(&write.client.group, name));
         }
         None
     }
@@ -50,8 +50,8 @@ impl Runs<'_> {
             let has_replaced_newest = assignments.iter().any(|it| it.message == newest);
             let name = &last.call.request.name;
             let evidence = format!("the {name} of an earlier message took effect after that of a later one");
-            (is_older && has_replaced_newest)
-                .then(|| advice_at(&last.call.client.group, name, Remedy::IgnoreOlderVersions, evidence))
+            let facts = Facts::NONE.with(Fact::OlderWriteWon, is_older && has_replaced_newest);
+            Some(facts.because(evidence)?.at(&last.call.client.group, name))
         })
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::{Advice, Remedy};
+use ferret_record::{Advice, Fact, Facts, Remedy};
 
-use super::{Runs, advice_at, has_changed_data, has_same_object, is_read};
-use crate::flow::{Call, Origin, Protocol, RequestKind, Work, effects::Difference};
+use super::{Runs, has_changed_data, has_same_object, is_acked, is_read};
+use crate::flow::{Call, Origin, Protocol, RequestKind, effects::Difference};
 
 impl Runs<'_> {
     pub fn advice_for(&self, difference: &Difference) -> Option<Advice> {
@@ -19,7 +19,7 @@ impl Runs<'_> {
         // A key belongs to one request. Any other mistake in a handler can affect each of its writes.
         let needs_key = matches!(advice.remedy, Remedy::IdempotencyKey | Remedy::SameIdempotencyKey);
         let site = if needs_key { &difference.statement.name } else { flow.name_of(work) };
-        Some(advice_at(&work.peer.group, site, advice.remedy, advice.evidence?))
+        Some(advice.at(&work.peer.group, site))
     }
 
     /// Returns the remedy for a check that fails without faults, if a handler gave up on a row that was uncommitted.
@@ -55,12 +55,10 @@ impl Runs<'_> {
         let write = self.run.calls(message.work?).find(|call| call.is_write() && has_same_object(call, read))?;
 
         let was_uncommitted = !has_changed_data(write) || self.run.commit_of(write) > read.sent;
-        was_uncommitted.then(|| {
-            Remedy::PublishAfterCommit.because(format!(
-                "{} found no row, because {} had not committed its {}",
-                read.request.name, write.client.process, write.request.name
-            ))
-        })
+        Facts::NONE.with(Fact::ReadBeforeCommit, was_uncommitted).because(format!(
+            "{} found no row, because {} had not committed its {}",
+            read.request.name, write.client.process, write.request.name
+        ))
     }
 
     /// Even without faults, the handler acks before each such write has been answered.
@@ -75,8 +73,8 @@ impl Runs<'_> {
         let own = flow.calls.iter().filter(|call| call.client.group == *group);
         let mut writes = own.filter(|call| flow.statement(call) == difference.statement).peekable();
         let name = &difference.statement.name;
-        (writes.peek().is_some() && writes.all(follows_ack))
-            .then(|| Remedy::AckAfterWork.because(format!("{group} acks before its {name} has succeeded")))
+        let facts = Facts::NONE.with(Fact::AckedBeforeWrite, writes.peek().is_some() && writes.all(follows_ack));
+        facts.because(format!("{group} acks before its {name} has succeeded"))
     }
 
     /// A request failed, the handler did not turn to that server again, and it acked.
@@ -92,7 +90,7 @@ impl Runs<'_> {
 
         let evidence =
             format!("{} acked the message after its {} had failed", handler.peer.process, failed.request.name);
-        Some(Remedy::RetryAfterError.because(evidence))
+        Facts::from(Fact::AckedAfterError).because(evidence)
     }
 
     /// A request that cannot connect is not seen, so the evidence is that its server was down.
@@ -103,10 +101,8 @@ impl Runs<'_> {
         if last_change.end.is_none() || self.has_published_retry(work) {
             return None;
         }
-        Some(
-            Remedy::RetryAfterError
-                .because(format!("{} acked the message while {server} was down", handler.peer.process)),
-        )
+        let evidence = format!("{} acked the message while {server} was down", handler.peer.process);
+        Facts::from(Fact::AckedAfterError).because(evidence)
     }
 
     /// After a swallowed error, the next message was acked without any request. A broken connection fails unseen.
@@ -122,7 +118,7 @@ impl Runs<'_> {
             return None;
         }
         let evidence = format!("{}, and acked the next one without a request", advice.evidence?);
-        Some(advice_at(&first.peer.group, name, advice.remedy, evidence))
+        Some(Facts::from(Fact::AckedAfterError).because(evidence)?.at(&first.peer.group, name))
     }
 
     fn has_published_retry(&self, work: usize) -> bool {
@@ -141,17 +137,19 @@ impl Runs<'_> {
         };
         let marker = difference.works.iter().flat_map(|work| self.run.calls(*work)).find(is_marker)?;
 
-        Some(Remedy::MarkWithWork.because(format!(
+        Facts::of(&[Fact::SkippedRedelivery, Fact::StoresMessageId]).because(format!(
             "the first attempt stored its {} without {}, and the next attempt skipped the message",
             marker.request.name, difference.statement.name
-        )))
+        ))
     }
 
     fn skipped_redelivery(&self, work: usize) -> Option<Advice> {
         let handler = &self.run.flow.works[work];
         let is_redelivery = matches!(handler.origin, Origin::Delivery { is_redelivery: true, .. });
         let evidence = format!("{} acked the redelivery without a request", handler.peer.process);
-        (is_redelivery && self.run.calls(work).next().is_none()).then(|| Remedy::SkipRepeats.because(evidence))
+        Facts::NONE
+            .with(Fact::SkippedRedelivery, is_redelivery && self.run.calls(work).next().is_none())
+            .because(evidence)
     }
 }
 
@@ -160,22 +158,17 @@ fn repeated(first: &Call, second: &Call) -> Option<Advice> {
 
     // No transaction can include a request to another service.
     if first.protocol == Protocol::Http {
-        return Some(match first.request.idempotency_key.or(second.request.idempotency_key) {
-            None => Remedy::IdempotencyKey.because(format!("{name} was repeated without a key")),
-            Some(_) => Remedy::SameIdempotencyKey.because(format!("{name} was repeated with another key")),
-        });
+        let has_key = first.request.idempotency_key.or(second.request.idempotency_key).is_some();
+        let evidence = format!("{name} was repeated {}", if has_key { "with another key" } else { "without a key" });
+        return Facts::from(Fact::RepeatedRequest).with(Fact::HasIdempotencyKey, has_key).because(evidence);
     }
 
     if first.work != second.work {
-        return Some(Remedy::SkipRepeats.because(format!("two deliveries of the message each committed {name}")));
+        let evidence = format!("two deliveries of the message each committed {name}");
+        return Facts::from(Fact::RepeatedWrite).because(evidence);
     }
-    let has_reconnected = first.connection != second.connection;
-    has_reconnected
-        .then(|| Remedy::CheckBeforeRetry.because(format!("{name} was committed, and repeated on a new connection")))
-}
-
-fn is_acked(work: &Work) -> bool {
-    matches!(work.origin, Origin::Delivery { is_acked: true, .. })
+    let facts = Facts::NONE.with(Fact::RetriedCommittedWrite, first.connection != second.connection);
+    facts.because(format!("{name} was committed, and repeated on a new connection"))
 }
 
 /// A client sends these after an error, whether or not it retries.

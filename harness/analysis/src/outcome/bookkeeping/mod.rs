@@ -90,8 +90,8 @@ impl Guesser<'_> {
             TableKind::Rows => is_new_log_entry || (is_more && has_word(&snake_case(name), ATTEMPT_TABLE_WORDS)),
             TableKind::Keys => is_new_log_entry || self.is_of_cache(difference),
             TableKind::Files => self.is_leftover_file(difference),
-            // A queue with a generated name belongs to one client. A publisher's retry may have a new id.
-            TableKind::Messages => name.contains('*') || difference.kind == Kind::Repeated,
+            // A queue with a generated name belongs to one client.
+            TableKind::Messages => name.contains('*'),
             TableKind::Calls | TableKind::Answers => false,
         }
     }

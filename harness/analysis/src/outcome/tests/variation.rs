@@ -181,7 +181,7 @@ fn a_further_message_must_be_a_duplicate_and_must_name_a_stored_row() {
     let mut shop =
         with_sequences("orders #id = 1, 2; queue body = 1, 2", "orders #id = 2101, 2102; queue body = 2101, 2102");
     shop.accepts("orders #id = 1, 3; queue body = 1, 3, 3");
-    shop.rejects("orders #id = 1, 3; queue body = 1, 2, 3", "3 times");
+    shop.rejects("orders #id = 1, 3; queue body = 1, 2, 3", "is 2, which names another row");
 
     shop.rules.may_repeat = vec!["db:queue".into()];
     shop.rejects("orders #id = 1, 3; queue body = 1, 2, 3", "is 2, which names another row");

@@ -87,6 +87,7 @@ pub(crate) fn convert(
         }
     }
 
+    published::keep_published_ports(&containers, &targets, draft);
     order::add_dependencies(&containers, &targets, draft)?;
     add_hosts(&enabled, &targets, &names, draft);
     image::note_absent(&containers, draft);

@@ -1,5 +1,7 @@
 //! Replaces an address that reaches a service through its published port. A scenario publishes no ports.
 
+use std::collections::BTreeMap;
+
 use ferret_scenario::text::variables::Template;
 
 use super::container::{Container, Role};
@@ -43,6 +45,47 @@ pub(super) fn redirect(container: &Container<'_>, all: &[Container<'_>], process
                 let text = format!("{name} has the published port {published}. Connect to {service}:{inside} instead.");
                 draft.note(&container.service.name, text);
             }
+        }
+    }
+}
+
+/// Moves a ready-made server to its published port, if the application can know only that port.
+///
+/// A process with the host's network connects to the published port. If no variable has it, the code has, which Ferret
+/// cannot change.
+pub(super) fn keep_published_ports(all: &[Container<'_>], targets: &BTreeMap<&str, Vec<String>>, draft: &mut Draft) {
+    let clients: Vec<_> = all.iter().filter(|it| matches!(it.role, Role::Process | Role::Image)).collect();
+    if !clients.iter().any(|client| client.service.has_host_network) {
+        return;
+    }
+    let share_localhost = clients.iter().all(|client| client.service.has_host_network && client.role == Role::Process);
+
+    for container in all.iter().filter(|it| matches!(it.role, Role::Server(_)) && !it.service.has_host_network) {
+        let service = container.service;
+        let Some(name) = targets.get(service.name.as_str()).and_then(|names| names.first()) else { continue };
+        let Some(index) = draft.servers.iter().position(|server| server.name == *name) else { continue };
+
+        let inside = draft.servers[index].port.unwrap_or(draft.servers[index].kind.usual_port());
+        let published = service.ports.iter().find(|port| port.inside == inside).and_then(|port| port.published);
+        let Some(published) = published.filter(|port| *port != inside) else { continue };
+
+        // `redirect` has replaced or named each address that it has found.
+        let words = [published.to_string(), format!("{}:{inside}", service.name)];
+        let is_named = draft.processes.iter().any(|process| {
+            let values = process.present_values(&draft.variables).into_values();
+            let mut texts = values.chain(process.command.iter().map(|word| Flat::new(word).text));
+            texts.any(|text| words.iter().any(|word| !find_word(&text, word).is_empty()))
+        });
+        if is_named {
+            continue;
+        }
+
+        if share_localhost {
+            draft.servers[index].port = Some(published);
+        } else {
+            let text =
+                format!("Ports are not published. Connect to {}:{inside}, not to port {published}.", service.name);
+            draft.note(&service.name, text);
         }
     }
 }

@@ -121,3 +121,14 @@ secrets: { a: { file: a.txt }, b: { environment: B } }";
     assert!(converted.output.secrets.as_ref().unwrap().ends_with("A_PASSWORD=\"word\"\n"));
     converted.expect("services/b/password", "'${B}'");
 }
+
+#[test]
+fn a_server_listens_on_its_published_port_if_only_the_code_can_have_that() {
+    let convert = |worker: &str| {
+        let db = "db: { image: postgres, ports: ['5433:5432'] }";
+        services(&format!("{db}, worker: {{ build: ., network_mode: host, command: work{worker} }}"), &[])
+    };
+    convert("").expect("services/db/port", "5433");
+    convert(", environment: ['DB=localhost:5433']").expect("processes/worker/env/DB", "'db:5432'");
+    convert("}, other: { build: ., command: work").expect_note("db", "Connect to db:5432, not to port 5433");
+}

@@ -1,4 +1,4 @@
-//! Runs the failed cells of a table again with changed files, and writes the files that have helped.
+//! Runs the failed cells of a table again with changed files, and writes the files and the commands that have helped.
 
 use std::{io, path::Path};
 
@@ -7,7 +7,7 @@ use ferret_record::{RunResult, counted};
 use ferret_reports::QueueTable;
 use ferret_scenario::{
     OverrideError, Overrides, Problem, Scenario, Threshold,
-    failures::{ChangedFiles, FailurePlan},
+    failures::{Correction, FailurePlan},
     parse_with_definitions,
 };
 use ferret_search::{AdviceRound, AdviceSearch, gate::Policy, queue_table, slim};
@@ -16,7 +16,7 @@ use ferret_virtual_time::SurveyError;
 use super::more_seeds::MoreSeeds;
 use crate::{
     files::{
-        layout::{ADVICE_CONF, ADVICE_DEFINITIONS},
+        layout::{ADVICE_COMMANDS, ADVICE_CONF, ADVICE_DEFINITIONS},
         paths::read_source,
     },
     runner::{
@@ -66,22 +66,16 @@ impl Adviser<'_> {
     }
 
     fn search(&self, plan: &FailurePlan, table: &mut QueueTable, streams: &mut Streams<'_>) -> Result<(), RoundError> {
-        let mut search = AdviceSearch::new(plan, table);
-        let mut files = ChangedFiles::default();
-        while let Some(round) = search.round() {
-            let after = self.run_round(&round, streams)?;
-            if search.judge(&after) {
-                files = round.files;
-                break;
-            }
-        }
-
-        table.advice_files = self.write(&files)?;
-        search.finish(&files, table);
+        let (advised, correction) = AdviceSearch::new(plan, table).run(|round| self.run_round(round, streams))?;
+        *table = QueueTable { advice_files: self.write(&correction)?, ..advised };
         Ok(())
     }
 
-    fn run_round(&self, round: &AdviceRound, streams: &mut Streams<'_>) -> Result<QueueTable, RoundError> {
+    fn run_round(
+        &self,
+        round: &AdviceRound,
+        streams: &mut Streams<'_>,
+    ) -> Result<(FailurePlan, QueueTable), RoundError> {
         let MoreSeeds { simulate, interrupt, limits, workers, .. } = *self.runner;
         let may_start = || !interrupt.asked() && !limits.is_past_deadline();
         if !self.is_wanted {
@@ -92,17 +86,18 @@ impl Adviser<'_> {
         }
 
         let mut overrides = Overrides { queues: Some(round.queues.clone()), ..self.overrides.clone() };
-        overrides.layout.nodes = round.files.nodes.or(overrides.layout.nodes);
-        if round.files.definitions.is_some() {
+        overrides.layout.nodes = round.correction.nodes.or(overrides.layout.nodes);
+        if round.correction.definitions.is_some() {
             overrides.definitions = Some(ADVICE_DEFINITIONS.to_owned());
         }
-        if round.files.conf.is_some() {
+        if round.correction.conf.is_some() {
             overrides.conf_file = Some(ADVICE_CONF.to_owned());
         }
 
         // The changed files are only in memory until they have helped.
         let policy = Path::new(&self.policy.path);
-        let read = |file: &Path| match changed_files(&round.files).find(|(name, _)| file == policy.with_file_name(name))
+        let read = |file: &Path| match changed_files(&round.correction)
+            .find(|(name, _)| file == policy.with_file_name(name))
         {
             Some((_, text)) => Ok(text.to_owned()),
             None => read_source(file),
@@ -118,7 +113,7 @@ impl Adviser<'_> {
         };
 
         let files = overrides.table_files(read_beside_policy)?;
-        let inquiry = overrides.inquiry(&files)?;
+        let inquiry = overrides.inquiry(&files)?.applying(&round.correction);
         let survey = simulate.survey(&load(&inquiry.nodes_scenario)?, &inquiry.questions, interrupt.flag())?;
         let plan = overrides.failure_plan(&files, inquiry, survey.answers)?;
 
@@ -139,11 +134,12 @@ impl Adviser<'_> {
         if records.len() < jobs.len() || interrupt.asked() {
             return Err(RoundError::Stopped);
         }
-        Ok(queue_table(&plan, &records, self.thresholds))
+        let table = queue_table(&plan, &records, self.thresholds);
+        Ok((plan, table))
     }
 
     /// Returns the paths of the written files, relative to the output folder.
-    fn write(&self, files: &ChangedFiles) -> Result<Vec<String>, RoundError> {
+    fn write(&self, files: &Correction) -> Result<Vec<String>, RoundError> {
         let output = self.runner.artifacts.output();
         changed_files(files).try_for_each(|(name, _)| output.check(&output.path().join(name)))?;
 
@@ -157,7 +153,8 @@ impl Adviser<'_> {
 }
 
 /// Returns the name and the text of each file that has changed.
-fn changed_files(files: &ChangedFiles) -> impl Iterator<Item = (&'static str, &str)> {
-    let all = [(ADVICE_DEFINITIONS, &files.definitions), (ADVICE_CONF, &files.conf)];
+fn changed_files(files: &Correction) -> impl Iterator<Item = (&'static str, &str)> {
+    let all =
+        [(ADVICE_COMMANDS, &files.commands), (ADVICE_DEFINITIONS, &files.definitions), (ADVICE_CONF, &files.conf)];
     all.into_iter().filter_map(|(name, text)| Some((name, text.as_deref()?)))
 }

@@ -5,7 +5,7 @@ use std::{io, path::PathBuf};
 use ferret_live::{
     ApiCheckError, Broker, Commands, Program, check_api, supported_scenario, unsupported, unsupported_thresholds,
 };
-use ferret_scenario::{Action, Scenario, Step};
+use ferret_scenario::{Action, Scenario, SimulatedBroker, Step};
 use warren_protocol::text::quoted;
 
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
@@ -151,6 +151,10 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
             let is_warren = matches!(broker_arg, BrokerArg::Warren) && !scenario.uses_rabbitmq();
             let simulated = (is_warren && has_builtin_clients).then(|| scenario.clone());
             let mut scenario = supported_scenario(scenario, &broker, has_app);
+            if is_warren && !args.brokers.is_empty() {
+                // The user has asked for Warren, so it does not stand in for RabbitMQ.
+                scenario = scenario.with_broker(SimulatedBroker::Warren).unwrap_or(scenario);
+            }
             if args.brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
@@ -170,7 +174,7 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
     }
 
     let mut words = vec![quoted(&scenario.path)];
-    let needs_broker = scenario.uses_rabbitmq() || !matches!(broker_arg, BrokerArg::Warren);
+    let needs_broker = !args.brokers.is_empty() || !matches!(broker_arg, BrokerArg::Warren);
     let broker = needs_broker.then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
     let older = args.upgrade_from.as_ref().map(|older| older.display().to_string());

@@ -103,7 +103,7 @@ fn number_kinds(hosts: &[Host]) -> Vec<Vec<usize>> {
     let describe = |host: &Host, index: usize| {
         let queue = &host.queues[index];
         let ttl = host.delay_levels.contains(&index).then_some("");
-        (queue.kind, queue.replicas, queue.settings(ttl), queue.obstacle)
+        (queue.kind, queue.replicas, queue.settings(ttl), queue.obstacle, queue.earlier.clone())
     };
     let described: Vec<Vec<_>> =
         hosts.iter().map(|host| (0..host.queues.len()).map(|index| describe(host, index)).collect()).collect();

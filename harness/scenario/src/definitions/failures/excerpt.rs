@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{paths::Host, routing::Entrance};
+use super::{advice::Earlier, paths::Host, routing::Entrance};
 use crate::QueueKind;
 use crate::rabbitmq::{ANY_RELEASE, Arguments, ExportedQueue};
 
@@ -36,6 +36,8 @@ pub(super) struct ExcerptQueue {
     pub(super) config: ExportedQueue,
     /// The `ha-*` keys that it has before an upgrade.
     pub(super) mirroring: Arguments,
+    /// The queue's settings until a step of the run changes them.
+    pub(super) earlier: Option<Earlier>,
     /// The name of its dead-letter exchange.
     pub(super) letter_exchange: Option<String>,
     /// The indexes of the queues that get its dead letters.
@@ -73,6 +75,7 @@ impl Excerpt {
                 replicas: default_replicas,
                 config: ExportedQueue::default(),
                 mirroring: Arguments::new(),
+                earlier: None,
                 letter_exchange: None,
                 destinations: BTreeSet::new(),
             });
@@ -108,6 +111,19 @@ impl Excerpt {
 impl ExcerptQueue {
     pub(super) fn effective(&self) -> Arguments {
         self.config.effective(self.kind, ANY_RELEASE)
+    }
+
+    /// Returns the queue as it is before the commands of a correction.
+    pub(super) fn at_start(&self) -> Self {
+        let mut queue = self.clone();
+        let Some(earlier) = &self.earlier else { return queue };
+
+        queue.replicas = earlier.replicas.min(self.replicas);
+        for (key, value) in &earlier.keys {
+            queue.config.policy.remove(*key);
+            queue.config.policy.extend(value.clone().map(|value| ((*key).to_owned(), value.into())));
+        }
+        queue
     }
 
     /// Returns whether it had a TTL or a limit that could remove a message during a run.
@@ -152,6 +168,7 @@ impl Builder<'_> {
             replicas: known.replicas,
             config: known.config.clone(),
             mirroring: known.mirroring.clone(),
+            earlier: known.earlier.clone(),
             letter_exchange: known.text("x-dead-letter-exchange").map(str::to_owned),
             destinations: self.choose_destinations(source),
         };

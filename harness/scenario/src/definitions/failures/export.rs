@@ -64,8 +64,16 @@ pub(super) struct ExportedPolicy {
 
 impl Export {
     pub(super) fn has_mirroring_policy(&self) -> bool {
-        let mut policies = self.hosts.iter().flat_map(|host| host.policies.iter().chain(&host.operator_policies));
-        policies.any(|policy| policy.definition.contains_key("ha-mode"))
+        self.all_policies().any(|(_, policy, _)| policy.definition.contains_key("ha-mode"))
+    }
+
+    /// Returns each policy of the file with its virtual host, and whether it is an operator policy.
+    pub(super) fn all_policies(&self) -> impl Iterator<Item = (&str, ExportedPolicy, bool)> {
+        let list = |name: &str| self.file[name].as_array().into_iter().flatten();
+        let regular = list("policies").map(|item| (item, ExportedPolicy::new(item, item), false));
+        let of_operator = list("parameters").filter(|item| item["component"] == "operator_policy");
+        let all = regular.chain(of_operator.map(|item| (item, ExportedPolicy::new(item, &item["value"]), true)));
+        all.map(|(item, policy, is_of_operator)| (item["vhost"].as_str().unwrap_or(ROOT), policy, is_of_operator))
     }
 
     pub(super) fn read(text: &str) -> Result<Self, PlanError> {
@@ -115,6 +123,10 @@ impl Export {
 }
 
 impl ExportedHost {
+    pub(super) fn policies_of(&self, is_of_operator: bool) -> &[ExportedPolicy] {
+        if is_of_operator { &self.operator_policies } else { &self.policies }
+    }
+
     /// `part` has the lists of this virtual host alone.
     fn new(name: &str, part: &Json) -> Self {
         let list = |list: &str| part[list].as_array().into_iter().flatten();

@@ -239,9 +239,9 @@ impl Failure {
         (1..=ClusterLayout::NODES_MAX).map(NodeId).zip(names).collect()
     }
 
-    /// Returns the steps of a failure that begins `at`. `holders` has a quoted target for the node of each queue, and
-    /// the far clients use the last of the `nodes`.
-    pub(super) fn steps(&self, at: &str, holders: &[String], nodes: u64) -> String {
+    /// Returns the steps of a failure. `start` has the keys that say when it begins. `holders` has a quoted target for
+    /// the node of each queue, and the far clients use the last of the `nodes`.
+    pub(super) fn steps(&self, start: &str, holders: &[String], nodes: u64) -> String {
         let holders = holders.join(", ");
         let action = match self.kind {
             Kind::Kill => format!("kill = {{ node = [{holders}] }}"),
@@ -259,12 +259,12 @@ impl Failure {
             Kind::Upgrade { .. } => {
                 let times = format!("down = \"{UPGRADE_DOWN_SECONDS}s\", pause = \"{UPGRADE_PAUSE_SECONDS}s\"");
                 return format!(
-                    "{{ at = \"{at}\", rolling-restart = {{ node = \"all\", how = \"stop\", {times} }} }}, \
+                    "{{ {start}, rolling-restart = {{ node = \"all\", how = \"stop\", {times} }} }}, \
                      {{ when = \"finished:previous\", delay = \"{FLAGS_DELAY_SECONDS}s\", \
                      runbook = {{ command = \"rabbitmqctl enable_feature_flag all\" }} }}"
                 );
             }
         };
-        format!("{{ at = \"{at}\", {action}, for = \"{}s\" }}", self.seconds)
+        format!("{{ {start}, {action}, for = \"{}s\" }}", self.seconds)
     }
 }

@@ -5,7 +5,7 @@
 //! 3. `classes` sorts the queues into rows, and `excerpt` chooses the queues that the runs have for a row.
 //! 4. `scenario` writes one scenario for each group of rows and each failure. That is a [`FailurePlan`].
 //!
-//! `advice` changes the user's files for a row that has failed.
+//! `advice` changes the user's files for a row that has failed, and writes the commands for a running cluster.
 
 mod advice;
 mod classes;
@@ -28,7 +28,7 @@ use warren_platform::NodeId;
 
 pub(crate) use self::plan::UntestedReason;
 pub use self::{
-    advice::{Change, ChangedFiles},
+    advice::{Change, Correction, SettingChange},
     failure::{ClusterLayout, Failure, Harm},
     plan::{FailurePlan, Inquiry, QueueClass},
     survey::{Answers, Questions, QueueAnswer},

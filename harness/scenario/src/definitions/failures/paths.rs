@@ -8,13 +8,15 @@ use super::{
     routing::{Key, Router},
     survey::HostAnswers,
 };
-use crate::QueueKind;
+use crate::{QueueKind, rabbitmq::Arguments};
 
 pub(super) struct Host {
     pub(super) name: String,
     /// Sorted by name. It lacks the queues that have the type of a plugin.
     pub(super) queues: Vec<KnownQueue>,
     pub(super) router: Router,
+    /// The keys of the policy of each exchange.
+    pub(super) exchange_policies: BTreeMap<String, Arguments>,
     /// By the index of the first queue.
     pub(super) paths: Vec<Path>,
     /// The delay queues that lead into, or follow, one that differs only in its TTL.
@@ -50,6 +52,7 @@ impl Host {
         let mut host = Self {
             name: exported.name.clone(),
             router: Router::new(exported, &answers.exchanges, queue_by_name),
+            exchange_policies: answers.exchanges,
             queues,
             paths: Vec::new(),
             delay_levels: BTreeSet::new(),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Answers, Failure, Harm, PlanError, Questions, Request,
+    Answers, Correction, Failure, Harm, PlanError, Questions, Request,
+    advice::Earlier,
     classes::{self, Candidate, QueueIndex},
     excerpt::Excerpt,
     export::Export,
@@ -21,6 +22,7 @@ pub struct Inquiry {
     export: Export,
     nodes: u64,
     failures: Vec<Failure>,
+    online: BTreeMap<(String, String), Earlier>,
     pub questions: Questions,
     /// A scenario with the nodes that must answer the questions. It does not name `rabbitmq.conf` yet.
     pub nodes_scenario: String,
@@ -111,7 +113,22 @@ impl Inquiry {
             has_node_tags: false,
         }
         .nodes_only();
-        Ok(Self { questions: Questions::about(&export), export, nodes, failures, nodes_scenario })
+        Ok(Self {
+            questions: Questions::about(&export),
+            export,
+            nodes,
+            failures,
+            online: BTreeMap::new(),
+            nodes_scenario,
+        })
+    }
+
+    /// Makes the runs test a correction as an operator applies it. The files must be the corrected ones.
+    ///
+    /// A queue that the commands change online starts with its old settings, and gets the new ones under load.
+    #[must_use]
+    pub fn applying(self, correction: &Correction) -> Self {
+        Self { online: correction.online.clone(), ..self }
     }
 
     /// `request` must be that of [`Self::new`].
@@ -119,7 +136,7 @@ impl Inquiry {
     /// # Errors
     /// If no queue can be tested.
     pub fn plan(self, request: Request<'_>, mut answers: Answers) -> Result<FailurePlan, PlanError> {
-        let Self { export, nodes, failures, .. } = self;
+        let Self { export, nodes, failures, online, .. } = self;
 
         // The drain takes less time than the load.
         let longest_failure = failures.iter().map(|failure| failure.seconds).max().unwrap_or(0);
@@ -129,7 +146,12 @@ impl Inquiry {
             let answers = answers.hosts.remove(&exported.name).unwrap_or_default();
             Host::new(exported, answers, cluster)
         });
-        let hosts: Vec<Host> = hosts.collect();
+        let mut hosts: Vec<Host> = hosts.collect();
+        for host in &mut hosts {
+            for queue in &mut host.queues {
+                queue.earlier = online.get(&(host.name.clone(), queue.name.clone())).cloned();
+            }
+        }
 
         let sorted = classes::sort(&export, &hosts, request);
         let mut plan = FailurePlan {

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use ferret_events::{conditions::Broker, releases::Behavior};
 use serde_json::Value as Json;
 
-use super::survey::{LOCATORS, PolicyChoice, QueueAnswer};
+use super::{
+    advice::Earlier,
+    survey::{LOCATORS, PolicyChoice, QueueAnswer},
+};
 use crate::{
     QueueKind,
     rabbitmq::{Arguments, DeadLetterStrategy, ExportedQueue, QueueSettings},
@@ -32,7 +35,11 @@ pub(super) struct KnownQueue {
     pub(super) config: ExportedQueue,
     /// The values that are in effect in the user's cluster, under the names of arguments.
     pub(super) effective: Arguments,
-    /// The same values, as the checks read them.
+    /// All its settings, including those that have no effect in the runs.
+    pub(super) all_settings: Arguments,
+    /// Its settings at the start of the runs, if those test the commands that change them.
+    pub(super) earlier: Option<Earlier>,
+    /// The values of `effective`, as the checks read them.
     pub(super) typed: QueueSettings,
     /// The `ha-*` keys of its policy, if the tested version has no mirrored queues. An older version can have them.
     pub(super) mirroring: Arguments,
@@ -64,6 +71,8 @@ impl KnownQueue {
             name: name.to_owned(),
             kind,
             replicas: answer.replicas.max(1),
+            all_settings: config.effective(kind, cluster.broker),
+            earlier: None,
             config,
             effective: Arguments::new(),
             typed: QueueSettings::default(),

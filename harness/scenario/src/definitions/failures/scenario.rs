@@ -9,15 +9,19 @@ use std::{
     fmt::Write,
 };
 
+use warren_protocol::ROOT;
+
 use super::{
     Failure, TAG,
+    advice::{exact_pattern, grow, set_policy},
     excerpt::{Excerpt, ExcerptQueue},
+    export::ExportedPolicy,
 };
 use crate::QueueKind;
 use crate::{
     ExchangeKind, Invariant, NAME_BYTES_MAX, Scenario,
     definitions::{convert::write_limits, tables::Table},
-    rabbitmq::{ANY_RELEASE, DeadLetterStrategy, ExportedQueue, conf, zones},
+    rabbitmq::{ANY_RELEASE, Arguments, DeadLetterStrategy, ExportedQueue, conf, zones},
     write::{list, quoted},
 };
 
@@ -27,6 +31,8 @@ const SEEDS: u64 = 3;
 const START_SECONDS: [u64; 2] = [4, 6];
 /// How long the load continues after the failure.
 const RECOVERY_SECONDS: u64 = 25;
+/// The clients stay this much longer for each command of an operator, which takes about a second.
+const COMMAND_SECONDS: u64 = 2;
 /// Room in a name for the number that makes it unique.
 const SUFFIX_BYTES: usize = 5;
 
@@ -110,16 +116,24 @@ impl ScenarioWriter<'_> {
         }
         let [earliest, latest] = START_SECONDS;
         let seconds = load_seconds(failure.seconds);
+        let commands = commands(excerpts);
+        let steps = if commands.is_empty() {
+            failure.steps(&format!("at = \"{earliest}s..{latest}s\""), &holders, self.nodes)
+        } else {
+            let start = format!("when = \"finished:previous\", delay = \"{}s..{}s\"", earliest - 1, latest - 1);
+            let runbook = format!("command = {}, timeout = \"10min\"", quoted(&commands.join(" && ")));
+            format!("{{ at = \"1s\", runbook = {{ {runbook} }} }}, {}", failure.steps(&start, &holders, self.nodes))
+        };
+
         let mut text = format!(
             "version = 1\nname = {}\ndescription = {}\ntags = {}\n\n\
              [run]\nduration = \"{seconds}s\"\nliveness = \"{}s\"\nseeds = {{ count = {SEEDS} }}\n\n\
-             [timeline]\nsteps = [{}]\n\n\
+             [timeline]\nsteps = [{steps}]\n\n\
              [expect]\n{expect}\n{}",
             quoted(name),
             quoted(&format!("A queue has a backlog, and {}", failure.clause())),
             list(&tags),
             failure.liveness_seconds(self.conf),
-            failure.steps(&format!("{earliest}s..{latest}s"), &holders, self.nodes),
             self.cluster(),
         );
         zones::write(&zones, &mut text);
@@ -129,9 +143,10 @@ impl ScenarioWriter<'_> {
         if is_upgrade && self.has_mirroring_policy {
             text += MIRRORED_QUEUE;
         }
+        let until_seconds = seconds + COMMAND_SECONDS * commands.len() as u64;
         for (number, excerpt) in (1..).zip(excerpts) {
             write_topology(excerpt, is_upgrade, &mut text);
-            self.write_clients(number, excerpt, failure, &mut text);
+            self.write_clients(&Clients { excerpt, number, until_seconds }, failure, &mut text);
         }
         text
     }
@@ -153,8 +168,8 @@ impl ScenarioWriter<'_> {
         text
     }
 
-    fn write_clients(&self, number: usize, excerpt: &Excerpt, failure: &Failure, out: &mut String) {
-        let clients = Clients { excerpt, number, until_seconds: load_seconds(failure.seconds) };
+    fn write_clients(&self, clients: &Clients<'_>, failure: &Failure, out: &mut String) {
+        let excerpt = clients.excerpt;
 
         // An upgrade stops every node in turn, so its clients fail over.
         let is_upgrade = failure.older_version().is_some();
@@ -231,9 +246,49 @@ impl Clients<'_> {
     }
 }
 
+/// Returns the commands of a correction, for the queues of the runs.
+fn commands(excerpts: &[&Excerpt]) -> Vec<String> {
+    let mut by_keys: BTreeMap<String, (Arguments, Vec<&str>)> = BTreeMap::new();
+    let mut growing = Vec::new();
+    for queue in excerpts.iter().flat_map(|excerpt| &excerpt.queues) {
+        let Some(earlier) = &queue.earlier else { continue };
+        if earlier.replicas < queue.replicas {
+            growing.push(queue.name.as_str());
+        }
+        if !earlier.keys.is_empty() {
+            let keys = config_in_run(queue).policy;
+            by_keys.entry(serde_json::json!(keys).to_string()).or_insert((keys, Vec::new())).1.push(&queue.name);
+        }
+    }
+
+    let mut commands = Vec::new();
+    if !growing.is_empty() {
+        commands.extend(["n2@localhost", "n3@localhost"].map(|node| grow(node, ROOT, &growing)));
+    }
+    for (number, (definition, queues)) in (1..).zip(by_keys.into_values()) {
+        let policy = ExportedPolicy {
+            name: format!("advice-{number}"),
+            pattern: exact_pattern(&queues).into(),
+            apply_to: "quorum_queues".into(),
+            priority: 1.into(),
+            definition,
+        };
+        commands.push(set_policy(ROOT, &policy, false));
+    }
+    commands
+}
+
+fn config_in_run(queue: &ExcerptQueue) -> ExportedQueue {
+    let mut config = queue.config.clone();
+    if let Some(exchange) = &queue.letter_exchange {
+        config.replace("dead-letter-exchange", &exchange.as_str().into());
+    }
+    config
+}
+
 fn write_topology(excerpt: &Excerpt, is_upgrade: bool, out: &mut String) {
     for queue in &excerpt.queues {
-        queue_table(queue, is_upgrade).write("queues", out);
+        queue_table(&queue.at_start(), is_upgrade).write("queues", out);
 
         let Some(name) = &queue.letter_exchange else { continue };
         let mut exchange = Table::named(name);
@@ -272,13 +327,12 @@ fn queue_table(queue: &ExcerptQueue, is_upgrade: bool) -> Table {
         table.put("single-active", is_single);
     }
 
-    let mut config = queue.config.clone();
+    let mut config = config_in_run(queue);
     if is_upgrade {
         config.policy.extend(queue.mirroring.clone());
     }
     if let Some(exchange) = &queue.letter_exchange {
         table.put_string("dead-letter-exchange", exchange);
-        config.replace("dead-letter-exchange", &exchange.as_str().into());
     }
     let strategy = config.settings(queue.kind, ANY_RELEASE).strategy();
     if strategy != DeadLetterStrategy::default() {

@@ -38,6 +38,8 @@ pub struct Questions {
 pub struct Answers {
     /// The version of the node.
     pub version: String,
+    /// Whether it keeps its metadata in Khepri, and not in Mnesia.
+    pub uses_khepri: bool,
     /// The number of replicas that a quorum queue gets by default.
     pub default_replicas: u64,
     /// The arguments of a classic queue that a quorum queue refuses.

@@ -35,7 +35,8 @@ fn request<'a>(definitions: &'a str, layout: &'a ClusterLayout) -> Request<'a> {
 /// Answers as a node without policies does: each queue has the type of its sample.
 fn answers(questions: &Questions) -> Answers {
     let samples: Vec<&Json> = questions.imports.iter().filter_map(|file| file["queues"].as_array()).flatten().collect();
-    let mut answers = Answers { version: "4.2.5".to_owned(), default_replicas: 3, ..Answers::default() };
+    let mut answers =
+        Answers { version: "4.2.5".to_owned(), uses_khepri: true, default_replicas: 3, ..Answers::default() };
     for host in questions.queries["hosts"].as_array().unwrap() {
         let queues = &mut answers.hosts.entry(host["name"].as_str().unwrap().to_owned()).or_default().queues;
         for (name, sample) in host["queues"].as_object().unwrap() {
@@ -324,7 +325,7 @@ fn a_damaged_export_gives_an_error_or_valid_scenarios() {
         let _ = crate::parse_with_definitions("s.toml", own.to_owned(), |_| Ok(text.clone()), Scenario::parse);
         if let Ok(plan) = try_plan(request(&text, &ClusterLayout::default()), |_| {}) {
             planned += plan.scenarios.iter().take(2).map(parsed).count().min(1);
-            plan.changed_files(&[(0, [Change::QuorumType].into())].into());
+            plan.correction(&[(0, [Change::QuorumType].into())].into());
         }
     }
     assert!(planned > 150, "{planned}");

@@ -57,7 +57,7 @@ impl SituationPlanner<'_> {
 
     fn machines(&self) -> BTreeSet<Machine> {
         let mut machines: BTreeSet<Machine> = BTreeSet::new();
-        for commands in self.file_writers {
+        for commands in self.file_writers.keys() {
             // Set-up commands, jobs and checks do not run during a fault.
             let runs = |name: &&String| self.group_of(name).is_some_and(|process| process.role != Role::Job);
             let writers: Machine = commands.iter().filter(runs).cloned().collect::<BTreeSet<_>>();

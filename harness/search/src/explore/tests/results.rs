@@ -2,7 +2,7 @@
 
 use ferret_analysis::flow::Flow;
 use ferret_record::{
-    FaultRecord, InvariantResult, Remedy, RunResult, Source,
+    Fact, Facts, FaultRecord, InvariantResult, Remedy, RunResult, Source,
     traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic},
 };
 use ferret_reports::{WitnessEvent, WitnessKind};
@@ -255,7 +255,7 @@ fn a_cause_has_the_remedy_of_its_finding_unless_the_broker_has_failed() {
         let mut result = violation(name, "1 was lost");
         result.witness =
             vec![WitnessEvent { at_ns: 0, who: who.into(), what: String::new(), kind: WitnessKind::Client }];
-        result.finding.advice = Some(Remedy::PublishUntilConfirmed.into());
+        result.finding.advice = Facts::of(&[Fact::NotPublishedAgain, Fact::UsesConfirms]).advice();
         result
     };
     let after_nack = |findings| remedy("publish-nack", &run(findings), &Traffic::default());

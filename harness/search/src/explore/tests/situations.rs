@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ferret_analysis::flow::Flow;
 use ferret_record::{
-    Advice, PointFault, Reason, Remedy,
+    Fact, Facts, PointFault, Reason,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
 use ferret_scenario::application::{FrameEvent, Role};
@@ -27,7 +27,8 @@ fn plan(scenario: &Scenario, has_virtual_time: bool) -> (Vec<Point>, Vec<String>
 }
 
 fn plan_with_files(scenario: &Scenario, has_virtual_time: bool, files: &[&[&str]]) -> (Vec<Point>, Vec<String>) {
-    let file_writers = &files.iter().map(|names| names.iter().map(|name| name.to_string()).collect()).collect();
+    let file_writers =
+        &files.iter().map(|names| (names.iter().map(|name| name.to_string()).collect(), Default::default())).collect();
     let events = &relay_events();
     let planner = &Planner {
         application: &scenario.application,
@@ -177,9 +178,9 @@ fn failures_have_one_cause_only_if_one_mistake_explains_them() {
     let plain = Diagnosis::default;
     let repeated = || Diagnosis { is_repeated: true, ..plain() };
     let orderly = || Diagnosis { is_orderly_stop: true, ..repeated() };
-    let fix = |remedy: Remedy| Diagnosis { advice: Some(remedy.into()), ..plain() };
+    let fix = |fact: Fact| Diagnosis { advice: Facts::from(fact).advice(), ..plain() };
     let at = |site: &str| Diagnosis {
-        advice: Some(Advice { site: Some(site.to_owned()), ..Remedy::IdempotencyKey.into() }),
+        advice: Facts::from(Fact::RepeatedRequest).advice().map(|advice| advice.at("worker", site)),
         ..plain()
     };
     for (first, second, count) in [
@@ -192,8 +193,8 @@ fn failures_have_one_cause_only_if_one_mistake_explains_them() {
         (("relay-ack-cut", repeated()), ("other-ack-cut", repeated()), 1),
         (("relay-ack-cut", repeated()), ("relay-delivery-stop", repeated()), 1),
         (("relay-ack-cut", repeated()), ("relay-delivery-stop", orderly()), 2),
-        (("relay-publish-cut", fix(Remedy::SkipRepeats)), ("relay-publish-nack", fix(Remedy::SkipRepeats)), 1),
-        (("relay-publish-cut", fix(Remedy::SkipRepeats)), ("relay-ack-crash-after", fix(Remedy::AckAfterWork)), 2),
+        (("relay-publish-cut", fix(Fact::RepeatedWrite)), ("relay-publish-nack", fix(Fact::RepeatedWrite)), 1),
+        (("relay-publish-cut", fix(Fact::RepeatedWrite)), ("relay-ack-crash-after", fix(Fact::AckedBeforeWrite)), 2),
     ] {
         let slugs = [first.0, second.0];
         assert_eq!(count_causes(&[first, second]), count, "{slugs:?}");

@@ -2,6 +2,8 @@ use ferret_engine::{RunOptions, blank_record};
 use ferret_record::{DownSpan, FaultRecord, Figures, Outage, QueueFigures};
 use ferret_scenario::failures::{Answers, ClusterLayout, Inquiry, QueueAnswer, Request};
 
+use ferret_scenario::failures::{Change, Correction};
+
 use super::{advice::AdviceSearch, *};
 use crate::gate::{Tolerance, comparison::compare_runs, measure::Results};
 
@@ -232,31 +234,64 @@ fn a_ttl_does_not_hide_a_loss_that_its_copy_has() {
     assert_eq!(word_and_counts(0), ("drops", 0, 10));
 }
 
-/// Returns the table after a search in which `mail` loses 4 messages, and `lost_after` with each change.
-fn advised(lost_after: u64) -> QueueTable {
-    let plan = plan();
-    let mut table = queue_table(&plan, &[with_counts(&[("mail", 4, 0)])], &[]);
-    let after = queue_table(&plan, &[with_counts(&[("mail", lost_after, 0)])], &[]);
+/// Returns the table after a search in which `mail` loses 4 messages, and the number of rounds. `after` gives the run
+/// of each round.
+fn advised(plan_of: impl Fn() -> FailurePlan, after: impl Fn(&Correction) -> RunResult) -> (QueueTable, usize) {
+    let plan = plan_of();
+    let table = queue_table(&plan, &[with_counts(&[("mail", 4, 0)])], &[]);
 
-    let mut search = AdviceSearch::new(&plan, &table);
-    let round = search.round().unwrap();
-    assert_eq!((round.queues, Vec::from_iter(round.failures)), (vec!["mail".to_owned()], vec!["kill".to_owned()]));
-    let is_final = search.judge(&after);
-    assert!(is_final || search.round().is_none());
-    search.finish(&round.files, &mut table);
-    table
+    let mut rounds = 0;
+    let result = AdviceSearch::new(&plan, &table).run(|round| {
+        rounds += 1;
+        assert_eq!(Vec::from_iter(&round.failures), ["kill"]);
+        Ok::<_, ()>((plan_of(), queue_table(&plan, &[after(&round.correction)], &[])))
+    });
+    (result.unwrap().0, rounds)
 }
 
 #[test]
 fn advice_is_offered_only_if_it_has_helped_and_the_verdict_stays() {
-    let helped = advised(0);
+    let (helped, rounds) = advised(plan, |_| with_counts(&[("mail", 0, 0)]));
+    assert_eq!(rounds, 1);
+    assert!(helped.rows[0].advice_lines()[0].ends_with("That needs a new queue."));
     assert!(helped.rows[0].advice_lines()[1].starts_with("kill: loses (lost 4, dropped 0, outage ?) becomes ok"));
     assert_eq!(helped.worst_damage(Verdict::Violated)[1], r#"Tested change: `"x-queue-type": "quorum"`"#);
     assert_eq!(verdict_of_kills(&helped), Verdict::Violated);
 
-    let unhelped = advised(2);
+    let (unhelped, _) = advised(plan, |_| with_counts(&[("mail", 2, 0)]));
     assert_eq!(unhelped.rows[0].advice, None);
     assert_eq!(unhelped.advice_summary(), ["No change that Ferret has tried helps mail."]);
+}
+
+#[test]
+fn advice_is_withheld_if_the_queue_then_refuses_publishes() {
+    let (table, _) = advised(plan, |_| {
+        let mut run = with_counts(&[("mail", 0, 0)]);
+        let account = run.figures.as_mut().unwrap().account.as_mut().unwrap();
+        account.queues.insert("mail".to_owned(), [(Fate::Nacked, 7)].into());
+        run
+    });
+    assert_eq!(table.rows[0].advice, None);
+    assert!(table.advice_summary()[0].ends_with("mail refuses 7 publishes in kill."), "{:?}", table.advice_summary());
+}
+
+#[test]
+fn advice_has_only_the_changes_that_the_cells_need() {
+    let plan = || {
+        plan_of(
+            r#"{"queues": [{"name": "orders", "type": "quorum"},
+                {"name": "mail", "arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders"}}]}"#,
+        )
+    };
+    let change = |needs_strategy: bool| {
+        let (table, _) = advised(plan, |correction| {
+            let has_strategy = correction.definitions.as_ref().unwrap().contains("at-least-once");
+            with_counts(&[("mail", u64::from(needs_strategy && !has_strategy), 0)])
+        });
+        table.rows[0].proof.clone().unwrap().change
+    };
+    assert_eq!(change(false), Change::QuorumType.line());
+    assert_eq!(change(true), [Change::QuorumType, Change::AtLeastOnce].map(Change::line).join(" and "));
 }
 
 #[test]

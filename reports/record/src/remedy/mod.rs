@@ -1,16 +1,25 @@
-//! The changes that Ferret recommends. The code that chooses a remedy has its precondition.
+//! The changes that Ferret recommends. An analysis states the [`Facts`] of a run, and `rules` chooses the remedy.
+
+mod facts;
+mod rules;
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A remedy whose precondition holds in a run.
+pub use self::facts::{Fact, Facts};
+
+/// A remedy whose conditions hold in a run. Only [`Facts::advice`] builds one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Advice {
     pub remedy: Remedy,
-    /// The events that meet the precondition. Absent if the finding itself is the evidence.
+    /// The events that meet the conditions. Absent if the finding itself is the evidence.
     pub evidence: Option<String>,
+    /// The process that must change, if the run shows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<String>,
     /// The process and the request or handler that must change, if the run shows them.
     pub site: Option<String>,
 }
@@ -24,6 +33,10 @@ pub enum Remedy {
     AckOnEveryPath,
     RetryAfterError,
     SkipRepeats,
+    GuardEveryWrite,
+    KeepMessageId,
+    MatchReplies,
+    RepeatRequests,
     MarkWithWork,
     CheckBeforeRetry,
     IdempotencyKey,
@@ -37,6 +50,7 @@ pub enum Remedy {
     FinishOnSigterm,
     DropStaleTags,
     LimitRetries,
+    IsolateFailingMessage,
     StayWithinDeliveryLimit,
     UseConfirms,
     PublishUntilConfirmed,
@@ -49,8 +63,12 @@ pub enum Remedy {
     BindDurableQueue,
     KeepDeadLetters,
     RouteDeadLetters,
+    DeadLetterAtLeastOnce,
+    DropDeathHeaders,
+    RemoveQueueExpiry,
     MakeDurable,
     Reconnect,
+    ReconnectAndResend,
     BackOff,
     ReconnectOnClose,
     TryEveryNode,
@@ -69,19 +87,32 @@ pub enum Remedy {
     Untyped(String),
 }
 
-impl Remedy {
-    pub fn because(self, evidence: String) -> Advice {
-        Advice { remedy: self, evidence: Some(evidence), site: None }
+impl Advice {
+    pub(crate) fn of(remedy: Remedy) -> Self {
+        Self { remedy, evidence: None, process: None, site: None }
     }
 
+    /// Returns the advice for the earliest link of the chain from a fault to its damage. The first one wins a tie.
+    pub fn earliest(all: impl IntoIterator<Item = Self>) -> Option<Self> {
+        all.into_iter().min_by_key(|advice| rules::position(&advice.remedy))
+    }
+
+    /// Names the code that must change: that of `group` which makes or handles `request`.
+    #[must_use]
+    pub fn at(self, group: &str, request: &str) -> Self {
+        Self { process: Some(group.to_owned()), site: Some(format!("{group}: {request}")), ..self }
+    }
+}
+
+impl Remedy {
     /// Returns whether one mistake can lead to both remedies, depending on the fault that exposes it.
     pub fn is_related_to(&self, other: &Self) -> bool {
         use Remedy::*;
         let families: [&[Self]; 4] = [
-            &[UseConfirms, PublishUntilConfirmed, Outbox, AnswerAfterConfirm, AckAfterConfirm],
+            &[UseConfirms, PublishUntilConfirmed, ReconnectAndResend, Outbox, AnswerAfterConfirm, AckAfterConfirm],
             &[ManualAcks, AckAfterWork, AckAfterConfirm],
-            &[SkipRepeats, MarkWithWork, CheckBeforeRetry],
-            &[Reconnect, SubscribeAfterReconnect, ReplacePublisherChannel],
+            &[SkipRepeats, GuardEveryWrite, MarkWithWork, CheckBeforeRetry],
+            &[Reconnect, ReconnectAndResend, SubscribeAfterReconnect, ReplacePublisherChannel],
         ];
         self == other || families.iter().any(|family| family.contains(self) && family.contains(other))
     }
@@ -91,11 +122,29 @@ impl Remedy {
         match self {
             Self::ManualAcks => "Turn off automatic acks, and ack after the work",
             Self::AckAfterWork => "Ack only after the work is stored",
-            Self::AckAfterConfirm => "Ack only after the confirms of the messages that the handler publishes",
+            Self::AckAfterConfirm => {
+                "Ack only at the end of the handler, after the confirms of the messages that it publishes"
+            }
             Self::AckOnEveryPath => "Ack or reject every delivery, on every path",
             Self::RetryAfterError => "After an error, retry or requeue the message instead of acking it",
             Self::SkipRepeats => {
                 "Store the message's id in the same transaction as the work, and skip only ids that are stored"
+            }
+            Self::GuardEveryWrite => {
+                "Make this write depend on the stored id too. For each delivery, insert its id in the transaction of \
+                 the write, and make the write only if that insert has added the id"
+            }
+            Self::KeepMessageId => {
+                "Give the message the same id in every attempt: store the id with the message, or derive it from the \
+                 input. Let the consumer skip an id that it has stored"
+            }
+            Self::MatchReplies => {
+                "Give each request its own `correlation_id`, and discard a reply that does not have the id of the \
+                 waiting request"
+            }
+            Self::RepeatRequests => {
+                "Send a request again if its reply does not come, also after a restart. Or receive the replies in a \
+                 durable queue with a fixed name"
             }
             Self::MarkWithWork => "Mark the message as handled in the same transaction or script as its work",
             Self::CheckBeforeRetry => {
@@ -131,6 +180,10 @@ impl Remedy {
                 "Limit the retries (`x-delivery-limit` with `basic.reject`, or the count in `x-death`), and \
                  dead-letter the message to a queue that keeps it"
             }
+            Self::IsolateFailingMessage => {
+                "Reject a message that fails, and keep the channel open, or set the prefetch to 1. Give the queue a \
+                 dead-letter exchange for that message"
+            }
             Self::StayWithinDeliveryLimit => {
                 "Wait longer between attempts, add a dead-letter exchange, or set `x-delivery-limit` to -1"
             }
@@ -158,9 +211,18 @@ impl Remedy {
             Self::CheckBindings => "Check the names and the bindings",
             Self::BindDurableQueue => "If these messages matter, bind a durable queue before publishing",
             Self::KeepDeadLetters => "If these messages matter, use a durable queue with a dead-letter exchange",
+            Self::DeadLetterAtLeastOnce => {
+                "Give the quorum queue `dead-letter-strategy` `at-least-once` and `overflow` `reject-publish`, so that \
+                 it keeps a dead letter until the next queue has confirmed it"
+            }
+            Self::DropDeathHeaders => "Leave out the header `x-death` when you publish a delivery again",
+            Self::RemoveQueueExpiry => "Remove `x-expires` from a queue that can still hold messages when it is unused",
             Self::RouteDeadLetters => "Check the routing key of the dead letters",
             Self::MakeDurable => "Use durable quorum queues (`x-queue-type: quorum`) and delivery mode 2",
             Self::Reconnect => "Reconnect to any node, with exponential backoff",
+            Self::ReconnectAndResend => {
+                "Reconnect after a lost connection, and publish the unconfirmed messages again on the new channel"
+            }
             Self::BackOff => "Reconnect with exponential backoff",
             Self::ReconnectOnClose => "Reconnect when the socket closes, and not only when heartbeats are missing",
             Self::TryEveryNode => "Give the client the addresses of all nodes, and let it try each one",
@@ -185,12 +247,6 @@ impl Remedy {
             }
             Self::Untyped(text) => text,
         }
-    }
-}
-
-impl From<Remedy> for Advice {
-    fn from(remedy: Remedy) -> Self {
-        Self { remedy, evidence: None, site: None }
     }
 }
 
