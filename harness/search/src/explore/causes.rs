@@ -236,7 +236,7 @@ fn describe(mut group: Vec<Member<'_>>) -> FailureCause {
 
     let Explored { point, run, diagnosis } = group[0].explored;
     FailureCause {
-        sentence: format!("If {}, {}.{}", point.condition, consequence(run), others(run)),
+        sentence: format!("If {}, {}.{}{}", point.condition, consequence(run), others(run), further_check(&group)),
         invariant: run.violated().next().map(|result| result.name.clone()).unwrap_or_default(),
         remedy: diagnosis.advice.as_ref().map(ToString::to_string).unwrap_or_default(),
         points: group.iter().map(|member| member.index).collect(),
@@ -258,6 +258,20 @@ fn others(run: &RunResult) -> String {
     let findings = run.violated().skip(1).filter(|result| !is_check(result));
     let clauses: Vec<String> = findings.map(InvariantResult::summary).collect();
     if clauses.is_empty() { String::new() } else { format!(" Also, {}.", clauses.join(", and ")) }
+}
+
+/// Returns a sentence with a failed check of the group, if its example has none. The user's check must not be hidden.
+fn further_check(group: &[Member<'_>]) -> String {
+    let checks = group.iter().map(|member| Some((member, member.explored.run.violated().find(|it| is_check(it))?)));
+    match checks.enumerate().find_map(|(index, found)| Some((index, found?))) {
+        Some((1.., (member, check))) => format!(
+            " If {}, {} fails too: {}.",
+            member.explored.point.condition,
+            check.name,
+            check.impact().trim_end_matches('.')
+        ),
+        _ => String::new(),
+    }
 }
 
 fn is_check(result: &InvariantResult) -> bool {

@@ -264,3 +264,18 @@ fn a_cause_has_the_remedy_of_its_finding_unless_the_broker_has_failed() {
     assert_eq!(after_nack(both), Some(Remedy::PublishUntilConfirmed));
     assert_eq!(after_nack(vec![finding("no-confirmed-loss", "relay")]), None);
 }
+
+#[test]
+fn a_cause_names_a_failed_check_that_its_example_lacks() {
+    let sentence = |second: Vec<InvariantResult>| {
+        let point = &point("publish-nack");
+        let diagnosis = &Diagnosis::default();
+        let runs = [run(vec![violation("app-retries", "1 was lost")]), run(second)];
+        causes(runs.iter().map(|run| Explored { point, run, diagnosis })).remove(0).sentence
+    };
+    let lost = || violation("app-retries", "1 was lost");
+    assert!(
+        sentence(vec![lost(), failed_check("order 3 is unpaid")]).ends_with("billed fails too: order 3 is unpaid.")
+    );
+    assert!(!sentence(vec![lost()]).contains("billed"));
+}
