@@ -110,7 +110,7 @@ fn draw(rng: &mut Pcg64) -> (String, bool) {
     let rule = match if is_busy { rng.random_range(0..3) } else { 0 } {
         0 => format!("ttl = '{ttl}ms'"),
         1 => format!("max-length = {}", rng.random_range(2..9)),
-        _ => format!("max-length-bytes = {}", rng.random_range(600..2000)),
+        _ => format!("max-length-bytes = '{}B'", rng.random_range(600..2000)),
     };
     let queues = if is_classic {
         format!("{{ name = 'q', type = 'classic', {rule} }}")
@@ -127,7 +127,7 @@ fn draw(rng: &mut Pcg64) -> (String, bool) {
          cluster = {{ nodes = 1, broker = 'rabbitmq' }}
          run.duration = '12s'
          queues = [{queues}]
-         publishers = [{{ name = 'p', queue = 'q', rate = {rate}, body = '50..200', until = '{until}s' }}]
+         publishers = [{{ name = 'p', queue = 'q', rate = {rate}, body = '64B..200B', until = '{until}s' }}]
          timeline.steps = [{{ at = '{at}ms', for = '500ms', power-loss = {{ node = 'n1' }} }}]",
         sabotage = if skips_sync && is_busy { "sabotage = 'skip-sync'" } else { "" },
         rate = rng.random_range(5..12),
