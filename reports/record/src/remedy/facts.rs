@@ -1,4 +1,4 @@
-//! What a run can show about one chain of events, from a fault to its damage.
+//! An observation about one chain of events, from a fault to its damage.
 
 use super::{Advice, Remedy, rules};
 

@@ -54,7 +54,7 @@ pub enum Place {
     Answer,
 }
 
-/// What the processes have stored.
+/// The data and the writes of the processes.
 #[derive(Default)]
 pub struct Stores {
     /// For each group, the words in the tables that only it writes. The damaged table is left out.

@@ -51,7 +51,7 @@ pub(super) struct QueueChanges {
     pub(super) gets_replicas: bool,
 }
 
-/// What a queue had before the commands. The runs that test them begin with that.
+/// A queue's settings before the commands. The runs that test the commands begin with these settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) struct Earlier {
     /// The value of each key of its policy that the commands set.

@@ -43,11 +43,11 @@ struct Trial {
     outcomes: BTreeMap<usize, Outcome>,
 }
 
-/// What a round has done to one failed row.
+/// The result of a round for one failed row.
 struct Outcome {
     /// Its failed cells.
     cells: Vec<ComparedCell>,
-    /// What has become worse, in this row or in another one that shares a changed queue.
+    /// Describes a cell that has become worse, in this row or in another one that shares a changed queue.
     harm: Option<String>,
 }
 
