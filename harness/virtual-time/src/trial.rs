@@ -211,6 +211,10 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
     let seed = seeds.run;
     let variant = if let Purpose::Data(variant) = purpose { variant } else { &Variant::default() };
     let stack_point = if let Purpose::Stacks(point) = purpose { Some(point) } else { None };
+
+    // The first search of a large folder for secrets takes long, and virtual time stands still meanwhile.
+    ferret_sim::without_watchdog(|| drop(ferret_app::secrets_of(scenario, &[], None)));
+
     let cluster = rabbitmq
         .clone()
         .map(|installation| Cluster::new(scenario, installation, seed, &sharing.clusters, sharing.reuse, stop));

@@ -5,7 +5,7 @@
 //! continues the work that last used its connection or its process. If that work has already made the statement, and
 //! another one that is running has not, it belongs to the other. Failing all that, it belongs to the oldest open work,
 //! because a consumer handles its prefetched messages in order. Transactions that the process also makes while it has
-//! no work are polls, and belong to none.
+//! no work are polls, and belong to none. The same holds for the publishes of a timer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -91,7 +91,8 @@ pub(crate) fn attribute(flow: &mut Flow) {
         *attribution.frequency.entry(*word).or_default() += 1;
     }
     let first_choices = attribution.choose_all(&actions, &BTreeSet::new());
-    let polls = find_polls(&actions, &first_choices);
+    let mut polls = find_polls(&actions, &first_choices);
+    polls.extend(find_timed_publishes(flow, &actions, &first_choices));
     for (action, choice) in actions.iter().zip(first_choices) {
         let Some(Choice { work, is_certain: true }) = choice else { continue };
         action.words.iter().for_each(|word| _ = attribution.learned.entry(*word).or_default().insert(work));
@@ -146,6 +147,24 @@ fn find_polls(actions: &[Action<'_>], choices: &[Option<Choice>]) -> BTreeSet<us
         idle >= POLLS_MIN && idle > certain
     };
     by_statements.into_values().filter(is_poll).flatten().collect::<BTreeSet<_>>()
+}
+
+/// Returns the indices of the publishes that only happen to follow an ack.
+///
+/// A process that publishes a kind of message without any work has another source for it, such as a timer.
+fn find_timed_publishes(flow: &Flow, actions: &[Action<'_>], choices: &[Option<Choice>]) -> Vec<usize> {
+    let kind = |index: usize| match actions[index].subject {
+        Subject::Publish(message) => Some((actions[index].process, &flow.messages[message].name)),
+        Subject::Calls(_) => None,
+    };
+    let without_work: BTreeSet<_> = (0..actions.len()).filter(|it| choices[*it].is_none()).filter_map(kind).collect();
+
+    let is_timed = |index: &usize| {
+        let Some(Choice { work, is_certain: false }) = choices[*index] else { return false };
+        let has_ended = flow.works[work].ended.is_some_and(|ended| ended <= actions[*index].at);
+        has_ended && kind(*index).is_some_and(|kind| without_work.contains(&kind))
+    };
+    (0..actions.len()).filter(is_timed).collect()
 }
 
 impl<'a> Attribution<'a> {

@@ -176,6 +176,23 @@ fn work_goes_on_after_an_early_ack_and_a_poll_belongs_to_no_work() {
 }
 
 #[test]
+fn a_publish_after_an_ack_belongs_to_no_work_if_its_process_also_publishes_without_any() {
+    let publish = |mut script: Script, body: &str| {
+        let published = script.now();
+        let words = vec![Word::of(body)];
+        script.flow.messages.push(Message { publisher: "worker".to_owned(), words, published, ..Message::default() });
+        script
+    };
+    let work_of_last = |script: Script| {
+        let flow = publish(script.deliver("first").settle(true).wait(300), "second").finish();
+        flow.messages.last().unwrap().work
+    };
+
+    assert_eq!(work_of_last(script()), Some(0));
+    assert_eq!(work_of_last(publish(script(), "first")), None);
+}
+
+#[test]
 fn classes_follow_the_statements_and_not_the_load() {
     let mut run = script().handle("refund-1", "INSERT refunds");
     for number in 1..50 {

@@ -141,6 +141,18 @@ fn a_retry_is_not_advised_for_a_publish_whose_input_is_acked_already() {
 }
 
 #[test]
+fn a_publish_of_a_timer_is_not_taken_for_the_output_of_a_handler() {
+    let nack = AMQPClass::Basic(basic::AMQPMethod::Nack(basic::Nack { delivery_tag: 2, ..Default::default() }));
+    let ack = AMQPClass::Basic(basic::AMQPMethod::Ack(basic::Ack { delivery_tag: 1, ..Default::default() }));
+    let mut script = worker();
+    script.client(select_confirms()).send("", "q", false, "tick-1").broker(ack).wait(300);
+    script.consume("q", false).deliver(0).ack().wait(1);
+
+    let script = script.send("", "q", false, "tick-2").broker(nack).wait(9000);
+    assert_eq!(remedy(script, "app-retries"), Some(Remedy::PublishUntilConfirmed));
+}
+
+#[test]
 fn a_wrong_order_after_a_cancel_is_blamed_on_the_handover() {
     let run = |cancels: bool| {
         let cancel = basic::Cancel { consumer_tag: "q".into(), nowait: true };

@@ -116,6 +116,11 @@ impl AbsenceProofs {
         self.overtaken.get(&level)?.gone_by(ready)
     }
 
+    /// Returns the first time within `range` at which the queue can have sent a delivery that never arrived.
+    pub(crate) fn first_lost_delivery(&self, range: TimeRange) -> Option<Nanos> {
+        Some(self.blind.overlapping(range).first()?.from.max(range.from))
+    }
+
     /// Returns how often one message can have returned within `range`, from a delivery that never arrived.
     pub(crate) fn unseen_returns(&self, range: TimeRange) -> u64 {
         let [chances] = self.chances.overlapping(range);

@@ -247,11 +247,19 @@ impl<'a> Bookkeeper<'a> {
         let stay = TimeRange::between(copy.entered.from, copy.gone);
         let occupancy = self.occupancy(copy.queue);
         let is_delayed = message.delay.is_some() || copy.may_be_delayed;
-        let has_kept_its_place = copy.source.is_none() && !is_delayed && copy.returns_max == 0;
-        if has_kept_its_place && occupancy.is_in_arrival_order && !self.has_other_messages(copy.queue, stay) {
-            return occupancy.pushed_out(rules.limit, copy.message, message);
+        let has_known_place = copy.source.is_none() && !is_delayed && copy.deliveries == 0;
+        if !has_known_place || !occupancy.is_in_arrival_order || self.has_other_messages(copy.queue, stay) {
+            return self.first_overflow(copy.queue, rules.limit, stay);
         }
-        self.first_overflow(copy.queue, rules.limit, stay)
+
+        let pushed_out = occupancy.pushed_out(rules.limit, copy.message, message);
+        if copy.returns_max == 0 {
+            return pushed_out;
+        }
+
+        // The copy keeps its place until a delivery of it can have been lost. After that, any overflow can drop it.
+        let returned = self.absence(copy.queue).first_lost_delivery(stay).unwrap_or(stay.from);
+        earlier(pushed_out, self.first_overflow(copy.queue, rules.limit, TimeRange::between(returned, copy.gone)))
     }
 
     /// Returns when a full queue can have refused the copy, if its sender then neither notices nor tries again.

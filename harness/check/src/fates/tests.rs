@@ -9,8 +9,8 @@ use ferret_record::{Fate, MessageLedger};
 
 use self::run::{Run, at};
 use crate::fates::{
-    AccountNames, BlindSpot, Certainty, Death, Discard, Loss, Outcome, PublishAnswer, QueueRemoval, ReleaseKind,
-    RemovalCause, RouteTarget, ShovelRoute, SizeLimit, TimeRange, add_to_ledger, fate_of_publish,
+    AccountNames, BlindSpot, Certainty, Death, Discard, FaultExposure, Loss, Outcome, PublishAnswer, QueueRemoval,
+    ReleaseKind, RemovalCause, RouteTarget, ShovelRoute, SizeLimit, TimeRange, add_to_ledger, fate_of_publish,
 };
 
 const WORK: QueueId = QueueId(0);
@@ -123,6 +123,24 @@ fn a_length_limit_explains_only_the_messages_that_later_ones_pushed_out() {
 
     assert_eq!(run.outcomes(messages[0]), [Outcome::Discarded(Discard::LengthLimit)]);
     assert_eq!(run.outcomes(messages[1]), [LOST]);
+}
+
+#[test]
+fn a_lost_delivery_after_a_fault_does_not_let_a_limit_drop_the_message_before_it() {
+    let with_lost_delivery_at = |second| {
+        let mut run = Run::new();
+        run.rules(WORK).limit = SizeLimit { messages: Some(2), bytes: None };
+        run.fault = Some(at(10));
+        let messages = [1, 3, 5, 20, 22].map(|second| run.publish(second));
+        let range = TimeRange::between(at(second), at(second + 1));
+        run.traffic.queues[0].lost_deliveries.push(BlindSpot { range, deliveries_max: None });
+
+        let entries = run.account(messages[2]).entries;
+        entries[0].fault_exposure(&entries)
+    };
+
+    assert_eq!(with_lost_delivery_at(30), FaultExposure::Certain);
+    assert_eq!(with_lost_delivery_at(7), FaultExposure::Possible);
 }
 
 /// A client rejects six messages into a queue with a limit of three. Only the letters in `received` arrive.

@@ -11,7 +11,7 @@ use crate::{
     ledger::{
         Account, Discard, Entry, Outcome,
         message::Properties,
-        recording::{Delivery, EndCause, NEVER},
+        recording::{Delivery, EndCause, NEVER, Publish},
     },
 };
 
@@ -74,7 +74,7 @@ impl Situations<'_> {
 
     fn facts_of_unconfirmed(&self, account: &Account<'_>) -> Facts {
         let publish = account.publish;
-        if self.copies.follows_ack(publish) {
+        if self.copies.follows_ack(publish) && !self.has_own_source(publish) {
             // A retry would not survive a crash, if the acked message was its input.
             let is_of_that_message = self.lineage.descent(account.index).generation > 0;
             return Facts::from(Fact::OutputMissing).with(Fact::InputAcked, is_of_that_message);
@@ -89,6 +89,16 @@ impl Situations<'_> {
                 .with(Fact::Reconnected, has_reconnected(recording, connection, lost)),
             _ => facts,
         }
+    }
+
+    /// Returns whether the process published to this address before any delivery to it, as a timer does.
+    fn has_own_source(&self, publish: &Publish) -> bool {
+        let recording = self.ledger.evidence.recording;
+        let process = &recording.connection(publish.channel).process;
+        let first_delivery = recording.consumed().find(|it| recording.connection(it.channel).process == *process);
+
+        let early = recording.publishes.iter().take_while(|it| first_delivery.is_none_or(|first| it.at < first.at));
+        early.filter(|it| it.address == publish.address).any(|it| recording.connection(it.channel).process == *process)
     }
 
     fn facts_of_loss(&self, account: &Account<'_>, entry: &Entry) -> Facts {

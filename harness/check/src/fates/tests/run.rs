@@ -1,4 +1,4 @@
-//! Builds small runs without faults: three queues, one publisher, and a broker that acts within a second.
+//! Builds small runs: three queues, one publisher, and a broker that acts within a second.
 
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ pub(super) struct Run {
     pub(super) doubted: Option<QueueId>,
     /// The first message asks for this time.
     pub(super) delivery_time: Option<Nanos>,
+    /// The time of the only fault of a node.
+    pub(super) fault: Option<Nanos>,
     rules: [RemovalRules; 3],
 }
 
@@ -28,7 +30,14 @@ impl Run {
     pub(super) fn new() -> Self {
         let queues = (0..3).map(|_| ObservedQueue { keeps_order: true, ..ObservedQueue::default() }).collect();
         let traffic = ObservedTraffic { queues, end: at(100), ..ObservedTraffic::default() };
-        Self { traffic, routes: Vec::new(), doubted: None, delivery_time: None, rules: [RemovalRules::default(); 3] }
+        Self {
+            traffic,
+            routes: Vec::new(),
+            doubted: None,
+            delivery_time: None,
+            fault: None,
+            rules: [RemovalRules::default(); 3],
+        }
     }
 
     pub(super) fn rules(&mut self, queue: QueueId) -> &mut RemovalRules {
@@ -120,8 +129,8 @@ impl BrokerModel for Run {
         Some(later_by(at, Duration::from_secs(1)))
     }
 
-    fn node_faults(&self, _: TimeRange) -> u64 {
-        0
+    fn node_faults(&self, range: TimeRange) -> u64 {
+        self.fault.is_some_and(|at| range.from <= at && !range.ends_before(at)).into()
     }
 
     fn clock_error(&self, _: TimeRange) -> Duration {

@@ -102,6 +102,9 @@ fn longest_phase(scenario: &Scenario, run: &RunResult, observations: &Observatio
     (load, Kind::Load).max((quiet, Kind::Quiet)).max((fault, Kind::Fault)).max((rest, Kind::LateWork))
 }
 
+/// Ferret does not know what a process computes while it waits.
+const POLL_ADVICE: &str = "If that process polls, let it poll less often";
+
 impl fmt::Display for Slowness {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let process = &self.process;
@@ -117,9 +120,9 @@ impl fmt::Display for Slowness {
             Kind::Fault | Kind::LateWork if self.is_helper || percent < ADVISED_PERCENT_MIN => {
                 write!(out, "in {process}, during a wait of {seconds} s")
             }
-            Kind::Fault => write!(out, "in {process}, with a fault of {seconds} s. Let {process} poll less often"),
+            Kind::Fault => write!(out, "in {process}, with a fault of {seconds} s. {POLL_ADVICE}"),
             Kind::LateWork => {
-                write!(out, "in {process}. Ferret waited {seconds} s for work to end. Let {process} poll less often")
+                write!(out, "in {process}. Ferret waited {seconds} s for work to end. {POLL_ADVICE}")
             }
             Kind::Work => write!(out, "in {process}"),
             Kind::Messages => write!(out, "in {process}. Send fewer messages: ten are enough"),
