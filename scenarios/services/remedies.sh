@@ -48,7 +48,7 @@ outbox/python/shop.toml   no-confirms       use-confirms
 outbox/python/shop.toml   ignore-nacks      publish-until-confirmed
 outbox/python/shop.toml   ignore-returns    handle-unroutable
 outbox/python/shop.toml   unroutable        handle-unroutable
-outbox/python/shop.toml   poison            limit-retries
+outbox/python/shop.toml   poison            keep-dead-letters
 checkout/checkout.toml    no-key            idempotency-key
 checkout/checkout.toml    retry-commit      check-before-retry
 checkout/checkout.toml    lost-update       write-atomically

@@ -68,6 +68,7 @@ fn messages(recording: &Recording) -> Vec<MessageTraffic> {
             queue: recording.queue(delivery.queue).name.to_string(),
             at_ns: delivery.at,
             acked_ns: delivery.acked(),
+            has_automatic_ack: delivery.no_ack,
             tag: delivery.tag,
             earlier_holder: orphans.namesake(delivery).and_then(|earlier| earlier.publish),
         });

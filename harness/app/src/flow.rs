@@ -49,7 +49,8 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
             Seen::Published { index, .. } => flow.messages.push(message(recording, index, at, transit)),
             Seen::Delivered { index, .. } => deliveries.push((at, &recording.deliveries[index])),
             Seen::Event(EventKind::Settle { channel, tag, settle }) => {
-                let answer = Answer { sent: at, is_ack: matches!(settle, Settle::Ack { .. }), transit };
+                let is_ack = matches!(settle, Settle::Ack { .. });
+                let answer = Answer { sent: at, is_ack, is_automatic: false, transit };
                 settlements.entry(channel).or_default().add(SettleFrame { forwarded: forwarded.0, tag, answer });
             }
             Seen::Event(_) | Seen::Outcome { .. } => {}
@@ -71,7 +72,8 @@ pub fn flow(recording: &Recording, log: &CallLog, instances: &[Instance]) -> Flo
         let mut answer = frame;
         if is_acked && let Some(sent) = ended {
             // An automatic ack has no frame, and an ack in a transaction counts from its commit.
-            let ack = answer.get_or_insert(Answer { sent, is_ack: true, transit: Transit::default() });
+            let is_automatic = delivery.no_ack;
+            let ack = answer.get_or_insert(Answer { sent, is_ack: true, is_automatic, transit: Transit::default() });
             // The proxy does not see a loss in the network or in a node. The redelivery proves it.
             ack.transit.is_lost |= delivery.publish.is_some_and(|index| is_redelivered(delivery, &by_publish[index]));
         }

@@ -55,6 +55,7 @@ pub struct DeliveryTraffic {
     pub at_ns: u64,
     /// When the process sent its ack. A fault may have kept the ack from the broker.
     pub acked_ns: Option<u64>,
+    pub has_automatic_ack: bool,
     pub tag: u64,
     /// For an acked delivery: the index of another message that the process held with the same tag when an earlier
     /// channel was lost.

@@ -141,6 +141,8 @@ pub enum Origin {
 pub struct Answer {
     pub sent: Instant,
     pub is_ack: bool,
+    /// The broker counted the delivery as acked, and the consumer sent nothing.
+    pub is_automatic: bool,
     pub transit: Transit,
 }
 

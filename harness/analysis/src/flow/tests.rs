@@ -61,7 +61,7 @@ impl Script {
         work.ended = Some(now);
         if let Origin::Delivery { is_acked, answer, .. } = &mut work.origin {
             *is_acked = acks;
-            *answer = Some(Answer { sent: now, is_ack: acks, transit: Transit::default() });
+            *answer = Some(Answer { sent: now, is_ack: acks, is_automatic: false, transit: Transit::default() });
         }
         self
     }

@@ -206,6 +206,10 @@ impl<'a> FailedRun<'a> {
         let last_ack = self.traffic.messages.iter().flat_map(|it| &it.deliveries).filter_map(ack_before_fault).max()?;
         let acked = deliveries(self.traffic, id).find(|delivery| ack_before_fault(delivery) == Some(last_ack))?;
         let came_again = deliveries(self.traffic, id).any(|other| other.queue == acked.queue && other.at_ns > last_ack);
+        if acked.has_automatic_ack {
+            let evidence = format!("{} received {id} with an automatic ack before the fault", fault.process);
+            return Facts::from(Fact::AutomaticAck).because(evidence);
+        }
         let evidence = format!("{id} was the last message that {} acked before the fault", fault.process);
         Facts::NONE.with(Fact::AckedBeforeWrite, fault.ends_process() && !came_again).because(evidence)
     }

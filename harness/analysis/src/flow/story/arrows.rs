@@ -236,7 +236,7 @@ impl Diagram<'_> {
         let sent = Instant { at_ns: work.began.at_ns - transit.held_ns, ..work.began };
         let mut placed = vec![self.message(Frame { operation, verb, sent, transit }, [BROKER, process], message)];
 
-        if let Some(Answer { sent, is_ack, transit }) = answer {
+        if let Some(Answer { sent, is_ack, transit, .. }) = answer {
             let (operation, verb) =
                 if is_ack { (ArrowOperation::Ack, "ack") } else { (ArrowOperation::Reject, "reject") };
             placed.push(self.message(Frame { operation, verb, sent, transit }, [process, BROKER], message));

@@ -129,6 +129,7 @@ fn input(id: &str, deliveries: &[(u64, Option<u64>)]) -> MessageTraffic {
         queue: "in".to_owned(),
         at_ns: at * MILLISECOND,
         acked_ns: acked.map(|acked| acked * MILLISECOND),
+        has_automatic_ack: false,
         tag: 1,
         earlier_holder: None,
     };
@@ -188,6 +189,13 @@ fn an_early_ack_is_blamed_only_after_a_crash() {
     assert_eq!(remedy_for_check("ack-crash-after", "m-1 was never billed", &messages), Some(Remedy::AckAfterWork));
     assert_eq!(remedy_for_check("ack-crash-after", "m-2 was never billed", &messages), None);
     assert_eq!(remedy_for_check("delivery-node", "m-1 was never billed", &messages), None);
+}
+
+#[test]
+fn a_consumer_with_automatic_acks_is_not_told_to_move_its_ack() {
+    let mut messages = [input("m-1", &[(90, Some(100))])];
+    messages[0].deliveries[0].has_automatic_ack = true;
+    assert_eq!(remedy_for_check("ack-crash-after", "m-1 was never billed", &messages), Some(Remedy::ManualAcks));
 }
 
 #[test]

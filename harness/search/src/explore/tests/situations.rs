@@ -63,6 +63,7 @@ fn follow_ups(points: &[Point]) -> Vec<Point> {
         queue: "in".into(),
         at_ns: 0,
         acked_ns: Some(60_000_000),
+        has_automatic_ack: false,
         tag: 2,
         earlier_holder: Some(0),
     };

@@ -111,8 +111,16 @@ impl<'a> Tracer<'a> {
     pub(super) fn skipped_redelivery(&self) -> Option<Chain> {
         let works = &self.flow.works;
         let is_skipped = |job: &&Job<'a>| {
-            let is_last_acked = job.works.last().is_some_and(|last| is_acked(&works[*last]));
-            self.has_further_delivery(job) && !has_sent_ack(&works[job.works[0]]) && is_last_acked
+            let Some(last) = job.works.last().map(|last| &works[*last]).filter(|last| is_acked(last)) else {
+                return false;
+            };
+
+            // A connection can break before the first delivery has reached the process.
+            if job.works.len() == 1 {
+                return matches!(last.origin, Origin::Delivery { is_redelivery: true, .. })
+                    && self.end_after(last).is_none();
+            }
+            self.has_further_delivery(job) && !has_sent_ack(&works[job.works[0]])
         };
 
         // Without clues, the redelivery may be that of a prefetched message, and the acked one before it is missing.
@@ -166,12 +174,19 @@ impl<'a> Tracer<'a> {
         let has_written = self.write_times(&end.process).iter().any(|at| (acked_ns + 1..=end.at_ns).contains(at));
         let is_proven = !has_failed_call && (!self.clues.is_empty() || !has_written);
 
+        let is_automatic = matches!(work.origin, Origin::Delivery { answer: Some(answer), .. } if answer.is_automatic);
         let facts = Facts::NONE
+            .with(Fact::AutomaticAck, is_automatic)
             .with(Fact::AckedBeforeWrite, is_proven)
             .with(Fact::InputAcked, is_proven)
             .with(Fact::OutputMissing, lacks_output)
             .with(Fact::UnsyncedWritesLost, self.stores.has_lost_writes);
-        let summary = format!("{} acked {} before it ended", end.process, message(self.flow, job).description);
+        let description = &message(self.flow, job).description;
+        let summary = if is_automatic {
+            format!("{} received {description} with an automatic ack before it ended", end.process)
+        } else {
+            format!("{} acked {description} before it ended", end.process)
+        };
         Some(self.finish(&job.works, summary, facts, site_of(job)))
     }
 

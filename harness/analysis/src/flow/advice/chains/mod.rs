@@ -184,6 +184,7 @@ impl<'a> Tracer<'a> {
 
             if let Origin::Delivery { answer: Some(answer), .. } = work.origin {
                 let what = match (answer.is_ack, answer.transit.is_lost) {
+                    _ if answer.is_automatic => "had it acked automatically",
                     (true, false) => "acked it",
                     (true, true) => "acked it, and the ack was lost",
                     (false, _) => "rejected it",
