@@ -105,13 +105,19 @@ fn short_label(fate: Fate) -> &'static str {
 
 fn longest_outage(runs: &[&RunResult]) -> Option<String> {
     let measured = runs.iter().filter(|run| run.latency.confirm.is_some() || run.latency.unavailable_max_ns > 0);
-    let longest = measured.map(|run| run.latency.unavailable_max_ns).max()?;
+    let worst = measured.rev().max_by_key(|run| run.latency.unavailable_max_ns)?;
+    let longest = worst.latency.unavailable_max_ns;
 
     // An outage can have been longer if it outlasted the load, or if no client was waiting for its queue.
     let has_unended = runs.iter().any(|run| run.latency.unended_ns.is_some());
     let has_unwatched = runs.iter().any(|run| run.figures.as_ref().is_some_and(|it| it.unwatched_queue.is_some()));
     let bound = if has_unended || has_unwatched { "at least " } else { "" };
-    Some(format!("Longest outage {bound}{}", duration(longest)))
+    let place = if runs.len() > 1 && longest > 0 {
+        format!(" ({} seed {})", worst.scenario.name, worst.seed)
+    } else {
+        String::new()
+    };
+    Some(format!("Longest outage {bound}{}{place}", duration(longest)))
 }
 
 #[cfg(test)]

@@ -62,6 +62,12 @@ pub struct ExplorationRecord {
     /// The sum of their virtual times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub simulated_seconds: Option<f64>,
+    /// The verdict for the points that were not tested, unless that is a pass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortfall: Option<Verdict>,
+    /// The names of the baseline's causes that no point has any more.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gone_causes: Vec<String>,
 }
 
 /// One run of an exploration. The runs with the same `event` and `fault` form a cell of the matrix.
@@ -77,6 +83,9 @@ pub struct FailurePoint {
     pub verdict: Verdict,
     /// The run's folder, relative to the folder of the results.
     pub folder: String,
+    /// A name for each violation of the run, which does not depend on the point's number or on lines of code.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
 }
 
 /// A row of the matrix.
@@ -100,7 +109,7 @@ pub struct RequestRow {
 }
 
 /// The failures that have the same process, kind of fault and consequence.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FailureCause {
     /// "If billing crashes after it acks a message from orders, order-3 was never billed."
     pub sentence: String,
@@ -112,6 +121,26 @@ pub struct FailureCause {
     pub points: Vec<usize>,
     /// The command that runs the saved scenario of the first point.
     pub reproduce: String,
+    /// The first name of the first point, such as `relay/app-returns/reconnect`. Empty if nothing is violated.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// Whether the baseline has every name of its points. It then does not fail the exploration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_known: bool,
+    /// The first name that the baseline lacks, and the folder of its run. Absent without a baseline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_new: Option<(String, String)>,
+}
+
+impl FailureCause {
+    /// Says whether the baseline has this cause. Returns `None` without a baseline.
+    pub fn identity(&self) -> Option<String> {
+        match &self.first_new {
+            Some((name, _)) if *name == self.name => Some(format!("New since the baseline: `{name}`.")),
+            Some((name, folder)) => Some(format!("New since the baseline: `{name}`, in the run {folder}.")),
+            None => self.is_known.then(|| format!("Known from the baseline: `{}`.", self.name)),
+        }
+    }
 }
 
 /// A summary of the stacks in the first run of a cause.
@@ -164,6 +193,10 @@ pub struct ExplorationWarning {
 }
 
 impl ExplorationRecord {
+    pub fn is_known_failure(&self, point: usize) -> bool {
+        self.causes.iter().any(|cause| cause.is_known && cause.points.contains(&point))
+    }
+
     /// Returns the lines that summarise the stacks of a cause, if it has any.
     pub fn stack_lines(&self, cause: &FailureCause) -> &[String] {
         self.stacks.iter().find(|it| cause.points.first() == Some(&it.point)).map_or(&[], |it| &it.lines)

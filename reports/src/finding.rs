@@ -81,7 +81,7 @@ fn summary(run: &RunResult) -> String {
         }
         Verdict::Violated => {
             // Start with the impact on the user. Records of earlier versions do not have it.
-            let lost = run.violated().find_map(|result| result.lost.as_ref());
+            let lost = run.violated().find(|result| result.lost.is_some()).map(|result| impact(run, result));
             let lost = lost.map(|lost| format!("{lost}: ")).unwrap_or_default();
             match names_with(run, InvariantVerdict::Violated).as_slice() {
                 [] => "an expected violation was not found".to_owned(),
@@ -111,6 +111,24 @@ fn summary(run: &RunResult) -> String {
         Verdict::NotDeterministic => "the same seed gave two different runs".to_owned(),
         Verdict::Internal => "the harness failed, not the broker".to_owned(),
     }
+}
+
+/// Returns what a result means for the user. For a loss, that has the account's count.
+///
+/// Several invariants can each count a part of the lost messages, such as those that were unacked.
+pub(crate) fn impact(run: &RunResult, result: &InvariantResult) -> String {
+    let lost = account::of_run(run).and_then(|account| account.confirmed.get(&crate::Fate::Lost));
+    match lost {
+        Some(&lost @ 2..) if result.name == "no-confirmed-loss" && result.is_violated() => {
+            format!("{} confirmed messages were lost", count(lost))
+        }
+        _ => result.impact().to_owned(),
+    }
+}
+
+/// Returns how far the run misses its first crossed threshold.
+pub(crate) fn excess(run: &RunResult) -> u64 {
+    run.thresholds.iter().find(|threshold| !threshold.held).and_then(|threshold| threshold.excess).unwrap_or(0)
 }
 
 /// The reasons for the verdict, the most important first. Never empty.

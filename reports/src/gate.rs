@@ -26,13 +26,47 @@ pub struct GateRecord {
     pub moves: Vec<MetricMove>,
     /// See [`crate::SweepRecord::results_hash`].
     pub results_hash: String,
+    /// How the configuration, the cells and the causes of explorations differ from the baseline, the worst first.
+    #[serde(default)]
+    pub changes: Vec<GateChange>,
+    /// What the user can do about a failure, one sentence each.
+    #[serde(default)]
+    pub next_steps: Vec<String>,
+    /// The runs for which a threshold or a cell fails the gate. Such a run can pass by itself.
+    #[serde(default)]
+    pub failures: Vec<GateFailure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GateChange {
+    /// A sentence without a full stop, such as "`audit` is no longer bound".
+    pub text: String,
+    pub is_regression: bool,
+}
+
+/// Why one run fails the gate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GateFailure {
+    pub scenario: String,
+    pub seed: u64,
+    /// The name of the failed check.
+    pub check: String,
+    /// The first queue of the row, if a cell has failed.
+    pub queue: Option<String>,
+    pub text: String,
+}
+
+impl GateFailure {
+    pub fn is_of(&self, run: &ferret_record::RunResult) -> bool {
+        self.seed == run.seed && self.scenario == run.scenario.name
+    }
 }
 
 impl GateRecord {
     /// Returns the changes that are unlikely to be chance. Any code change moves the metrics of single seeds.
     ///
     /// The largest change is always included. So are suspected regressions, if the comparison did not pass.
-    pub(crate) fn significant_moves(&self) -> Vec<MetricMove> {
+    pub fn significant_moves(&self) -> Vec<MetricMove> {
         const SURE_PERCENT_MIN: f64 = 99.9;
         let undecided = self.checks.iter().any(|it| it.name == "baseline" && it.verdict != Verdict::Pass);
         let largest = self.moves.iter().position(|it| it.worst_seed.is_some()).unwrap_or(0);

@@ -3,12 +3,15 @@
 use ferret_record::{RunResult, WitnessKind};
 
 use crate::{
-    GateCheck, GateRecord, MetricMove, Verdict, against::EXISTING_CHECK, escape::clip, quantity::list,
-    queue_table::QueueTable,
+    GateCheck, GateRecord, Verdict, against::EXISTING_CHECK, escape::clip, quantity::list, queue_table::QueueTable,
 };
 
 /// Begins the name of the check that reports a known bug of RabbitMQ.
 pub const KNOWN_BUG_CHECK: &str = "known bug ";
+/// The name of the check that every planned run passes.
+pub const RUNS_CHECK: &str = "runs";
+/// Ends the name of the check that reports a cause which the baseline has too.
+pub const KNOWN_CAUSE_CHECK: &str = " (known)";
 const CHARACTERS_MAX: usize = 240;
 
 /// Returns the damage for which the gate fails, or the summary of its table. `None` if it has neither.
@@ -32,19 +35,23 @@ pub(crate) fn headline_sentences(gate: &GateRecord, runs: &[&RunResult], table: 
     sentences
 }
 
-/// Returns the changes from the baseline to show. An operator compares two configurations, and gets all of them.
-pub fn listed_moves(gate: &GateRecord, table: Option<&QueueTable>) -> Vec<MetricMove> {
-    if table.is_some() { gate.moves.clone() } else { gate.significant_moves() }
-}
-
 /// Returns `None` if the gate passes, or fails only for what it could not test.
 fn damage(gate: &GateRecord, runs: &[&RunResult]) -> Option<String> {
     if !matches!(gate.verdict, Verdict::Violated | Verdict::Threshold | Verdict::Regression) {
         return None;
     }
 
-    let run = runs.iter().find(|run| run.verdict() == gate.verdict);
+    // The runs of a known cause fail by themselves, and are no reason for the gate's verdict.
+    let has_failed_runs =
+        gate.changes.is_empty() || gate.checks.iter().any(|it| it.name == RUNS_CHECK && it.verdict == gate.verdict);
+    let run = runs.iter().find(|run| has_failed_runs && run.verdict() == gate.verdict);
     let check = gate.checks.iter().find(|check| check.verdict == gate.verdict);
+    if gate.verdict == Verdict::Regression
+        && let Some(change) = gate.changes.iter().find(|change| change.is_regression)
+    {
+        return Some(clip(&change.text, CHARACTERS_MAX));
+    }
+
     let damage = run.and_then(|run| of_run(run)).or_else(|| check.map(|it| format!("{}: {}", it.name, it.finding)))?;
     Some(clip(damage.lines().next()?, CHARACTERS_MAX))
 }
@@ -75,8 +82,9 @@ fn of_run(run: &RunResult) -> Option<String> {
     }
 }
 
-/// Returns whether the check passes only because a known bug is accepted, or because the older release fails too.
+/// Returns whether the check passes only because a known bug is accepted, or because the older release or the
+/// baseline fails too.
 pub fn is_accepted_bug(check: &GateCheck) -> bool {
-    check.verdict == Verdict::Pass
-        && [KNOWN_BUG_CHECK, EXISTING_CHECK].iter().any(|start| check.name.starts_with(start))
+    let is_known_bug = [KNOWN_BUG_CHECK, EXISTING_CHECK].iter().any(|start| check.name.starts_with(start));
+    check.verdict == Verdict::Pass && (is_known_bug || check.name.ends_with(KNOWN_CAUSE_CHECK))
 }

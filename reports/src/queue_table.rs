@@ -1,10 +1,14 @@
 //! The table of a gate that tests each queue of a definitions file in each failure of its cluster.
 
 mod headline;
+mod summary;
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::summary::{JoinedAdvice, JoinedRow, UpgradeReport};
 use crate::{
     GateRecord, Verdict,
     quantity::{count, list, plural},
@@ -45,6 +49,11 @@ pub struct QueueTable {
     /// Why a failed row has no advice, and what the advice does to other queues.
     #[serde(default)]
     pub advice_notes: Vec<String>,
+    /// The parts of the definitions that can lose messages, and that no run has.
+    #[serde(default)]
+    pub risks: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeReport>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -86,6 +95,9 @@ pub struct QueueRow {
     /// The runs that have tested `advice`. Only a failed row has them, and without them it has no advice.
     #[serde(default)]
     pub proof: Option<AdviceProof>,
+    /// Covers all that decides its cells. A later gate keeps the cells of a baseline's row with the same hash.
+    #[serde(default)]
+    pub inputs_hash: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -127,6 +139,12 @@ pub struct QueueCell {
     /// Whether Ferret cannot test this queue in this failure. `problem` has the reason.
     #[serde(default)]
     pub is_untested: bool,
+    /// Whether it comes from the baseline, and was not run again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
+    /// Whether it is worse than the baseline's cell, and further runs have shown that this is no matter of timing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_worse: bool,
     /// The number of runs.
     pub seeds: u64,
     /// Confirmed messages that were never delivered.
@@ -160,6 +178,9 @@ pub struct CellRun {
     pub scenario: String,
     pub seed: u64,
     pub replay: String,
+    /// The lost copies of the row's messages, by the queue of this run that lacks them.
+    #[serde(default)]
+    pub lost_by_queue: BTreeMap<String, u64>,
 }
 
 /// A time without service.
@@ -220,6 +241,12 @@ impl QueueTable {
     }
 }
 
+impl std::fmt::Display for ComparedCell {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {} becomes {}", self.failure, self.before.brief(), self.after.brief())
+    }
+}
+
 impl QueueRow {
     /// Returns the type and the settings, such as `quorum, 3 replicas, max-length 1000`.
     pub fn description(&self) -> String {
@@ -254,9 +281,7 @@ impl QueueRow {
         };
 
         let mut lines = vec![advice.clone()];
-        for ComparedCell { failure, before, after } in &proof.cells {
-            lines.push(format!("{failure}: {} becomes {}", before.brief(), after.brief()));
-        }
+        lines.extend(proof.cells.iter().map(ComparedCell::to_string));
         lines.extend(proof.caveats.iter().map(|caveat| format!("Note that {caveat}.")));
         lines
     }
@@ -312,12 +337,14 @@ impl QueueCell {
 
     /// Returns a phrase such as `loses (lost 10, dropped 0, outage 87.7 s+)`.
     fn brief(&self) -> String {
-        let [lost, dropped, ..] = self.figures();
-        let outage = self.longest_outage().map_or("?".to_owned(), |outage| outage.to_string());
-        format!("{} (lost {lost}, dropped {dropped}, outage {outage})", self.word())
+        let figures = Vec::from_iter(self.notable_figures().iter().map(|(label, figure)| format!("{label} {figure}")));
+        if figures.is_empty() {
+            return self.word().to_owned();
+        }
+        format!("{} ({})", self.word(), figures.join(", "))
     }
 
-    fn longest_outage(&self) -> Option<Downtime> {
+    pub fn longest_outage(&self) -> Option<Downtime> {
         self.publish_outage.into_iter().chain(self.delivery_outage).max_by_key(|outage| outage.length_ns)
     }
 

@@ -105,7 +105,7 @@ impl StoredLatency {
 /// A filter for the list of invocations. An empty or `None` field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreFilter {
-    /// Words that must all be part of a name, a tag, a violated invariant or an option.
+    /// Words that must all be part of a name, a tag, a violated invariant, a reason, the date in UTC or an option.
     pub text: String,
     pub verdict: Option<Verdict>,
     pub tag: Option<String>,
@@ -122,12 +122,17 @@ impl StoreFilter {
 
 fn mentions(call: &StoredInvocation, word: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(word);
+    let time = i64::try_from(call.time).ok().and_then(|seconds| chrono::DateTime::from_timestamp(seconds, 0));
+    let date = time.map(|time| time.date_naive().to_string());
     has(&call.id)
         || has(&call.request)
         || call.gate.as_deref().is_some_and(has)
+        || date.as_deref().is_some_and(has)
+        || call.checks.iter().any(|check| check.verdict != Verdict::Pass && has(&check.finding))
         || call.runs.iter().any(|run| {
             has(&run.scenario.name)
                 || run.scenario.tags.iter().any(|tag| has(tag))
+                || run.reasons.iter().any(|reason| has(reason))
                 || run.sabotage.as_deref().is_some_and(has)
                 || run.invariants.iter().any(|it| it.verdict == InvariantVerdict::Violated && has(&it.name))
                 || run.broker().as_deref().is_some_and(has)

@@ -21,7 +21,7 @@ pub(crate) fn resolve_targets(
     followers: impl Fn(&DrawnTarget) -> Vec<NodeId>,
 ) -> ResolvedTargets {
     let mut nodes = BTreeSet::new();
-    let mut label = Vec::new();
+    let mut label: Vec<(String, Vec<String>)> = Vec::new();
     let mut unresolved = Vec::new();
     let mut drawn = drawn.iter();
     for target in written {
@@ -67,13 +67,20 @@ pub(crate) fn resolve_targets(
             let missing = if leader(of).is_none() { "leader" } else { missing_role(target) };
             unresolved.push(format!("{} has no {missing}", queue(of)));
         } else {
-            label.push(match role {
-                Some(role) => format!("{} ({role})", format_nodes(&found)),
-                None => format_nodes(&found),
-            });
+            let name = format_nodes(&found);
+            match label.iter_mut().find(|(other, _)| *other == name) {
+                Some((_, roles)) => roles.extend(role),
+                None => label.push((name, Vec::from_iter(role))),
+            }
         }
         nodes.extend(found);
     }
+
+    let label = Vec::from_iter(label.iter().map(|(name, roles)| match &roles[..] {
+        [] => name.clone(),
+        [_] | [_, _] => format!("{name} ({})", roles.join(", ")),
+        [first, others @ ..] => format!("{name} ({first}, and {} more roles)", others.len()),
+    }));
     let label = if label.is_empty() { format!("no node ({})", unresolved.join(", ")) } else { label.join(", ") };
     ResolvedTargets { nodes: nodes.into_iter().collect(), label, unresolved }
 }

@@ -75,7 +75,7 @@ pub enum SettingsError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("RabbitMQ does not boot with this value of `{key}` in rabbitmq.conf. It accepts {allowed}")]
 pub struct InvalidValue {
-    key: String,
+    pub key: String,
     allowed: String,
 }
 

@@ -10,8 +10,11 @@ use toml_edit::{Array, Value};
 use crate::{
     KnownBug, QueueKind, Scenario, SimulatedBroker, Threshold,
     definitions::{CoverageError, scenario_covering},
-    failures::{AcceptedCells, Answers, ClusterLayout, FailurePlan, Inquiry, PlanError, Request},
-    rabbitmq::{CONF_FILE_KEY, DISABLED_FLAGS_KEY, PLUGINS_FILE_KEY},
+    failures::{
+        AcceptedCells, Answers, ClusterLayout, FailurePlan, Inquiry, NodeFiles, OlderVersion, PlanError, Refusals,
+        Request,
+    },
+    rabbitmq::{CONF_COPY_KEY, CONF_FILE_KEY, DISABLED_FLAGS_KEY, PLUGINS_FILE_KEY, PLUGINS_KEY, parse_plugins},
     scenario_file::{ScenarioFile, Section},
 };
 
@@ -42,6 +45,9 @@ pub struct TableFiles {
     pub path: String,
     definitions: String,
     conf: String,
+    plugins: Vec<String>,
+    /// What the tested version refuses of them. Only an upgrade goes on after a refusal.
+    pub refusals: Refusals,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +98,11 @@ impl Overrides {
         };
         let path = self.definitions.clone().ok_or(OverrideError::NoDefinitions)?;
         let conf = self.conf_file.as_ref().map(read).transpose()?.unwrap_or_default();
-        Ok(TableFiles { definitions: read(&path)?, conf, path })
+
+        // The scenario of the nodes reports an invalid list.
+        let plugins = self.plugins_file.as_ref().map(read).transpose()?;
+        let plugins = plugins.and_then(|text| parse_plugins(&text)).unwrap_or_default();
+        Ok(TableFiles { definitions: read(&path)?, conf, plugins, path, refusals: Refusals::default() })
     }
 
     /// Returns the questions that RabbitMQ must answer for the table.
@@ -103,7 +113,7 @@ impl Overrides {
         Inquiry::new(self.request(files)).map_err(|reason| OverrideError::NoPlan { file: files.path.clone(), reason })
     }
 
-    /// Plans the runs of each queue in each failure.
+    /// Plans the runs of each queue in each failure. With `older`, the plan also reviews the upgrade.
     ///
     /// # Errors
     /// If the definitions have no queue to test.
@@ -112,15 +122,25 @@ impl Overrides {
         files: &TableFiles,
         inquiry: Inquiry,
         answers: Answers,
+        older: Option<&OlderVersion>,
     ) -> Result<FailurePlan, OverrideError> {
-        let plan = inquiry.plan(self.request(files), answers);
-        plan.map_err(|reason| OverrideError::NoPlan { file: files.path.clone(), reason })
+        let no_plan = |reason| OverrideError::NoPlan { file: files.path.clone(), reason };
+        let mut plan = inquiry.plan(self.request(files), answers).map_err(no_plan)?;
+        if let Some(older) = older {
+            plan.upgrade = Some(plan.review_upgrade(self.request(files), older).map_err(no_plan)?);
+        }
+        Ok(plan)
     }
 
-    /// Returns the text of a scenario of the table with the other settings.
-    pub fn apply_to_planned(&self, text: &str) -> String {
+    /// Returns the text of a scenario of the table with the other settings. `node_files` replace the named files.
+    pub fn apply_to_planned(&self, text: &str, node_files: Option<&NodeFiles>) -> String {
         let mut file: ScenarioFile = text.parse().expect("a planned scenario is valid TOML");
         self.write_settings(&mut file);
+        if let Some(NodeFiles { conf, plugins }) = node_files {
+            file.remove(Section::Cluster, &[CONF_FILE_KEY, PLUGINS_FILE_KEY]);
+            file.set(Section::Cluster, CONF_COPY_KEY, conf);
+            file.set(Section::Cluster, PLUGINS_KEY, Array::from_iter(plugins));
+        }
         file.to_string()
     }
 
@@ -129,6 +149,9 @@ impl Overrides {
             file: &files.path,
             definitions: &files.definitions,
             conf: &files.conf,
+            plugins: &files.plugins,
+            disabled_flags: &self.disabled_flags,
+            refusals: &files.refusals,
             vhost: self.vhost.as_deref(),
             queues: self.queues.as_deref(),
             layout: &self.layout,

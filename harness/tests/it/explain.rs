@@ -406,7 +406,13 @@ fn a_diff_names_what_only_one_of_two_runs_has() {
     record.chaos.push(ChaosRecord { point, sentence, asked: 900, fired: 7 });
     let name = "unavailable.max".to_owned();
     let limit = "< 400ms".to_owned();
-    record.thresholds.push(ThresholdResult { name, limit, measured: Some("1.2s".to_owned()), held: false });
+    record.thresholds.push(ThresholdResult {
+        name,
+        limit,
+        measured: Some("1.2s".to_owned()),
+        held: false,
+        excess: None,
+    });
     fs::write(&file, serde_json::to_vec(&record).expect("it is JSON")).expect("it is written");
     let (_, output) = runs.call("diff", &["run-1", "run-2"], &[]);
     insta::assert_snapshot!(output);

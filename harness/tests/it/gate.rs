@@ -9,6 +9,7 @@ mod invalid_input;
 mod real_processes;
 mod refusals;
 mod table_advice;
+mod table_review;
 
 use std::{fs, path::Path};
 

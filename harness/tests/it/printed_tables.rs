@@ -58,7 +58,7 @@ fn each_printed_table_has_the_verdicts_of_a_real_run_with_rabbitmq() {
         ["definitions.json", "rabbitmq.conf"].map(|name| fs::read_to_string(example.join(name)).unwrap());
     let workspace = Workspace::new(&[("definitions.json", &definitions), ("rabbitmq.conf", &conf)]);
     let files = ["--definitions", "definitions.json", "--rabbitmq-conf", "rabbitmq.conf"];
-    let output = workspace.spawn(["gate", "builtin:rabbitmq"].into_iter().chain(files));
+    let output = workspace.spawn(["gate", "builtin:rabbitmq", "--verbose"].into_iter().chain(files));
     let real = verdicts(&output.out);
 
     for (page, table) in printed_tables() {

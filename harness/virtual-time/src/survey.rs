@@ -11,7 +11,7 @@ use ferret_engine::{Halt, RunOptions, progress::Progress};
 use ferret_run::{RunSeeds, SimBackend};
 use ferret_scenario::{
     Scenario,
-    failures::{Answers, Questions},
+    failures::{Answers, Questions, Refusals},
 };
 use ferret_supervisor::Reuse;
 
@@ -78,6 +78,16 @@ pub fn survey(
         }
         Halt::Failed(error) => no_answer(error),
     })
+}
+
+/// Returns where the RabbitMQ of `scenario` is installed, and the settings and plugins that it refuses.
+///
+/// # Errors
+/// If there is no installation.
+pub fn inspect_installation(scenario: &Scenario) -> Result<(String, Refusals), SurveyError> {
+    let installation =
+        Installation::find(Some(scenario)).map_err(|error| SurveyError::NoAnswer { reason: error.to_string() })?;
+    Ok((installation.origin(), Refusals(installation.refused_settings(scenario))))
 }
 
 /// The inputs of a survey. The simulation's thread owns them, because it may be abandoned.

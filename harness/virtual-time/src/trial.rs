@@ -20,7 +20,7 @@ use ferret_engine::{
 use ferret_events::{EventKind, Victim};
 use ferret_record::{REPLICATION_INVARIANTS, Reason, RunResult, Verdict, WithoutVerdict};
 use ferret_run::{RunSeeds, SimBackend, release_of};
-use ferret_scenario::Scenario;
+use ferret_scenario::{Scenario, application::Role};
 use ferret_supervisor::{Allowed, Reuse, Session, Setup, Summary, WrittenFiles};
 
 use crate::{
@@ -340,6 +340,10 @@ fn end_programs(
     let mut epilogue = Epilogue::new(&programs);
 
     let needs_data = match trial.purpose {
+        // A run without steps warns of a server whose data the runs with faults could not compare.
+        Purpose::Verdict if trial.scenario.steps.is_empty() => {
+            trial.scenario.application.processes.iter().any(|process| process.role == Role::Helper)
+        }
         Purpose::Verdict => host.scheduler().started_faults().next().is_some(),
         Purpose::Data(_) => true,
         Purpose::Stacks(_) => false,

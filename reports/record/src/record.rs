@@ -169,6 +169,9 @@ pub struct ThresholdResult {
     /// "312ms"; `None` when there was nothing to measure.
     pub measured: Option<String>,
     pub held: bool,
+    /// How far the value is beyond the limit, in the metric's unit. Absent if it has held or was not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excess: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -11,11 +11,13 @@ use maud::{Markup, html};
 
 use super::application::{Application, Check, stack_summary};
 use crate::{
-    ApplicationRecord, MessageIncident, Verdict, WitnessEvent, WitnessKind,
+    ApplicationRecord, GateFailure, MessageIncident, Verdict, WitnessEvent, WitnessKind,
     escape::clip,
     finding,
     html::{
-        badge, fault_id, output_block, overview, paragraph,
+        badge, fault_id, icon,
+        names::{OVERVIEW, cell_anchor},
+        output_block, overview, paragraph,
         prose::{prose, prose_with},
         result_icon, result_tone,
         run::{NUMBER, parameters, sentence, sentence_case},
@@ -27,31 +29,40 @@ use crate::{
 
 /// The invariant that a process violates when it fails.
 const PROCESS_FAILURE: &str = ferret_record::FindingName::Command.name();
+/// The tag of a run of the table of queues and failures.
+const TABLE_TAG: &str = "queue-failures";
+const TABLE_QUEUES: &str = "This run tests several rows of the table, and each row has its own queues. So `orders~2` is \
+    a second instance of your `orders`. `orders.copy` is Ferret's copy without a TTL or limit, which could hide a loss.";
 /// The fault table has the other faults.
 const FAULTS_MAX: usize = 4;
 /// Further findings share one folded section.
 const FINDINGS_MAX: usize = 3;
 const HEADING_CHARACTERS_MAX: usize = 200;
 
-pub(super) fn first_screen(run: &RunResult, application: Option<&Application>) -> Markup {
+pub(super) fn first_screen(run: &RunResult, application: Option<&Application>, failures: &[&GateFailure]) -> Markup {
     let empty = ApplicationRecord::default();
     let record = application.map_or(&empty, |it| &it.record);
     let results = finding::by_severity(&run.invariants).into_iter().filter(|result| witness::has_section(result));
-    let mut findings: Vec<_> = results.map(|result| Finding::new(result, record)).collect();
+    let mut findings: Vec<_> = results.map(|result| Finding::new(run, result, record)).collect();
     let reasons = other_reasons(run, &findings);
     let main = main_finding(run, &findings).map(|index| findings.remove(index));
     let (listed, folded) = findings.split_at(findings.len().min(FINDINGS_MAX));
     let label = if record.replayable == Some(false) { "Run again" } else { run.replay_label() };
     let command = overview::command(label, &run.replay);
     html! {
-        header.hero.(tone(run.verdict())) {
-            h1 {
-                (badge(run.verdict())) " "
-                @if let Some(main) = &main { (main.heading()) }
-                @else { (prose(&sentence_case(&finding::headline(run)))) }
+        @if failures.is_empty() {
+            header.hero.(tone(run.verdict())) {
+                h1 {
+                    (badge(run.verdict())) " "
+                    @if let Some(main) = &main { (main.heading()) }
+                    @else { (prose(&sentence_case(&finding::headline(run)))) }
+                }
+                @for reason in &reasons { (paragraph(reason)) }
             }
-            @for reason in &reasons { (paragraph(reason)) }
+        } @else {
+            (gate_header(run, failures))
         }
+        @if run.scenario.tags.iter().any(|tag| tag == TABLE_TAG) { p.caption { (prose(TABLE_QUEUES)) } }
         (story::section(run, record))
         @if let Some(main) = &main {
             section.witness.bad #diagnosis {
@@ -75,10 +86,29 @@ pub(super) fn first_screen(run: &RunResult, application: Option<&Application>) -
     }
 }
 
+fn gate_header(run: &RunResult, failures: &[&GateFailure]) -> Markup {
+    html! {
+        header.hero.bad {
+            h1 { span.badge.bad { (icon("bad")) "Fails the gate" } " " (run.scenario.name) ", seed " (run.seed) }
+            ul.gate-failures {
+                @for failure in failures {
+                    li id=[failure.queue.as_deref().map(cell_anchor)] { (prose(&sentence(&failure.text))) }
+                }
+            }
+            p.why {
+                @if run.verdict() == Verdict::Pass { "Its scenario accepts this run, and the gate asks for more. " }
+                a href=(OVERVIEW) { "Back to the gate" }
+            }
+        }
+    }
+}
+
 /// Returns the reasons that no finding on the page repeats.
 fn other_reasons(run: &RunResult, findings: &[Finding<'_>]) -> Vec<Passage> {
     if run.reason_passages().is_empty() {
-        return if run.violated().next().is_none() { finding::reasons(run) } else { Vec::new() };
+        // The account in the heading has the same counts.
+        let has_account = run.verdict() == Verdict::Pass && crate::account::of_run(run).is_some();
+        return if run.violated().next().is_none() && !has_account { finding::reasons(run) } else { Vec::new() };
     }
     let others = run.reasons().iter().filter(|reason| !findings.iter().any(|finding| finding.explains(reason)));
     others.map(|reason| run.describe(reason)).collect()
@@ -176,14 +206,14 @@ struct Finding<'a> {
 }
 
 impl<'a> Finding<'a> {
-    fn new(result: &'a InvariantResult, application: &'a ApplicationRecord) -> Self {
+    fn new(run: &RunResult, result: &'a InvariantResult, application: &'a ApplicationRecord) -> Self {
         let (events, other_cases) = match result.shown_witness() {
             [_, others @ ..] if result.finding.lists_cases => (&[][..], others),
             events => (events, &[][..]),
         };
 
         let mut passage = result.evidence().unwrap_or_default();
-        let consequence = if result.is_withdrawn() { passage.prose.clone() } else { result.impact().to_owned() };
+        let consequence = if result.is_withdrawn() { passage.prose.clone() } else { finding::impact(run, result) };
         if result.is_withdrawn() {
             passage.prose.clear();
         } else if result.lost.is_none() {

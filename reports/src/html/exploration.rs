@@ -165,8 +165,9 @@ fn next_step(step: &str) -> Markup {
 fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup {
     let points = points_at(record, &cause.points);
     html! {
-        article.cause.(points.first().map_or("bad", |point| tone(point.verdict))) {
+        article.cause.(if cause.is_known { "warn" } else { points.first().map_or("bad", |it| tone(it.verdict)) }) {
             h3 { (prose(&cause.sentence)) }
+            @if let Some(identity) = cause.identity() { p.caption { (prose(&identity)) } }
             @for observation in record.observations(cause) { p.why { (observation) } }
             @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (prose(&sentence(&cause.remedy))) } }
             @if let Some(step) = record.next_step_of(cause) { (next_step(step)) }

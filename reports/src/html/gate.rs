@@ -13,13 +13,14 @@ use super::{
     queue_table, sweep, tone,
 };
 use crate::{
-    ExplorationRecord, GateCheck, GateRecord, MetricMove, SkippedRuns, Verdict,
-    gate_headline::{headline_sentences, is_accepted_bug, listed_moves},
+    ExplorationRecord, GateCheck, GateRecord, MetricMove, QueueTable, SkippedRuns, UpgradeReport, Verdict,
+    gate_headline::{headline_sentences, is_accepted_bug},
     queue_table::GateFile,
     scope::scope,
 };
 
 const CHECKS_SHOWN: usize = 5;
+const ENTRIES_SHOWN: usize = 8;
 const EXPLORATIONS_SHOWN: usize = 5;
 
 /// Renders the page of a gate, for the folder of its results. `runs` includes the runs of the `explorations`.
@@ -38,8 +39,8 @@ pub fn render_gate_html(
     let (accepted, others): (Vec<_>, Vec<_>) = gate.checks.iter().partition(|check| is_accepted_bug(check));
     let (passed, mut failed): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.verdict == Verdict::Pass);
     failed.sort_by_key(|check| Reverse(check.verdict));
-    let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, index == 0));
-    let passed_cards = passed.iter().map(|check| check_card(gate, check, false));
+    let failed_cards = failed.iter().enumerate().map(|(index, check)| check_card(gate, check, runs, index == 0));
+    let passed_cards = passed.iter().map(|check| check_card(gate, check, runs, false));
     let headline = headline_sentences(gate, &records, queues)
         .split_first()
         .map(|(first, rest)| (first.clone(), (!rest.is_empty()).then(|| rest.join(". "))));
@@ -56,32 +57,83 @@ pub fn render_gate_html(
                 }
                 @if let Some((_, Some(rest))) = &headline { p.why { b { (prose(rest)) "." } } }
                 p.why {
-                    @if worst_run != Verdict::Pass || !unmade.runs.is_empty() {
+                    @if (worst_run != Verdict::Pass && gate.verdict != Verdict::Pass) || !unmade.runs.is_empty() {
                         (overview::heading(&records, unmade, worst_run)) ". "
                     }
-                    @if !records.is_empty() || against.is_none() { (overview::totals(&records, &listed)) }
+                    @if !records.is_empty() || (against.is_none() && queues.is_none()) { (overview::totals(&records, &listed)) }
                     (overview::skipped(unmade))
                 }
                 @if let Some(scope) = scope(&records) { p.why { (scope) } }
             }
+            (what_changed(gate))
+            @if let Some(upgrade) = queues.and_then(|table| table.upgrade.as_ref()) { (upgrade_report(upgrade)) }
+            (what_to_do(gate, queues))
             @if let Some(table) = queues { (queue_table::section(table, runs)) }
             @if let Some(comparison) = against { (against::section(comparison)) }
             section #policy {
                 h2 { "Checks" }
                 (fold_after(CHECKS_SHOWN, "failed check", failed_cards))
-                @for check in &accepted { (check_card(gate, check, false)) }
+                @for check in &accepted { (check_card(gate, check, runs, false)) }
                 (fold_after(if failed.is_empty() { CHECKS_SHOWN } else { 0 }, "passing check", passed_cards))
             }
-            (changes(&listed_moves(gate, queues)))
+            (changes(&gate.significant_moves()))
             (exploration_list(explorations))
-            (overview::sections(&listed))
+            @if queues.is_some() && !listed.is_empty() {
+                details.fold #runs { summary { "All runs" } (overview::sections(&listed, &gate.failures)) }
+            } @else {
+                (overview::sections(&listed, &gate.failures))
+            }
             (coverage::section(&records))
         }
     };
     layout::page(&format!("{}: gate {}", gate.verdict.word(), gate.name), layout::Kind::Gate, body)
 }
 
-fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
+fn what_changed(gate: &GateRecord) -> Markup {
+    let lines = gate.changes.iter().map(|change| {
+        html! {
+            p.entry {
+                @if change.is_regression { span.state.bad { (icon("bad")) "Regression" } " " }
+                (prose(&change.text)) "."
+            }
+        }
+    });
+    html! {
+        @if !gate.changes.is_empty() {
+            section.notes #changed { h2 { "What has changed" } (fold_after(ENTRIES_SHOWN, "change", lines)) }
+        }
+    }
+}
+
+fn upgrade_report(upgrade: &UpgradeReport) -> Markup {
+    html! {
+        section.notes #upgrade {
+            h2 { (upgrade.title()) }
+            @for (label, text) in upgrade.entries() {
+                @let (tone, shape) = if label == "refused" { ("bad", "bad") } else { ("warn", "over") };
+                p.entry { span.state.(tone) { (icon(shape)) (label) } " " (prose(text)) "." }
+            }
+            @if upgrade.entries().next().is_none() { p.entry { "The newer version accepts all of your files." } }
+        }
+    }
+}
+
+fn what_to_do(gate: &GateRecord, table: Option<&QueueTable>) -> Markup {
+    let steps = html! {
+        @if let Some(table) = table { (queue_table::advice(table)) }
+        @for step in &gate.next_steps { li { (prose(step)) } }
+    };
+    html! { @if !steps.0.is_empty() { section.notes #steps { h2 { "What to do" } ul { (steps) } } } }
+}
+
+fn check_card(gate: &GateRecord, check: &GateCheck, runs: &[LinkedRun<'_>], is_open: bool) -> Markup {
+    let has_failed = |run: &&LinkedRun<'_>| {
+        let is_listed = gate.failures.iter().any(|it| it.check == check.name && it.is_of(run.record));
+        check.verdict != Verdict::Pass && (is_listed || check.replay.as_ref() == Some(&run.record.replay))
+    };
+    let links = runs.iter().filter(has_failed).map(|LinkedRun { record, page }| {
+        html! { a.chip.bad href=(page) { (icon("bad")) (record.scenario.name) " seed " (record.seed) } }
+    });
     html! {
         article.cause.(tone(check.verdict)) {
             details open[is_open] {
@@ -95,6 +147,7 @@ fn check_card(gate: &GateRecord, check: &GateCheck, is_open: bool) -> Markup {
                 }
                 (paragraph(&check.finding.clone().into()))
                 @if let Some(replay) = &check.replay { (overview::command("Reproduce", replay)) }
+                div.seeds { (fold_after(CHECKS_SHOWN, "run", links)) }
                 p.caption { "Required by " code { (gate.policy) ":" (check.line) } }
             }
         }

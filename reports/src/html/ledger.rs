@@ -3,7 +3,11 @@
 use maud::{Markup, html};
 
 use super::{column, join, number_column, prose::plain};
-use crate::{Fate, MessageFate, MessageLedger, escape::url_component, quantity::count};
+use crate::{
+    Fate, MessageFate, MessageLedger,
+    escape::url_component,
+    quantity::{count, plural},
+};
 
 /// Each fate shows at most this many queues, and this many messages before it is opened.
 const SHOWN_MAX: usize = 5;
@@ -18,11 +22,12 @@ pub(super) fn table(ledger: &MessageLedger) -> Markup {
             h3 { "The fate of every publish" }
             div.scroll { table {
                 thead { tr {
-                    (column("Fate")) (number_column("Publishes")) (column("Copies by queue")) (column("Messages"))
+                    (column("Fate")) (number_column("Publishes")) (column("Copies by queue"))
+                    @if !ledger.messages.is_empty() { (column("Messages")) }
                 } }
                 tbody {
                     @for (fate, publishes) in fates { (row(ledger, fate, publishes)) }
-                    tr { td { b { "total" } } td.r { b { (count(ledger.publishes)) } } td {} td {} }
+                    tr { td { b { "total" } } td.r { b { (count(ledger.publishes)) } } td {} @if !ledger.messages.is_empty() { td {} } }
                 }
             } }
             p.caption {
@@ -43,14 +48,21 @@ fn row(ledger: &MessageLedger, fate: Fate, publishes: u64) -> Markup {
         Fate::Unchecked => "warn",
         _ => "void",
     };
-    let queues = ledger.queues.iter().filter_map(|(queue, fates)| Some((queue, *fates.get(&fate)?)));
+    let queues: Vec<_> = ledger.queues.iter().filter_map(|(queue, fates)| Some((queue, *fates.get(&fate)?))).collect();
+    // The reader looks for one queue among those with a loss.
+    let (shown, others) = queues.split_at(if fate == Fate::Lost { queues.len() } else { queues.len().min(SHOWN_MAX) });
     let messages: Vec<&MessageFate> = ledger.messages.iter().filter(|message| message.fate == fate).collect();
     html! {
         tr {
             td { span.chip.(tone) { (fate.label()) } }
             td.r { b { (count(publishes)) } }
-            td { (first_few(queues.map(|(queue, copies)| html! { (queue) ": " (count(copies)) }))) }
-            td { @if !messages.is_empty() { (message_list(&messages, publishes)) } }
+            td {
+                (join(shown.iter().map(|(queue, copies)| html! { (queue) ": " (count(*copies)) }), ", "))
+                @if !others.is_empty() {
+                    ", " (plural(others.len(), "other queue")) ": " (count(others.iter().map(|(_, copies)| copies).sum()))
+                }
+            }
+            @if !ledger.messages.is_empty() { td { @if !messages.is_empty() { (message_list(&messages, publishes)) } } }
         }
     }
 }

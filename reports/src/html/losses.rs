@@ -33,6 +33,7 @@ pub(super) fn map(run: &RunResult, log: &EventLog) -> Markup {
     let confirmed = if log.gaps.is_some() { run.messages.confirmed } else { retained.count() as u64 };
     let is_confirmed = |row: usize| matches!(log.publishes[row].outcome, Some((Outcome::Confirmed, _)));
     let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| is_confirmed(*row) && !received[*row]).collect();
+    let lost_in_all = crate::account::of_run(run).and_then(|account| account.confirmed.get(&Fate::Lost).copied());
     let caveat = " The final drain did not finish: some may still be in their queue.";
     let is_loss =
         |result: &InvariantResult| result.name == "no-confirmed-loss" && result.verdict() == InvariantVerdict::Violated;
@@ -43,7 +44,7 @@ pub(super) fn map(run: &RunResult, log: &EventLog) -> Markup {
             } @else if lost.is_empty() && run.invariants.iter().any(is_loss) {
                 h3 { "Every confirmed message was received, but not from every queue that it was routed to" }
                 p.caption { "The verdict names the missing copies." }
-            } @else if lost.is_empty() && crate::account::of_run(run).is_some_and(|it| it.confirmed.contains_key(&Fate::Lost)) {
+            } @else if lost.is_empty() && lost_in_all.is_some() {
                 h3 { "Every confirmed message was received, and some were lost afterwards" }
                 p.caption { "The table of fates names them." }
             } @else if lost.is_empty() {
@@ -53,6 +54,12 @@ pub(super) fn map(run: &RunResult, log: &EventLog) -> Markup {
                 }
             } @else {
                 h3 { "Never received: " (plural(lost.len(), "message")) " of " (count(confirmed)) " confirmed" }
+                @if let Some(all) = lost_in_all.filter(|all| *all > lost.len() as u64) {
+                    p.caption {
+                        "These are a part of the " (count(all)) " lost messages. The other " (count(all - lost.len() as u64))
+                        " were received, and then lost before an ack or as dead letters."
+                    }
+                }
                 @if !log.drained { p.caption { (caveat) } }
                 // Queue positions are known only if no events were pruned.
                 @if log.gaps.is_none() {

@@ -44,7 +44,7 @@ use maud::{Markup, Render, html};
 use ferret_record::{InvariantResult, RunResult};
 
 use crate::{
-    ApplicationRecord, EventLog, InvariantVerdict, MessageLedger, Publish, SkippedRuns, Verdict, finding,
+    ApplicationRecord, EventLog, GateFailure, InvariantVerdict, MessageLedger, Publish, SkippedRuns, Verdict, finding,
     node_log::NodeLine, quantity::instant,
 };
 
@@ -72,7 +72,7 @@ impl RunPage<'_> {
             events.losses = ledger::table(ledger);
             Application { record: application.clone(), remedy: None }
         });
-        run_page(self.run, &events, application.as_ref())
+        run_page(self.run, &events, application.as_ref(), &[])
     }
 }
 
@@ -80,8 +80,17 @@ impl RunPage<'_> {
 ///
 /// Returns `None` if `page` does not have the structure that [`RunPage::render`] produces.
 pub fn rejudge_run_html(page: &str, run: &RunResult) -> Option<String> {
+    with_gate_failures(page, run, &[])
+}
+
+/// Like [`rejudge_run_html`]. The page then begins with the reasons why the run fails a gate.
+pub fn with_gate_failures(page: &str, run: &RunResult, failures: &[&GateFailure]) -> Option<String> {
     let application = Application::embedded_in(page).ok()?;
-    regions::refill(&run_page(run, &run::Events::default(), application.as_ref()), page)
+    regions::refill(&run_page(run, &run::Events::default(), application.as_ref(), failures), page)
+}
+
+pub fn has_gate_failures(page: &str) -> bool {
+    page.contains("<ul class=\"gate-failures\">")
 }
 
 /// Adds the remedy from an exploration to the page of a failed run.
@@ -89,7 +98,7 @@ pub fn rejudge_run_html(page: &str, run: &RunResult) -> Option<String> {
 /// Returns `None` if `page` does not have the structure that [`RunPage::render`] produces.
 pub fn add_remedy_html(page: &str, run: &RunResult, remedy: &str) -> Option<String> {
     let application = Application { remedy: Some(remedy.to_owned()), ..Application::embedded_in(page).ok()?? };
-    regions::refill(&run_page(run, &run::Events::default(), Some(&application)), page)
+    regions::refill(&run_page(run, &run::Events::default(), Some(&application), &[]), page)
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.
@@ -99,9 +108,15 @@ pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdic
     layout::page(&title, layout::Kind::Overview, overview::overview(runs, unmade, verdict))
 }
 
-fn run_page(run: &RunResult, events: &run::Events, application: Option<&Application>) -> String {
-    let title = format!("{}: {}", run.verdict().word(), run.scenario.name);
-    layout::page(&title, layout::Kind::Run, run::body(run, events, application))
+fn run_page(
+    run: &RunResult,
+    events: &run::Events,
+    application: Option<&Application>,
+    failures: &[&GateFailure],
+) -> String {
+    let word = if failures.is_empty() { run.verdict().word() } else { "Fails the gate" };
+    let title = format!("{word}: {}", run.scenario.name);
+    layout::page(&title, layout::Kind::Run, run::body(run, events, application, failures))
 }
 
 /// The CSS class that colours a verdict.

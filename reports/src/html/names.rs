@@ -39,3 +39,14 @@ pub(super) fn client_of<'a>(run: &'a RunResult, log: &EventLog, channel: u32) ->
 pub(super) fn node_of<'a>(run: &'a RunResult, log: &EventLog, channel: u32) -> &'a str {
     log.channels.get(channel as usize).map_or("?", |channel| node(run, channel.node))
 }
+
+/// The page of a sweep or a gate, as seen from that of one of its runs.
+pub(super) const OVERVIEW: &str = "../../report.html";
+
+/// Returns the id under which a run's page says why the cell of this queue fails the gate.
+pub(super) fn cell_anchor(queue: &str) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
+    let parts =
+        queue.bytes().map(|byte| if is_plain(&byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") });
+    format!("queue-{}", String::from_iter(parts))
+}

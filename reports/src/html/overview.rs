@@ -13,7 +13,7 @@ use super::{
     sweep, tone, verdict_icon, witness,
 };
 use crate::{
-    SkippedRuns, Verdict, finding,
+    GateFailure, SkippedRuns, Verdict, finding,
     quantity::{count, plural, seconds, speed},
 };
 
@@ -34,7 +34,7 @@ pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Ve
                 @if let Some(account) = crate::account::account_summary(&records) { p.why { (account) "." } }
                 @if let Some(scope) = crate::scope::scope(&records) { p.why { (scope) } }
             }
-            (sections(runs))
+            (sections(runs, &[]))
         }
     }
 }
@@ -43,14 +43,14 @@ pub(super) fn skipped(unmade: &SkippedRuns) -> Markup {
     html! { @if !unmade.runs.is_empty() { " Skipped: " (plural(unmade.runs.len(), "run")) "; " (prose(&unmade.why)) "." } }
 }
 
-/// The causes, the warnings, the seeds and the coverage of `runs`.
-pub(super) fn sections(runs: &[LinkedRun<'_>]) -> Markup {
+/// The causes, the warnings, the seeds and the coverage of `runs`. `failures` are those of a gate.
+pub(super) fn sections(runs: &[LinkedRun<'_>], failures: &[GateFailure]) -> Markup {
     let records: Vec<&RunResult> = runs.iter().map(|run| run.record).collect();
     html! {
         @if !runs.is_empty() {
             (causes(runs))
             (warnings(&records))
-            (sweep::scenarios(runs))
+            (sweep::scenarios(runs, failures))
             (sweep::coverage(&records))
         }
     }
@@ -103,6 +103,9 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     }
     if causes.is_empty() {
         return Markup::default();
+    }
+    for cause in causes.iter_mut().filter(|cause| cause.runs[0].record.verdict() == Verdict::Threshold) {
+        cause.runs.sort_by_key(|run| std::cmp::Reverse(finding::excess(run.record)));
     }
     causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict(), cause.runs.len())));
     html! {

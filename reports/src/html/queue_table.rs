@@ -1,48 +1,92 @@
-//! The table of queues and failures on the page of a gate.
+//! The table of queues and failures on the page of a gate: first with joined rows, and then with all figures.
 
 use maud::{Markup, html};
 
-use super::{LinkedRun, icon, prose::prose, tone};
+use super::{LinkedRun, icon, names::cell_anchor, prose::prose, tone};
 use crate::{
-    Verdict,
+    JoinedRow, Verdict,
     queue_table::{FailureColumn, QueueCell, QueueRow, QueueTable},
 };
 
+/// The changes that have helped, with their proofs.
+pub(super) fn advice(table: &QueueTable) -> Markup {
+    html! {
+        @for advice in table.joined_advice() {
+            li {
+                b { (prose(&advice.text)) }
+                @for caveat in &advice.caveats { p { (prose(caveat)) } }
+                details { summary { "The cells before and after" } @for proof in &advice.proofs { p { (proof) } } }
+            }
+        }
+        @for text in table.advice_summary() { li { (prose(&text)) } }
+    }
+}
+
 pub(super) fn section(table: &QueueTable, runs: &[LinkedRun<'_>]) -> Markup {
-    let advice: Vec<Vec<String>> = table.rows.iter().map(QueueRow::advice_lines).filter(|it| !it.is_empty()).collect();
-    let advice_summary = table.advice_summary();
-    let omissions = table.omissions();
+    let suggestions = table.rows.iter().filter(|row| row.proof.is_none()).flat_map(QueueRow::advice_lines).collect();
+    let lists = [
+        ("Risks", table.risks.clone()),
+        ("Notes", table.joined_notes()),
+        ("Suggestions", suggestions),
+        ("Not tested", table.omissions()),
+    ];
     html! {
         section #queues {
             h2 { "What happens to each queue when…" }
-            table {
-                thead { tr {
-                    td.corner {}
-                    @for failure in &table.failures {
-                        th scope="col" { (failure.clause) small { (failure.name) ", " (failure.seconds) " s" } }
-                    }
-                } }
-                tbody { @for row in &table.rows { (self::row(row, &table.failures, runs)) } }
+            table.joined {
+                (head(table))
+                tbody { @for joined in table.joined_rows() { (joined_row(&joined, table, runs)) } }
             }
-            p.caption { (table.legend()) " Select a cell to see its worst run." }
-        }
-        @if !advice.is_empty() || !advice_summary.is_empty() {
-            section.notes {
-                h2 { "What helps" }
-                ul { @for lines in &advice { li {
-                    (prose(&lines[0]))
-                    @if lines.len() > 1 { ul { @for line in &lines[1..] { li { (prose(line)) } } } }
-                } } }
-                @for text in &advice_summary { p { (prose(text)) } }
+            p.caption {
+                (table.legend()) " Select a cell to see its worst run."
+                @if let Some(kept) = table.kept_summary() { " " (prose(&kept)) "." }
+            }
+            details.fold {
+                summary { "All rows and figures" }
+                table { (head(table)) tbody { @for row in &table.rows { (self::row(row, table, runs)) } } }
+                p.caption { "A figure with ? was not measured, because a missing message hides it. Zeros are left out." }
             }
         }
-        @if !omissions.is_empty() {
-            section.notes { h2 { "Not tested" } ul { @for text in &omissions { li { (prose(text)) } } } }
+        @for (title, texts) in lists.iter().filter(|(_, texts)| !texts.is_empty()) {
+            section.notes { h2 { (title) } ul { @for text in texts { li { (prose(text)) } } } }
         }
     }
 }
 
-fn row(row: &QueueRow, failures: &[FailureColumn], runs: &[LinkedRun<'_>]) -> Markup {
+fn head(table: &QueueTable) -> Markup {
+    html! {
+        thead { tr {
+            td.corner {}
+            @for failure in &table.failures {
+                th scope="col" { (failure.clause) small { (failure.name) ", " (failure.seconds) " s" } }
+            }
+        } }
+    }
+}
+
+fn joined_row(joined: &JoinedRow<'_>, table: &QueueTable, runs: &[LinkedRun<'_>]) -> Markup {
+    let queues = joined.queues();
+    html! {
+        tr {
+            th scope="row" {
+                b { (queues[0]) }
+                small { (joined.rows[0].kind) }
+                @if queues.len() > 1 {
+                    details { summary { "and " (queues.len() - 1) " more" } (queues[1..].join(", ")) }
+                }
+            }
+            @for (column, failure) in table.failures.iter().enumerate() {
+                @let (row, worst) = joined.worst(column);
+                (cell(row, worst, worst.notable_figures(), failure, runs))
+            }
+        }
+    }
+}
+
+fn row(row: &QueueRow, table: &QueueTable, runs: &[LinkedRun<'_>]) -> Markup {
+    let figures = |cell: &QueueCell| {
+        QueueCell::LABELS.into_iter().zip(cell.figures()).filter(|(_, it)| it != "0" && it != "0.0 s").collect()
+    };
     html! {
         tr {
             th scope="row" {
@@ -53,34 +97,37 @@ fn row(row: &QueueRow, failures: &[FailureColumn], runs: &[LinkedRun<'_>]) -> Ma
                     details { summary { (others) } (row.queues[1..].join(", ")) }
                 }
             }
-            @for (cell, failure) in row.cells.iter().zip(failures) { (self::cell(cell, failure, runs)) }
-        }
-        @if !row.notes.is_empty() {
-            tr.row-notes { td colspan=(failures.len() + 1) {
-                @for line in row.note_lines() { small { (prose(&line)) } }
-            } }
+            @for (own, failure) in row.cells.iter().zip(&table.failures) { (cell(row, own, figures(own), failure, runs)) }
         }
     }
 }
 
-fn cell(cell: &QueueCell, failure: &FailureColumn, runs: &[LinkedRun<'_>]) -> Markup {
+fn cell(
+    row: &QueueRow,
+    cell: &QueueCell,
+    figures: Vec<(&str, String)>,
+    failure: &FailureColumn,
+    runs: &[LinkedRun<'_>],
+) -> Markup {
     let (tone, shape) = match cell.verdict {
+        Verdict::Pass if cell.is_worse => ("bad", "over"),
         Verdict::Pass if cell.has_caveat() => ("warn", "over"),
         Verdict::Threshold => ("bad", "over"),
         other => (tone(other), tone(other)),
     };
-    let page = cell.worst_run.as_ref().and_then(|worst| {
+    let run = cell.worst_run.as_ref().and_then(|worst| {
         runs.iter().find(|run| run.record.seed == worst.seed && run.record.scenario.name == worst.scenario)
     });
+    let anchor = if cell.fails_gate() { format!("#{}", cell_anchor(&row.queues[0])) } else { String::new() };
 
     html! {
         td.(tone) data-failure=(failure.clause) {
-            a href=[page.map(|run| run.page)] {
+            a href=[run.map(|run| format!("{}{anchor}", run.page))] {
                 span.state.(tone) { (icon(shape)) (cell.word()) }
-                @for (label, figure) in QueueCell::LABELS.into_iter().zip(cell.figures()) {
-                    span.figure-of-cell.faint[figure == "0"] { span { (label) } b { (figure) } }
-                }
+                @for (label, figure) in figures { span.figure-of-cell { span { (label) } b { (figure) } } }
+                @if cell.is_worse { small { "worse than the baseline" } }
                 @if let Some(problem) = &cell.problem { small { (prose(problem)) } }
+                @if cell.is_kept && cell.fails_gate() { small { "kept from the baseline" } }
             }
         }
     }

@@ -15,7 +15,7 @@ use super::{
     tables, witness,
 };
 use crate::{
-    EventLog, InvariantVerdict, PrunedSummary, Quantiles,
+    EventLog, GateFailure, InvariantVerdict, PrunedSummary, Quantiles, Verdict,
     escape::json_in_script,
     events::Packed,
     finding,
@@ -87,16 +87,24 @@ fn pruned_summary(run: &RunResult, gaps: &PrunedSummary) -> serde_json::Value {
     })
 }
 
-pub(super) fn body(run: &RunResult, events: &Events, application: Option<&Application>) -> Markup {
+pub(super) fn body(
+    run: &RunResult,
+    events: &Events,
+    application: Option<&Application>,
+    failures: &[&GateFailure],
+) -> Markup {
+    let account = crate::account::of_run(run).filter(|_| application.is_none());
+    let fates = html! { @if let Some(account) = account { (super::ledger::table(account)) } };
+    // The headline of a pass has the fates already.
+    let leads_with_fates = run.verdict() != Verdict::Pass;
     html! {
         (bar(run))
         main.run #top {
-            (diagnosis::first_screen(run, application))
-            @if let Some(account) = crate::account::of_run(run).filter(|_| application.is_none()) {
-                (super::ledger::table(account))
-            }
+            (diagnosis::first_screen(run, application, failures))
+            @if leads_with_fates { (fates) }
             section.life #life hidden aria-live="polite" {}
             (timeline(run))
+            @if !leads_with_fates { (fates) }
             @if let Some(Application { record, .. }) = application {
                 (application::stacks(run, record))
                 (application::log(run, record))
@@ -140,7 +148,8 @@ fn bar(run: &RunResult) -> Markup {
             ul #found role="listbox" hidden {}
         }
     };
-    let help = html! { button #help type="button" aria-label="Keyboard shortcuts" { "?" } };
+    // The script shows this link if the page lies in the folder of its sweep or gate.
+    let help = html! { a #all-results href=(super::names::OVERVIEW) hidden { "All results" } button #help type="button" aria-label="Keyboard shortcuts" { "?" } };
     layout::bar("#top", title, search, help)
 }
 

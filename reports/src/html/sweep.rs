@@ -10,7 +10,7 @@ use super::{
     verdict_icon,
 };
 use crate::{
-    InvariantVerdict, SometimesResult, Verdict, finding,
+    GateFailure, InvariantVerdict, SometimesResult, Verdict, finding,
     quantity::{count, plural},
 };
 
@@ -21,7 +21,7 @@ const SEEDS_SHOWN: usize = 20;
 const DIGITS_SHOWN: usize = 80;
 
 /// The runs of one scenario file, the worst first. Never empty.
-struct ScenarioRuns<'a>(Vec<LinkedRun<'a>>);
+struct ScenarioRuns<'a>(Vec<LinkedRun<'a>>, &'a [GateFailure]);
 
 impl ScenarioRuns<'_> {
     fn worst(&self) -> &RunResult {
@@ -29,13 +29,17 @@ impl ScenarioRuns<'_> {
     }
 
     fn failed(&self) -> usize {
-        self.0.iter().filter(|run| run.record.verdict() != Verdict::Pass).count()
+        self.0.iter().filter(|run| run.record.verdict() != Verdict::Pass || fails_only_gate(run, self.1)).count()
     }
 }
 
+fn fails_only_gate(run: &LinkedRun<'_>, failures: &[GateFailure]) -> bool {
+    run.record.verdict() == Verdict::Pass && failures.iter().any(|failure| failure.is_of(run.record))
+}
+
 /// Lists the scenarios with their seeds, failures first.
-pub(super) fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
-    let all = by_scenario(runs);
+pub(super) fn scenarios(runs: &[LinkedRun<'_>], failures: &[GateFailure]) -> Markup {
+    let all = by_scenario(runs, failures);
     let failed = all.iter().filter(|scenario| scenario.failed() > 0).count();
     let mut cards = all.iter().enumerate().map(|(index, scenario)| {
         let namesakes = all.iter().filter(|other| other.worst().scenario.name == scenario.worst().scenario.name);
@@ -51,13 +55,13 @@ pub(super) fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
     }
 }
 
-fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
+fn by_scenario<'a>(runs: &[LinkedRun<'a>], failures: &'a [GateFailure]) -> Vec<ScenarioRuns<'a>> {
     let mut groups: BTreeMap<_, Vec<LinkedRun<'a>>> = BTreeMap::new();
     for run in runs {
         groups.entry((&run.record.scenario.name, &run.record.scenario.path)).or_default().push(*run);
     }
     groups.values_mut().for_each(|runs| runs.sort_by_key(|run| (Reverse(run.record.verdict()), run.record.seed)));
-    let mut all: Vec<_> = groups.into_values().map(ScenarioRuns).collect();
+    let mut all: Vec<_> = groups.into_values().map(|runs| ScenarioRuns(runs, failures)).collect();
     all.sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict(), scenario.failed())));
     all
 }
@@ -65,11 +69,13 @@ fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
 fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -> Markup {
     let runs = &scenario.0;
     let worst = scenario.worst();
+    let (of_gate, others): (Vec<_>, Vec<_>) = runs.iter().copied().partition(|run| fails_only_gate(run, scenario.1));
+    let verdict = if of_gate.is_empty() { worst.verdict() } else { worst.verdict().max(Verdict::Regression) };
     html! {
         details.scenario-runs open[is_open] {
             summary {
                 h3 {
-                    span.state.(tone(worst.verdict())) { (verdict_icon(worst.verdict())) } (worst.scenario.name)
+                    span.state.(tone(verdict)) { (verdict_icon(verdict)) } (worst.scenario.name)
                     @if needs_path { " (" (worst.scenario.path) ")" }
                 }
                 " " span.times {
@@ -77,9 +83,13 @@ fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -
                     @if let Some(broker) = worst.broker_label() { " on " (broker) }
                 }
             }
-            @for alike in runs.chunk_by(|one, next| one.record.verdict() == next.record.verdict()) {
+            @if !of_gate.is_empty() {
+                h4 { "Fails the gate: " (plural(of_gate.len(), "seed")) }
+                (seed_grid(&of_gate, Verdict::Regression))
+            }
+            @for alike in others.chunk_by(|one, next| one.record.verdict() == next.record.verdict()) {
                 h4 { (alike[0].record.verdict().word()) ": " (plural(alike.len(), "seed")) }
-                (seed_grid(alike))
+                (seed_grid(alike, Verdict::Pass))
             }
             (invariants(runs))
         }
@@ -95,14 +105,13 @@ pub(super) fn tally(failed: usize, total: usize, noun: &str) -> String {
     }
 }
 
-/// Links of equal width, each with the seed and the verdict of a run.
-fn seed_grid(runs: &[LinkedRun<'_>]) -> Markup {
+/// Links of equal width, each with the seed and the verdict of a run, or with `mildest` if that is worse.
+fn seed_grid(runs: &[LinkedRun<'_>], mildest: Verdict) -> Markup {
     let digits = runs.iter().map(|run| run.record.seed).max().unwrap_or(0).to_string().len();
     let cells = runs.iter().map(|LinkedRun { record, page }| {
         let title = (record.verdict() != Verdict::Pass).then(|| plain(&finding::headline(record)));
-        html! {
-            a.chip.(tone(record.verdict())) href=(page) title=[title] { (verdict_icon(record.verdict())) (record.seed) }
-        }
+        let verdict = record.verdict().max(mildest);
+        html! { a.chip.(tone(verdict)) href=(page) title=[title] { (verdict_icon(verdict)) (record.seed) } }
     });
     let shown = SEEDS_SHOWN.min(DIGITS_SHOWN / digits);
     html! { div.seed-grid style={ "--digits:" (digits) } { (fold_after(shown, "seed", cells)) } }
@@ -138,7 +147,7 @@ fn invariants(runs: &[LinkedRun<'_>]) -> Markup {
                         span.state.(result_tone(result)) { (result_icon(result)) }
                         (result.name) ": " (result.word()) " in " (plural(runs.len(), "run"))
                     }
-                    (seed_grid(runs))
+                    (seed_grid(runs, Verdict::Pass))
                 }
                 @for alike in ordinary.chunk_by(|one, next| one.result.verdict() == next.result.verdict()) {
                     @let result = alike[0].result;

@@ -56,6 +56,7 @@ fn point_status(record: &ExplorationRecord, index: usize, run: Option<&RunResult
         PointOutcome::Passed | PointOutcome::Warned => TestCaseStatus::success(),
         PointOutcome::NotRun => skipped("the run was stopped early"),
         PointOutcome::NoEffect => skipped("the run did not reach this point"),
+        PointOutcome::Failed if record.is_known_failure(index) => skipped("the baseline has this cause too"),
         PointOutcome::Undecided | PointOutcome::Failed => {
             let cause = record.cause_of(index);
             let summary = match cause {

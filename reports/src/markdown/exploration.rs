@@ -58,8 +58,8 @@ pub fn render_gate_summary(
 ) -> String {
     let mut prefix = gate_summary(file.gate, runs, file.queues);
     prefix.extend(file.against.map(super::against::render));
-    if file.against.is_some() && runs.is_empty() && unmade.runs.is_empty() {
-        // Only programs have run.
+    if (file.against.is_some() || file.queues.is_some()) && runs.is_empty() && unmade.runs.is_empty() {
+        // Only programs have run, or the table has kept all its cells.
         return prefix;
     }
 
@@ -114,8 +114,13 @@ fn push_part(out: &mut String, items: impl Iterator<Item = String>, noun: &str) 
 }
 
 fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> String {
-    let (mark, result) = if record.is_undecided(cause) { ("⚠️", "Undecided") } else { ("❌", "Failed") };
+    let (mark, result) = match record.is_undecided(cause) {
+        true => ("⚠️", "Undecided"),
+        false if cause.is_known => ("⚠️", "Failed"),
+        false => ("❌", "Failed"),
+    };
     let mut out = format!("\n#### {mark} {number}. {}\n\n", text(&cause.sentence));
+    out.extend(cause.identity().map(|identity| format!("- {}\n", text(&identity))));
     for observation in record.observations(cause) {
         let _ = writeln!(out, "- {}", cell(observation));
     }

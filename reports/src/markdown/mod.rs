@@ -12,10 +12,10 @@ pub use self::exploration::{render_exploration_markdown, render_exploration_summ
 use ferret_record::{RunResult, ScenarioWarning};
 
 use crate::{
-    GateRecord, InvariantVerdict, SkippedRuns, Verdict,
+    GateChange, GateRecord, InvariantVerdict, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
     finding,
-    gate_headline::{gate_headline, is_accepted_bug, listed_moves},
+    gate_headline::{gate_headline, is_accepted_bug},
     quantity::{count, instant, seconds},
     queue_table::QueueTable,
     scope::scope,
@@ -64,6 +64,18 @@ fn gate_summary(gate: &GateRecord, runs: &[RunResult], queues: Option<&QueueTabl
         gate_headline(gate, &runs, queues).map_or(format!(" ({tally})"), |damage| format!(": {}", text(&damage)));
     let mut out = format!("## {} Gate {}: {}{detail}\n\n", symbol(gate.verdict), cell(&gate.name), gate.verdict.word());
     out.extend(scope(&runs).map(|scope| format!("{}\n\n", text(&scope))));
+
+    let change = |it: &GateChange| format!("{}{}.", if it.is_regression { "❌ " } else { "" }, it.text);
+    out += &bullets("What has changed", &Vec::from_iter(gate.changes.iter().map(change)));
+    if let Some(upgrade) = queues.and_then(|table| table.upgrade.as_ref()) {
+        let entries = upgrade.entries().map(|(label, text)| format!("{label}: {text}."));
+        out += &bullets(&upgrade.title(), &Vec::from_iter(entries));
+    }
+
+    let advice = queues.iter().flat_map(|table| table.joined_advice());
+    let mut steps: Vec<String> = advice.map(|it| [vec![it.text], it.caveats].concat().join(" ")).collect();
+    steps.extend(queues.iter().flat_map(|table| table.advice_summary()).chain(gate.next_steps.iter().cloned()));
+    out += &bullets("What to do", &steps);
     out.extend(queues.map(queue_table::render));
 
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
@@ -75,7 +87,7 @@ fn gate_summary(gate: &GateRecord, runs: &[RunResult], queues: Option<&QueueTabl
         let _ = writeln!(out, "| {symbol} | {name} | {word} | {}{replay} |", cell(&check.finding));
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
-    let moves = listed_moves(gate, queues);
+    let moves = gate.significant_moves();
     if !moves.is_empty() {
         out.push_str(
             "\n| | Scenario | Metric | Baseline | Now | Change | Confidence | Seeds |\n\
@@ -100,6 +112,18 @@ fn gate_summary(gate: &GateRecord, runs: &[RunResult], queues: Option<&QueueTabl
     note_omitted(&mut out, moves.len(), "changes", "gate.json");
     out.push('\n');
     out
+}
+
+/// Returns a list with its title, or nothing if it has no items.
+fn bullets(title: &str, items: &[String]) -> String {
+    if items.is_empty() {
+        return String::new();
+    }
+
+    let mut out = format!("**{}**\n\n", cell(title));
+    out.extend(items.iter().take(ROWS_MAX).map(|item| format!("- {}\n", text(item))));
+    note_omitted(&mut out, items.len(), "entries", "gate.json");
+    out + "\n"
 }
 
 fn note_omitted(out: &mut String, rows: usize, what: &str, file: &str) {

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Opens reports of real runs in a headless Chromium and uses them, with selenium from PyPI in a virtual environment
-# under target/. Needs `chromium` and `chromedriver` (Debian: chromium, chromium-driver).
+# under target/. Needs `chromium` and `chromedriver` (Debian: chromium, chromium-driver), and RABBITMQ_HOME.
 # Usage: reports/tests/browser/run.sh [FERRET_BINARY] (default: target/release/ferret)
 # SCREENSHOTS=DIR in the environment leaves pictures of what was seen.
 set -eu
@@ -15,4 +15,5 @@ if ! "$python" -c "import pika, selenium" 2>/dev/null; then
 fi
 "$python" "$here/report_test.py" --ferret "$ferret" --scenarios "$root/scenarios" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
 "$python" -B "$here/overview_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
+"$python" -B "$here/table_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
 exec "$python" -B "$here/application_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}

@@ -23,7 +23,14 @@ pub(crate) fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> Explor
     for (index, &(fault, verdict)) in points.iter().enumerate() {
         let event = "billing acks".into();
         let folder = format!("shop.{index}/seed-1");
-        record.points.push(FailurePoint { event, fault: fault.into(), steps: vec!["{}".into()], verdict, folder });
+        record.points.push(FailurePoint {
+            event,
+            fault: fault.into(),
+            steps: vec!["{}".into()],
+            verdict,
+            folder,
+            names: Vec::new(),
+        });
     }
     record.causes.extend((!failures.is_empty()).then(|| FailureCause {
         sentence: "If billing crashes, an order is lost.".into(),
@@ -31,6 +38,7 @@ pub(crate) fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> Explor
         remedy: "Ack last".into(),
         points: failures.to_vec(),
         reproduce: "ferret live drawn.toml".into(),
+        ..FailureCause::default()
     }));
     record
 }

@@ -40,6 +40,9 @@ pub(crate) fn gate(text: &str) -> GateRecord {
         checks: [Verdict::Pass, Verdict::Violated, Verdict::Internal].repeat(40).into_iter().map(check).collect(),
         moves: vec![moved; 200],
         results_hash: String::new(),
+        changes: Vec::new(),
+        next_steps: Vec::new(),
+        failures: Vec::new(),
     }
 }
 

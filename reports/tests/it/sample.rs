@@ -93,12 +93,14 @@ pub(crate) fn passing(seed: u64) -> RunRecord {
                 limit: "< 400ms".into(),
                 measured: Some("312ms".into()),
                 held: true,
+                excess: None,
             },
             ThresholdResult {
                 name: "unavailable.max".into(),
                 limit: "< 8s".into(),
                 measured: Some("4.12s".into()),
                 held: true,
+                excess: None,
             },
         ],
         messages: MessageCounts {

@@ -176,6 +176,11 @@ pub(super) fn describe_not_compared(reason: &NotCompared) -> String {
     format!("the data was not compared with a run without faults, because {reason}")
 }
 
+/// Describes a gap of the run without faults.
+pub(super) fn describe_obstacle(gap: &Gap) -> String {
+    format!("{}. So no run with a fault can pass. {}", rows::describe_gap(gap), remedy(gap))
+}
+
 fn remedy(gap: &Gap) -> String {
     format!(
         "To compare it, name a command that prints it under `[application.dumps]`. To leave it out, write `{}`",

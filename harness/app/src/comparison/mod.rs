@@ -24,7 +24,7 @@ use std::{
 use ferret_analysis::{
     findings::{Doubts, counted, holds},
     flow::{Call, Flow, advice::Runs, effects, script::Script, story::Evidence},
-    outcome::{Gap, Judgement, Measurements, Outcome, Parked, Runs as _, Variant},
+    outcome::{Gap, Judgement, Measurements, Outcome, Parked, Runs as _, TableId, Variant},
 };
 use ferret_record::{
     Advice, ByExperiment, DataComparison, FindingName, InvariantResult, InvariantVerdict, RunResult, Source, Verdict,
@@ -121,10 +121,12 @@ pub fn compare_runs(
         is_data_equal: false,
     };
     let has_calls = comparison.calls().next().is_some();
+    let mut unread = Vec::new();
     if has_faults(record) {
         comparison.judge(record);
     } else {
         comparison.decide_doubts(record);
+        unread = comparison.describe_unread_stores();
         if has_calls {
             let runs = Runs::new(&observations.flow, &observations.flow);
             advise_failed_checks(record, |_| runs.advice_without_faults());
@@ -134,7 +136,9 @@ pub fn compare_runs(
     keep_earliest_advice(record);
 
     let Comparison { writes, data, .. } = comparison;
-    let Observations { flow, application, .. } = observations;
+    observations.unread_stores = unread.iter().map(|text| observations.secrets.mask_values(text)).collect();
+    let Observations { flow, application, unread_stores, .. } = observations;
+    application.notes.extend(unread_stores.iter().cloned());
     let rows = Vec::from_iter(data.iter().flat_map(|data| data.differences.iter().take(SHOWN).rev()));
     if (has_calls || !rows.is_empty()) && (has_faults(record) || record.verdict() != Verdict::Pass) {
         let has_failed = |name: &String| record.violated().any(|result| result.name == *name);
@@ -268,17 +272,11 @@ impl<'a> Comparison<'a> {
         }
         judgement.all_differences_mut().for_each(|difference| secrets.mask(difference));
         self.may_hide_loss = judgement.may_hide_loss();
-        let unread = self.unread_servers();
         // A driver's script can leave out the very input whose work is in doubt.
         let has_all_inputs = inputs.parked.is_none() && references.scripts.is_empty();
         self.is_data_equal = judgement.explains_compared_data() && has_all_inputs && !self.may_hide_loss;
 
-        let reason = "Ferret cannot read it".to_owned();
-        judgement.gaps.extend(unread.iter().map(|it| Gap {
-            store: (*it).to_owned(),
-            reason: reason.clone(),
-            ..Gap::default()
-        }));
+        judgement.gaps.extend(self.unread_servers().into_iter().map(gap_of_unread));
         let gaps: Vec<Gap> = judgement.gaps.iter().filter(|gap| self.may_have_changed(gap)).cloned().collect();
         self.data = Some(rows::comparison(&judgement, flow, usual_flow));
         if !references.scripts.is_empty() && gaps.is_empty() && !judgement.has_difference() {
@@ -422,6 +420,21 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Returns a sentence for each store that will leave every run with a fault undecided.
+    fn describe_unread_stores(&self) -> Vec<String> {
+        let is_required =
+            !self.scenario.application.data.is_lenient && effects_severity(self.scenario) == Severity::Fail;
+        let Some(Ok(data)) = self.observations.data.as_ref().filter(|_| is_required) else { return Vec::new() };
+        let rules = inputs::rules(self.scenario, &self.observations.flow);
+
+        let is_compared = |gap: &Gap| {
+            let id = TableId { store: gap.store.clone(), name: gap.table.clone().unwrap_or_default() };
+            !rules.ignores_table(&id) && self.may_have_changed(gap)
+        };
+        let gaps = data.outcome.gaps.iter().cloned().chain(self.unread_servers().into_iter().map(gap_of_unread));
+        gaps.filter(is_compared).map(|gap| finding::describe_obstacle(&gap)).collect()
+    }
+
     /// Returns the servers that get writes, and that no reader was asked about.
     fn unread_servers(&self) -> Vec<&'a str> {
         let Some(Ok(data)) = &self.observations.data else { return Vec::new() };
@@ -440,6 +453,10 @@ impl<'a> Comparison<'a> {
     fn remark(&mut self, subject: &str, text: String) {
         self.data.get_or_insert_default().add_remark(subject, text, false);
     }
+}
+
+fn gap_of_unread(server: &str) -> Gap {
+    Gap { store: server.to_owned(), reason: "Ferret cannot read it".to_owned(), ..Gap::default() }
 }
 
 fn has_faults(record: &RunResult) -> bool {

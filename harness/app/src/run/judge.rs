@@ -46,6 +46,8 @@ pub struct Observations {
     pub events: Vec<ProtocolEvent>,
     /// Their set-up frames, in order.
     pub frames: Vec<FrameEvent>,
+    /// Only for a run without faults: a sentence for each store whose data Ferret cannot compare.
+    pub unread_stores: Vec<String>,
     /// When the timeline began.
     pub load_began_ns: u64,
     /// The scenario with the steps that its swarm drew for this run. Its secrets are not masked.

@@ -186,7 +186,15 @@ fn validate_policy(
     let options = GateOptions::with_broker(broker);
     let inputs = GateInputs::load(path, &options, simulate, &AtomicBool::new(false), ErrorOutput::PLAIN, streams)?;
 
-    let table = inputs.failure_plan.map(|plan| ferret_search::queue_table(&plan, &[], &[]));
+    let table = inputs.table.map(|planned| ferret_search::queue_table(&planned.plan, &[], &[]));
+    for upgrade in table.iter().flat_map(|table| &table.upgrade) {
+        upgrade
+            .entries()
+            .try_for_each(|(label, text)| writeln!(streams.out, "{label}: {}", visible::escape_line(text)))?;
+    }
+    for risk in table.iter().flat_map(|table| &table.risks) {
+        writeln!(streams.out, "risk: {}", visible::escape_line(risk))?;
+    }
     for line in table.iter().flat_map(|table| &table.rows).flat_map(|row| row.note_lines()) {
         writeln!(streams.out, "note: {}", visible::escape_line(&line))?;
     }

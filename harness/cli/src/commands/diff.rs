@@ -139,7 +139,7 @@ fn format_divergence(parting: &Divergence) -> String {
 }
 
 /// Returns a `[name, first value, second value]` row for each result or metric that differs between two runs.
-fn changed_metrics(first: &RunResult, second: &RunResult) -> Vec<[String; 3]> {
+pub(crate) fn changed_metrics(first: &RunResult, second: &RunResult) -> Vec<[String; 3]> {
     let mut rows: Vec<[String; 3]> = Vec::new();
     let mut row = |name: &str, one: String, other: String| {
         if one != other {

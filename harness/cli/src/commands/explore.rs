@@ -15,10 +15,12 @@ use ferret_live::{Broker, Commands, HttpApi, check_api, unsupported};
 use ferret_record::{RunResult, counted};
 use ferret_reports::{PlannedRun, SWEEP_VERSION, SkippedRuns, Slice, SweepRecord, SweptScenario, Verdict};
 use ferret_scenario::Scenario;
+use ferret_search::{compare_causes, verdict_apart_from_known};
 use ferret_search::{results, results_hash};
 use warren_protocol::text::quoted;
 
 use crate::{
+    commands::gate::inputs::{ErrorOutput, read_baseline},
     commands::{
         live::{
             broker_arg::BrokerArg,
@@ -97,6 +99,9 @@ pub(crate) struct ExploreArgs {
     /// Try only the Kth of N parts of the points; combine the parts with `ferret merge`
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
     partition: Option<Slice>,
+    /// Fail only for a cause that this file from `ferret baseline save` lacks
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["max_fail", "partition"])]
+    baseline: Option<PathBuf>,
     /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
@@ -153,6 +158,8 @@ pub(crate) fn explore(
     };
     let live_broker = args.prepare(scenario, virtual_broker, simulate, streams)?;
     let scenario = &*scenario;
+    let baseline = args.baseline.as_ref().map(|file| read_baseline(file, ErrorOutput::PLAIN, streams)).transpose()?;
+    let known = baseline.map(|mut baseline| baseline.explorations.remove(&scenario.name).unwrap_or_default());
     let mut planned = PlannedOutput::of([scenario]);
     planned.has_node_logs &= live_broker.is_none();
     let artifacts = &Artifacts::create(args.out.as_deref(), &planned, streams)?;
@@ -175,16 +182,20 @@ pub(crate) fn explore(
         broker_options: &args.broker_options(),
         trials: &Trials { app: None, workers: backend.workers(jobs), keep: Keep::Failed, artifacts, cutoff, is_spent },
         slice: args.partition,
+        known: known.as_ref(),
         shows_output: args.show_output,
     };
 
     let mut has_faults = false;
-    let result = explorer.run(streams, &mut |run, folder, streams| {
+    let mut result = explorer.run(streams, &mut |run, folder, streams| {
         // A closed stream is reported when the result is printed.
         let _ = args.print_run(run, folder, has_faults, streams);
         failed.fetch_add(usize::from(!matches!(run.verdict(), Verdict::Pass | Verdict::Incomplete)), Relaxed);
         has_faults = true;
     })?;
+
+    compare_causes(&mut result.record, known.as_ref());
+    result.verdict = verdict_apart_from_known(&result.record, &result.runs, result.verdict);
 
     let mut sweep = SweepRecord { slice: args.partition, ..sweep_record(&result) };
     if args.partition.is_some() {

@@ -8,30 +8,24 @@ pub(crate) mod existing;
 pub(crate) mod inputs;
 mod more_seeds;
 mod output;
+pub(crate) mod planned_table;
 mod planted;
 mod queue_table;
+mod review;
+pub(crate) mod screen;
 pub(crate) mod table;
+mod table_runs;
 pub(crate) mod unit_files;
 mod unit_runner;
 pub(crate) mod validated;
 
-use std::{borrow::Cow, io, path::PathBuf};
+use std::{borrow::Cow, collections::BTreeSet, io, path::PathBuf};
 
 use ferret_engine::RunOptions;
 use ferret_record::RunResult;
-use ferret_reports::{GateFile, QueueTable, SkippedRuns, Stopped, SweepRecord, Verdict};
+use ferret_reports::{GateFile, SkippedRuns, Stopped, SweepRecord, Verdict};
 use ferret_scenario::Scenario;
-use ferret_search::{
-    Evidence, FailureComparison, PlantedBugResult, Results, Unit, check_queue_table,
-    gate::{
-        Baseline, Policy,
-        baseline::BaselineRun,
-        comparison::{Comparison, compare_runs},
-    },
-    is_comparable,
-    plan::Seeds,
-    queue_table, remove_unselected_failures,
-};
+use ferret_search::{Evidence, FailureComparison, PlantedBugResult, Unit, gate::Policy, is_comparable, plan::Seeds};
 
 use self::arguments::Annotate;
 pub(crate) use self::arguments::GateArgs;
@@ -41,8 +35,10 @@ use crate::{
         against::{Programs, Resources, verdict_without},
         existing::{import_runs, import_units, load_existing_runs},
         inputs::ErrorOutput,
-        more_seeds::{ExtraRuns, FinalComparison, MoreSeeds},
+        more_seeds::{ExtraRuns, MoreSeeds},
         planted::HuntTarget,
+        review::Reviewer,
+        table_runs::TableRunner,
         unit_runner::UnitRunner,
         validated::{GateInputs, GateOptions},
     },
@@ -50,6 +46,7 @@ use crate::{
     files::{
         artifacts::{Artifacts, Summary},
         build_id,
+        layout::CONFIGURATION_FILE,
     },
     runner::{
         broker,
@@ -116,12 +113,12 @@ fn run_gate(
         policy,
         overrides,
         against,
-        failure_plan,
+        table: planned_table,
         selection,
         bug_selections,
         tasks,
         brokers,
-        mut baseline,
+        baseline,
         plan,
         ..
     } = inputs;
@@ -163,6 +160,7 @@ fn run_gate(
             sweep.limits.stop_reason.get_or_init(|| Stopped::Failures);
         }
     }
+    let known = baseline.as_ref().map(|baseline| &baseline.explorations);
     let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
     let mut sweep_result = match earlier.zip(args.stored_runs()) {
         Some((earlier, from)) => {
@@ -190,11 +188,13 @@ fn run_gate(
             let failed = result.records.iter().filter(|record| sweep.limits.is_failure(record)).count().into();
             let sweep = &sweep;
             let artifacts = &artifacts;
-            let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
+            let runner =
+                UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, known, failed };
             tasks.iter().zip(&brokers).try_for_each(|(task, broker)| runner.run(task, broker, &mut units, streams))?;
             result
         }
     };
+    units.iter_mut().for_each(|unit| unit.compare_causes(known));
     unit_files::judge_sometimes(&mut units, &artifacts);
     let AllRuns { records, mut whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
     let mut releases = programs.as_mut().map(|programs| programs.finish(&artifacts));
@@ -254,45 +254,41 @@ fn run_gate(
     // once the verdict is worse than a regression.
     let is_same_build = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
     let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
-    let more = (is_same_build && can_change_verdict).then_some(&runner);
-    let limits: Vec<_> = policy.thresholds.iter().map(|threshold| threshold.what.clone()).collect();
-    let table_of = |records: &[RunResult]| {
-        let plan = failure_plan.as_deref()?;
-        let mut table = queue_table(plan, records, &limits);
-        remove_unselected_failures(&mut table, plan, &selection.scenarios);
-        Some(table)
-    };
-    let mut queues = table_of(&sweep_result.records);
-    let results = Results { records: &sweep_result.records, queues: queues.as_ref() };
-    let (runs, edits) = baseline.as_mut().map(|baseline| results.match_with(baseline, args.compare_edited)).unzip();
-    let extended = baseline.zip(runs).map(|(baseline, runs)| compare(&policy, &baseline, runs, more, queues.as_ref()));
-    let (comparison, more) = extended.map(|extended| (extended.comparison, extended.extra)).unzip();
+    let runner = TableRunner { policy: &policy, overrides: &overrides, resources: &runner };
+    let may_run = is_same_build && can_change_verdict;
+    let reviewer = Reviewer { runner, planned: planned_table.as_ref(), may_run, compares_edited: args.compare_edited };
+
+    let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
+    let mut queues = planned_table.as_ref().map(|planned| planned.table(&sweep_result.records));
+    let compared = baseline.map(|it| reviewer.compare(it, &sweep_result.records, queues.as_mut(), &explorations));
+    let (baseline, more) = compared.unzip();
     let ExtraRuns { records: more, entries: more_entries } = more.unwrap_or_default();
-    if queues.is_some() && !more.is_empty() {
-        queues = table_of(&[&sweep_result.records[..], &more].concat());
-    }
-    if let Some((plan, table)) = failure_plan.as_deref().zip(queues.as_mut()) {
+    if let Some((planned, table)) = planned_table.as_ref().zip(queues.as_mut()) {
         let is_wanted = args.sabotage.is_none() && !args.fail_fast;
-        let adviser =
-            Adviser { policy: &policy, overrides: &overrides, thresholds: &limits, runner: &runner, is_wanted };
-        adviser.advise(plan, table, streams);
+        Adviser { runner, thresholds: &planned.thresholds, is_wanted }.advise(&planned.plan, table, streams);
+        let configuration = serde_json::to_vec(&planned.plan.configuration).map_err(io::Error::other)?;
+        artifacts.write(&artifacts.folder().join(CONFIGURATION_FILE), configuration);
     }
-    let results_hash = whole.results_hash.clone();
-    let unmatched = &selection.unmatched;
-    let evidence =
-        Evidence { sabotage, more: &more, results_hash, unmatched, ..evidence(&sweep_result, &planted, comparison) };
-    let mut record = ferret_search::judge(&policy, evidence, &units, &records, edits.as_ref());
+
+    let evidence = Evidence {
+        records: &sweep_result.records,
+        runs: sweep_result.verdict(),
+        planned: sweep_result.planned,
+        edited: sweep_result.edited.clone(),
+        planted: &planted,
+        more: &more,
+        unmatched: &selection.unmatched,
+        sabotage,
+        baseline,
+        has_kept_cells: queues.as_ref().is_some_and(|table| table.kept_summary().is_some()),
+        build: sweep_result.record.build.clone(),
+        results_hash: whole.results_hash.clone(),
+    };
+    let mut record = ferret_search::judge(&policy, evidence, &units, &records);
     if let Some(((against, programs), releases)) = against.as_ref().zip(programs.as_ref()).zip(releases.as_ref()) {
         against.amend(&mut record, releases, programs, &sweep_result);
     }
-    if let Some(check) = queues.as_ref().map(|table| check_queue_table(table, policy.scenarios_line)) {
-        // If a failure has stopped the runs, it keeps its exit code.
-        if check.verdict != Verdict::Incomplete || record.verdict == Verdict::Pass {
-            record.verdict = record.verdict.max(check.verdict);
-        }
-        record.checks.push(check);
-    }
-    let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
+    reviewer.complete(&mut record, queues.as_ref(), artifacts.folder());
 
     // The reports list the extra runs too. `sweep.json` does not, because its runs must match its plan.
     let mut records = records;
@@ -301,11 +297,16 @@ fn run_gate(
         whole.runs.extend(more_entries);
         records.to_mut().extend(more);
     }
-    if against.is_some() {
-        // A CI system would show a run with an existing failure as a failure of the gate. A check reports it instead.
-        let mut is_listed = records.iter().map(|run| !failures.is_existing(run));
-        whole.runs.retain(|_| is_listed.next().unwrap_or(true));
-        records.to_mut().retain(|run| !failures.is_existing(run));
+    artifacts.explain_failures(&record, &records, &whole, args.stored_runs().is_some());
+
+    // A CI system would show a run with an existing or a known failure as a failure of the gate. A check reports it.
+    let known_runs: BTreeSet<&String> =
+        units.iter().flat_map(Unit::known_failures).map(|it| &it.scenario.name).collect();
+    if against.is_some() || !known_runs.is_empty() {
+        let is_listed = |run: &RunResult| !failures.is_existing(run) && !known_runs.contains(&run.scenario.name);
+        let mut listed = records.iter().map(is_listed);
+        whole.runs.retain(|_| listed.next().unwrap_or(true));
+        records.to_mut().retain(is_listed);
     }
     let file = GateFile { gate: &record, queues: queues.as_ref(), against: releases.as_ref() };
     artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&file, &explorations));
@@ -343,40 +344,6 @@ fn combine<'a>(
     skipped.runs.extend(unfinished);
     let whole = unit_files::write(&record, units, &records, artifacts);
     AllRuns { records, whole, skipped }
-}
-
-fn compare(
-    policy: &Policy,
-    baseline: &Baseline,
-    runs: Vec<BaselineRun>,
-    more: Option<&MoreSeeds<'_>>,
-    table: Option<&QueueTable>,
-) -> FinalComparison {
-    let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
-    match more {
-        Some(more) => more.compare_until_decided(baseline, runs, &tolerance, table),
-        None => FinalComparison { comparison: compare_runs(baseline, &runs, &tolerance), extra: ExtraRuns::default() },
-    }
-}
-
-fn evidence<'a>(
-    sweep_result: &'a SweepResult,
-    planted: &'a [PlantedBugResult],
-    comparison: Option<Comparison>,
-) -> Evidence<'a> {
-    Evidence {
-        records: &sweep_result.records,
-        runs: sweep_result.verdict(),
-        planned: sweep_result.planned,
-        edited: sweep_result.edited.clone(),
-        planted,
-        more: &[],
-        unmatched: &[],
-        sabotage: None,
-        comparison,
-        build: sweep_result.record.build.clone(),
-        results_hash: sweep_result.record.results_hash.clone(),
-    }
 }
 
 fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {

@@ -4,6 +4,7 @@
 //! DIR/written-by-ferret.jsonl                 the files that Ferret has written
 //! DIR/sweep.json                              the plan, the finished runs and the build
 //! DIR/gate.json                               the results of the policy's checks
+//! DIR/configuration.json                      the definitions and settings of a gate's table, without secrets
 //! DIR/advice/                                 the user's files with the changes that a gate has tested
 //! DIR/programs.json                           the programs that have differed between two releases in one run
 //! DIR/differences/                            each difference as a short program, with the nodes' logs
@@ -33,10 +34,10 @@ use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_record::{Reason, RunFile, RunResult, counted};
 use ferret_reports::{
-    ApplicationRecord, ExplorationRecord, GateFile, LinkedRun, MessageLedger, NodeLine, RunPage, SkippedRuns,
-    SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_exploration_html,
-    render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit, render_gate_summary,
-    render_junit, render_markdown, render_overview_html,
+    ApplicationRecord, ExplorationRecord, GateFile, GateRecord, LinkedRun, MessageLedger, NodeLine, RunPage,
+    SkippedRuns, SweepRecord, SweptRun, Verdict, add_remedy_html, has_gate_failures, rejudge_run_html,
+    render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit,
+    render_gate_summary, render_junit, render_markdown, render_overview_html, with_gate_failures,
 };
 use ferret_scenario::Scenario;
 
@@ -286,6 +287,24 @@ impl Artifacts {
             self.update_report(&folder, |page| add_remedy_html(page, &runs[point + 1], &cause.remedy))?;
         }
         Ok(())
+    }
+
+    /// Makes the page of each run that fails the gate say why. Pages that `are_copied` can have earlier reasons.
+    pub(crate) fn explain_failures(
+        &self,
+        gate: &GateRecord,
+        records: &[RunResult],
+        sweep: &SweepRecord,
+        are_copied: bool,
+    ) {
+        for (record, run) in records.iter().zip(&sweep.runs) {
+            let own: Vec<_> = gate.failures.iter().filter(|failure| failure.is_of(record)).collect();
+            let folder = self.folder_of(run);
+            let is_outdated = || read_verbatim(&report_path(&folder)).is_ok_and(|page| has_gate_failures(&page));
+            if !own.is_empty() || are_copied && is_outdated() {
+                self.record_write(self.update_report(&folder, |page| with_gate_failures(page, record, &own)));
+            }
+        }
     }
 
     /// Writes the files of one run: all of them, or none.

@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, path::Path};
 
 pub(crate) const SWEEP_FILE: &str = "sweep.json";
 pub(crate) const GATE_FILE: &str = "gate.json";
+/// The definitions and settings of a table, for a baseline.
+pub(crate) const CONFIGURATION_FILE: &str = "configuration.json";
 pub(crate) const JUNIT_FILE: &str = "junit.xml";
 pub(crate) const MARKDOWN_FILE: &str = "summary.md";
 pub(crate) const LOAD_FILE: &str = "load.json";
@@ -29,8 +31,17 @@ pub(crate) const REPRODUCER_EXTENSION: &str = "repro.toml";
 pub(crate) const PER_RUN_FILES: &[&str] = &[RUN_FILE, HISTORY_FILE, REPORT_FILE, DRAWN_FILE];
 
 /// The summary files in the top-level folder of a sweep.
-pub(crate) const SUMMARY_FILES: &[&str] =
-    &[SWEEP_FILE, GATE_FILE, EXPLORATION_FILE, PART_FILE, PROGRAMS_FILE, REPORT_FILE, JUNIT_FILE, MARKDOWN_FILE];
+pub(crate) const SUMMARY_FILES: &[&str] = &[
+    SWEEP_FILE,
+    GATE_FILE,
+    CONFIGURATION_FILE,
+    EXPLORATION_FILE,
+    PART_FILE,
+    PROGRAMS_FILE,
+    REPORT_FILE,
+    JUNIT_FILE,
+    MARKDOWN_FILE,
+];
 
 /// The user's files with the changes that a gate has tested, and their folder.
 const ADVICE_FOLDER: &str = "advice";

@@ -10,14 +10,13 @@ use std::{
 };
 
 use ferret_scenario::{
-    Overrides, Problem, Scenario, ScenarioFiles, TableFiles,
+    Overrides, Problem, ScenarioFiles, TableFiles,
     failures::{self, FailurePlan},
-    parse_with_definitions,
 };
 use ferret_search::parse_policy;
 
 use super::{builtin, paths::read_source};
-use crate::runner::{simulate::Simulate, simulation::Simulator};
+use crate::runner::{simulation::Simulator, table_plan::TablePlanner};
 
 const SEPARATOR: &str = "#builtin:";
 /// The name of the table's scenario that has only the nodes. No failure has this name.
@@ -38,7 +37,12 @@ pub(crate) fn has_table(paths: &[PathBuf]) -> bool {
 
 /// Returns the path of the scenario whose nodes answer the questions about the definitions of `policy`.
 pub(crate) fn nodes_path(policy: &Path) -> PathBuf {
-    with_policy(policy, &Path::new(failures::FOLDER).join(format!("{NODES_SCENARIO}.toml")))
+    table_path(policy, NODES_SCENARIO)
+}
+
+/// Returns the path of the table's scenario with this name.
+pub(crate) fn table_path(policy: &Path, name: &str) -> PathBuf {
+    with_policy(policy, &Path::new(failures::FOLDER).join(format!("{name}.toml")))
 }
 
 /// Makes the scenarios of `plan` readable by their paths without another boot.
@@ -58,8 +62,7 @@ pub(crate) fn paths(policy: &Path, paths: &[PathBuf], plan: Option<&FailurePlan>
     let mut replaced = Vec::new();
     for path in paths {
         if let Some(plan) = plan.filter(|_| path == Path::new(failures::FOLDER)) {
-            let files = plan.scenarios.iter().map(|scenario| path.join(format!("{}.toml", scenario.name)));
-            replaced.extend(files.map(|file| with_policy(policy, &file)));
+            replaced.extend(plan.scenarios.iter().map(|scenario| table_path(policy, &scenario.name)));
             continue;
         }
         match builtin::files(path) {
@@ -87,14 +90,16 @@ fn apply(policy: &Path, scenario: &str) -> io::Result<String> {
 
     if let Some(name) = scenario.strip_prefix(failures::FOLDER) {
         let files = overrides.table_files(read).map_err(io::Error::other)?;
-        if name == format!("/{NODES_SCENARIO}.toml") {
-            return Ok(overrides.apply_to_planned(&overrides.inquiry(&files).map_err(io::Error::other)?.nodes_scenario));
+        let name = name.trim_start_matches('/').trim_end_matches(".toml");
+        if name == NODES_SCENARIO {
+            let inquiry = overrides.inquiry(&files).map_err(io::Error::other)?;
+            return Ok(overrides.apply_to_planned(&inquiry.nodes_scenario, None));
         }
 
         let plan = plan_for_replay(policy, &overrides, files)?;
-        let planned = plan.scenarios.iter().find(|planned| format!("/{}.toml", planned.name) == name);
+        let planned = plan.scenario_named(name);
         let planned = planned.ok_or_else(|| io::Error::other("the definitions no longer give this scenario"))?;
-        return Ok(overrides.apply_to_planned(&planned.text));
+        return Ok(overrides.apply_to_planned(&planned.text, plan.node_files.as_ref()));
     }
 
     let files = ScenarioFiles::read(scenario, read_source(Path::new(scenario))?, read_source).map_err(invalid)?;
@@ -110,14 +115,9 @@ fn plan_for_replay(policy: &Path, overrides: &Overrides, files: TableFiles) -> i
         return Ok(Arc::clone(&known.plan));
     }
 
-    let inquiry = overrides.inquiry(&files).map_err(io::Error::other)?;
-    let text = overrides.apply_to_planned(&inquiry.nodes_scenario);
-    let path = nodes_path(policy);
-    let nodes = parse_with_definitions(&path.to_string_lossy(), text, read_source, Scenario::parse).map_err(invalid)?;
-
-    let survey = Simulator::without_snapshots().survey(&nodes, &inquiry.questions, &AtomicBool::new(false));
-    let answers = survey.map_err(|error| io::Error::other(format!("cannot use the definitions: {error}")))?.answers;
-    let plan = overrides.failure_plan(&files, inquiry, answers).map_err(io::Error::other)?;
+    let planner =
+        TablePlanner { policy, overrides, simulate: &Simulator::without_snapshots(), stop: &AtomicBool::new(false) };
+    let plan = planner.plan(&files, &mut |_| {}).map_err(|error| io::Error::other(error.to_string()))?;
     Ok(remember_plan(overrides, files, plan))
 }
 

@@ -156,8 +156,7 @@ impl Selection {
     /// Retains only the scenarios that match `filter`. Unless none remains, warns of each condition that matches none.
     pub(crate) fn apply_filter(&mut self, filter: &Filter, warnings: &mut dyn io::Write) -> io::Result<()> {
         let unmatched = unmatched_conditions(filter, &self.scenarios);
-        let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
-        (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.matches(scenario)).unzip();
+        self.retain(|scenario| filter.matches(scenario));
 
         self.unmatched = if self.scenarios.is_empty() { Vec::new() } else { unmatched };
         for condition in &self.unmatched {
@@ -168,6 +167,17 @@ impl Selection {
             )?;
         }
         Ok(())
+    }
+
+    pub(crate) fn retain(&mut self, mut is_kept: impl FnMut(&Scenario) -> bool) {
+        let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
+        (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| is_kept(scenario)).unzip();
+    }
+
+    /// Adds the valid scenarios of `other`.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.scenarios.extend(other.scenarios);
+        self.regression_seeds.extend(other.regression_seeds);
     }
 
     /// Returns whether no scenario file was found, valid or invalid.

@@ -7,6 +7,7 @@ use std::{
 
 use ferret_record::RunResult;
 use ferret_reports::{QueueTable, SWEEP_VERSION, Slice, SweepRecord, SweptRun, Verdict};
+use ferret_scenario::failures::Configuration;
 use ferret_search::{Unit, results_hash};
 use serde::de::DeserializeOwned;
 
@@ -74,7 +75,7 @@ pub(crate) enum StoredRunsError {
 }
 
 pub(crate) const BASELINE_SCOPE: &str =
-    "baselines do not cover live runs and explorations: limit their metrics with `[expect] thresholds`";
+    "baselines do not cover live runs: limit their metrics with `[expect] thresholds`";
 
 /// Reads and validates the sweep in `folder`, and returns it with its run records in order.
 pub(crate) fn read(folder: &Path) -> Result<StoredRuns, StoredRunsError> {
@@ -99,6 +100,18 @@ pub(crate) fn read_queue_table(folder: &Path) -> Result<Option<QueueTable>, Stor
         return Ok(None);
     }
     Ok(read_json::<GateFile>(&file)?.queues)
+}
+
+/// Returns the configuration of that table, unless an earlier Ferret has made it.
+pub(crate) fn read_configuration(folder: &Path) -> Result<Option<Configuration>, StoredRunsError> {
+    let file = folder.join(layout::CONFIGURATION_FILE);
+    file.exists().then(|| read_json(&file)).transpose()
+}
+
+/// Returns the names of the sweep's scenarios. [`read`] reports why a folder has none.
+pub(crate) fn scenario_names(folder: &Path) -> Vec<String> {
+    let file = read_json::<SweepFile>(&folder.join(layout::SWEEP_FILE));
+    file.into_iter().flat_map(|file| file.sweep.scenarios).map(|scenario| scenario.name).collect()
 }
 
 /// Fails if the runs in `folder` used options that override their scenarios.

@@ -20,6 +20,7 @@ pub(crate) mod sometimes;
 pub(crate) mod stacks;
 pub(crate) mod status;
 pub(crate) mod sweep;
+pub(crate) mod table_plan;
 pub(crate) mod ticker;
 pub(crate) mod trial_runner;
 pub(crate) mod trials;

@@ -22,6 +22,7 @@ const OBSERVATIONS_MAX: usize = 3;
 pub(crate) fn exploration(record: &ExplorationRecord, verbose: bool, style: Style) -> String {
     let mut text = String::from_iter(record.next_step.iter().map(|step| paragraph("  next step: ", step, style)));
     text += &findings(record, verbose, style);
+    text.extend(record.gone_causes.iter().map(|name| style.good(&paragraph("gone since the baseline: ", name, style))));
     text.extend(record.provisional.iter().map(|it| style.warning(&paragraph("provisional: ", it, style))));
     text + &data_block(&record.data_lines)
 }
@@ -66,7 +67,13 @@ fn details(record: &ExplorationRecord, style: Style) -> String {
 }
 
 fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause, verbose: bool, style: Style) -> String {
-    let mut text = format!("\n{}", style.bad(&paragraph(&format!("{number}. "), &cause.sentence, style)));
+    let sentence = paragraph(&format!("{number}. "), &cause.sentence, style);
+    let mut text = format!("\n{}", if cause.is_known { style.warning(&sentence) } else { style.bad(&sentence) });
+    text.extend(cause.identity().map(|identity| paragraph("   ", &identity, style)));
+    if cause.is_known && !verbose {
+        return text;
+    }
+
     let observations = record.observations(cause).iter().take(if verbose { usize::MAX } else { OBSERVATIONS_MAX });
     text.extend(observations.map(|observation| paragraph("   ", observation, style)));
     text += &stack_lines(record.stack_lines(cause), "   ", verbose);

@@ -148,7 +148,14 @@ mod tests {
         ];
         for (fault, verdict) in runs {
             let event = "acks".to_owned();
-            record.points.push(FailurePoint { event, fault: fault.into(), steps: vec![], verdict, folder: "".into() });
+            record.points.push(FailurePoint {
+                names: Vec::new(),
+                event,
+                fault: fault.into(),
+                steps: vec![],
+                verdict,
+                folder: "".into(),
+            });
         }
         let skipped = SkippedPoint { event: "acks".to_owned(), fault: "cancel".to_owned() };
         record.skipped_points.push(skipped);

@@ -91,6 +91,7 @@ mod tests {
             limit: limit.to_owned(),
             measured: Some(measured.to_owned()),
             held,
+            excess: None,
         };
         record.thresholds = vec![
             threshold("confirm.max", "< 1s", "unused", true),

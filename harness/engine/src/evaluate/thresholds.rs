@@ -26,6 +26,14 @@ impl Measured {
             Limit::PerSecond(limit) => comparison.holds(self.amount as f64, limit),
         }
     }
+
+    fn distance_to(&self, limit: Limit) -> u64 {
+        self.amount.abs_diff(match limit {
+            Limit::Time(limit) => u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX),
+            Limit::Bytes(limit) | Limit::Messages(limit) => limit,
+            Limit::PerSecond(limit) => limit as u64,
+        })
+    }
 }
 
 /// Returns the value that a run has reached, or `None` if there was nothing to measure. A wait that had not ended with
@@ -124,12 +132,13 @@ pub(super) fn judge(threshold: &Threshold, record: &RunResult) -> ThresholdResul
     let value = measured(metric, record);
     let mut held = value.as_ref().is_some_and(|value| value.keeps_to(comparison, limit));
     held &= metric != Metric::StandstillMax || unfinished(metric, record).is_none();
+    let excess = value.as_ref().filter(|_| !held).map(|value| value.distance_to(limit));
     let mut measured = value.map(|value| value.text);
     if let Some(queue) = unwatched_queue(metric, record) {
         held = false;
         measured = Some(format!("unknown for queue {queue}, where no client waits for a confirm or a get reply"));
     }
-    ThresholdResult { name: metric.name().into(), limit: text.clone(), measured, held }
+    ThresholdResult { name: metric.name().into(), limit: text.clone(), measured, held, excess }
 }
 
 /// Returns a queue whose outages the metric does not include, because no client waits for it.

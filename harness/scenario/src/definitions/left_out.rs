@@ -38,14 +38,45 @@ pub(super) fn of_vhost(file: &Json, vhost: &str) -> Vec<String> {
 pub(super) fn parameters(file: &Json, vhost: &str) -> Vec<String> {
     let mut entries = Vec::new();
     for item in file["parameters"].as_array().into_iter().flatten().filter(|item| item["vhost"] == vhost) {
-        let name = name_of(item);
         match item["component"].as_str() {
             None | Some("operator_policy") => {}
             Some("vhost-limits") => entries.push(format!("the limits of `{vhost}`: they could keep the clients out")),
-            Some(kind) => entries.push(format!("the {kind} `{name}`: the checks cannot follow messages through it")),
+            Some(_) => {
+                let mode = ack_mode(item).map(|mode| format!(" (ack mode `{mode}`)")).unwrap_or_default();
+                entries
+                    .push(format!("{}{mode}: the checks cannot follow messages through it", describe_parameter(item)));
+            }
         }
     }
     entries
+}
+
+/// Returns a phrase such as ``the shovel `to-archive` ``.
+pub(super) fn describe_parameter(item: &Json) -> String {
+    format!("the {} `{}`", item["component"].as_str().unwrap_or("parameter"), name_of(item))
+}
+
+/// Returns when a shovel or a federation link acks a message at its source. `None` for another parameter.
+pub(super) fn ack_mode(item: &Json) -> Option<&str> {
+    if item["component"] != "shovel" && item["component"] != "federation-upstream" {
+        return None;
+    }
+    let stated = item["value"]["ack-mode"].as_str().filter(|mode| is_risky(mode));
+    Some(stated.unwrap_or("on-confirm"))
+}
+
+/// Returns whether a link acks a message before its destination has confirmed it.
+pub(super) fn is_risky(ack_mode: &str) -> bool {
+    ack_mode == "no-ack" || ack_mode == "on-publish"
+}
+
+/// Returns a sentence for each link that can lose messages.
+pub(super) fn risky_links(file: &Json) -> impl Iterator<Item = String> {
+    file["parameters"].as_array().into_iter().flatten().filter_map(|item| {
+        let mode = ack_mode(item).filter(|mode| is_risky(mode))?;
+        let link = describe_parameter(item);
+        Some(format!("{link} has the ack mode `{mode}`, so a failure can lose its messages. Use `on-confirm`"))
+    })
 }
 
 /// Removes the keys that the nodes must not get from the queue `name`, and returns them together with those that

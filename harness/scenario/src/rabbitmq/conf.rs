@@ -73,7 +73,7 @@ pub(super) fn check(text: &str) -> Result<(), InvalidLine> {
 }
 
 /// Masks the value of each secret, also in a line that is commented out.
-pub(super) fn mask_secrets(text: &str) -> String {
+pub(crate) fn mask_secrets(text: &str) -> String {
     let mut masked = String::new();
     for line in text.split_inclusive('\n') {
         let secret = Setting::parse(line.trim_start_matches(['#', ' ', '\t'])).filter(Setting::is_secret);

@@ -18,8 +18,8 @@ use crate::{
 
 pub(crate) const CONF_FILE_KEY: &str = "rabbitmq-conf-file";
 pub(crate) const PLUGINS_FILE_KEY: &str = "enabled-plugins-file";
-const CONF_COPY_KEY: &str = "rabbitmq-conf-copy";
-const PLUGINS_KEY: &str = "plugins";
+pub(crate) const CONF_COPY_KEY: &str = "rabbitmq-conf-copy";
+pub(crate) const PLUGINS_KEY: &str = "plugins";
 
 /// Whether the default user of `rabbitmq.conf` becomes the application's `user` and `password`.
 #[derive(Clone, Copy, PartialEq, Eq)]

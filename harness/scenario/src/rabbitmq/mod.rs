@@ -19,7 +19,7 @@ use warren_platform::NodeId;
 
 pub use self::exported::{ExportedQueue, MASTER_LOCATOR, removed_argument};
 pub use self::files::parse_plugins;
-pub(crate) use self::files::{CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, copy_files};
+pub(crate) use self::files::{CONF_COPY_KEY, CONF_FILE_KEY, Login, PLUGINS_FILE_KEY, PLUGINS_KEY, copy_files};
 pub(crate) use self::{
     effective::MODELLED_ARGUMENTS,
     exported::{PolicySource, TYPE_ARGUMENT},

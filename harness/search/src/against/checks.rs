@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use ferret_record::{RunResult, counted};
 use ferret_reports::{
-    BehaviourDifference, ComparedFailure, DifferenceStanding, EXISTING_CHECK, FailureStanding, GateCheck,
+    BehaviourDifference, ComparedFailure, DifferenceStanding, EXISTING_CHECK, FailureStanding, GateCheck, RUNS_CHECK,
     ReleaseComparison, Verdict,
 };
 
 use super::features::accepts;
-use crate::gate::checks::{RUNS_CHECK, describe_failure};
+use crate::gate::checks::describe_failure;
 
 /// `missing` is the number of seeds whose programs have not run. `accepted` has the names in the policy.
 pub fn check_programs(

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_record::{InvariantResult, PointFault, Reason, RunResult, Source};
+use ferret_record::{DataGuess, DataLine, InvariantResult, PointFault, Reason, RunResult, Source};
 use ferret_reports::{FailureCause, Verdict};
 use ferret_scenario::application::{ProcessFault, Situation};
 
@@ -61,6 +61,8 @@ enum Symptom<'a> {
         name: &'a str,
         words: BTreeSet<String>,
     },
+    /// Why some data was not compared. No fault changes that.
+    Unread(&'a str),
     /// The [key](Reason::key) of a reason other than a violation.
     Other(String),
 }
@@ -83,14 +85,51 @@ impl<'a> Symptom<'a> {
                 Self::Check { name: &result.name, words: wording(result.lost.as_deref().unwrap_or_default()) }
             }
             Some(result) if !result.finding.data_lines.is_empty() => {
-                // Bookkeeping differs after any fault, so it would join different mistakes.
-                let lines = &result.finding.data_lines;
-                let worst = lines.iter().map(|line| line.guess).max();
-                Self::Data(Tables(lines.iter().filter(|it| Some(it.guess) == worst).map(|it| &*it.pattern).collect()))
+                Self::Data(Tables(worst_lines(result).map(|line| &*line.pattern).collect()))
             }
             Some(result) => Self::Finding { name: &result.name, kind: &result.finding.kind },
-            None => Self::Other(run.reasons().first().map(Reason::key).unwrap_or_default()),
+            None => match unread_store(run) {
+                Some(pattern) => Self::Unread(pattern),
+                None => Self::Other(run.reasons().first().map(Reason::key).unwrap_or_default()),
+            },
         }
+    }
+}
+
+/// Bookkeeping differs after any fault, so it would join different mistakes.
+fn worst_lines(result: &InvariantResult) -> impl Iterator<Item = &DataLine> {
+    let lines = &result.finding.data_lines;
+    let worst = lines.iter().map(|line| line.guess).max();
+    lines.iter().filter(move |line| Some(line.guess) == worst)
+}
+
+/// Returns the first store that was not compared, if nothing else is undecided.
+fn unread_store(run: &RunResult) -> Option<&str> {
+    let [reason] = run.reasons() else { return None };
+    let lines = &run.result(reason.explained_result()?)?.finding.data_lines;
+    let first = lines.first().filter(|_| lines.iter().all(|line| line.guess == DataGuess::NotCompared))?;
+    Some(&first.pattern)
+}
+
+impl Explored<'_> {
+    /// Returns a name for each violation, such as `relay/app-returns/reconnect`.
+    ///
+    /// It has the code that must change, the finding or check with its tables, and the remedy. Without a remedy, it has
+    /// the process that the fault has hit, and the kind of fault. None of those depends on the order of the points.
+    pub fn names(&self) -> Vec<String> {
+        let advice = self.diagnosis.advice.as_ref();
+        let place = advice.and_then(|it| it.site.as_ref().or(it.process.as_ref())).unwrap_or(&self.point.group);
+        let remedy = advice.and_then(|it| Some(serde_json::json!(it.remedy).as_str()?.to_owned()));
+        let kind = remedy.as_deref().unwrap_or_else(|| self.point.family_name());
+
+        let mut names = Vec::new();
+        for result in self.run.violated().filter(|_| self.run.verdict() == Verdict::Violated) {
+            let tables: BTreeSet<&String> =
+                worst_lines(result).map(|it| it.table.as_ref().unwrap_or(&it.pattern)).collect();
+            names.extend(tables.iter().map(|table| format!("{place}/{} {table}/{kind}", result.name)));
+            names.extend(tables.is_empty().then(|| format!("{place}/{}/{kind}", result.name)));
+        }
+        names
     }
 }
 
@@ -126,6 +165,10 @@ impl<'a> Signature<'a> {
 
     /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
     fn explains(&self, other: &Self) -> bool {
+        if matches!(self.symptom, Symptom::Unread(_)) {
+            return self.symptom == other.symptom;
+        }
+
         // One change at one place is one mistake, whichever fault exposes it.
         if let Some((own, others)) = self.site().zip(other.site()) {
             return own == others && self.has_related_remedy(other) == Some(true);
@@ -240,7 +283,8 @@ fn describe(mut group: Vec<Member<'_>>) -> FailureCause {
         invariant: run.violated().next().map(|result| result.name.clone()).unwrap_or_default(),
         remedy: diagnosis.advice.as_ref().map(ToString::to_string).unwrap_or_default(),
         points: group.iter().map(|member| member.index).collect(),
-        reproduce: String::new(),
+        name: group[0].explored.names().into_iter().next().unwrap_or_default(),
+        ..FailureCause::default()
     }
 }
 

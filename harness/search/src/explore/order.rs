@@ -13,6 +13,8 @@ const REPETITION_RANK: usize = 20;
 /// The typical points are tried in waves. Each wave knows the causes that the earlier ones have found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wave {
+    /// The points that have failed in the baseline.
+    Known,
     /// The points that the run without faults suggests, and each process's first point of each [`Family`].
     First,
     /// Each process's first point of each other kind.
@@ -42,6 +44,15 @@ impl Point {
                 Balancer | BlockedCut | Forgotten | HalfOpen | NoDns | NodeDown | OldConnection | Outage | Silence,
             ) => Family::LostConnection,
             _ => Family::Other,
+        }
+    }
+
+    pub(super) fn family_name(&self) -> &'static str {
+        match self.family() {
+            Family::Crash => "crash",
+            Family::LostConnection => "lost-connection",
+            Family::FailedRequest => "failed-request",
+            Family::Other => self.fault.name(),
         }
     }
 

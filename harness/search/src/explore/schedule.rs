@@ -71,9 +71,18 @@ pub struct Schedule {
 impl Schedule {
     /// `points` are planned from the run without faults.
     pub fn new(points: Vec<Point>, is_exhaustive: bool) -> Self {
+        Self::with_known_failures(points, is_exhaustive, &BTreeSet::new())
+    }
+
+    /// Like [`Self::new`]. It first tries one point of each of these cells, which are a row and a column each.
+    pub fn with_known_failures(points: Vec<Point>, is_exhaustive: bool, cells: &BTreeSet<(String, String)>) -> Self {
         let mut schedule = Self { is_exhaustive, ..Self::default() };
+        let mut untried = cells.clone();
         for (wave, point) in likeliest_first(points) {
-            if point.is_optional() && !is_exhaustive && schedule.waiting() >= SMALL_PLAN {
+            if !point.follows_crashes() && untried.remove(&(point.event.clone(), point.fault.alias().to_owned())) {
+                let stage = Stage { is_postponed: false, round: Round::Typical, wave: Wave::Known };
+                schedule.waiting.entry(stage).or_default().push_back(point);
+            } else if point.is_optional() && !is_exhaustive && schedule.waiting() >= SMALL_PLAN {
                 schedule.left_out.push(point);
             } else {
                 schedule.enqueue_in(wave, point);
@@ -109,7 +118,7 @@ impl Schedule {
             }
 
             let (stage, point) = self.waiting.iter_mut().find_map(|(stage, it)| Some((*stage, it.pop_front()?)))?;
-            if !stage.is_postponed && self.must_postpone(&point) {
+            if !stage.is_postponed && stage.wave != Wave::Known && self.must_postpone(&point) {
                 self.waiting.entry(Stage { is_postponed: true, ..stage }).or_default().push_back(point);
             } else if self.admit(&point) {
                 self.stage = Some(stage);

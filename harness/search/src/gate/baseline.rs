@@ -1,4 +1,5 @@
-//! The baseline file, which stores the metrics of earlier runs. [`super::comparison`] compares new runs with it.
+//! The baseline file, which stores the metrics of earlier runs, a table of queues, and the causes of explorations.
+//! [`super::comparison`] compares the metrics of new runs with it.
 //!
 //! Virtual time has no noise: on the same build, a seed's metrics are identical to the nanosecond.
 
@@ -8,12 +9,13 @@ use ferret_engine::reading;
 use ferret_record::RunResult;
 use ferret_scenario::{Metric, without_swarm_heading};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
 
-use super::shares;
+use super::{known_causes::StoredExploration, shares, table_baseline::StoredTable};
 use crate::results::text_hash;
 
 /// The format version of [`Baseline`].
-pub const BASELINE_VERSION: u32 = 2;
+pub const BASELINE_VERSION: u32 = 3;
 /// The version of Ferret 0.1.1. Its times count only the requests that were sent, and the publishes that were
 /// confirmed.
 pub(super) const FIRST_VERSION: u32 = 1;
@@ -57,7 +59,7 @@ pub const METRICS: [BaselineMetric; 10] = [
     messages("messages.redelivered", false),
 ];
 
-/// The counts that only a cell of the table of queues and failures has.
+/// The counts that only a cell of the table has, in format 2.
 pub(super) const CELL_COUNTS: [&str; 4] =
     ["messages.lost", "messages.dropped", "messages.repeated", "messages.reordered"];
 
@@ -100,13 +102,18 @@ fn measure(record: &RunResult, version: u32) -> Metrics {
     metrics
 }
 
-/// The saved metrics of earlier runs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The saved results of earlier runs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Baseline {
     pub version: u32,
     /// The Ferret build that produced the runs.
     pub build: String,
     pub runs: Vec<BaselineRun>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<StoredTable>,
+    /// By the name of the scenario.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub explorations: BTreeMap<String, StoredExploration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -177,13 +184,37 @@ impl Baseline {
         serde_json::from_str::<Self>(text).is_ok()
     }
 
-    /// Serialises the baseline as JSON with one line per run, so that a diff shows which runs changed.
+    /// Serialises the baseline as JSON. Each run, queue, binding, cell and cause has one line, so that a diff shows
+    /// what has changed.
     pub fn render(&self) -> String {
         let line = |run: &BaselineRun| serde_json::to_string(run).expect("a run is JSON");
         let lines: Vec<String> = self.runs.iter().map(line).collect();
-        let build = serde_json::Value::from(self.build.as_str());
-        let version = self.version;
-        format!("{{\"version\":{version},\"build\":{build},\"runs\":[\n{}\n]}}\n", lines.join(",\n"))
+        let build = Json::from(self.build.as_str());
+        let mut text = format!("{{\"version\":{},\"build\":{build},\"runs\":[\n{}\n]", self.version, lines.join(",\n"));
+
+        if let Some(table) = &self.table {
+            text += &format!(",\"table\":{}", in_lines(&json!(table)));
+        }
+        if !self.explorations.is_empty() {
+            text += &format!(",\"explorations\":{}", in_lines(&json!(self.explorations)));
+        }
+        text + "}\n"
+    }
+}
+
+/// Puts each part of a value on its own line, down to the entries that have one of these keys.
+fn in_lines(value: &Json) -> String {
+    const KEYS_OF_ENTRY: [&str; 4] = ["name", "source", "module", "word"];
+
+    match value {
+        Json::Array(items) if items.iter().any(Json::is_object) => {
+            format!("[\n{}\n]", Vec::from_iter(items.iter().map(in_lines)).join(",\n"))
+        }
+        Json::Object(fields) if !fields.is_empty() && !KEYS_OF_ENTRY.iter().any(|key| value[key].is_string()) => {
+            let lines = fields.iter().map(|(key, value)| format!("{}:{}", json!(key), in_lines(value)));
+            format!("{{\n{}\n}}", Vec::from_iter(lines).join(",\n"))
+        }
+        other => other.to_string(),
     }
 }
 
@@ -251,7 +282,8 @@ mod tests {
         let metrics = [("confirm.p50".to_owned(), 7)].into();
         let run = BaselineRun { scenario: "a".into(), text_hash: "b".into(), seed: 3, metrics };
         let runs = vec![run.clone(), BaselineRun { seed: 4, ..run }];
-        let baseline = Baseline { version: BASELINE_VERSION, build: "ferret \"x\"".into(), runs };
+        let baseline =
+            Baseline { version: BASELINE_VERSION, build: "ferret \"x\"".into(), runs, ..Baseline::default() };
         let text = baseline.render();
         assert_eq!(parse_baseline(&text).ok(), Some(baseline));
         assert_eq!(text.lines().count(), 4, "{text}");

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::baseline::{BASELINE_VERSION, Baseline, FIRST_VERSION, all_metrics};
+use super::{
+    baseline::{BASELINE_VERSION, Baseline, FIRST_VERSION, all_metrics},
+    table_baseline::StoredTable,
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BaselineError {
@@ -17,7 +20,7 @@ pub enum BaselineError {
 }
 
 pub fn parse_baseline(text: &str) -> Result<Baseline, BaselineError> {
-    let baseline: Baseline = serde_json::from_str(text)?;
+    let mut baseline: Baseline = serde_json::from_str(text)?;
     if !(FIRST_VERSION..=BASELINE_VERSION).contains(&baseline.version) {
         return Err(BaselineError::UnknownVersion(baseline.version));
     }
@@ -30,6 +33,10 @@ pub fn parse_baseline(text: &str) -> Result<Baseline, BaselineError> {
         if let Some(metric) = run.metrics.keys().find(|metric| !known(metric)) {
             return Err(BaselineError::UnknownMetric { metric: metric.clone(), run: run.name() });
         }
+    }
+
+    if let Some(table) = StoredTable::take_from(&mut baseline.runs) {
+        baseline.table = Some(table);
     }
     Ok(baseline)
 }

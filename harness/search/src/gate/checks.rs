@@ -4,22 +4,20 @@ use std::collections::BTreeSet;
 
 use ferret_engine::{Measured, PolicyReading, measured_for_policy, unwatched_queue};
 use ferret_record::{RunResult, counted};
-use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, InvariantVerdict, KNOWN_BUG_CHECK, Stopped, Verdict};
+use ferret_reports::{
+    GATE_VERSION, GateCheck, GateFailure, GateRecord, InvariantVerdict, KNOWN_BUG_CHECK, RUNS_CHECK, Stopped, Verdict,
+};
 use ferret_scenario::{KnownBug, Sometimes, Threshold};
 use warren_platform::Sabotage;
 use warren_protocol::text::quoted;
 
 use super::{
     Policy,
-    comparison::Comparison,
-    edits::Edits,
+    measure::BaselineOutcome,
     policy::{Planted, WithLine},
     units::{Unit, check_units},
 };
 use crate::hunt::Detection;
-
-/// The name of the check that every planned run passes.
-pub const RUNS_CHECK: &str = "runs";
 
 /// The results that a policy is evaluated against.
 pub struct Evidence<'a> {
@@ -38,7 +36,9 @@ pub struct Evidence<'a> {
     pub more: &'a [RunResult],
     /// The bug planted in all runs with `--sabotage`, and the number of runs that detected it.
     pub sabotage: Option<(Sabotage, usize)>,
-    pub comparison: Option<Comparison>,
+    pub baseline: Option<BaselineOutcome>,
+    /// Whether cells of the table come from the baseline. They have been judged by the same thresholds.
+    pub has_kept_cells: bool,
     pub build: String,
     pub results_hash: String,
 }
@@ -57,38 +57,39 @@ pub struct PlantedBugResult {
 
 /// Evaluates every check of `policy`, and returns the results with the overall verdict. `evidence` has only the
 /// simulated sweep. `records` has its runs and those of `units`.
-pub fn judge(
-    policy: &Policy,
-    evidence: Evidence<'_>,
-    units: &[Unit],
-    records: &[RunResult],
-    edits: Option<&Edits>,
-) -> GateRecord {
-    let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
+pub fn judge(policy: &Policy, evidence: Evidence<'_>, units: &[Unit], records: &[RunResult]) -> GateRecord {
+    let has_other_results = !units.is_empty() || evidence.has_kept_cells;
+    let mut checks = Vec::from_iter((evidence.planned > 0 || !has_other_results).then(|| runs(policy, &evidence)));
     checks.extend(check_units(units));
     let made: Vec<&RunResult> = records.iter().chain(evidence.more).collect();
     checks.extend(KnownBug::ALL.into_iter().filter_map(|bug| report_known_bug(policy, bug, &made)));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
     let is_of_sweep = |run: &RunResult| evidence.records.iter().chain(evidence.more).any(|it| it.replay == run.replay);
-    checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, &made, lacks_runs, is_of_sweep)));
+    let mut failures = Vec::new();
+    for threshold in &policy.thresholds {
+        let is_measured = made.iter().any(|run| !is_exempt(run) && measured_for_policy(&threshold.what, run).is_some());
+        if is_measured || !evidence.has_kept_cells {
+            checks.push(check_threshold(threshold, &made, lacks_runs, is_of_sweep));
+        }
+        failures.extend(made.iter().filter_map(|run| failure_of(&threshold.what, run)));
+    }
     checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records, lacks_runs)));
     checks.extend(
         policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
     );
-    if let (Some(baseline), Some(comparison)) = (&policy.baseline, &evidence.comparison) {
-        let mut finding = edits.map_or_else(|| comparison.finding(), |edits| edits.finding(comparison));
-        if !units.is_empty() {
-            finding += "; live runs and explorations are not compared";
+
+    let mut changes = Vec::new();
+    let mut moves = Vec::new();
+    if let Some((baseline, outcome)) = policy.baseline.as_ref().zip(evidence.baseline) {
+        let BaselineOutcome { verdict, mut finding, replay, .. } = outcome;
+        if units.iter().any(|unit| !unit.is_exploration) {
+            finding += "; live runs are not compared";
         }
-        checks.push(GateCheck {
-            name: "baseline".to_owned(),
-            verdict: comparison.verdict(),
-            finding,
-            line: baseline.line,
-            replay: None,
-        });
+        checks.push(GateCheck { name: "baseline".to_owned(), verdict, finding, line: baseline.line, replay });
         checks.extend(check_extra_runs(evidence.more, baseline.line));
+        changes = outcome.changes;
+        moves = outcome.moves;
     }
     GateRecord {
         version: GATE_VERSION,
@@ -97,8 +98,11 @@ pub fn judge(
         build: evidence.build,
         verdict: checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Pass),
         checks,
-        moves: evidence.comparison.map(|comparison| comparison.moves).unwrap_or_default(),
+        moves,
         results_hash: evidence.results_hash,
+        changes,
+        next_steps: Vec::new(),
+        failures,
     }
 }
 
@@ -204,6 +208,19 @@ const LACKS_RUNS: &str = "; some runs were not made";
 pub fn crosses_threshold(threshold: &Threshold, record: &RunResult) -> bool {
     let Some(PolicyReading::Value(measured)) = measured_for_policy(threshold, record) else { return false };
     !is_exempt(record) && !measured.keeps_to(threshold.comparison, threshold.limit)
+}
+
+/// Returns why a run fails the gate, if it crosses this threshold of the policy.
+fn failure_of(threshold: &Threshold, run: &RunResult) -> Option<GateFailure> {
+    let Some(PolicyReading::Value(measured)) = measured_for_policy(threshold, run) else { return None };
+    let metric = threshold.metric.name();
+    crosses_threshold(threshold, run).then(|| GateFailure {
+        scenario: run.scenario.name.clone(),
+        seed: run.seed,
+        check: format!("{metric} {}", threshold.text),
+        queue: None,
+        text: format!("`{metric}` is {}, and the gate policy requires `{}`", measured.text, threshold.text),
+    })
 }
 
 fn is_exempt(record: &RunResult) -> bool {

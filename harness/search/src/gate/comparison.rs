@@ -245,7 +245,7 @@ mod tests {
 
     fn compared(metric: &str, was: &[(u64, u64)], now: &[(u64, u64)], tolerance: f64) -> Comparison {
         let runs_of = |seeds: &[(u64, u64)]| runs(metric, seeds.iter().copied());
-        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: runs_of(was) };
+        let baseline = Baseline { version: BASELINE_VERSION, runs: runs_of(was), ..Baseline::default() };
         compare_runs(&baseline, &runs_of(now), &Tolerance { usual: tolerance, ..Tolerance::default() })
     }
 
@@ -257,7 +257,7 @@ mod tests {
     fn a_longer_time_than_in_a_baseline_of_the_first_version_decides_nothing() {
         let verdict = |metric: &str, has_newer_metrics: bool| {
             let seeds = |value: u64| runs(metric, (1..=20).map(|seed| (seed, value + seed)));
-            let baseline = Baseline { version: FIRST_VERSION, build: String::new(), runs: seeds(100 * MS) };
+            let baseline = Baseline { version: FIRST_VERSION, runs: seeds(100 * MS), ..Baseline::default() };
             let mut now = seeds(900 * MS);
             if has_newer_metrics {
                 now[0].metrics.insert("publish-outage.max".to_owned(), 0);
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn a_scenario_on_only_one_side_is_reported_and_vacuous() {
         let was = runs("confirm.p99", [(1, 5)]);
-        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: was.clone() };
+        let baseline = Baseline { version: BASELINE_VERSION, runs: was.clone(), ..Baseline::default() };
         let result = |scenario: &str, hash: &str| {
             let run = BaselineRun { scenario: scenario.into(), text_hash: hash.into(), ..was[0].clone() };
             let result = compare_runs(&baseline, &[run], &Tolerance::default());
@@ -380,7 +380,7 @@ mod tests {
         let mut some = without.clone();
         some[0].metrics.insert("delivery-outage.max".to_owned(), 9);
         let uncompared = |was: &[BaselineRun], now: &[BaselineRun]| {
-            uncompared_metrics(&Baseline { version: BASELINE_VERSION, build: String::new(), runs: was.to_vec() }, now)
+            uncompared_metrics(&Baseline { version: BASELINE_VERSION, runs: was.to_vec(), ..Baseline::default() }, now)
         };
 
         assert_eq!(uncompared(&without, &some), ["delivery-outage.max of s"]);
@@ -406,7 +406,7 @@ mod tests {
     fn a_released_baseline_still_matches_by_the_whole_drawn_text() {
         let text = drawn_from("tests/s.toml");
         let run = BaselineRun { text_hash: text_hash(&text), ..runs("confirm.p99", [(1, 5)]).remove(0) };
-        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: vec![run] };
+        let baseline = Baseline { version: BASELINE_VERSION, runs: vec![run], ..Baseline::default() };
         assert_eq!(KnownTexts::of(&baseline).hash("s", &text), text_hash(&text));
     }
 

@@ -16,8 +16,6 @@ pub struct Edits {
     are_compared: bool,
     /// Whether the runs have newer definitions of the metrics than the baseline.
     is_baseline_outdated: bool,
-    /// The entries of the queues that were added or removed.
-    pub(super) unpaired_queues: Vec<String>,
     /// The metrics that only the baseline or only the runs have, each with its scenario.
     pub(super) uncompared_metrics: Vec<String>,
 }
@@ -44,21 +42,12 @@ impl Edits {
             }
         }
         let is_baseline_outdated = baseline.version == FIRST_VERSION && records.iter().any(|it| it.figures.is_some());
-        Self {
-            names,
-            are_compared: compare,
-            is_baseline_outdated,
-            unpaired_queues: Vec::new(),
-            uncompared_metrics: Vec::new(),
-        }
+        Self { names, are_compared: compare, is_baseline_outdated, uncompared_metrics: Vec::new() }
     }
 
     /// Describes a comparison like [`Comparison::finding`], and distinguishes edited scenarios from new ones.
     pub fn finding(&self, comparison: &Comparison) -> String {
         let mut finding = self.finding_of_edits(comparison);
-        if let Some(names) = summarize_names(&self.unpaired_queues) {
-            finding += &format!("; {names} was added or removed, and has nothing to compare with");
-        }
         if let Some(names) = summarize_names(&self.uncompared_metrics) {
             finding += &format!("; {names} was not compared, because only one side has that metric");
         }

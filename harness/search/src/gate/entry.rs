@@ -94,7 +94,7 @@ impl Validator<'_> {
         let keys = [
             ("filter", file.filter.0.as_ref().map(|at| &at.span)),
             ("seeds", file.seeds.0.as_ref().map(|at| &at.span)),
-            ("[baseline]", file.baseline.0.as_ref().map(|at| &at.span)),
+            ("[baseline]", file.baseline.0.as_ref().filter(|_| file.explore.is_empty()).map(|at| &at.span)),
             ("[[planted]]", file.planted.iter().find(|at| at.value.scenarios.0.is_none()).map(|at| &at.span)),
         ];
         for (key, span) in keys.into_iter().filter_map(|(key, span)| Some((key, span?))) {

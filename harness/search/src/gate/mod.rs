@@ -14,14 +14,14 @@ pub mod edits;
 pub mod entry;
 mod failure_keys;
 mod file;
-
+pub(crate) mod known_causes;
 pub(crate) mod measure;
 pub mod policy;
-pub(crate) mod queue_baseline;
 pub(crate) mod queue_table;
 mod rank_sum;
 mod samples;
 mod shares;
+pub(crate) mod table_baseline;
 mod tail;
 pub(crate) mod units;
 

@@ -3,6 +3,8 @@
 //! The counts of lost and dropped messages are those of each run's account.
 
 pub(crate) mod advice;
+mod checks;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +15,19 @@ use ferret_record::{
     RecordedKind, RunResult, Service, counted,
 };
 use ferret_reports::{
-    CellRun, DeadLetterQueue, Downtime, FailureColumn, GateCheck, QueueCell, QueueNote, QueueRow, QueueTable,
-    UntestedQueues, Verdict, queue_names,
+    CellRun, DeadLetterQueue, Downtime, FailureColumn, QueueCell, QueueNote, QueueRow, QueueTable, UntestedQueues,
+    Verdict, queue_names,
 };
 use ferret_scenario::{
     Metric, Scenario, Threshold,
-    failures::{self, Failure, FailurePlan, QueueClass},
+    failures::{self, Failure, FailurePlan, Notice, PlannedScenario, QueueClass},
 };
 
+pub(super) use self::advice::cause;
+pub use self::{
+    checks::{check_queue_table, line_for_losses},
+    upgrade::check_upgrade,
+};
 use super::checks::replay_with_threshold;
 
 const SECOND: u64 = 1_000_000_000;
@@ -42,25 +49,22 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunResult], thresholds: &[Thre
         cells.push(plan.failures.iter().map(|failure| untested(class.accepted.contains(&failure.name()))).collect());
     }
     for scenario in &plan.scenarios {
-        let runs = by_scenario.remove(scenario.name.as_str()).unwrap_or_default();
-        let classes = scenario.classes.iter().map(|class| &plan.classes[*class]);
-        let tested = classes.flat_map(|class| class.run_queues.iter().map(String::as_str)).collect::<BTreeSet<_>>();
+        scenario.classes.iter().for_each(|class| cells[*class][scenario.failure] = without_runs());
+    }
+    for (name, runs) in by_scenario {
+        let Some(scenario) = plan.scenario_named(name) else { continue };
         let failure = &plan.failures[scenario.failure];
         for &index in &scenario.classes {
-            let class = &plan.classes[index];
-            let reader = CellReader { class, failure, nodes: plan.nodes, tested: &tested, thresholds };
+            let reader = CellReader::new(plan, &scenario, index, thresholds);
             let mut cell = runs.iter().map(|run| reader.read(run)).reduce(worse).unwrap_or_else(without_runs);
-            cell.cause = advice::cause(plan, class, failure, &cell);
+            cell.cause = cause(plan, &plan.classes[index], failure, &cell);
             cells[index][scenario.failure] = cell;
         }
     }
 
     let mut rows: Vec<QueueRow> =
         plan.classes.iter().zip(cells).map(|(class, cells)| row(plan, class, cells)).collect();
-    rows.sort_by_cached_key(|row| {
-        let worst = row.cells.iter().map(|cell| (cell.verdict, cell.lost > 0)).max();
-        std::cmp::Reverse((worst, row.cells.iter().filter(|cell| cell.stops()).count()))
-    });
+    sort_rows(&mut rows);
 
     let untested = plan.untested.clone().into_iter();
     let untested = untested.map(|(it, queues)| {
@@ -73,8 +77,38 @@ pub fn queue_table(plan: &FailurePlan, records: &[RunResult], thresholds: &[Thre
         rows,
         untested: untested.collect(),
         left_out: plan.left_out.iter().cloned().collect(),
+        risks: plan.risks.clone(),
+        upgrade: plan.upgrade.as_ref().map(upgrade::report),
         ..QueueTable::default()
     }
+}
+
+/// Puts the worst row first.
+pub(super) fn sort_rows(rows: &mut [QueueRow]) {
+    rows.sort_by_cached_key(|row| {
+        let worst = row.cells.iter().map(|cell| (cell.verdict, cell.lost > 0)).max();
+        std::cmp::Reverse((worst, row.cells.iter().filter(|cell| cell.stops()).count()))
+    });
+}
+
+/// Returns the cell of one class and one failure in each run that has it.
+pub fn cells_by_seed(plan: &FailurePlan, class: usize, failure: &str, records: &[RunResult]) -> Vec<QueueCell> {
+    let read = |run: &RunResult| {
+        let scenario = plan.scenario_named(&run.scenario.name)?;
+        let has_cell = plan.failures[scenario.failure].name() == failure && scenario.classes.contains(&class);
+        has_cell.then(|| CellReader::new(plan, &scenario, class, &[]).read(run))
+    };
+    records.iter().filter(|run| is_planned(run) && run.scenario.name.starts_with(failure)).filter_map(read).collect()
+}
+
+/// Returns a sentence without a full stop.
+pub(super) fn notice_text(notice: &Notice) -> String {
+    format!("{} {}", subjects(&notice.subjects), notice.predicate)
+}
+
+/// Returns the subject of a sentence whose verb is singular.
+pub(super) fn subjects(names: &[String]) -> String {
+    if let [only] = names { only.clone() } else { format!("each of {}", queue_names(names)) }
 }
 
 fn column(failure: &Failure) -> FailureColumn {
@@ -113,70 +147,21 @@ pub fn remove_unselected_failures(table: &mut QueueTable, plan: &FailurePlan, se
     }
 }
 
-/// Says which queues were tested. It fails if a cell has a violation or no result, if a run had another failure, or if
-/// a durable queue has no row.
-pub fn check_queue_table(table: &QueueTable, line: u32) -> GateCheck {
-    let tested: usize = table.rows.iter().map(|row| row.queues.len()).sum();
-    let all = tested + table.untested.iter().map(|it| it.queues.len()).sum::<usize>();
-    let verb = if tested == 1 { "is" } else { "are" };
-    let rows = counted(table.rows.len() as u64, "row");
-    let mut finding = format!("{tested} of {} {verb} in the table, as {rows}", counted(all as u64, "queue"));
-    for untested in &table.untested {
-        finding += &format!("; not tested: {} ({})", queue_names(&untested.queues), untested.reason);
-    }
-
-    let cells = || table.rows.iter().flat_map(|row| &row.cells);
-    // It is the cell that `worst_damage` describes.
-    let with = |verdict| cells().filter(|cell| cell.verdict == verdict).rev().max_by_key(|cell| cell.lost);
-    let failed =
-        [Verdict::Violated, Verdict::Vacuous, Verdict::Undecided, Verdict::Incomplete].into_iter().find_map(with);
-    let problem = table.worst_damage(Verdict::Violated).into_iter().next().or_else(|| failed?.problem.clone());
-    finding.extend(problem.map(|problem| format!("; {problem}")));
-
-    let mut verdict = failed.map_or(Verdict::Pass, |cell| cell.verdict);
-    if let Some(line) = line_for_untested(table) {
-        verdict = verdict.max(Verdict::Vacuous);
-        finding += &format!("; to accept what was not tested, write `{line}` under `[expect]` of a gate policy");
-    }
-    GateCheck {
-        name: "queues".to_owned(),
-        verdict,
-        finding,
-        line,
-        replay: failed.and_then(|cell| Some(cell.worst_run.as_ref()?.replay.clone())),
-    }
-}
-
-/// Returns the entry of a gate policy that accepts the queues without a row, and the cells without a run.
-fn line_for_untested(table: &QueueTable) -> Option<String> {
-    let entry = |queues: &[String], failure: &str| {
-        format!("{{ queues = {}, failures = [\"{failure}\"] }}", serde_json::json!(queues))
-    };
-
-    let without_row: Vec<String> = table.untested.iter().flat_map(|it| it.unaccepted.clone()).collect();
-    let mut entries = Vec::from_iter((!without_row.is_empty()).then(|| entry(&without_row, failures::UNTESTED)));
-    for row in &table.rows {
-        let cells = row.cells.iter().zip(&table.failures).filter(|(cell, _)| cell.is_untested && !cell.is_accepted);
-        entries.extend(cells.map(|(_, failure)| entry(&row.queues, &failure.name)));
-    }
-    (!entries.is_empty()).then(|| format!("accept-cells = [{}]", entries.join(", ")))
-}
-
 /// The figures of one row in one run.
-pub(super) struct RowFigures<'a> {
+struct RowFigures<'a> {
     /// The tested queue's figures. `None` if the run has ended before its load.
-    pub(super) of_queue: Option<&'a QueueFigures>,
+    of_queue: Option<&'a QueueFigures>,
     /// The larger loss of the tested queue and of its copy.
-    pub(super) lost: u64,
+    lost: u64,
     is_loss_of_copy: bool,
-    pub(super) dropped: u64,
+    dropped: u64,
     /// The larger number of messages without a known fate, of the tested queue and of its copy.
-    pub(super) unchecked: u64,
-    pub(super) delivery_outage: Option<LongestOutage>,
+    unchecked: u64,
+    delivery_outage: Option<LongestOutage>,
 }
 
 impl<'a> RowFigures<'a> {
-    pub(super) fn new(run: &'a RunResult, queue: &str, copy: Option<&str>) -> Self {
+    fn new(run: &'a RunResult, queue: &str, copy: Option<&str>) -> Self {
         let find = |name: &str| run.figures.iter().flat_map(|it| &it.queues).find(|figures| figures.queue == name);
         let counts = |figures: Option<&QueueFigures>| figures.map_or((0, 0), |figures| lost_and_dropped(run, figures));
 
@@ -219,17 +204,35 @@ fn lost_and_dropped(run: &RunResult, figures: &QueueFigures) -> (u64, u64) {
     (lost + cases(Invariant::SettleApplied), dropped)
 }
 
+/// Counts the copies in a queue that have this fate.
+fn copies(run: &RunResult, queue: &str, fate: Fate) -> u64 {
+    let account = run.figures.as_ref().and_then(|figures| figures.account.as_ref());
+    let fates = account.and_then(|account| account.queues.get(queue));
+    fates.and_then(|fates| fates.get(&fate)).copied().unwrap_or(0)
+}
+
 /// Reads the results of one queue from the runs of one failure.
 struct CellReader<'a> {
     class: &'a QueueClass,
     failure: &'a Failure,
     nodes: u64,
     /// The queues of the scenario.
-    tested: &'a BTreeSet<&'a str>,
+    tested: BTreeSet<&'a str>,
     thresholds: &'a [Threshold],
 }
 
-impl CellReader<'_> {
+impl<'a> CellReader<'a> {
+    fn new(plan: &'a FailurePlan, scenario: &PlannedScenario, class: usize, thresholds: &'a [Threshold]) -> Self {
+        let queues = scenario.classes.iter().flat_map(|class| &plan.classes[*class].run_queues);
+        Self {
+            class: &plan.classes[class],
+            failure: &plan.failures[scenario.failure],
+            nodes: plan.nodes,
+            tested: queues.map(String::as_str).collect(),
+            thresholds,
+        }
+    }
+
     fn read(&self, run: &RunResult) -> QueueCell {
         let RowFigures { of_queue: figures, lost, is_loss_of_copy, dropped, unchecked, delivery_outage } =
             RowFigures::new(run, &self.class.queue, self.class.copy.as_deref());
@@ -241,11 +244,13 @@ impl CellReader<'_> {
             verdict: Verdict::Pass,
             is_accepted: self.class.accepted.contains(&self.failure.name()),
             is_untested: false,
+            is_kept: false,
+            is_worse: false,
             seeds: 1,
             lost,
             dropped,
             unchecked,
-            refused: self.refused(run),
+            refused: copies(run, &self.class.queue, Fate::Nacked),
             is_stalled: false,
             repeated: figures.map_or(0, |figures| figures.repeated),
             reordered: figures.map_or(0, |figures| figures.reordered),
@@ -260,7 +265,9 @@ impl CellReader<'_> {
         for (threshold, _) in self.crossed_thresholds(&cell) {
             replay = replay_with_threshold(&replay, threshold);
         }
-        cell.worst_run = Some(CellRun { scenario: run.scenario.name.clone(), seed: run.seed, replay });
+        let losses = self.class.run_queues.iter().map(|queue| (queue.clone(), copies(run, queue, Fate::Lost)));
+        let lost_by_queue = losses.filter(|(_, lost)| *lost > 0).collect();
+        cell.worst_run = Some(CellRun { scenario: run.scenario.name.clone(), seed: run.seed, replay, lost_by_queue });
 
         let mut outages = cell.publish_outage.into_iter().chain(cell.delivery_outage);
         cell.is_stalled = outages.any(|outage| outage.length_ns >= self.failure.seconds * SECOND / 2);
@@ -277,12 +284,6 @@ impl CellReader<'_> {
             cell.problem = Some("the loss is that of a copy without the TTL or limit that can hide it".to_owned());
         }
         cell
-    }
-
-    fn refused(&self, run: &RunResult) -> u64 {
-        let account = run.figures.as_ref().and_then(|figures| figures.account.as_ref());
-        let fates = account.and_then(|account| account.queues.get(&self.class.queue));
-        fates.and_then(|fates| fates.get(&Fate::Nacked)).copied().unwrap_or(0)
     }
 
     /// Returns each reason why the cell does not pass. A loss needs no text.
@@ -395,11 +396,13 @@ fn untested(is_accepted: bool) -> QueueCell {
     QueueCell { verdict, is_untested: true, is_accepted, problem, ..without_runs() }
 }
 
-fn without_runs() -> QueueCell {
+pub(super) fn without_runs() -> QueueCell {
     QueueCell {
         verdict: Verdict::Incomplete,
         is_accepted: false,
         is_untested: false,
+        is_kept: false,
+        is_worse: false,
         seeds: 0,
         lost: 0,
         dropped: 0,
@@ -417,7 +420,7 @@ fn without_runs() -> QueueCell {
 }
 
 /// Returns the worst of each figure. The first run wins a tie.
-fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
+pub(super) fn worse(first: QueueCell, second: QueueCell) -> QueueCell {
     let rank = |it: &QueueCell| {
         (it.verdict, it.lost, it.problem.is_some(), it.dropped, it.publish_outage.max(it.delivery_outage))
     };
@@ -454,11 +457,17 @@ fn row(plan: &FailurePlan, class: &QueueClass, cells: Vec<QueueCell>) -> QueueRo
         copy: class.copy.clone(),
         kind: class.kind.name().to_owned(),
         replicas: class.replicas,
-        settings: class.settings.clone(),
+        settings: class
+            .settings
+            .iter()
+            .cloned()
+            .chain(class.is_retry_queue.then(|| "no consumers".to_owned()))
+            .collect(),
         dead_letter_queues: destinations.collect(),
         notes: class.notes.clone().into_iter().map(|(text, queues)| QueueNote { queues, text }).collect(),
         advice: advice::suggestion(plan, class, &cells),
         proof: None,
+        inputs_hash: String::new(),
         cells,
     }
 }

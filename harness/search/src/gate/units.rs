@@ -3,12 +3,17 @@
 //! A *unit* is the work that one shard does as a whole: one live run, or one exploration. The units are known in
 //! advance, although the runs of an exploration are not.
 
+use std::collections::BTreeMap;
+
 use ferret_record::RunResult;
-use ferret_reports::{ExplorationRecord, FailureCause, GateCheck, Verdict};
+use ferret_reports::{ExplorationRecord, FailureCause, GateCheck, KNOWN_CAUSE_CHECK, Verdict};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::checks::{describe_failure, edited_since};
+use super::{
+    checks::{describe_failure, edited_since},
+    known_causes::{StoredExploration, compare_causes, verdict_apart_from_known},
+};
 use crate::{
     parts,
     parts::{MergeError, Part},
@@ -53,13 +58,30 @@ impl Unit {
         let runs = self.runs.iter().map(|run| run.verdict()).max().unwrap_or(Verdict::Incomplete);
         match &self.state {
             UnitState::Ran => runs,
-            UnitState::Explored { verdict, .. } => runs.max(*verdict),
+            UnitState::Explored { verdict, exploration } => {
+                verdict_apart_from_known(exploration, &self.runs, runs.max(*verdict))
+            }
             UnitState::Missing | UnitState::Edited | UnitState::Error(_) => runs.max(Verdict::Incomplete),
         }
     }
 
     pub fn exploration(&self) -> Option<&ExplorationRecord> {
         if let UnitState::Explored { exploration, .. } = &self.state { Some(exploration) } else { None }
+    }
+
+    /// Marks the causes that the baseline has too. `stored` are its explorations, if the gate has one.
+    pub fn compare_causes(&mut self, stored: Option<&BTreeMap<String, StoredExploration>>) {
+        let UnitState::Explored { exploration, .. } = &mut self.state else { return };
+        let own = stored.map(|stored| stored.get(&exploration.scenario).cloned().unwrap_or_default());
+        compare_causes(exploration, own.as_ref());
+    }
+
+    /// Returns the runs that fail only for a known cause.
+    pub fn known_failures(&self) -> impl Iterator<Item = &RunResult> {
+        let with_faults = self.runs.iter().skip(1).enumerate();
+        with_faults
+            .filter(|(point, _)| self.exploration().is_some_and(|it| it.is_known_failure(*point)))
+            .map(|(_, run)| run)
     }
 
     pub fn has_started(&self) -> bool {
@@ -114,12 +136,16 @@ fn check_runs(group: &[Unit]) -> GateCheck {
 
 fn check_exploration(unit: &Unit, exploration: &ExplorationRecord) -> Vec<GateCheck> {
     let ExplorationRecord { points, causes, untested, skipped, .. } = exploration;
-    let check_cause = |(number, cause): (u32, &FailureCause)| GateCheck {
-        name: format!("{} cause {number}", unit.name),
-        verdict: cause.points.iter().filter_map(|at| Some(points.get(*at)?.verdict)).max().unwrap_or(unit.verdict()),
-        finding: cause.sentence.clone(),
-        line: unit.line,
-        replay: Some(cause.reproduce.clone()),
+    let check_cause = |(number, cause): (u32, &FailureCause)| {
+        let worst = cause.points.iter().filter_map(|at| Some(points.get(*at)?.verdict)).max();
+        let suffix = if cause.is_known { KNOWN_CAUSE_CHECK } else { "" };
+        GateCheck {
+            name: format!("{} cause {number}{suffix}", unit.name),
+            verdict: if cause.is_known { Verdict::Pass } else { worst.unwrap_or(unit.verdict()) },
+            finding: cause.sentence.clone(),
+            line: unit.line,
+            replay: Some(cause.reproduce.clone()),
+        }
     };
     let mut checks: Vec<GateCheck> = (1..).zip(causes).map(check_cause).collect();
     if *skipped == 0 && checks.iter().any(|check| check.verdict == unit.verdict()) {

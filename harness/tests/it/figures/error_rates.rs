@@ -51,7 +51,7 @@ fn failure_rate(draw: Draw, share: f64, factor: f64) -> f64 {
     let mut failed = 0;
     let trials = super::seeds(1..=200).len() as u32;
     for _ in 0..trials {
-        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: runs(0.0) };
+        let baseline = Baseline { version: BASELINE_VERSION, runs: runs(0.0), ..Baseline::default() };
         failed += u32::from(compare_runs(&baseline, &runs(share), &Tolerance::default()).verdict() != Verdict::Pass);
     }
     100.0 * f64::from(failed) / f64::from(trials)

@@ -59,7 +59,7 @@ fn simulated_runs_do_not_satisfy_an_entry() {
         let policy = format!("{POLICY}[[{table}]]\nscenarios = ['shop.toml']");
         workspace.write("gate.toml", &policy);
         assert_eq!(gate(&workspace, &["--from", "@base"], &good()).code, exit::INCOMPLETE);
-        assert!(workspace.read("out/gate.json").contains("live runs and explorations are not compared"));
+        assert_eq!(workspace.read("out/gate.json").contains("live runs are not compared"), table == "live");
         assert!(workspace.read("out/junit.xml").contains("<skipped"));
         let merged = workspace.ferret(&["merge", "@out", "--out", "@whole"], &good());
         assert!(merged.code == exit::INCOMPLETE && merged.err.contains(name), "{}", merged.err);

@@ -2,10 +2,14 @@
 
 use std::process::Command;
 
+use ferret_reports::ExplorationRecord;
+
 use super::{
     entries::{CLIENTS, HEAD},
     *,
 };
+
+const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/services/demo/shop.toml");
 
 /// Runs `ferret` in the workspace, checks its exit code, and returns its output.
 #[track_caller]
@@ -24,8 +28,7 @@ fn expect_exit(workspace: &Workspace, args: &str, code: i32) -> String {
 }
 
 fn shop(keys: &str) -> Workspace {
-    let shop = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/services/demo/shop.toml");
-    Workspace::new(&[("gate.toml", &format!("{HEAD}[[explore]]\nscenarios = ['{shop}']\n{keys}"))])
+    Workspace::new(&[("gate.toml", &format!("{HEAD}[[explore]]\nscenarios = ['{SHOP}']\n{keys}"))])
 }
 
 #[test]
@@ -107,6 +110,25 @@ fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced()
     assert!(with_mistake("gate --from whole --message-format json", 100).starts_with("{\"exploration\":"));
     let reproduce = record.checks[0].replay.as_ref().unwrap();
     with_mistake(reproduce.strip_prefix("ferret ").unwrap(), 100);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn only_a_cause_that_the_baseline_lacks_fails_a_gate() {
+    let here = &shop("");
+    expect_exit_with(here, "gate --out base", Some("ack-early"), 100);
+    assert!(expect_exit(here, "baseline save base base.json", 0).contains("1 cause of shop"));
+    here.write("gate.toml", &(here.read("gate.toml") + "[baseline]\nfile = 'base.json'\n"));
+
+    let known = expect_exit_with(here, "gate --from base --out known", Some("ack-early"), 0);
+    assert!(known.contains("1 known cause, 0 new, 0 gone"), "{known}");
+
+    expect_exit_with(here, &format!("explore {SHOP} --baseline base.json --out again"), Some("ack-early"), 0);
+    let record: ExplorationRecord = serde_json::from_str(&here.read("again/exploration.json")).unwrap();
+    assert_eq!(record.points[0].verdict, Verdict::Violated, "a point that failed before runs first");
+
+    let other = expect_exit_with(here, "gate --out other", Some("twice"), 100);
+    assert!(other.contains("shop has the new cause") && other.contains("shop no longer has the cause"), "{other}");
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn advise(queues: &[(&str, Value)], failure: &str, seeds: &str) -> (String, Stri
 #[ignore = "needs RABBITMQ_HOME"]
 fn a_single_replica_is_grown_under_load_with_rabbitmq() {
     let (output, commands) = advise(&[("jobs", json!({ "x-quorum-initial-group-size": 1 }))], "replaced-node", "1..1");
-    assert!(output.contains("give it three replicas") && !output.contains("needs a new queue"), "{output}");
+    assert!(output.contains("give the queue three replicas") && !output.contains("needs a new queue"), "{output}");
     assert!(commands.contains(r#"rabbitmq-queues grow "$node" all"#), "{commands}");
 }
 

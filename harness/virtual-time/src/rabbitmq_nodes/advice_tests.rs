@@ -65,7 +65,7 @@ fn draw(generator: &mut Generator, prefix: &str, file: &mut Value) {
 
 fn plan(definitions: &str, sharing: &Sharing) -> FailurePlan {
     let layout = &ClusterLayout { nodes: Some(1), ..ClusterLayout::default() };
-    let request = Request { file: "d.json", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] };
+    let request = Request { definitions, ..Request::new(layout) };
     let inquiry = Inquiry::new(request).unwrap();
 
     let nodes = Scenario::parse_for_application("s.toml", HEADER).unwrap();

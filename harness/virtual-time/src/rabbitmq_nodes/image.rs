@@ -33,6 +33,12 @@ pub struct NodeImage {
     pub(super) containers: Arc<[Container]>,
 }
 
+impl NodeImage {
+    pub(super) fn id(&self) -> &str {
+        self.image.repo_digest.as_ref().unwrap_or(&self.image.id)
+    }
+}
+
 impl Installation {
     /// `folder` is the one that a relative path refers to.
     pub(super) fn in_image(name: &str, folder: &Path) -> Result<Self, InstallationError> {

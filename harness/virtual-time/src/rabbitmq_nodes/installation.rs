@@ -1,6 +1,9 @@
 //! The RabbitMQ installation whose nodes run in the simulation.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use ferret_events::releases::Behavior;
 use ferret_rabbitmq::{
@@ -8,7 +11,7 @@ use ferret_rabbitmq::{
     plugins::Catalog,
     settings::{InvalidValue, NodeSettings, SettingsError, Usage},
 };
-use ferret_scenario::{Scenario, SimulatedBroker};
+use ferret_scenario::{Scenario, SimulatedBroker, failures::Declared, rabbitmq::conf};
 
 use super::{
     image::{IMAGE_VARIABLE, NodeImage},
@@ -158,6 +161,36 @@ impl Installation {
         }
         let older = Some(Box::new(older.with_queues_of(scenario)?.with_settings_of(scenario)?));
         Ok(Self { older, ..found.with_settings_of(scenario)? })
+    }
+
+    /// Returns each key of the scenario's `rabbitmq.conf` and each plugin with which the nodes would not boot.
+    pub fn refused_settings(&self, scenario: &Scenario) -> BTreeSet<Declared> {
+        let catalog = Catalog::read(&self.plugins);
+        let mut scenario = scenario.clone();
+        let mut refused = BTreeSet::new();
+        loop {
+            let key = match NodeSettings::new(&scenario, &catalog, Usage { is_live: false, has_application: false }) {
+                Err(SettingsError::MissingPlugin(name)) if scenario.rabbitmq.plugins.remove(&name) => {
+                    refused.insert(Declared::Plugin(name));
+                    continue;
+                }
+                Err(SettingsError::UnknownKey(key))
+                | Ok(NodeSettings { invalid_value: Some(InvalidValue { key, .. }), .. }) => key,
+                Ok(_) | Err(_) => return refused,
+            };
+
+            let others = conf::settings(&scenario.rabbitmq_conf).filter(|setting| setting.key != key);
+            scenario.rabbitmq_conf = others.map(|setting| format!("{} = {}\n", setting.key, setting.written)).collect();
+            refused.insert(Declared::Setting(key));
+        }
+    }
+
+    /// Returns the image or the folder that has this build.
+    pub fn origin(&self) -> String {
+        match &self.image {
+            Some(image) => format!("the image {}", image.id()),
+            None => self.plugins.parent().unwrap_or(&self.plugins).display().to_string(),
+        }
     }
 
     /// Only the first version must have each type of queue. An upgrade then shows what the next one does with it.

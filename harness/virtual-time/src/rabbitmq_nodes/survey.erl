@@ -5,18 +5,40 @@
 -export([answer/1]).
 
 answer(Json) ->
-    #{<<"quorum_sample">> := QuorumName, <<"hosts">> := Hosts} = rabbit_json:decode(Json),
+    rabbit_json:encode(reply(rabbit_json:decode(Json))).
+
+reply(#{<<"trials">> := Trials}) ->
+    lists:map(fun is_refused/1, Trials);
+reply(#{<<"quorum_sample">> := QuorumName, <<"hosts">> := Hosts}) ->
     Quorum = sample(QuorumName),
     #{queue_arguments := OfClassic} = rabbit_classic_queue:capabilities(),
     #{queue_arguments := OfQuorum, unsupported_policies := NotForQuorum} = rabbit_quorum_queue:capabilities(),
-    rabbit_json:encode(#{
+    #{
         version => list_to_binary(element(2, application:get_key(rabbit, vsn))),
         uses_khepri => rabbit_khepri:is_enabled(),
         default_replicas => replicas(Quorum),
         arguments_not_for_quorum => OfClassic -- OfQuorum,
         keys_not_for_quorum => NotForQuorum,
+        arguments => #{classic => OfClassic, quorum => OfQuorum},
+        deprecated_features => deprecated_features(),
         hosts => maps:from_list([{Name, host(Host, Quorum)} || #{<<"name">> := Name} = Host <- Hosts])
-    }).
+    }.
+
+is_refused(#{<<"import">> := File}) ->
+    rabbit_definitions:import_raw(rabbit_json:encode(File)) =/= ok;
+%% An import would not report every refusal of a queue.
+is_refused(#{<<"queue">> := Name, <<"durable">> := IsDurable, <<"arguments">> := Arguments}) ->
+    Resource = rabbit_misc:r(<<"/">>, queue, Name),
+    try rabbit_amqqueue:declare(Resource, IsDurable, false, rabbit_misc:to_amqp_table(Arguments), none, <<"guest">>) of
+        {new, _} -> false;
+        {protocol_error, _, _, _} -> true
+    catch
+        exit:{amqp_error, _, _, _} -> true
+    end.
+
+deprecated_features() ->
+    IsPermitted = fun(Name, _) -> rabbit_deprecated_features:is_permitted(Name) end,
+    maps:map(IsPermitted, rabbit_deprecated_features:list(all)).
 
 host(#{<<"name">> := Host, <<"queues">> := Queues, <<"exchanges">> := Exchanges} = Fields, Quorum) ->
     Policies = [policy(Host, Policy) || Policy <- maps:get(<<"policies">>, Fields)],

@@ -5,6 +5,8 @@ use std::sync::atomic::AtomicBool;
 use ferret_engine::Halt;
 use ferret_run::SimBackend;
 use ferret_scenario::failures::{Answers, Questions};
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
 use warren_platform::NodeId;
 
 use crate::rabbitmq_nodes::{
@@ -14,6 +16,8 @@ use crate::rabbitmq_nodes::{
 };
 
 const SOURCE: &str = include_str!("survey.erl");
+/// A node must answer within 30 s, and it needs up to a second for a stream.
+const TRIALS_PER_REQUEST: usize = 15;
 
 impl Cluster {
     /// Imports the samples of `questions` into a cluster that has booted, and returns the answers.
@@ -39,7 +43,24 @@ impl Cluster {
         let compiled = self.complete(backend, node, &Request::Compile(SOURCE), stop).await?;
         compiled.map_err(|error| failed(error.to_string()))?;
 
-        let reply = self.complete(backend, node, &Request::Survey(&questions.queries.to_string()), stop).await?;
+        let mut answers = Answers::default();
+        if !questions.queries.is_null() {
+            answers = self.query(backend, &questions.queries, stop).await?;
+        }
+        for trials in questions.trials.chunks(TRIALS_PER_REQUEST) {
+            answers.refusals.extend(self.query::<Vec<bool>>(backend, &json!({ "trials": trials }), stop).await?);
+        }
+        Ok(answers)
+    }
+
+    async fn query<T: DeserializeOwned>(
+        &self,
+        backend: &mut SimBackend<'_>,
+        query: &Json,
+        stop: &AtomicBool,
+    ) -> Result<T, Halt<Error>> {
+        let failed = |reason: String| Halt::Failed(Error::Survey { reason });
+        let reply = self.complete(backend, NodeId(1), &Request::Survey(&query.to_string()), stop).await?;
         let json = reply.map_err(|error| failed(error.to_string()))?;
         serde_json::from_str(&json).map_err(|error| failed(error.to_string()))
     }

@@ -177,6 +177,8 @@ async function openRun() {
   addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest?.("input, .source, .scroll[tabindex]")) return;
     if (!keys[event.key]) return;
+    // The browser closes the help at Escape.
+    if (event.key === "Escape" && document.querySelector("dialog")) return;
     event.preventDefault();
     keys[event.key]();
   });
@@ -274,11 +276,15 @@ function toggleHelp() {
   const dialog = element("dialog", { "aria-label": "Keyboard and pointer" },
     element("h3", {}, "Keyboard and pointer"),
     element("dl", {}, ...KEYS.flatMap(([key, what]) => [element("dt", {}, key), element("dd", {}, what)])),
-    element("form", { method: "dialog" }, element("button", {}, "Close")));
+    element("button", { type: "button" }, "Close"));
+  // The sandbox of `ferret serve` blocks forms.
+  dialog.lastChild.addEventListener("click", () => dialog.close());
   dialog.addEventListener("close", () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();
 }
+
+document.getElementById("all-results").hidden = !/\/seed-\d+\/report\.html$/.test(location.pathname);
 
 openRun().catch((error) => {
   const waiting = document.getElementById("waiting") ?? document.getElementById("panels");

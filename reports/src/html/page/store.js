@@ -27,23 +27,26 @@ const picked = document.getElementById("picked");
 if (picked) {
   const boxes = [...document.querySelectorAll("[data-pick]")];
   // In the order in which they were picked: the first is the one to compare with.
-  let order = [];
+  // The filter loads a new page, and the second one may only be found with it.
+  let order = JSON.parse(sessionStorage.getItem("ferret-picked") ?? "[]");
   const tell = () => {
+    sessionStorage.setItem("ferret-picked", JSON.stringify(order));
+    for (const box of boxes) box.checked = order.includes(box.dataset.pick);
     picked.hidden = order.length === 0;
     picked.firstChild.textContent = order.length === 2 ? order.join(" → ") : `${order[0] ?? ""}: select a second one to compare`;
     picked.lastChild.disabled = order.length !== 2;
   };
   for (const box of boxes) {
-    box.checked = false;
     box.addEventListener("change", () => {
       order = order.filter((id) => id !== box.dataset.pick);
       if (box.checked) order.push(box.dataset.pick);
       while (order.length > 2) order.shift();
-      for (const other of boxes) other.checked = order.includes(other.dataset.pick);
       tell();
     });
   }
+  tell();
   picked.lastChild.addEventListener("click", () => {
+    sessionStorage.removeItem("ferret-picked");
     location.href = `/compare?a=${encodeURIComponent(order[0])}&b=${encodeURIComponent(order[1])}`;
   });
 }

@@ -115,7 +115,12 @@ fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &st
     }
 }
 
-pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference: Result<&Difference, &str>) -> String {
+/// The error of `difference` says why the events cannot be compared, and has the metrics that differ.
+pub fn render_difference_html(
+    first: &StoredRun,
+    second: &StoredRun,
+    difference: Result<&Difference, (&str, &[[String; 3]])>,
+) -> String {
     let broker = |run: &StoredRun| broker_line(run);
     let title = |run: &StoredRun| format!("{} seed {}", run.scenario.name, run.seed);
     let one = title(first);
@@ -134,7 +139,10 @@ pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference:
                 }
             }
             @match difference {
-                Err(reason) => { p.why { "Their events cannot be compared: " (prose(reason)) } }
+                Err((reason, moved)) => {
+                    p.why { "Their events cannot be compared: " (prose(reason)) }
+                    section { (changed_metrics(moved)) }
+                }
                 Ok(difference) => {
                     @if difference.texts_differ { p.why { "The scenarios' texts differ." } }
                     section { (divergence(&difference.parting)) }

@@ -12,11 +12,11 @@ use std::{
 };
 
 use ferret_record::{RunResult, counted};
-use ferret_reports::{GateRecord, ReleaseComparison, SkippedRuns, Stopped, SweepRecord, Verdict};
+use ferret_reports::{GateRecord, RUNS_CHECK, ReleaseComparison, SkippedRuns, Stopped, SweepRecord, Verdict};
 use ferret_run::programs::{Setup, Store};
 use ferret_scenario::Scenario;
 use ferret_search::{
-    FailureComparison, ParsedPolicy, RUNS_CHECK, Side, check_failures, check_other_runs, check_programs, gate::Policy,
+    FailureComparison, ParsedPolicy, Side, check_failures, check_other_runs, check_programs, gate::Policy,
     is_comparable, unmatched_conditions,
 };
 use ferret_virtual_time::Release;

@@ -75,7 +75,9 @@ Examples:
 
 A metric has regressed if the seeds as a whole, or the share of much worse seeds, differ
 significantly from the baseline (p <= 0.001). If there are too few runs to decide, the gate runs
-more seeds of that scenario, or exits with 104. Live runs and explorations are not compared.
+more seeds of that scenario, or exits with 104. A table of queues runs only the rows that have
+changed, and fails for a lost route or a worse cell. An exploration fails only for a new cause.
+Live runs are not compared.
 
 Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
 checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
@@ -115,7 +117,7 @@ pub(crate) struct GateArgs {
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
     pub(super) partition: Option<Slice>,
 
-    /// Use seeds A to B (inclusive) instead of the policy's seeds
+    /// Use seeds A to B (inclusive) instead of the policy's seeds; a table then keeps no cell of its baseline
     #[arg(long, value_name = "A..B", value_parser = closed_range)]
     pub(super) seeds: Option<SeedRange>,
 
@@ -131,7 +133,7 @@ pub(crate) struct GateArgs {
     #[arg(long)]
     pub(super) compare_edited: bool,
 
-    /// With a table of queues: also print each run
+    /// With a table of queues: print each run, and all rows and figures
     #[arg(long, short)]
     pub(super) verbose: bool,
 

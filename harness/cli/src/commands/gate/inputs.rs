@@ -18,7 +18,7 @@ use ferret_search::{
     gate::{Baseline, Policy},
     parse_baseline, parse_policy,
 };
-use ferret_virtual_time::{SurveyError, left_out};
+use ferret_virtual_time::SurveyError;
 use serde_json::json;
 
 use crate::{
@@ -28,7 +28,10 @@ use crate::{
         paths::{NoMatch, Selection, read_source},
         reading::read_text,
     },
-    runner::{broker::BrokerOption, simulate::Simulate},
+    runner::{
+        simulate::Simulate,
+        table_plan::{TablePlanError, TablePlanner},
+    },
     terminal::{
         escape::Shown,
         invalid::{problem_messages, report_invalid_as},
@@ -126,22 +129,20 @@ fn plan_table(
 
     let files = overrides.table_files(|file| read_source(&policy.with_file_name(file)));
     let files = files.map_err(|error| refuse(error.to_string(), streams))?;
-    let inquiry = overrides.inquiry(&files).map_err(|error| refuse(error.to_string(), streams))?;
+    overrides.inquiry(&files).map_err(|error| refuse(error.to_string(), streams))?;
 
-    let mut nodes = select_all(&[overridden::nodes_path(policy)], error_output, streams)?.scenarios.remove(0);
-    BrokerOption::default().prepare(&mut nodes, simulate)?;
-    let version = nodes.broker.version().unwrap_or_default();
-    writeln!(streams.err, "asking RabbitMQ {version} about {}", escape_line(&files.path))?;
-    let answers = match simulate.survey(&nodes, &inquiry.questions, stop) {
-        Ok(survey) => survey.answers,
-        Err(SurveyError::Interrupted) => return Err(CommandError::Interrupted),
-        Err(error) => return Err(refuse(format!("cannot use the definitions {}: {error}", files.path), streams)),
-    };
+    // This shows each mistake in the settings with its line.
+    select_all(&[overridden::nodes_path(policy)], error_output, streams)?;
 
-    let mut plan =
-        overrides.failure_plan(&files, inquiry, answers).map_err(|error| refuse(error.to_string(), streams))?;
-    plan.left_out.extend(left_out(&nodes));
-    Ok(overridden::remember_plan(overrides, files, plan))
+    // A closed stream is reported when the result is printed.
+    let mut announce =
+        |version: &str| _ = writeln!(streams.err, "asking RabbitMQ {version} about {}", escape_line(&files.path));
+    match (TablePlanner { policy, overrides, simulate, stop }).plan(&files, &mut announce) {
+        Ok(plan) => Ok(overridden::remember_plan(overrides, files, plan)),
+        Err(TablePlanError::Survey { error: SurveyError::Interrupted, .. }) => Err(CommandError::Interrupted),
+        Err(TablePlanError::Machine(refusal)) => Err(refusal.into()),
+        Err(error) => Err(refuse(error.to_string(), streams)),
+    }
 }
 
 /// Reports a policy that cannot be used in the formats for programs, and returns the command's error.

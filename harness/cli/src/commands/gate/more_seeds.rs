@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ferret_engine::RunOptions;
 use ferret_record::RunResult;
-use ferret_reports::{PlannedRun, QueueTable, SweptRun};
+use ferret_reports::{PlannedRun, SweptRun};
 use ferret_scenario::Scenario;
 use ferret_search::{
     gate::{
@@ -15,7 +15,7 @@ use ferret_search::{
         baseline::{BaselineRun, name_in_baseline},
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    measure_cells, measure_run, scenario_of_entry, slim,
+    measure_run, slim,
 };
 
 use crate::{
@@ -70,7 +70,6 @@ impl MoreSeeds<'_> {
         baseline: &Baseline,
         mut runs: Vec<BaselineRun>,
         tolerance: &Tolerance,
-        table: Option<&QueueTable>,
     ) -> FinalComparison {
         let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
@@ -83,21 +82,13 @@ impl MoreSeeds<'_> {
             let mut jobs: Vec<PlannedRun> = Vec::new();
             for open in comparison.open.iter().filter(|_| !decided) {
                 let is_same_scenario = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
-                let of_cell = table.and_then(|table| scenario_of_entry(table, &open.scenario));
                 let mut scenarios = self.scenarios.iter();
                 let scenario = scenarios.position(|one| {
-                    if one.is_of_table() {
-                        return of_cell == Some(&one.name);
-                    }
                     let name = name_in_baseline(&one.name, one.uses_rabbitmq());
                     is_same_scenario(&name, &known.hash(&name, &one.text))
                 });
                 let Some(scenario) = scenario else { continue };
                 let Some(enough) = open.seeds else { continue };
-                // One run has the cells of several rows.
-                if jobs.iter().any(|job| job.scenario as usize == scenario) {
-                    continue;
-                }
                 let seeds =
                     runs.iter().filter(|run| is_same_scenario(&run.scenario, &run.text_hash)).map(|run| run.seed);
                 let (count, last) = seeds.fold((0, 0), |(count, last), seed| (count + 1, last.max(seed)));
@@ -112,14 +103,7 @@ impl MoreSeeds<'_> {
                 return FinalComparison { comparison, extra };
             }
             for (entry, record) in fresh {
-                match table.filter(|_| self.scenarios[entry.scenario as usize].is_of_table()) {
-                    Some(table) => {
-                        let mut cells = measure_cells(table, std::slice::from_ref(&record));
-                        cells.retain(|cell| runs.iter().any(|run| run.scenario == cell.scenario));
-                        runs.extend(cells);
-                    }
-                    None => runs.push(measure_run(&known, &record)),
-                }
+                runs.push(measure_run(&known, &record));
                 extra.entries.push(entry);
                 extra.records.push(record);
             }

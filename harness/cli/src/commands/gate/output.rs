@@ -57,7 +57,7 @@ pub(super) fn print_verdict(
                 write!(streams.out, "\n{}", differences(comparison, streams.out_style))?;
             }
             let runs: Vec<&RunResult> = simulated.records.iter().chain(unit_files::runs(units)).collect();
-            write!(streams.out, "\n{}", table::table(file, &runs, streams.out_style))?;
+            write!(streams.out, "\n{}", table::table(file, &runs, args.verbose, streams.out_style))?;
             if file.queues.is_some() && !args.verbose {
                 write!(streams.out, "{}", outcome::other_findings(&runs, streams.out_style))?;
             }
@@ -88,6 +88,9 @@ pub(super) fn print_partition(
         verdict: simulated.verdict(),
         checks: check_units(&own),
         moves: Vec::new(),
+        changes: Vec::new(),
+        next_steps: Vec::new(),
+        failures: Vec::new(),
         results_hash: simulated.record.results_hash.clone(),
     };
     print_for_programs(args, &record, simulated, &own, streams)?;

@@ -1,16 +1,15 @@
-//! Formats the table of queues and failures for the terminal.
+//! Formats the table of queues and failures with all its figures, for `--verbose`.
 
 use ferret_reports::{QueueCell, QueueRow, QueueTable, Verdict};
-use ferret_scenario::text::visible::escape_line;
 
-use crate::terminal::style::{Style, wrapped};
+use crate::terminal::style::Style;
 
 const LABEL_WIDTH: usize = 15;
 /// A column fits the longest verdict of an ordinary cell.
 const COLUMN_WIDTH_MIN: usize = 10;
 
 pub(super) fn format(table: &QueueTable, style: Style) -> String {
-    let paragraph = |lead: &str, text: &str| wrapped(lead, &escape_line(text), style.width) + "\n";
+    let paragraph = |lead: &str, text: &str| super::screen::paragraph(lead, text, style);
     let widths: Vec<usize> = table.failures.iter().map(|failure| failure.name.len().max(COLUMN_WIDTH_MIN)).collect();
 
     let mut text = String::new();
@@ -43,6 +42,8 @@ pub(super) fn format(table: &QueueTable, style: Style) -> String {
         }
     }
     text.extend(table.advice_summary().iter().map(|sentence| paragraph("  ", sentence)));
+    text.extend(table.risks.iter().map(|risk| paragraph("  risk: ", risk)));
+    text.extend(table.kept_summary().map(|kept| paragraph("  kept: ", &kept)));
     text.extend(table.omissions().iter().map(|omission| paragraph("  not tested: ", omission)));
     text + "\n"
 }
@@ -52,6 +53,7 @@ fn figures(row: &QueueRow, widths: &[usize], style: Style) -> String {
     let verdict = |(cell, width): (&QueueCell, &usize)| {
         let word = format!("{:>width$}", cell.word());
         match cell.verdict {
+            Verdict::Pass if cell.is_worse => style.bad(&word),
             Verdict::Pass if cell.has_caveat() => style.warning(&word),
             Verdict::Pass => style.good(&word),
             _ => style.bad(&word),

@@ -3,10 +3,11 @@
 use std::fmt::Write;
 
 use ferret_record::{RunResult, counted};
-use ferret_reports::{GateCheck, GateFile, MetricMove, Verdict, gate_headline, is_accepted_bug, listed_moves, scope};
+use ferret_reports::{GateCheck, GateFile, MetricMove, Verdict, gate_headline, is_accepted_bug, scope};
 use ferret_scenario::text::visible::escape_line;
 use warren_protocol::table::align;
 
+use super::screen;
 use crate::terminal::{
     outcome::verdict_name,
     style::{Style, wrapped},
@@ -15,8 +16,8 @@ use crate::terminal::{
 /// The maximum number of changed metrics to print. `gate.json` lists all of them.
 const CHANGES_MAX: usize = 20;
 
-/// Formats the gate's verdict, its table of queues, the result of each check, and the changed metrics.
-pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunResult], style: Style) -> String {
+/// Formats the gate's verdict, its changes, its table of queues, the result of each check, and the changed metrics.
+pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunResult], verbose: bool, style: Style) -> String {
     let record = file.gate;
     let total = record.checks.len();
     let tally = match record.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
@@ -30,9 +31,15 @@ pub(crate) fn table(file: &GateFile<'_>, runs: &[&RunResult], style: Style) -> S
         None => format!("{headline} ({tally})\n"),
     };
     text.extend(scope(runs).map(|scope| wrapped("  ", &escape_line(&scope), style.width) + "\n"));
-    text.extend(file.queues.map(|table| super::queue_table::format(table, style)));
-    text += &format_checks(&record.checks, style);
-    text + &format_changes(&listed_moves(record, file.queues), file.queues.is_some(), style)
+    match file.queues {
+        Some(table) if !verbose => text += &screen::format(record, table, style),
+        _ => {
+            text += &screen::format_in_full(record, file.queues, style);
+            text.extend(file.queues.map(|table| super::queue_table::format(table, style)));
+            text += &format_checks(&record.checks, style);
+        }
+    }
+    text + &format_changes(&record.significant_moves(), style)
 }
 
 pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {
@@ -59,14 +66,13 @@ pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {
 }
 
 /// Formats the metrics that differ from the baseline. Returns an empty string if there are none.
-pub(crate) fn format_changes(moves: &[MetricMove], lists_all: bool, style: Style) -> String {
-    let shown_max = if lists_all { moves.len() } else { CHANGES_MAX };
+pub(crate) fn format_changes(moves: &[MetricMove], style: Style) -> String {
     if moves.is_empty() {
         return String::new();
     }
     let mut rows =
         vec![["moved", "scenario", "metric", "was", "now", "change", "sure", "seeds", "worst"].map(str::to_owned)];
-    rows.extend(moves.iter().take(shown_max).map(|change| {
+    rows.extend(moves.iter().take(CHANGES_MAX).map(|change| {
         [
             if change.regression { "WORSE" } else { "" }.to_owned(),
             change.scenario.clone(),
@@ -84,7 +90,7 @@ pub(crate) fn format_changes(moves: &[MetricMove], lists_all: bool, style: Style
     for (line, is_regression) in align(&rows, 3..8).lines().zip(regressions) {
         let _ = writeln!(text, "  {}", if is_regression { style.bad(line) } else { line.to_owned() });
     }
-    if let Some(more) = moves.len().checked_sub(shown_max).filter(|more| *more > 0) {
+    if let Some(more) = moves.len().checked_sub(CHANGES_MAX).filter(|more| *more > 0) {
         let _ = writeln!(text, "  and {more} more");
     }
     text

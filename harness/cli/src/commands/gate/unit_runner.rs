@@ -1,6 +1,7 @@
 //! Runs a gate's live scenarios and explorations. They run one after another, so that none disturbs another's timing.
 
 use std::{
+    collections::BTreeMap,
     ffi::OsString,
     io,
     num::NonZeroUsize,
@@ -13,7 +14,7 @@ use ferret_live::{App, Broker, LiveError};
 use ferret_record::RunResult;
 use ferret_reports::Verdict;
 use ferret_scenario::Scenario;
-use ferret_search::{Unit, UnitState, gate::entry::Mode};
+use ferret_search::{StoredExploration, Unit, UnitState, gate::entry::Mode};
 use warren_protocol::text::quoted;
 
 use crate::{
@@ -50,6 +51,8 @@ pub(super) struct UnitRunner<'a> {
     pub(super) artifacts: &'a Artifacts,
     pub(super) format: MessageFormat,
     pub(super) jobs_max: Option<NonZeroUsize>,
+    /// The explorations of the baseline, if the gate has one.
+    pub(super) known: Option<&'a BTreeMap<String, StoredExploration>>,
     /// The number of failures so far. An exploration counts once.
     pub(super) failed: AtomicUsize,
 }
@@ -147,6 +150,7 @@ impl UnitRunner<'_> {
             broker_options,
             trials,
             slice: None,
+            known: self.known.and_then(|known| known.get(&scenario.name)),
             shows_output: false,
         };
         let result = explorer.run(streams, &mut |run, folder, streams| {
@@ -161,6 +165,7 @@ impl UnitRunner<'_> {
                 self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
                 unit.state = UnitState::Explored { verdict, exploration: record };
                 unit.runs = runs;
+                unit.compare_causes(self.known);
             }
             Err(error) => unit.state = self.state_after(&error),
         }

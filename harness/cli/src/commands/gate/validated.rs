@@ -4,12 +4,12 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, atomic::AtomicBool},
+    sync::atomic::AtomicBool,
 };
 
 use ferret_live::Broker;
 use ferret_reports::PlannedRun;
-use ferret_scenario::{Overrides, Scenario, failures::FailurePlan};
+use ferret_scenario::{Overrides, Scenario};
 use ferret_search::{
     ParsedPolicy,
     gate::{Baseline, Policy},
@@ -22,6 +22,7 @@ use super::{
     against::Against,
     entries::{self, Task},
     inputs::{ErrorOutput, apply_overrides, read_baseline, read_policy, select, select_all, validate},
+    planned_table::PlannedTable,
     seeds_of,
 };
 use crate::{
@@ -42,14 +43,14 @@ pub(crate) struct GateOptions<'a> {
     broker: BrokerOption,
     sabotage: Option<Sabotage>,
     seeds: Option<SeedRange>,
-    /// Whether existing runs are judged, which needs neither the brokers nor the application.
-    has_stored_runs: bool,
+    /// The existing runs to judge. That needs neither the brokers nor the application.
+    stored_runs: Option<&'a Path>,
 }
 
 impl<'a> GateOptions<'a> {
     pub(super) fn of(args: &'a GateArgs) -> Self {
         let GateArgs { broker, sabotage, seeds, .. } = *args;
-        Self { against: args.against.as_ref(), broker, sabotage, seeds, has_stored_runs: args.stored_runs().is_some() }
+        Self { against: args.against.as_ref(), broker, sabotage, seeds, stored_runs: args.stored_runs() }
     }
 
     pub(crate) fn with_broker(broker: BrokerOption) -> Self {
@@ -85,7 +86,7 @@ pub(crate) struct GateInputs {
     pub(super) overrides: Overrides,
     pub(super) against: Option<Against>,
     /// The plan of the table of queues and failures.
-    pub(crate) failure_plan: Option<Arc<FailurePlan>>,
+    pub(crate) table: Option<PlannedTable>,
     /// The policy's top-level scenarios.
     pub(crate) selection: Selection,
     /// For each planted bug, its own scenarios, if it names any.
@@ -126,6 +127,19 @@ impl GateInputs {
             Some(against) => against.select(&mut policy, error_output, streams)?,
             None => select(&policy, error_output, streams)?,
         };
+
+        let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
+        let baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
+        let mut table = failure_plan.map(|plan| PlannedTable::new(plan, &policy, &overrides, &selection));
+        let runs_all = options.seeds.is_some() || options.sabotage.is_some() || against.is_some();
+        let stored = baseline.as_ref().and_then(|baseline| baseline.table.as_ref()).filter(|_| !runs_all);
+        if let Some((table, stored)) = table.as_mut().zip(stored) {
+            let parts = table.keep_cells(stored, &policy, options.stored_runs, &mut selection);
+            if !parts.is_empty() {
+                selection.append(select_all(&parts, error_output, streams)?);
+            }
+        }
+
         if let Some(accepted) = &overrides.accepted {
             selection.scenarios.iter_mut().for_each(|scenario| scenario.accept(accepted));
         }
@@ -145,11 +159,9 @@ impl GateInputs {
         }
 
         let mut tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
-        let tasks_to_run = if options.has_stored_runs { &mut [] } else { &mut tasks[..] };
+        let tasks_to_run = if options.stored_runs.is_some() { &mut [] } else { &mut tasks[..] };
         let brokers = entries::brokers(&policy, tasks_to_run, simulate, error_output, streams)?;
 
-        let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
-        let baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
         let cluster_files = overrides.definitions.iter().chain(&overrides.conf_file);
         let cluster_files = cluster_files.map(|file| path.with_file_name(file)).collect();
 
@@ -157,7 +169,7 @@ impl GateInputs {
             policy,
             overrides,
             against,
-            failure_plan,
+            table,
             selection,
             bug_selections,
             tasks,

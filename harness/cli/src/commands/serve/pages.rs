@@ -9,7 +9,10 @@ use ferret_reports::{
 use hyper::StatusCode;
 
 use crate::{
-    commands::{diff::difference, serve::store::Store},
+    commands::{
+        diff::{changed_metrics, difference},
+        serve::store::Store,
+    },
     files::{
         layout::HISTORY_FILE,
         run_folder::{LoadRunError, RunFolder},
@@ -120,7 +123,12 @@ fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
     };
     let difference = read(&first_folder).and_then(|first| Ok(difference(&first, &read(&second_folder)?)));
     let difference = difference.map_err(|error| error.to_string());
-    Page::html(render_difference_html(&first, &second, difference.as_ref().map_err(String::as_str)))
+
+    // The records have the metrics, also of a run that has kept no history.
+    let records = RunFolder::only(&first_folder).ok().zip(RunFolder::only(&second_folder).ok());
+    let moved = records.map(|(first, second)| changed_metrics(&first.record, &second.record)).unwrap_or_default();
+    let difference = difference.as_ref().map_err(|reason| (reason.as_str(), &moved[..]));
+    Page::html(render_difference_html(&first, &second, difference))
 }
 
 fn scenario(store: &Store, name: &str) -> Page {

@@ -81,6 +81,8 @@ pub(super) fn execute(
         failed: 0,
         error: None,
     };
+    execution.search.evidence.plan.known_failures =
+        explorer.known.map(|known| known.failed_cells()).unwrap_or_default();
 
     explorer.trials.with_workers(
         RUNS_MAX,
@@ -221,6 +223,10 @@ impl Execution<'_> {
     }
 
     fn add_baseline(&mut self, run: FinishedRun<Option<Observations>>) {
+        for problem in run.observations.iter().flat_map(|observations| &observations.unread_stores) {
+            self.display.remark(&format!("problem: {problem}."));
+        }
+
         let has_virtual_time = matches!(self.explorer.backend, Backend::Simulation(_));
         self.search.add_baseline(&run.record, run.observations.unwrap_or_default(), has_virtual_time);
         if let Some(slice) = self.explorer.slice {

@@ -14,7 +14,7 @@ use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_record::RunResult;
 use ferret_reports::{ExplorationRecord, Slice, Verdict};
 use ferret_scenario::{Scenario, faults::Capability, text::problem::Problem};
-use ferret_search::Point;
+use ferret_search::{Point, StoredExploration};
 use ferret_virtual_time::Effort;
 use warren_protocol::text::quoted;
 
@@ -41,6 +41,8 @@ pub(crate) struct Explorer<'a> {
     pub(crate) trials: &'a Trials<'a>,
     /// The part of the exploration to make.
     pub(crate) slice: Option<Slice>,
+    /// The baseline's causes. Their points are tried first.
+    pub(crate) known: Option<&'a StoredExploration>,
     /// Whether to print the output of the processes as it arrives.
     pub(crate) shows_output: bool,
 }

@@ -26,7 +26,8 @@ pub(crate) fn join(first: Evidence, others: Vec<Evidence>) -> Evidence {
     let all = first.points.into_iter().chain(others.into_iter().flat_map(|part| part.points));
     let mut stored: Vec<PlannedPoint> = all.collect();
 
-    let mut schedule = Schedule::new(whole.plan.points.clone(), whole.plan.is_deep);
+    let mut schedule =
+        Schedule::with_known_failures(whole.plan.points.clone(), whole.plan.is_deep, &whole.plan.known_failures);
     while let Some(point) = schedule.next_point() {
         let planned = take(&mut stored, &point).unwrap_or_else(|| PlannedPoint::new(point));
         schedule.add_result(whole.points.len(), planned.result.clone());

@@ -45,6 +45,9 @@ pub(crate) struct Plan {
     /// The inputs of the schedule, for all parts.
     pub(super) points: Vec<Point>,
     pub(super) is_deep: bool,
+    /// The row and the column of each point that has failed in the baseline.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) known_failures: BTreeSet<(String, String)>,
     /// Whether the runs with faults get `shortcuts = true`.
     pub(crate) has_shortcuts: bool,
 }
@@ -85,6 +88,12 @@ struct Tried<'a> {
     run: &'a RunResult,
 }
 
+impl<'a> Tried<'a> {
+    fn explored(&self) -> Explored<'a> {
+        Explored { point: &self.planned.point, run: self.run, diagnosis: &self.planned.diagnosis }
+    }
+}
+
 impl PlannedPoint {
     pub(super) fn new(point: Point) -> Self {
         Self {
@@ -116,6 +125,7 @@ impl Evidence {
         self.add_findings(&mut record, &scenario.application);
         self.add_gaps(&mut record, &scenario.application, scope);
         let shortfall = note_untested_points(&mut record, self.without_faults.as_ref(), scope);
+        record.shortfall = (shortfall != Verdict::Pass).then_some(shortfall);
 
         self.points.sort_by_key(|planned| planned.point.row_order());
         let with_faults = self.points.into_iter().filter_map(|planned| planned.run);
@@ -190,7 +200,7 @@ impl Evidence {
         let rows = self.points.iter().map(|it| (it.point.row_order(), &it.point.event)).collect::<BTreeSet<_>>();
         record.planned_rows = rows.into_iter().map(|(_, event)| event.clone()).collect();
         record.row_details = row_details(self.points.iter().map(|it| &it.point));
-        record.points = self.tried().iter().map(|it| failure_point(&it.planned.point, it.run)).collect();
+        record.points = self.tried().iter().map(|it| failure_point(it.explored())).collect();
 
         let mut skipped: Vec<&Point> = self.points.iter().filter(|it| it.run.is_none()).map(|it| &it.point).collect();
         skipped.sort_by_key(|point| point.row_order());
@@ -251,9 +261,7 @@ impl Evidence {
 }
 
 fn causes_of(tried: &[Tried<'_>]) -> Vec<FailureCause> {
-    let explored =
-        tried.iter().map(|it| Explored { point: &it.planned.point, run: it.run, diagnosis: &it.planned.diagnosis });
-    let mut causes = causes(explored);
+    let mut causes = causes(tried.iter().map(Tried::explored));
     for cause in &mut causes {
         cause.reproduce.clone_from(&tried[cause.points[0]].run.replay);
     }
@@ -279,7 +287,8 @@ fn skipped_point(point: &Point) -> SkippedPoint {
     skipped
 }
 
-fn failure_point(point: &Point, run: &RunResult) -> FailurePoint {
+fn failure_point(explored: Explored<'_>) -> FailurePoint {
+    let Explored { point, run, .. } = explored;
     let is_unreached = run.verdict() == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
     FailurePoint {
         event: point.event.clone(),
@@ -287,6 +296,7 @@ fn failure_point(point: &Point, run: &RunResult) -> FailurePoint {
         steps: point.timeline(),
         verdict: if is_unreached { Verdict::Vacuous } else { run.verdict() },
         folder: run_folder(&run.scenario.name, run.seed),
+        names: explored.names(),
     }
 }
 

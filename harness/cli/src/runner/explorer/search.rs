@@ -67,7 +67,7 @@ impl<'a> Search<'a> {
 
         self.evidence.plan.points.clone_from(&points);
         self.evidence.plan.is_deep = self.is_deep;
-        self.schedule = Schedule::new(points, self.is_deep);
+        self.schedule = Schedule::with_known_failures(points, self.is_deep, &self.evidence.plan.known_failures);
     }
 
     pub(super) fn keep_part(&mut self, is_chosen: impl Fn(usize) -> bool) {

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fancy_regex::Regex;
+
 use super::{AcceptedCells, PlanError, Request, UntestedReason, export::Export, paths::Host};
 
 /// A queue, by the index of its virtual host and its index there.
@@ -37,6 +39,7 @@ struct Signature {
     /// The kind of each queue on the path that has a dead-letter exchange, with where its dead letters go.
     hops: BTreeSet<(usize, HopEnd)>,
     is_behind_plugin: bool,
+    is_retry_queue: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -46,9 +49,30 @@ enum HopEnd {
     Unfollowed,
 }
 
+/// The entries of `accept-cells`, each with its compiled pattern.
+pub(super) struct Acceptance<'a>(Vec<(&'a AcceptedCells, Option<Regex>)>);
+
+impl<'a> Acceptance<'a> {
+    pub(super) fn new(request: Request<'a>) -> Self {
+        Self(request.accepted.iter().map(|it| (it, it.pattern.as_deref().and_then(AcceptedCells::compile))).collect())
+    }
+
+    /// Returns the names of the failures that are accepted for a queue.
+    pub(super) fn of(&self, queue: &str) -> BTreeSet<String> {
+        let mut accepted = BTreeSet::new();
+        for (cells, pattern) in &self.0 {
+            let is_matched = pattern.as_ref().is_some_and(|pattern| pattern.is_match(queue).unwrap_or(false));
+            if is_matched || cells.queues.iter().any(|name| name == queue) {
+                accepted.extend(cells.failures.iter().cloned());
+            }
+        }
+        accepted
+    }
+}
+
 pub(super) fn sort(export: &Export, hosts: &[Host], request: Request<'_>) -> Sorted {
     let kinds = number_kinds(hosts);
-    let patterns: Vec<_> = request.accepted.iter().map(|it| AcceptedCells::compile(it.pattern.as_deref()?)).collect();
+    let acceptance = Acceptance::new(request);
     let selected: Option<BTreeSet<&String>> = request.queues.map(|queues| queues.iter().collect::<BTreeSet<_>>());
 
     let mut untested: BTreeMap<UntestedReason, Vec<String>> = BTreeMap::new();
@@ -59,22 +83,16 @@ pub(super) fn sort(export: &Export, hosts: &[Host], request: Request<'_>) -> Sor
             let is_selected = request.vhost.is_none_or(|vhost| vhost == host.name)
                 && selected.as_ref().is_none_or(|selected| selected.contains(name));
 
-            let mut accepted = BTreeSet::new();
-            for (cells, pattern) in request.accepted.iter().zip(&patterns) {
-                let is_matched = pattern.as_ref().is_some_and(|pattern| pattern.is_match(name).unwrap_or(false));
-                if is_matched || cells.queues.contains(name) {
-                    accepted.extend(cells.failures.iter().cloned());
-                }
-            }
+            let mut accepted = acceptance.of(name);
             let may_lack_row = accepted.remove(super::UNTESTED);
             if is_selected && !may_lack_row && entry["durable"] != false {
                 required.insert(export.label(&host.name, name), name.clone());
             }
 
-            let found = match host.queues.binary_search_by(|queue| queue.name.cmp(name)) {
+            let found = match host.index_of(name) {
                 _ if !is_selected => Err("the gate policy selects other queues"),
-                Ok(index) => host.queues[index].obstacle.map_or(Ok(index), Err),
-                Err(_) => Err("a plugin provides its type"),
+                Some(index) => host.queues[index].obstacle.map_or(Ok(index), Err),
+                None => Err("a plugin provides its type"),
             };
             let index = match found {
                 Ok(index) => index,
@@ -127,7 +145,7 @@ fn signature(host: &Host, kinds: &[usize], queue: usize, accepted: BTreeSet<Stri
     }
 
     let is_behind_plugin = !host.router.inbound[queue].plugin_exchanges.is_empty();
-    Signature { accepted, kind: kinds[queue], hops, is_behind_plugin }
+    Signature { accepted, kind: kinds[queue], hops, is_behind_plugin, is_retry_queue: host.is_retry_queue(queue) }
 }
 
 /// Fails if the request names a virtual host or a queue that the file lacks.

@@ -24,6 +24,8 @@ pub(super) struct Excerpt {
     /// The tested queue is first.
     pub(super) queues: Vec<ExcerptQueue>,
     pub(super) entrance: Option<Entrance>,
+    /// The index of the queue that has the consumers. A retry queue has none, so it is then a later one.
+    pub(super) consumed: usize,
     /// The number of queues on the path that the excerpt lacks.
     pub(super) omitted: usize,
 }
@@ -34,8 +36,8 @@ pub(super) struct ExcerptQueue {
     pub(super) kind: QueueKind,
     pub(super) replicas: u64,
     pub(super) config: ExportedQueue,
-    /// The `ha-*` keys that it has before an upgrade.
-    pub(super) mirroring: Arguments,
+    /// The further keys that its policy has before an upgrade.
+    pub(super) before_upgrade: Arguments,
     /// The queue's settings until a step of the run changes them.
     pub(super) earlier: Option<Earlier>,
     /// The name of its dead-letter exchange.
@@ -74,7 +76,7 @@ impl Excerpt {
                 kind: QueueKind::Quorum,
                 replicas: default_replicas,
                 config: ExportedQueue::default(),
-                mirroring: Arguments::new(),
+                before_upgrade: Arguments::new(),
                 earlier: None,
                 letter_exchange: None,
                 destinations: BTreeSet::new(),
@@ -82,12 +84,16 @@ impl Excerpt {
         }
 
         let omitted = host.paths[first].len() - builder.sources.len();
-        Self { queues, entrance: host.router.inbound[first].entrance.clone(), omitted }
+        let has_consumers =
+            |position: &usize| builder.sources.get(*position).is_none_or(|it| !host.is_retry_queue(*it));
+        let consumed = (0..queues.len()).find(has_consumers).unwrap_or(0);
+        Self { queues, entrance: host.router.inbound[first].entrance.clone(), consumed, omitted }
     }
 
     /// Returns a copy in which no TTL or limit can remove a message, if one can in this excerpt.
     pub(super) fn without_limits(&self, run_ms_max: u64) -> Option<Self> {
-        let mut copy = Self { entrance: None, ..self.clone() };
+        // Without its TTL, a retry queue would pass nothing on.
+        let mut copy = Self { entrance: None, consumed: 0, ..self.clone() };
         let mut has_changed = false;
         for queue in &mut copy.queues {
             has_changed |= queue.remove_limits(run_ms_max);
@@ -100,7 +106,17 @@ impl Excerpt {
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let describe =
             |queue: &ExcerptQueue| (queue.kind, queue.replicas, queue.effective(), queue.destinations.clone());
-        self.queues.iter().map(describe).eq(other.queues.iter().map(describe))
+        self.consumed == other.consumed && self.queues.iter().map(describe).eq(other.queues.iter().map(describe))
+    }
+
+    /// Returns a text with all that decides the results of its runs. It has no names.
+    pub(super) fn identity(&self) -> String {
+        let describe = |queue: &ExcerptQueue| {
+            let ExcerptQueue { kind, replicas, destinations, .. } = queue;
+            let settings = (queue.config.to_json(), &queue.before_upgrade);
+            format!("{kind:?} {replicas} {settings:?} {} {destinations:?}", queue.letter_exchange.is_some())
+        };
+        format!("{} {:?}", self.consumed, Vec::from_iter(self.queues.iter().map(describe)))
     }
 
     pub(super) fn has(&self, kind: QueueKind) -> bool {
@@ -167,7 +183,7 @@ impl Builder<'_> {
             kind: known.kind,
             replicas: known.replicas,
             config: known.config.clone(),
-            mirroring: known.mirroring.clone(),
+            before_upgrade: known.before_upgrade.clone(),
             earlier: known.earlier.clone(),
             letter_exchange: known.text("x-dead-letter-exchange").map(str::to_owned),
             destinations: self.choose_destinations(source),

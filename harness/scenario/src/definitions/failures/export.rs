@@ -29,6 +29,10 @@ const DEPLOYMENT_KEYS: [&str; 10] = [
     "rabbitmq",
 ];
 
+/// The fields of a file that have no secrets, apart from some parameters.
+const PUBLIC_FIELDS: [&str; 8] =
+    ["rabbit_version", "rabbitmq_version", "vhosts", "parameters", "policies", "queues", "exchanges", "bindings"];
+
 pub(super) struct Export {
     /// The whole file. Each entry names its virtual host.
     pub(super) file: Json,
@@ -63,6 +67,17 @@ pub(super) struct ExportedPolicy {
 }
 
 impl Export {
+    /// Returns the file without its users, and with no parameters but the operator policies.
+    pub(super) fn without_secrets(&self) -> Json {
+        let mut fields = self.file.as_object().cloned().unwrap_or_default();
+        fields.retain(|field, _| PUBLIC_FIELDS.contains(&field.as_str()));
+
+        let parameters = self.file["parameters"].as_array().into_iter().flatten();
+        let policies = parameters.filter(|entry| entry["component"] == "operator_policy");
+        fields.insert("parameters".to_owned(), policies.cloned().collect());
+        fields.into()
+    }
+
     pub(super) fn has_mirroring_policy(&self) -> bool {
         self.all_policies().any(|(_, policy, _)| policy.definition.contains_key("ha-mode"))
     }
@@ -128,7 +143,7 @@ impl ExportedHost {
     }
 
     /// `part` has the lists of this virtual host alone.
-    fn new(name: &str, part: &Json) -> Self {
+    pub(super) fn new(name: &str, part: &Json) -> Self {
         let list = |list: &str| part[list].as_array().into_iter().flatten();
         let by_name = |kind| list(kind).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item.clone())));
         let of_operator = list("parameters").filter(|item| item["component"] == "operator_policy");

@@ -6,9 +6,12 @@
 //! 4. `scenario` writes one scenario for each group of rows and each failure. That is a [`FailurePlan`].
 //!
 //! `advice` changes the user's files for a row that has failed, and writes the commands for a running cluster.
+//! `changes` compares two stored [`Configuration`]s, and `upgrade` two versions of RabbitMQ.
 
 mod advice;
+mod changes;
 mod classes;
+mod configuration;
 mod excerpt;
 mod export;
 mod failure;
@@ -20,6 +23,7 @@ mod scenario;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
@@ -29,9 +33,12 @@ use warren_platform::NodeId;
 pub(crate) use self::plan::UntestedReason;
 pub use self::{
     advice::{Change, Correction, SettingChange},
+    changes::Notice,
+    configuration::{Configuration, NodeFiles},
     failure::{ClusterLayout, Failure, Harm},
-    plan::{FailurePlan, Inquiry, QueueClass},
+    plan::{FailurePlan, Inquiry, PlannedScenario, QueueClass},
     survey::{Answers, Questions, QueueAnswer},
+    upgrade::{Declared, OlderVersion, Refusals, UpgradeReview},
 };
 use super::source::ExportError;
 use crate::{Placement, Scenario, Target};
@@ -52,12 +59,35 @@ pub struct Request<'a> {
     pub definitions: &'a str,
     /// The text of `rabbitmq.conf`.
     pub conf: &'a str,
+    pub plugins: &'a [String],
+    pub disabled_flags: &'a [String],
+    /// What the tested version refuses. Only an upgrade has any, and the runs leave those parts out.
+    pub refusals: &'a Refusals,
     /// Selects one virtual host.
     pub vhost: Option<&'a str>,
     /// Selects queues by name.
     pub queues: Option<&'a [String]>,
     pub layout: &'a ClusterLayout,
     pub accepted: &'a [AcceptedCells],
+}
+
+impl<'a> Request<'a> {
+    /// Returns a request for all queues, without settings. The caller adds the definitions.
+    pub fn new(layout: &'a ClusterLayout) -> Self {
+        static NONE: Refusals = Refusals(BTreeSet::new());
+        Self {
+            file: "definitions.json",
+            definitions: "",
+            conf: "",
+            plugins: &[],
+            disabled_flags: &[],
+            refusals: &NONE,
+            vhost: None,
+            queues: None,
+            layout,
+            accepted: &[],
+        }
+    }
 }
 
 /// Queues that may lose, repeat or reorder messages in some failures, and to which no limit applies there.

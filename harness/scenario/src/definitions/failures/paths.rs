@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
+    Refusals,
     export::ExportedHost,
     queue::{KnownQueue, TestCluster},
     routing::{Key, Router},
@@ -40,10 +41,15 @@ pub(super) struct Hop {
 }
 
 impl Host {
-    pub(super) fn new(exported: &ExportedHost, mut answers: HostAnswers, cluster: TestCluster) -> Self {
+    pub(super) fn new(
+        exported: &ExportedHost,
+        mut answers: HostAnswers,
+        cluster: TestCluster,
+        refusals: &Refusals,
+    ) -> Self {
         let known = exported.queues.iter().filter_map(|(name, entry)| {
             let answer = answers.queues.remove(name)?;
-            KnownQueue::new(name, entry, answer, cluster)
+            KnownQueue::new(name, entry, answer, cluster, refusals)
         });
         let queues: Vec<KnownQueue> = known.collect();
         let queue_by_name =
@@ -60,6 +66,52 @@ impl Host {
         host.paths = host.find_paths();
         host.delay_levels = host.find_delay_levels();
         host
+    }
+
+    pub(super) fn index_of(&self, name: &str) -> Option<usize> {
+        self.queues.binary_search_by(|queue| queue.name.as_str().cmp(name)).ok()
+    }
+
+    /// Returns whether some dead letters of the queue reach a queue, or a part that Ferret cannot follow.
+    pub(super) fn passes_on_dead_letters(&self, queue: usize) -> bool {
+        let hop = &self.paths[queue][&queue];
+        !hop.queues.is_empty() || !hop.unfollowed.is_empty()
+    }
+
+    /// Returns the reason for each key with which the queue's dead letters reach no queue.
+    pub(super) fn dead_ends(&self, queue: usize) -> Vec<String> {
+        let exchange = self.queues[queue].text("x-dead-letter-exchange").unwrap_or_default();
+        self.paths[queue][&queue].unroutable.iter().map(|key| self.why_unroutable(exchange, key)).collect()
+    }
+
+    fn why_unroutable(&self, exchange: &str, key: &Key) -> String {
+        match key {
+            _ if !self.router.has_exchange(exchange) => format!("there is no exchange `{exchange}`"),
+            Key::Known(name) if exchange.is_empty() => format!("there is no queue `{name}`"),
+            _ => format!("`{exchange}` has no route for {key}"),
+        }
+    }
+
+    /// Returns whether the queue only holds messages back, and so has no consumers.
+    ///
+    /// Definitions do not list consumers, and a work queue can have a TTL and a dead-letter exchange too. So the queue
+    /// must be a level of a chain of delays, or return its messages to a queue that feeds it and keeps them longer.
+    pub(super) fn is_retry_queue(&self, queue: usize) -> bool {
+        let ttl = |index: usize| self.queues[index].number("x-message-ttl").unwrap_or(u64::MAX);
+        let is_fed_back = |next: &usize| ttl(*next) > ttl(queue) && self.paths[*next].contains_key(&queue);
+        let returns_messages = self.paths[queue][&queue].queues.iter().any(is_fed_back);
+        self.queues[queue].is_delay_queue() && (returns_messages || self.delay_levels.contains(&queue))
+    }
+
+    /// Returns a sentence for each alternate exchange that drops what it gets.
+    pub(super) fn dead_alternates<'a>(&'a self, exported: &'a ExportedHost) -> impl Iterator<Item = String> {
+        exported.exchanges.keys().filter_map(|name| {
+            let alternate = self.router.alternate(name)?;
+            let route = self.router.route(alternate, &Key::any());
+            let is_dead = route.queues.is_empty() && route.unfollowed.is_empty() && !alternate.is_empty();
+            let reason = self.why_unroutable(alternate, &Key::any());
+            is_dead.then(|| format!("the alternate exchange of `{name}` reaches no queue: {reason}"))
+        })
     }
 
     /// Returns what the row of `queue` says about its routes.
@@ -79,12 +131,7 @@ impl Host {
             };
 
             for key in &hop.unroutable {
-                let reason = match key {
-                    _ if !self.router.has_exchange(exchange) => format!("there is no exchange `{exchange}`"),
-                    Key::Known(name) if exchange.is_empty() => format!("there is no queue `{name}`"),
-                    _ => format!("`{exchange}` has no route for {key}"),
-                };
-                notes.push(format!("{letters} reach no queue: {reason}"));
+                notes.push(format!("{letters} reach no queue: {}", self.why_unroutable(exchange, key)));
             }
             if hop.may_drop {
                 notes.push(format!("{letters} reach a queue only if they match a binding of `{exchange}`"));

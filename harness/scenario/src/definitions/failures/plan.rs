@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Answers, Correction, Failure, Harm, PlanError, Questions, Request,
+    Answers, Configuration, Correction, Failure, Harm, NodeFiles, PlanError, Questions, Refusals, Request,
+    UpgradeReview,
     advice::Earlier,
     classes::{self, Candidate, QueueIndex},
     excerpt::Excerpt,
@@ -12,10 +13,12 @@ use super::{
     queue::{KnownQueue, TestCluster},
     scenario::{ScenarioWriter, give_unique_names, load_seconds},
 };
-use crate::QueueKind;
+use crate::{QueueKind, definitions::left_out};
 
 /// The number of rows in one scenario. With more, their recovery delays each other.
 const GROUP_ROWS_MAX: usize = 12;
+/// Separates the name of a scenario from the positions of the rows that a part of it has.
+const PART: &str = ".rows-";
 
 /// The user's files, as far as they can be read without RabbitMQ.
 pub struct Inquiry {
@@ -26,6 +29,8 @@ pub struct Inquiry {
     pub questions: Questions,
     /// A scenario with the nodes that must answer the questions. It does not name `rabbitmq.conf` yet.
     pub nodes_scenario: String,
+    /// See [`FailurePlan::node_files`].
+    pub node_files: Option<NodeFiles>,
 }
 
 pub struct FailurePlan {
@@ -38,12 +43,20 @@ pub struct FailurePlan {
     pub required: BTreeMap<String, String>,
     /// The other entries of the user's files that the runs lack, each as `entry: reason`.
     pub left_out: BTreeSet<String>,
+    /// The parts of the user's files that can lose messages, and that no run has. Each is a sentence.
+    pub risks: Vec<String>,
     pub scenarios: Vec<PlannedScenario>,
+    pub configuration: Configuration,
+    /// The runs have these in place of the files that the gate policy names.
+    pub node_files: Option<NodeFiles>,
+    pub upgrade: Option<UpgradeReview>,
+    /// See [`Request::refusals`].
+    pub refusals: Refusals,
     pub(super) export: Export,
-    pub(super) conf: String,
-    /// Without its `hosts`.
-    pub(super) answers: Answers,
     pub(super) hosts: Vec<Host>,
+    pub(super) writer: ScenarioWriter,
+    /// The excerpts of all rows and copies, with their names in the runs.
+    excerpts: Vec<Excerpt>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,10 +90,14 @@ pub struct QueueClass {
     pub notes: BTreeMap<String, Vec<String>>,
     /// The names of the failures in which the policy accepts any damage.
     pub accepted: BTreeSet<String>,
+    /// Whether it only holds messages back. Its consumers are then at the next queue.
+    pub is_retry_queue: bool,
     pub(super) indexes: Vec<QueueIndex>,
+    /// The index of its excerpt, and that of its copy.
+    excerpts: Vec<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PlannedScenario {
     pub name: String,
     /// The index in [`FailurePlan::failures`].
@@ -105,22 +122,19 @@ impl Inquiry {
 
         let export = Export::read(request.definitions)?;
         classes::check_names(&export, request)?;
-        let nodes_scenario = ScenarioWriter {
-            file: request.file,
-            conf: request.conf,
-            nodes,
-            has_mirroring_policy: false,
-            has_node_tags: false,
-        }
-        .nodes_only();
         Ok(Self {
-            questions: Questions::about(&export),
+            questions: Questions::about(&export, request.refusals),
             export,
             nodes,
             failures,
             online: BTreeMap::new(),
-            nodes_scenario,
+            nodes_scenario: ScenarioWriter::new(request, nodes).nodes_only(),
+            node_files: request.refusals.accepted_part(request),
         })
+    }
+
+    pub(super) fn export(&self) -> &Export {
+        &self.export
     }
 
     /// Makes the runs test a correction as an operator applies it. The files must be the corrected ones.
@@ -135,16 +149,16 @@ impl Inquiry {
     ///
     /// # Errors
     /// If no queue can be tested.
-    pub fn plan(self, request: Request<'_>, mut answers: Answers) -> Result<FailurePlan, PlanError> {
-        let Self { export, nodes, failures, online, .. } = self;
+    pub fn plan(self, request: Request<'_>, answers: Answers) -> Result<FailurePlan, PlanError> {
+        let Self { export, nodes, failures, online, node_files, .. } = self;
 
         // The drain takes less time than the load.
         let longest_failure = failures.iter().map(|failure| failure.seconds).max().unwrap_or(0);
         let run_ms_max = 2 * 1000 * load_seconds(longest_failure);
         let cluster = TestCluster { nodes, broker: answers.broker(), run_ms_max };
         let hosts = export.hosts.iter().map(|exported| {
-            let answers = answers.hosts.remove(&exported.name).unwrap_or_default();
-            Host::new(exported, answers, cluster)
+            let answers = answers.hosts.get(&exported.name).cloned().unwrap_or_default();
+            Host::new(exported, answers, cluster, request.refusals)
         });
         let mut hosts: Vec<Host> = hosts.collect();
         for host in &mut hosts {
@@ -154,6 +168,8 @@ impl Inquiry {
         }
 
         let sorted = classes::sort(&export, &hosts, request);
+        let dead_alternates =
+            hosts.iter().zip(&export.hosts).flat_map(|(host, exported)| host.dead_alternates(exported));
         let mut plan = FailurePlan {
             nodes,
             failures,
@@ -161,28 +177,32 @@ impl Inquiry {
             untested: sorted.untested,
             required: sorted.required,
             left_out: export.hosts.iter().flat_map(|host| host.left_out.iter().cloned()).collect::<BTreeSet<_>>(),
+            risks: left_out::risky_links(&export.file).chain(dead_alternates).collect(),
             scenarios: Vec::new(),
+            configuration: Configuration::new(&export, request, nodes, answers),
+            node_files,
+            upgrade: None,
+            refusals: request.refusals.clone(),
             export,
-            conf: request.conf.to_owned(),
-            answers,
             hosts,
+            writer: ScenarioWriter::new(request, nodes),
+            excerpts: Vec::new(),
         };
         plan.left_out.extend(request.layout.omitted_nodes(request.conf));
 
+        plan.writer.has_mirroring_policy = plan.export.has_mirroring_policy();
+        plan.writer.has_node_tags = sorted.candidates.iter().any(|it| plan.has_placement_tag(it.members[0]));
+
         // An accepted violation could hide another one in the same run, so such rows have their own runs.
-        let has_mirroring_policy = plan.export.has_mirroring_policy();
-        let has_node_tags = sorted.candidates.iter().any(|candidate| plan.has_placement_tag(candidate.members[0]));
-        let writer =
-            ScenarioWriter { file: request.file, conf: request.conf, nodes, has_mirroring_policy, has_node_tags };
         let mut by_acceptance: BTreeMap<BTreeSet<String>, Vec<(Candidate, Excerpt)>> = BTreeMap::new();
         for candidate in sorted.candidates {
-            if let Some(excerpt) = plan.excerpt_or_list(&writer, &candidate, &sorted.kinds) {
+            if let Some(excerpt) = plan.excerpt_or_list(&candidate, &sorted.kinds) {
                 by_acceptance.entry(candidate.accepted.clone()).or_default().push((candidate, excerpt));
             }
         }
         let groups = by_acceptance.values().flat_map(|rows| rows.chunks(GROUP_ROWS_MAX));
         for (number, group) in (1..).zip(groups) {
-            plan.add_group(&writer, group, number, run_ms_max);
+            plan.add_group(group, number, run_ms_max);
         }
 
         if let Some((reason, queues)) = plan.untested.first_key_value()
@@ -195,6 +215,10 @@ impl Inquiry {
 }
 
 impl FailurePlan {
+    pub(super) fn answers(&self) -> &Answers {
+        &self.configuration.answers
+    }
+
     pub(super) fn queue(&self, (host, queue): QueueIndex) -> &KnownQueue {
         &self.hosts[host].queues[queue]
     }
@@ -204,22 +228,17 @@ impl FailurePlan {
     }
 
     /// Returns the excerpt of a row. If no scenario can have it, lists the row's queues as untested.
-    fn excerpt_or_list(
-        &mut self,
-        writer: &ScenarioWriter<'_>,
-        candidate: &Candidate,
-        kinds: &[Vec<usize>],
-    ) -> Option<Excerpt> {
+    fn excerpt_or_list(&mut self, candidate: &Candidate, kinds: &[Vec<usize>]) -> Option<Excerpt> {
         let (host, queue) = candidate.members[0];
-        let default_replicas = self.answers.default_replicas.clamp(1, self.nodes);
+        let default_replicas = self.answers().default_replicas.clamp(1, self.nodes);
         let mut excerpt = Excerpt::of(&self.hosts[host], &kinds[host], queue, default_replicas);
-        if writer.check(&excerpt, &self.failures[0]).is_ok() {
+        if self.writer.check(&excerpt, &self.failures[0]).is_ok() {
             return Some(excerpt);
         }
 
         // The default exchange leads to every queue, whatever the key of its binding.
         excerpt.entrance = None;
-        let Err(problem) = writer.check(&excerpt, &self.failures[0]) else { return Some(excerpt) };
+        let Err(problem) = self.writer.check(&excerpt, &self.failures[0]) else { return Some(excerpt) };
 
         let reason =
             UntestedReason { text: format!("the built-in clients cannot use it: {problem}"), is_durable: true };
@@ -229,7 +248,7 @@ impl FailurePlan {
     }
 
     /// Adds the rows of a group, and their scenario for each failure.
-    fn add_group(&mut self, writer: &ScenarioWriter<'_>, rows: &[(Candidate, Excerpt)], number: u32, run_ms_max: u64) {
+    fn add_group(&mut self, rows: &[(Candidate, Excerpt)], number: u32, run_ms_max: u64) {
         // A copy reuses the queues of an equal row or copy.
         let mut excerpts: Vec<Excerpt> = rows.iter().map(|(_, excerpt)| excerpt.clone()).collect();
         let mut copies = Vec::new();
@@ -244,29 +263,76 @@ impl FailurePlan {
         give_unique_names(&mut excerpts);
 
         let first_class = self.classes.len();
-        for (((candidate, original), named), copy) in rows.iter().zip(&excerpts).zip(copies) {
-            let class = self.class(candidate, original, named, copy.map(|index| &excerpts[index]));
+        let first_excerpt = self.excerpts.len();
+        for (row, ((candidate, original), copy)) in rows.iter().zip(copies).enumerate() {
+            let mut class = self.class(candidate, original, &excerpts[row], copy.map(|index| &excerpts[index]));
+            class.excerpts = [row].into_iter().chain(copy).map(|index| first_excerpt + index).collect();
             self.classes.push(class);
         }
+        self.excerpts.extend(excerpts);
 
         for (index, failure) in self.failures.iter().enumerate() {
             // Ferret cannot give a replaced node its replicas of streams.
-            let can_run = |excerpt: &Excerpt| failure.harm() != Harm::LosesDisk || !excerpt.has(QueueKind::Stream);
-            let included: Vec<&Excerpt> = excerpts.iter().filter(|excerpt| can_run(excerpt)).collect();
-            if included.is_empty() {
+            let has_stream = |class: usize| self.excerpts[self.classes[class].excerpts[0]].has(QueueKind::Stream);
+            let can_run = |class: &usize| failure.harm() != Harm::LosesDisk || !has_stream(*class);
+            let classes: Vec<usize> = (first_class..self.classes.len()).filter(can_run).collect();
+            if classes.is_empty() {
                 continue;
             }
 
-            let is_accepted = self.classes[first_class].accepted.contains(&failure.name());
             let name = if number == 1 { failure.name() } else { format!("{}.{number}", failure.name()) };
-            let classes = (0..rows.len()).filter(|row| can_run(&excerpts[*row])).map(|row| first_class + row);
-            self.scenarios.push(PlannedScenario {
-                text: writer.scenario(&name, &included, failure, is_accepted),
-                name,
-                failure: index,
-                classes: classes.collect(),
-            });
+            self.scenarios.push(self.write_scenario(name, index, classes));
         }
+    }
+
+    fn write_scenario(&self, name: String, failure: usize, classes: Vec<usize>) -> PlannedScenario {
+        let included: BTreeSet<usize> = classes.iter().flat_map(|it| self.classes[*it].excerpts.clone()).collect();
+        let excerpts: Vec<&Excerpt> = included.into_iter().map(|index| &self.excerpts[index]).collect();
+        let is_accepted = self.classes[classes[0]].accepted.contains(&self.failures[failure].name());
+        let text = self.writer.scenario(&name, &excerpts, &self.failures[failure], is_accepted);
+        PlannedScenario { name, failure, classes, text }
+    }
+
+    /// Returns the scenario with only the classes that are `wanted`, unless it has none of them.
+    ///
+    /// Its name has the positions of those classes, such as `kill.rows-1-4`. So its runs can be replayed without the
+    /// baseline that has made the others unnecessary.
+    pub fn part_of(&self, whole: &PlannedScenario, is_wanted: impl Fn(usize) -> bool) -> Option<PlannedScenario> {
+        let wanted = (1..).zip(&whole.classes).filter(|(_, class)| is_wanted(**class));
+        let (positions, classes): (Vec<String>, Vec<usize>) =
+            wanted.map(|(position, class): (u32, _)| (position.to_string(), *class)).unzip();
+        match classes.len() {
+            0 => None,
+            count if count == whole.classes.len() => Some(whole.clone()),
+            _ => Some(self.write_scenario(
+                format!("{}{PART}{}", whole.name, positions.join("-")),
+                whole.failure,
+                classes,
+            )),
+        }
+    }
+
+    /// Returns a planned scenario, or a part of one.
+    pub fn scenario_named(&self, name: &str) -> Option<PlannedScenario> {
+        let Some((name, positions)) = name.split_once(PART) else {
+            return self.scenarios.iter().find(|scenario| scenario.name == name).cloned();
+        };
+
+        let whole = self.scenarios.iter().find(|scenario| scenario.name == name)?;
+        let class_at = |position: &str| whole.classes.get(position.parse::<usize>().ok()?.checked_sub(1)?);
+        let classes: Vec<&usize> = positions.split('-').map(class_at).collect::<Option<_>>()?;
+        self.part_of(whole, |class| classes.contains(&&class))
+    }
+
+    /// Returns a text with all that decides the cells of a class on one version of RabbitMQ. It has no names.
+    pub fn identity(&self, class: &QueueClass) -> String {
+        let Configuration { node_files, nodes, zones, disabled_flags, .. } = &self.configuration;
+        let ScenarioWriter { has_mirroring_policy, has_node_tags, .. } = self.writer;
+        let older = self.upgrade.as_ref().map(|upgrade| &upgrade.older);
+        let excerpt = self.excerpts[class.excerpts[0]].identity();
+        format!(
+            "{excerpt} {node_files:?} {nodes} {zones:?} {disabled_flags:?} {has_mirroring_policy} {has_node_tags} {older:?}"
+        )
     }
 
     /// `original` has the user's names, and `named` those of the runs.
@@ -316,7 +382,9 @@ impl FailurePlan {
             is_at_least_once: tested.typed.dead_letters_at_least_once,
             notes,
             accepted: accepted.map(Failure::name).collect::<BTreeSet<_>>(),
+            is_retry_queue: original.consumed > 0,
             indexes: candidate.members.clone(),
+            excerpts: Vec::new(),
         }
     }
 }

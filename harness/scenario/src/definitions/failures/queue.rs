@@ -1,11 +1,12 @@
 //! One queue of the user's cluster, as RabbitMQ has described it, and its settings in the runs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, mem};
 
 use ferret_events::{conditions::Broker, releases::Behavior};
 use serde_json::Value as Json;
 
 use super::{
+    Refusals,
     advice::Earlier,
     survey::{LOCATORS, PolicyChoice, QueueAnswer},
 };
@@ -41,8 +42,8 @@ pub(super) struct KnownQueue {
     pub(super) earlier: Option<Earlier>,
     /// The values of `effective`, as the checks read them.
     pub(super) typed: QueueSettings,
-    /// The `ha-*` keys of its policy, if the tested version has no mirrored queues. An older version can have them.
-    pub(super) mirroring: Arguments,
+    /// The keys of its policy that it has only on the older version of an upgrade, such as `ha-mode`.
+    pub(super) before_upgrade: Arguments,
     /// Why it gets no row. It can still receive the dead letters of a row.
     pub(super) obstacle: Option<&'static str>,
     /// The notes for its row.
@@ -52,15 +53,18 @@ pub(super) struct KnownQueue {
 
 impl KnownQueue {
     /// `entry` is the queue in the definitions. Returns `None` for the type of a plugin.
-    pub(super) fn new(name: &str, entry: &Json, answer: QueueAnswer, cluster: TestCluster) -> Option<Self> {
+    pub(super) fn new(
+        name: &str,
+        entry: &Json,
+        answer: QueueAnswer,
+        cluster: TestCluster,
+        refusals: &Refusals,
+    ) -> Option<Self> {
         let is_mirrored =
             cluster.broker.has(Behavior::MirroredQueues) && answer.effective_policy.contains_key("ha-mode");
-        let kind = match answer.module.as_str() {
-            "rabbit_classic_queue" if is_mirrored => QueueKind::Mirrored,
-            "rabbit_classic_queue" => QueueKind::Classic,
-            "rabbit_quorum_queue" => QueueKind::Quorum,
-            "rabbit_stream_queue" => QueueKind::Stream,
-            _ => return None,
+        let kind = match answer.kind()? {
+            QueueKind::Classic if is_mirrored => QueueKind::Mirrored,
+            other => other,
         };
         let config = ExportedQueue {
             arguments: entry["arguments"].as_object().cloned().unwrap_or_default(),
@@ -76,11 +80,7 @@ impl KnownQueue {
             config,
             effective: Arguments::new(),
             typed: QueueSettings::default(),
-            mirroring: if cluster.broker.has(Behavior::MirroredQueues) {
-                Arguments::new()
-            } else {
-                mirroring_keys(&answer.effective_policy)
-            },
+            before_upgrade: Arguments::new(),
             obstacle: None,
             notes: Vec::new(),
             answer,
@@ -90,7 +90,7 @@ impl KnownQueue {
         if let Some(stated) = entry["type"].as_str().filter(|stated| *stated != kind.name() && !is_mirrored) {
             queue.notes.push(format!("RabbitMQ does not read `\"type\": \"{stated}\"`, only `x-queue-type`"));
         }
-        queue.remove_keys_without_effect(cluster);
+        queue.remove_keys_without_effect(cluster, refusals);
         queue.effective = queue.config.effective(kind, cluster.broker);
         queue.typed = queue.config.settings(kind, cluster.broker);
         queue.count_replicas(cluster);
@@ -129,11 +129,7 @@ impl KnownQueue {
     }
 
     fn explain_policies(&mut self) {
-        let kind = match self.kind {
-            QueueKind::Classic | QueueKind::Mirrored => "classic queue",
-            QueueKind::Quorum => "quorum queue",
-            QueueKind::Stream => "stream",
-        };
+        let kind = if self.kind.is_classic() { QueueKind::Classic } else { self.kind }.noun();
         for (noun, PolicyChoice { best, ignored, .. }) in
             [("policy", &self.answer.policy), ("operator policy", &self.answer.operator_policy)]
         {
@@ -152,17 +148,24 @@ impl KnownQueue {
         }
     }
 
-    fn remove_keys_without_effect(&mut self, cluster: TestCluster) {
+    fn remove_keys_without_effect(&mut self, cluster: TestCluster, refusals: &Refusals) {
         // The type and the replicas are known. The locators only choose the first node.
         for key in ["queue-type", "quorum-initial-group-size"].into_iter().chain(LOCATORS) {
             self.config.remove(key);
         }
 
-        let keys_before = self.config.policy.len();
-        self.config.policy.retain(|key, _| cluster.broker.has(Behavior::MirroredQueues) || !key.starts_with("ha-"));
-        if self.config.policy.len() < keys_before {
+        let is_leftover = |key: &str| key.starts_with("ha-") && !cluster.broker.has(Behavior::MirroredQueues);
+        if self.config.policy.keys().any(|key| is_leftover(key)) {
             self.notes.push("the `ha-*` keys of its policy are left out: RabbitMQ 4 has no mirrored queues".to_owned());
         }
+
+        let Self { kind, config, before_upgrade, .. } = self;
+        (*before_upgrade, config.policy) = mem::take(&mut config.policy)
+            .into_iter()
+            .partition(|(key, _)| is_leftover(key) || refusals.has_policy_key(key));
+
+        // The clients declare the queue at each connection, also after an upgrade.
+        config.arguments.retain(|key, value| !refusals.has_argument(Some(*kind), key, value));
 
         let effective = Json::from(self.config.effective(self.kind, cluster.broker));
         let stated = self.config.policy.get("overflow").or(self.config.arguments.get("x-overflow"));
@@ -244,6 +247,13 @@ impl KnownQueue {
     }
 }
 
-fn mirroring_keys(policy: &Arguments) -> Arguments {
-    policy.iter().filter(|(key, _)| key.starts_with("ha-")).map(|(key, value)| (key.clone(), value.clone())).collect()
+impl QueueKind {
+    pub(super) fn noun(self) -> &'static str {
+        match self {
+            Self::Classic => "classic queue",
+            Self::Mirrored => "mirrored queue",
+            Self::Quorum => "quorum queue",
+            Self::Stream => "stream",
+        }
+    }
 }

@@ -137,6 +137,10 @@ impl Router {
         name.is_empty() || self.exchanges.contains_key(name) || builtin_exchange_kind(name).is_some()
     }
 
+    pub(super) fn alternate(&self, exchange: &str) -> Option<&str> {
+        self.exchanges.get(exchange)?.alternate.as_deref()
+    }
+
     pub(super) fn route(&self, exchange: &str, key: &Key) -> Arc<Route> {
         let mut known = self.known_routes.lock().unwrap_or_else(PoisonError::into_inner);
         let route =

@@ -12,7 +12,7 @@ use std::{
 use warren_protocol::ROOT;
 
 use super::{
-    Failure, TAG,
+    Failure, Request, TAG,
     advice::{exact_pattern, grow, set_policy},
     excerpt::{Excerpt, ExcerptQueue},
     export::ExportedPolicy,
@@ -58,10 +58,10 @@ const DAMAGE: [Invariant; 8] = [
 ];
 
 /// Writes scenarios for the user's cluster.
-pub(super) struct ScenarioWriter<'a> {
+pub(super) struct ScenarioWriter {
     /// The path of the definitions.
-    pub(super) file: &'a str,
-    pub(super) conf: &'a str,
+    pub(super) file: String,
+    pub(super) conf: String,
     pub(super) nodes: u64,
     /// Whether any policy of the definitions has `ha-mode`.
     pub(super) has_mirroring_policy: bool,
@@ -69,7 +69,12 @@ pub(super) struct ScenarioWriter<'a> {
     pub(super) has_node_tags: bool,
 }
 
-impl ScenarioWriter<'_> {
+impl ScenarioWriter {
+    pub(super) fn new(request: Request<'_>, nodes: u64) -> Self {
+        let file = request.file.to_owned();
+        Self { file, conf: request.conf.to_owned(), nodes, has_mirroring_policy: false, has_node_tags: false }
+    }
+
     /// Returns a scenario that only describes the nodes. They are those of every run, so they share one boot.
     pub(super) fn nodes_only(&self) -> String {
         let workload = "\n[[queues]]\nname = \"q\"\n\n[[publishers]]\nname = \"p\"\nqueue = \"q\"\nrate = 1\n";
@@ -133,7 +138,7 @@ impl ScenarioWriter<'_> {
             quoted(name),
             quoted(&format!("A queue has a backlog, and {}", failure.clause())),
             list(&tags),
-            failure.liveness_seconds(self.conf),
+            failure.liveness_seconds(&self.conf),
             self.cluster(),
         );
         zones::write(&zones, &mut text);
@@ -155,12 +160,12 @@ impl ScenarioWriter<'_> {
         let mut text = format!(
             "[cluster]\nnodes = {}\nbroker = \"rabbitmq\"\nrabbitmq-defaults = true\ndefined-by = {}\n",
             self.nodes,
-            quoted(self.file),
+            quoted(&self.file),
         );
 
         // The node that declares a queue must hold it.
         let locators = ["queue_leader_locator", "queue_master_locator"].into_iter();
-        let locators = locators.filter(|key| conf::find(self.conf, key).is_some());
+        let locators = locators.filter(|key| conf::find(&self.conf, key).is_some());
         let lines: Vec<String> = locators.map(|key| format!("{key} = client-local")).collect();
         if !lines.is_empty() {
             let _ = writeln!(text, "rabbitmq-conf = {}", quoted(&lines.join("\n")));
@@ -189,8 +194,9 @@ impl ScenarioWriter<'_> {
 
         // If the near consumer were the single active one, the far one would get nothing without any failure. On a
         // stream, it would get each message again, and those would count as repeated.
-        let is_single_active = excerpt.queues[0].effective().get("x-single-active-consumer") == Some(&true.into());
-        if !is_single_active && excerpt.queues[0].kind != QueueKind::Stream {
+        let consumed = &excerpt.queues[excerpt.consumed];
+        let is_single_active = consumed.effective().get("x-single-active-consumer") == Some(&true.into());
+        if !is_single_active && consumed.kind != QueueKind::Stream {
             clients.consumer("near-from", Some(1), 1, "2s..2400ms").write("consumers", out);
         }
     }
@@ -205,7 +211,7 @@ struct Clients<'a> {
 
 impl Clients<'_> {
     fn publisher(&self, role: &str, node: Option<u64>, rate: &str) -> Table {
-        let mut table = self.client(role, node);
+        let mut table = self.client(role, node, &self.excerpt.queues[0]);
         if let Some(entrance) = &self.excerpt.entrance {
             table.put_string("exchange", &entrance.exchange);
             match entrance.kind {
@@ -223,21 +229,22 @@ impl Clients<'_> {
     }
 
     fn consumer(&self, role: &str, node: Option<u64>, prefetch: u32, work: &str) -> Table {
-        let mut table = self.client(role, node);
+        let queue = &self.excerpt.queues[self.excerpt.consumed];
+        let mut table = self.client(role, node, queue);
 
         // The final drain takes the backlog much faster.
         table.put_string("until", &format!("{}s", self.until_seconds));
         table.put("prefetch", prefetch);
         table.put_string("work", work);
-        if self.excerpt.queues[0].letter_exchange.is_some() {
+        if queue.letter_exchange.is_some() {
             table.put("reject", 0.1);
         }
         table
     }
 
-    fn client(&self, role: &str, node: Option<u64>) -> Table {
+    fn client(&self, role: &str, node: Option<u64>, queue: &ExcerptQueue) -> Table {
         let mut table = Table::named(&format!("{role}-{}", self.number));
-        table.put_string("queue", &self.excerpt.queues[0].name);
+        table.put_string("queue", &queue.name);
         if let Some(node) = node {
             table.put_string("node", &format!("n{node}"));
         }
@@ -329,7 +336,7 @@ fn queue_table(queue: &ExcerptQueue, is_upgrade: bool) -> Table {
 
     let mut config = config_in_run(queue);
     if is_upgrade {
-        config.policy.extend(queue.mirroring.clone());
+        config.policy.extend(queue.before_upgrade.clone());
     }
     if let Some(exchange) = &queue.letter_exchange {
         table.put_string("dead-letter-exchange", exchange);

@@ -10,15 +10,21 @@ use ferret_events::{
     conditions::Broker,
     releases::{Behavior, Version},
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use warren_protocol::ROOT;
 
-use super::export::{Export, ExportedHost, ExportedPolicy};
-use crate::rabbitmq::Arguments;
+use super::{
+    Refusals,
+    export::{Export, ExportedHost, ExportedPolicy},
+};
+use crate::{QueueKind, rabbitmq::Arguments};
 
 /// The runs put every queue on the first node, so they do not get these keys.
 pub(super) const LOCATORS: [&str; 2] = ["queue-leader-locator", "queue-master-locator"];
+/// These arguments name an exchange or a key. They differ in many queues, and any text is valid.
+pub(super) const NAMING_ARGUMENTS: [&str; 3] =
+    ["x-dead-letter-exchange", "x-dead-letter-routing-key", "alternate-exchange"];
 /// The name of a quorum queue without arguments, which shows what a change of a queue's type would do.
 const QUORUM_SAMPLE: &str = "ferret.quorum-sample";
 
@@ -26,14 +32,17 @@ const QUORUM_SAMPLE: &str = "ferret.quorum-sample";
 const ENTRIES_PER_IMPORT: usize = 20;
 
 /// The imports and queries that a node answers.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Questions {
     /// Definitions files with the samples, to import in turn.
     pub imports: Vec<Json>,
+    /// Null if there are only trials.
     pub queries: Json,
+    /// Declarations and imports that the node may refuse.
+    pub trials: Vec<Json>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Answers {
     /// The version of the node.
@@ -46,6 +55,15 @@ pub struct Answers {
     pub arguments_not_for_quorum: BTreeSet<String>,
     /// The keys for which a quorum queue ignores a policy.
     pub keys_not_for_quorum: BTreeSet<String>,
+    /// The arguments that each type of queue reads, by the name of the type.
+    #[serde(skip_serializing)]
+    pub arguments: BTreeMap<String, BTreeSet<String>>,
+    /// Whether each deprecated feature is permitted.
+    #[serde(skip_serializing)]
+    pub deprecated_features: BTreeMap<String, bool>,
+    /// Whether the node has refused each trial.
+    #[serde(skip)]
+    pub refusals: Vec<bool>,
     pub hosts: BTreeMap<String, HostAnswers>,
 }
 
@@ -59,7 +77,7 @@ impl Answers {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostAnswers {
     pub queues: BTreeMap<String, QueueAnswer>,
@@ -67,7 +85,7 @@ pub struct HostAnswers {
     pub exchanges: BTreeMap<String, Arguments>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueAnswer {
     /// The Erlang module of its type, such as `rabbit_quorum_queue`.
@@ -79,20 +97,35 @@ pub struct QueueAnswer {
     pub operator_policy: PolicyChoice,
 }
 
+impl QueueAnswer {
+    /// Returns `None` for the type of a plugin. A mirrored queue is a classic one here.
+    pub(super) fn kind(&self) -> Option<QueueKind> {
+        match self.module.as_str() {
+            "rabbit_classic_queue" => Some(QueueKind::Classic),
+            "rabbit_quorum_queue" => Some(QueueKind::Quorum),
+            "rabbit_stream_queue" => Some(QueueKind::Stream),
+            _ => None,
+        }
+    }
+}
+
 /// Which of the policies whose pattern matches a queue applies to it.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PolicyChoice {
     /// The policies with the highest priority. The answer is for the first, but a node may choose any of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub best: Vec<String>,
     /// The policies that would win or tie, each with a key that this type of queue lacks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ignored: BTreeMap<String, String>,
     /// Like `best`, for a quorum queue with this name.
+    #[serde(skip_serializing)]
     pub best_for_quorum: Vec<String>,
 }
 
 impl Questions {
-    pub(super) fn about(export: &Export) -> Self {
+    pub(super) fn about(export: &Export, refusals: &Refusals) -> Self {
         let mut samples = Samples::default();
         let quorum = json!({ "x-queue-type": "quorum" });
         samples.queues.push(declaration(ROOT, QUORUM_SAMPLE, &quorum));
@@ -100,9 +133,9 @@ impl Questions {
         let mut hosts = Vec::new();
         for host in &export.hosts {
             let samples_before = samples.len();
-            let queues = samples.add_queues(export, host);
+            let queues = samples.add_queues(export, host, refusals);
             samples.add_exchanges(host);
-            samples.add_policies(export, host);
+            samples.add_policies(export, host, refusals);
             if samples.len() > samples_before {
                 samples.add_host(export, host);
             }
@@ -128,7 +161,8 @@ impl Questions {
         for (list, entries) in lists {
             imports.extend(entries.chunks(ENTRIES_PER_IMPORT).map(|chunk| json!({ list: chunk })));
         }
-        Self { imports, queries: json!({ "quorum_sample": [ROOT, QUORUM_SAMPLE], "hosts": hosts }) }
+        let queries = json!({ "quorum_sample": [ROOT, QUORUM_SAMPLE], "hosts": hosts });
+        Self { imports, queries, trials: Vec::new() }
     }
 }
 
@@ -161,7 +195,7 @@ impl Samples {
     }
 
     /// Returns the sample of each queue.
-    fn add_queues(&mut self, export: &Export, host: &ExportedHost) -> Arguments {
+    fn add_queues(&mut self, export: &Export, host: &ExportedHost, refusals: &Refusals) -> Arguments {
         let mut sample_by_queue = Arguments::new();
         for (name, queue) in &host.queues {
             let stated_type = export.stated_type(queue);
@@ -171,6 +205,7 @@ impl Samples {
             }
 
             let mut arguments = queue["arguments"].as_object().cloned().unwrap_or_default();
+            arguments.retain(|key, value| !refusals.has_argument(None, key, value));
             arguments.extend(stated_type.map(|name| ("x-queue-type".to_owned(), name.into())));
             for key in LOCATORS {
                 arguments.remove(&format!("x-{key}"));
@@ -208,15 +243,15 @@ impl Samples {
         }
     }
 
-    fn add_policies(&mut self, export: &Export, host: &ExportedHost) {
+    fn add_policies(&mut self, export: &Export, host: &ExportedHost, refusals: &Refusals) {
         for policy in &host.policies {
-            if let Some(mut sample) = self.new_policy(export, policy, "policy") {
+            if let Some(mut sample) = self.new_policy(export, policy, "policy", refusals) {
                 sample["vhost"] = host.name.as_str().into();
                 self.policies.push(sample);
             }
         }
         for policy in &host.operator_policies {
-            if let Some(mut value) = self.new_policy(export, policy, "operator_policy") {
+            if let Some(mut value) = self.new_policy(export, policy, "operator_policy", refusals) {
                 let name = value.as_object_mut().and_then(|fields| fields.remove("name"));
                 let sample =
                     json!({ "vhost": host.name, "component": "operator_policy", "name": name, "value": value });
@@ -226,11 +261,19 @@ impl Samples {
     }
 
     /// Returns the part of a policy that the node must accept, unless an equal one is a sample already.
-    fn new_policy(&mut self, export: &Export, policy: &ExportedPolicy, component: &str) -> Option<Json> {
+    fn new_policy(
+        &mut self,
+        export: &Export,
+        policy: &ExportedPolicy,
+        component: &str,
+        refusals: &Refusals,
+    ) -> Option<Json> {
         // The test cluster lacks the federation plugin, and an upgraded cluster keeps keys that it would now refuse.
         let is_exempt = |key: &str| {
             let is_leftover = key.starts_with("ha-") || LOCATORS.contains(&key);
-            key.starts_with("federation-") || export.is_of_running_cluster && is_leftover
+            key.starts_with("federation-")
+                || export.is_of_running_cluster && is_leftover
+                || refusals.has_policy_key(key)
         };
         let mut sample = policy.clone();
         sample.definition.retain(|key, _| !is_exempt(key));
@@ -263,10 +306,9 @@ fn declaration(host: &str, name: &str, arguments: &Json) -> Json {
     json!({ "vhost": host, "name": name, "durable": true, "auto_delete": false, "arguments": arguments })
 }
 
-/// Blanks the arguments that name an exchange or a key. They differ in many queues, and any text is valid.
 fn without_names(arguments: &Arguments) -> Arguments {
     let mut shape = arguments.clone();
-    for key in ["x-dead-letter-exchange", "x-dead-letter-routing-key", "alternate-exchange"] {
+    for key in NAMING_ARGUMENTS {
         if let Some(Json::String(name)) = shape.get_mut(key) {
             name.clear();
         }

@@ -1,7 +1,9 @@
 //! These tests write the node's answers by hand. `harness/tests/real_nodes/rows.py` compares them with real nodes.
 
 mod advice;
+mod changes;
 mod paths;
+mod upgrade;
 
 use crate::QueueKind;
 use std::collections::BTreeMap;
@@ -29,7 +31,7 @@ fn exchange(name: &str, kind: &str) -> Json {
 }
 
 fn request<'a>(definitions: &'a str, layout: &'a ClusterLayout) -> Request<'a> {
-    Request { file: "definitions.json", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] }
+    Request { definitions, ..Request::new(layout) }
 }
 
 /// Answers as a node without policies does: each queue has the type of its sample.

@@ -13,7 +13,7 @@ use ferret_scenario::{
 pub use self::search::{AdviceRound, AdviceSearch};
 
 /// Returns the cause of a failed cell, if the queue's settings explain it.
-pub(super) fn cause(plan: &FailurePlan, class: &QueueClass, failure: &Failure, cell: &QueueCell) -> Option<String> {
+pub(crate) fn cause(plan: &FailurePlan, class: &QueueClass, failure: &Failure, cell: &QueueCell) -> Option<String> {
     if !is_failed(cell) {
         return None;
     }
@@ -110,13 +110,10 @@ fn describe(
 ) -> String {
     let sentence = |change: &Change| {
         let labels = plan.labels_changed_by(class, *change, changes);
-        let subject = match labels.len() {
-            _ if labels.iter().collect::<BTreeSet<_>>() != class.members.iter().collect::<BTreeSet<_>>() => {
-                queue_names(&labels)
-            }
-            1 => "it".to_owned(),
-            _ => "them".to_owned(),
-        };
+
+        // Rows with the same sentence are joined, so it must suit any number of queues.
+        let is_of_row = labels.iter().collect::<BTreeSet<_>>() == class.members.iter().collect::<BTreeSet<_>>();
+        let subject = if is_of_row { "the queue".to_owned() } else { queue_names(&labels) };
 
         match change {
             Change::QuorumType => {

@@ -1,3 +1,5 @@
+mod baseline;
+
 use ferret_engine::{RunOptions, blank_record};
 use ferret_record::{DownSpan, FaultRecord, Figures, Outage, QueueFigures};
 use ferret_scenario::failures::{Answers, ClusterLayout, Inquiry, QueueAnswer, Request};
@@ -5,7 +7,6 @@ use ferret_scenario::failures::{Answers, ClusterLayout, Inquiry, QueueAnswer, Re
 use ferret_scenario::failures::{Change, Correction};
 
 use super::{advice::AdviceSearch, *};
-use crate::gate::{Tolerance, comparison::compare_runs, measure::Results};
 
 const DEFINITIONS: &str = r#"{"queues": [{"name": "mail"}, {"name": "orders", "type": "quorum"}]}"#;
 
@@ -28,7 +29,7 @@ fn plan_with(definitions: &str, layout: &ClusterLayout) -> FailurePlan {
         answers.hosts.entry("/".into()).or_default().queues.insert(queue["name"].as_str().unwrap().into(), answer);
     }
 
-    let request = Request { file: "d", definitions, conf: "", vhost: None, queues: None, layout, accepted: &[] };
+    let request = Request { definitions, ..Request::new(layout) };
     Inquiry::new(request).unwrap().plan(request, answers).unwrap()
 }
 
@@ -150,30 +151,7 @@ fn a_failure_that_hits_other_nodes_than_planned_proves_nothing() {
 }
 
 #[test]
-fn a_baseline_compares_a_queue_with_itself_after_it_has_moved_to_another_row() {
-    // `mail` becomes a quorum queue, for which `orders` stands. `refunds` is new.
-    let quorum = r#"{"queues": [{"name": "orders", "type": "quorum"}, {"name": "refunds", "type": "quorum"}]}"#;
-    let mut after = plan_of(quorum);
-    after.classes[0].members.push("mail".to_owned());
-    let records: Vec<_> = (1..=10).map(killed).collect();
-    let compare = |before: &FailurePlan, now: &FailurePlan| {
-        let tables = [before, now].map(|plan| queue_table(plan, &records, &[]));
-        let [before, now] = [0, 1].map(|side| Results { records: &records, queues: Some(&tables[side]) });
-        let mut baseline = before.to_baseline("");
-        let (runs, edits) = now.match_with(&mut baseline, false);
-        let comparison = compare_runs(&baseline, &runs, &Tolerance::default());
-        (comparison.verdict(), edits.finding(&comparison))
-    };
-
-    let (verdict, finding) = compare(&plan(), &after);
-    assert_eq!(verdict, Verdict::Pass, "{finding}");
-    assert!(finding.contains("publish-outage.max of queue mail in kill, from 17.0s to 5.5s"), "{finding}");
-    assert!(finding.contains("queue refunds in kill was added or removed"), "{finding}");
-    assert_eq!(compare(&after, &plan()).0, Verdict::Regression);
-}
-
-#[test]
-fn a_baseline_has_the_delivery_outage_only_of_seeds_without_missing_messages() {
+fn only_a_run_without_missing_messages_has_a_delivery_outage() {
     let with_outage = |seed, length_ns| {
         let mut record = killed(seed);
         let mail = &mut record.figures.as_mut().unwrap().queues[0];
@@ -187,11 +165,8 @@ fn a_baseline_has_the_delivery_outage_only_of_seeds_without_missing_messages() {
     expired.figures.as_mut().unwrap().queues[0].undelivered = 4;
 
     let records = [complete, lossy, expired];
-    let table = queue_table(&plan(), &records, &[]);
-    let baseline = Results { records: &records, queues: Some(&table) }.to_baseline("");
-
-    let runs = baseline.runs.iter().filter(|run| run.scenario == "queue mail in kill");
-    let outages: Vec<_> = runs.map(|run| run.metrics.get(Metric::DeliveryOutageMax.name()).copied()).collect();
+    let cells = cells_by_seed(&plan(), 0, "kill", &records);
+    let outages: Vec<_> = cells.iter().map(|cell| cell.delivery_outage.map(|outage| outage.length_ns)).collect();
     assert_eq!(outages, [Some(17 * SECOND), None, None]);
 }
 
@@ -254,7 +229,7 @@ fn advice_is_offered_only_if_it_has_helped_and_the_verdict_stays() {
     let (helped, rounds) = advised(plan, |_| with_counts(&[("mail", 0, 0)]));
     assert_eq!(rounds, 1);
     assert!(helped.rows[0].advice_lines()[0].ends_with("That needs a new queue."));
-    assert!(helped.rows[0].advice_lines()[1].starts_with("kill: loses (lost 4, dropped 0, outage ?) becomes ok"));
+    assert!(helped.rows[0].advice_lines()[1].starts_with("kill: loses (lost 4) becomes ok"));
     assert_eq!(helped.worst_damage(Verdict::Violated)[1], r#"Tested change: `"x-queue-type": "quorum"`"#);
     assert_eq!(verdict_of_kills(&helped), Verdict::Violated);
 
@@ -310,28 +285,6 @@ fn a_pass_names_its_drops_its_longest_outage_and_the_untested_queues() {
         ]
     );
     assert_eq!(table.untested_summary().unwrap(), "1 durable queue was not tested");
-}
-
-#[test]
-fn a_baseline_compares_the_counts_and_misses_no_cell() {
-    let compare = |plan_now: &FailurePlan, now: &[RunResult]| {
-        let before: Vec<_> = (1..=10).map(|seed| RunResult { seed, ..with_counts(&[]) }).collect();
-        let table_before = queue_table(&plan(), &before, &[]);
-        let mut baseline = Results { records: &before, queues: Some(&table_before) }.to_baseline("");
-        let table = queue_table(plan_now, now, &[]);
-        let (runs, _) = Results { records: now, queues: Some(&table) }.match_with(&mut baseline, false);
-        compare_runs(&baseline, &runs, &Tolerance::default()).verdict()
-    };
-    let dropping =
-        |dropped| Vec::from_iter((1..=10).map(|seed| RunResult { seed, ..with_counts(&[("orders", 0, dropped)]) }));
-    assert_eq!(compare(&plan(), &dropping(0)), Verdict::Pass);
-    assert_eq!(compare(&plan(), &dropping(9)), Verdict::Regression);
-
-    let without_mail = plan_of(r#"{"queues": [{"name": "orders", "type": "quorum"}]}"#);
-    let untested_mail =
-        plan_of(r#"{"queues": [{"name": "orders", "type": "quorum"}, {"name": "mail", "durable": false}]}"#);
-    assert_eq!(compare(&without_mail, &dropping(0)), Verdict::Pass);
-    assert_eq!(compare(&untested_mail, &dropping(0)), Verdict::Vacuous);
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl FailurePlan {
 
 /// Returns the settings of a queue with the defaults that depend on its type, and without those that are the same for
 /// all.
-fn settings(queue: &KnownQueue) -> Arguments {
+pub(in super::super) fn settings(queue: &KnownQueue) -> Arguments {
     let mut settings = queue.all_settings.clone();
     if queue.typed.has_default_limit {
         settings.insert("x-delivery-limit".to_owned(), DEFAULT_DELIVERY_LIMIT.into());
@@ -58,7 +58,7 @@ fn settings(queue: &KnownQueue) -> Arguments {
     settings
 }
 
-fn differences(before: &Arguments, after: &Arguments) -> Vec<SettingChange> {
+pub(in super::super) fn differences(before: &Arguments, after: &Arguments) -> Vec<SettingChange> {
     let text =
         |value: &Json| value.as_str().filter(|it| !it.is_empty()).map_or_else(|| value.to_string(), str::to_owned);
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();

@@ -19,9 +19,6 @@ use crate::{
     text::visible::escape_line,
 };
 
-/// The fields of a definitions file that can have no password.
-const KEPT_FIELDS: [&str; 8] =
-    ["rabbit_version", "rabbitmq_version", "vhosts", "parameters", "policies", "queues", "exchanges", "bindings"];
 const STRATEGY_ARGUMENT: &str = "x-dead-letter-strategy";
 const GROUP_SIZE: &str = "x-quorum-initial-group-size";
 const RUNBOOK: &str = "scenarios/rabbitmq/migration/to-quorum.sh";
@@ -64,7 +61,7 @@ impl FailurePlan {
     pub fn correction(&self, changes_by_class: &BTreeMap<usize, BTreeSet<Change>>) -> Correction {
         let has = |change| changes_by_class.values().any(|changes| changes.contains(&change));
         let mut correction = Correction {
-            conf: has(Change::PauseMinority).then(|| with_setting(&self.conf, PARTITION_KEY, "pause_minority")),
+            conf: has(Change::PauseMinority).then(|| with_setting(&self.writer.conf, PARTITION_KEY, "pause_minority")),
             nodes: (has(Change::ThreeReplicas) && self.has_too_few_nodes()).then_some(SAFE_REPLICAS),
             removes_mirroring: has(Change::NoMirroring),
             ..Correction::default()
@@ -129,10 +126,7 @@ impl FailurePlan {
     }
 
     fn changed_definitions(&self, correction: &Correction, policies: &[NewPolicy]) -> Json {
-        let mut fields = self.export.file.as_object().cloned().unwrap_or_default();
-        fields.retain(|field, _| KEPT_FIELDS.contains(&field.as_str()));
-        let mut file = Json::from(fields);
-        list(&mut file, "parameters").retain(|entry| entry["component"] == "operator_policy");
+        let mut file = self.export.without_secrets();
         if correction.removes_mirroring {
             remove_mirroring(&mut file);
         }
@@ -165,7 +159,7 @@ impl FailurePlan {
     fn change_declaration(&self, entry: &mut Json, changes: QueueChanges) {
         let mut arguments = entry["arguments"].as_object().cloned().unwrap_or_default();
         if changes.is_converted {
-            arguments.retain(|argument, _| !self.answers.arguments_not_for_quorum.contains(argument));
+            arguments.retain(|argument, _| !self.answers().arguments_not_for_quorum.contains(argument));
             arguments.insert("x-queue-type".to_owned(), "quorum".into());
             arguments.get_mut("x-overflow").into_iter().for_each(keep_refusing);
             if let Some(field) = entry.get_mut("type") {
@@ -179,7 +173,7 @@ impl FailurePlan {
         }
         // An import gives a new cluster the replicas that `grow` gives this one.
         if changes.gets_replicas
-            && (self.answers.default_replicas < SAFE_REPLICAS || arguments.contains_key(GROUP_SIZE))
+            && (self.answers().default_replicas < SAFE_REPLICAS || arguments.contains_key(GROUP_SIZE))
         {
             arguments.insert(GROUP_SIZE.to_owned(), SAFE_REPLICAS.into());
         }

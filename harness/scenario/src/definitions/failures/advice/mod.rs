@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use ferret_events::releases::Behavior;
 
+pub(super) use self::comparison::{differences, settings};
 pub(super) use self::{
     commands::{grow, set_policy},
     correction::Earlier,
@@ -60,10 +61,10 @@ impl FailurePlan {
     /// Returns the value of `cluster_partition_handling`, unless it keeps one side of a partition from serving.
     pub fn unsafe_partition_handling(&self) -> Option<&str> {
         // Only Mnesia reads that key.
-        if self.answers.uses_khepri {
+        if self.answers().uses_khepri {
             return None;
         }
-        let mode = conf::find(&self.conf, PARTITION_KEY).map_or("ignore", |setting| setting.value());
+        let mode = conf::find(&self.writer.conf, PARTITION_KEY).map_or("ignore", |setting| setting.value());
         ["ignore", AUTOHEAL].contains(&mode).then_some(mode)
     }
 
@@ -75,7 +76,7 @@ impl FailurePlan {
         // A mirrored queue can split in two, and `autoheal` restarts nodes, which disturbs any queue. RabbitMQ 3 has
         // only Mnesia, whose split also harms a quorum queue.
         let is_mirrored = queues.iter().any(|queue| queue.kind == QueueKind::Mirrored);
-        let can_split = is_mirrored || (self.answers.has_mirroring() && !is_classic);
+        let can_split = is_mirrored || (self.answers().has_mirroring() && !is_classic);
         let is_mode_harmful = self.unsafe_partition_handling().is_some_and(|mode| can_split || mode == AUTOHEAL);
 
         let is_possible = |change: &Change| match change {
@@ -128,7 +129,7 @@ impl FailurePlan {
 
     /// Returns whether the tested release can place replicas by a node tag.
     pub fn can_place_by_tag(&self) -> bool {
-        self.answers.broker().has(Behavior::PlacementByTag)
+        self.answers().broker().has(Behavior::PlacementByTag)
     }
 
     /// Returns whether RabbitMQ spreads the replicas of the tested queue of a class over the zones.
@@ -138,13 +139,13 @@ impl FailurePlan {
 
     pub(super) fn has_placement_tag(&self, index: QueueIndex) -> bool {
         let queue = self.queue(index);
-        let has_default = self.can_place_by_tag() && conf::find(&self.conf, PLACEMENT_TAG_KEY).is_some();
+        let has_default = self.can_place_by_tag() && conf::find(&self.writer.conf, PLACEMENT_TAG_KEY).is_some();
         queue.typed.placement_tag.is_some() || (has_default && queue.kind == QueueKind::Quorum)
     }
 
     /// Returns whether a policy has `ha-mode`, which the tested version does not know.
     pub fn blocks_upgrade(&self) -> bool {
-        !self.answers.has_mirroring() && self.export.has_mirroring_policy()
+        !self.answers().has_mirroring() && self.export.has_mirroring_policy()
     }
 
     /// Returns whether a queue on the paths of a class can lose a dead letter that has a route.
@@ -189,7 +190,7 @@ impl FailurePlan {
     }
 
     fn replicas_as_quorum(&self, queue: &KnownQueue) -> u64 {
-        if queue.kind.is_classic() { self.answers.default_replicas } else { queue.replicas }
+        if queue.kind.is_classic() { self.answers().default_replicas } else { queue.replicas }
     }
 
     /// Returns the queues on the paths of a class that can be quorum queues.

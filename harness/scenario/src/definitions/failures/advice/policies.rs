@@ -92,7 +92,7 @@ impl FailurePlan {
         let mut keys = old.map(|policy| policy.definition.clone()).unwrap_or_default();
         if changes.is_converted {
             // RabbitMQ refuses any other `ha-*` key without `ha-mode`, and lists only some as unsupported.
-            keys.retain(|key, _| !self.answers.keys_not_for_quorum.contains(key) && !key.starts_with("ha-"));
+            keys.retain(|key, _| !self.answers().keys_not_for_quorum.contains(key) && !key.starts_with("ha-"));
             keys.get_mut(OVERFLOW).into_iter().for_each(keep_refusing);
         }
         if changes.forwards_at_least_once && !is_of_operator {

@@ -78,7 +78,7 @@ fn the_partition_handling_is_tried_only_where_it_can_help() {
     assert!(!is_tried(&mirrored(""), "other", Harm::Partitions));
     assert!(!is_tried(&mirrored("cluster_partition_handling = pause_minority"), "jobs", Harm::Partitions));
 
-    autoheal.answers.uses_khepri = true;
+    autoheal.configuration.answers.uses_khepri = true;
     assert!(!is_tried(&autoheal, "jobs", Harm::Partitions));
 }
 

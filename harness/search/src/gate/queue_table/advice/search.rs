@@ -152,7 +152,8 @@ impl<'a> AdviceSearch<'a> {
     }
 
     fn failed_cells(&self, class: usize) -> impl Iterator<Item = (&'a String, &'a QueueCell)> {
-        self.cells(class).filter(|(_, cell)| is_failed(cell))
+        // The gate that has made a kept cell has also tested its advice.
+        self.cells(class).filter(|(_, cell)| is_failed(cell) && !cell.is_kept)
     }
 
     /// Returns the classes that have a queue which the changes of `class` alter. That includes `class` itself.
