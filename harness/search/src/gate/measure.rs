@@ -82,8 +82,10 @@ impl Results<'_> {
             verdict = verdict.max(table.verdict());
             let regressions = table.changes.iter().filter(|change| change.is_regression).count() as u64;
             parts.push(match (table.changes.len() as u64, regressions) {
-                (0, _) if table.notes.is_empty() => "no queue, route or cell has changed".to_owned(),
-                (0, _) => "no cell is worse".to_owned(),
+                (0, _) if table.notes.is_empty() && table.doubts.is_empty() => {
+                    "no queue, route or cell has changed".to_owned()
+                }
+                (0, _) => "no regression was found".to_owned(),
                 (all, 0) => format!("{}, no regression", counted(all, "change")),
                 (all, _) => format!("{}, {}", counted(all, "change"), counted(regressions, "regression")),
             });

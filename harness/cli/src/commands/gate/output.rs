@@ -41,13 +41,12 @@ pub(super) fn print_verdict(
             writeln!(streams.out, "{object}")
         }
         MessageFormat::Human => {
+            let is_one_screen = file.queues.is_some() && !args.verbose;
+
             // Runs that this command made have printed their warnings already.
             if args.stored_runs().is_some() {
-                write!(
-                    streams.out,
-                    "{}",
-                    outcome::warnings(listed_runs(simulated, units), Listing::Named, streams.out_style)
-                )?;
+                let runs = listed_runs(simulated, units).filter(|_| !is_one_screen);
+                write!(streams.out, "{}", outcome::warnings(runs, Listing::Named, streams.out_style))?;
                 for record in units.iter().filter_map(Unit::exploration) {
                     writeln!(streams.out, "\nexploration of {}", escape_line(&record.scenario))?;
                     write!(streams.out, "{}", exploration(record, false, streams.out_style))?;
@@ -58,7 +57,7 @@ pub(super) fn print_verdict(
             }
             let runs: Vec<&RunResult> = simulated.records.iter().chain(unit_files::runs(units)).collect();
             write!(streams.out, "\n{}", table::table(file, &runs, args.verbose, streams.out_style))?;
-            if file.queues.is_some() && !args.verbose {
+            if is_one_screen {
                 write!(streams.out, "{}", outcome::other_findings(&runs, streams.out_style))?;
             }
             print_cpu_time(cpu, streams)?;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::{
     Answers, ClusterLayout, FailurePlan, Inquiry, PlanError, Refusals, Request,
@@ -13,11 +13,11 @@ use super::{
     paths::Host,
     queue::TestCluster,
 };
-use crate::{definitions::left_out, rabbitmq::conf};
+use crate::rabbitmq::conf;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// It has no users. Of a shovel or a federation link, it has only the name and the ack mode.
+    /// It has no users. Of a shovel or a federation link, it has only the name, the route and the ack mode.
     pub definitions: Json,
     #[serde(flatten)]
     pub node_files: NodeFiles,
@@ -54,12 +54,7 @@ impl Configuration {
     pub(super) fn new(export: &Export, request: Request<'_>, nodes: u64, answers: Answers) -> Self {
         let mut definitions = export.without_secrets();
         let parameters = export.file["parameters"].as_array().into_iter().flatten();
-        let links = parameters.filter_map(|item| {
-            let value = json!({ "ack-mode": left_out::ack_mode(item)? });
-            Some(
-                json!({ "vhost": item["vhost"], "component": item["component"], "name": item["name"], "value": value }),
-            )
-        });
+        let links = parameters.filter_map(super::changes::link_without_secrets);
         definitions["parameters"].as_array_mut().expect("it is a list").extend(links);
 
         Self {

@@ -31,6 +31,8 @@ pub(super) struct Route {
     pub(super) unfollowed: BTreeSet<String>,
     /// Whether an exchange on the route drops some of the possible messages.
     pub(super) may_drop: bool,
+    /// For a known key: whether a message gets to a queue or to an unfollowed part, whatever its headers are.
+    pub(super) is_certain: bool,
 }
 
 /// A binding through which clients can publish to a queue.
@@ -205,9 +207,9 @@ impl Router {
 
     fn follow<'a>(&'a self, first: &'a str, key: &Key) -> Route {
         let mut route = Route::default();
-        let mut visited = BTreeSet::from_iter([first]);
-        let mut pending = vec![first];
-        while let Some(name) = pending.pop() {
+        let mut visited = BTreeSet::from_iter([(first, true)]);
+        let mut pending = vec![(first, true)];
+        while let Some((name, is_certain)) = pending.pop() {
             if name.is_empty() {
                 self.follow_default_exchange(key, &mut route);
                 continue;
@@ -217,6 +219,7 @@ impl Router {
                 Ok(kind) => *kind,
                 Err(kind) => {
                     route.unfollowed.insert(plugin_exchange(name, kind));
+                    route.is_certain |= is_certain;
                     continue;
                 }
             };
@@ -224,20 +227,21 @@ impl Router {
             let mut next = Vec::new();
             let (destinations, takes_all) = exchange.destinations(kind, key);
             for destination in destinations {
+                route.is_certain |= is_certain && takes_all && !matches!(destination, Destination::Exchange(_));
                 match destination {
                     Destination::Queue(queue) => route.queues.extend([*queue]),
                     Destination::ForeignQueue(name) => route.unfollowed.extend([format!("the queue `{name}`")]),
-                    Destination::Exchange(name) => next.push(name.as_str()),
+                    Destination::Exchange(name) => next.push((name.as_str(), is_certain && takes_all)),
                 }
             }
 
             // An exchange uses its alternate only for a message that matches none of its own bindings.
             match &exchange.alternate {
-                Some(alternate) if !takes_all => next.push(alternate),
+                Some(alternate) if !takes_all => next.push((alternate, is_certain)),
                 None if !takes_all && name == first => route.may_drop = true,
                 _ => {}
             }
-            pending.extend(next.into_iter().filter(|name| visited.insert(name)));
+            pending.extend(next.into_iter().filter(|step| visited.insert(*step)));
         }
         route
     }

@@ -131,7 +131,7 @@ impl StoredTable {
                         notices.iter().map(|it| GateChange { text: notice_text(it), is_regression: it.is_harmful });
                     comparison.changes.extend(changes);
                 }
-                Err(error) => comparison.doubts.push(format!("the baseline's definitions are damaged: {error}")),
+                Err(_) => comparison.doubts.push(DAMAGED_DEFINITIONS.to_owned()),
             },
             None => comparison.notes.push(WITHOUT_CONFIGURATION.to_owned()),
         }
@@ -149,6 +149,7 @@ impl StoredTable {
     }
 }
 
+const DAMAGED_DEFINITIONS: &str = "the baseline's definitions are damaged: restore the file, or save it again";
 const WITHOUT_CONFIGURATION: &str =
     "an earlier Ferret has made the baseline or the runs, so no setting and no route was compared: save it again";
 

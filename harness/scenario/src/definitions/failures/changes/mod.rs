@@ -1,7 +1,9 @@
 //! Lists what has changed between two configurations, also indirectly, and marks the changes that lose messages.
 //!
-//! It needs no run. `queues` compares the effective settings of each queue, and `routes` where messages go.
+//! It needs no run. `queues` compares the effective settings of each queue, `routes` where messages go, and
+//! `links` the shovels and federation links.
 
+mod links;
 mod queues;
 mod routes;
 
@@ -9,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
 
+pub(super) use self::links::without_secrets as link_without_secrets;
 use super::{
     Configuration, PlanError,
     configuration::Topology,
     export::{Export, ExportedHost},
     paths::Host,
 };
-use crate::{definitions::left_out, rabbitmq::conf};
+use crate::rabbitmq::conf;
 
 /// One statement about some queues, or about another part of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +83,7 @@ impl Configuration {
     pub fn changes_since(&self, old: &Self) -> Result<Vec<Notice>, PlanError> {
         let mut notices = Notices::default();
         self.compare_hosts(old, &mut notices)?;
-        compare_links(&old.definitions, &self.definitions, &mut notices);
+        links::compare(&old.definitions, &self.definitions, &mut notices);
         self.compare_nodes(old, &mut notices);
         Ok(notices.finish())
     }
@@ -144,38 +147,4 @@ impl Topology {
         let index = exported.iter().position(|host| host.name == name)?;
         Some(Side { exported: &exported[index], host: &self.hosts[index] })
     }
-}
-
-/// Compares the shovels and the federation links.
-fn compare_links(old: &Json, new: &Json, notices: &mut Notices) {
-    let before = links(old);
-    let after = links(new);
-    for (key @ (_, subject), mode) in &after {
-        let predicate = match before.get(key) {
-            Some(earlier) if earlier == mode => continue,
-            Some(earlier) => format!("now has the ack mode `{mode}`, and had `{earlier}`"),
-            None => format!("is new, with the ack mode `{mode}`"),
-        };
-
-        let was_risky = before.get(key).is_some_and(|earlier| left_out::is_risky(earlier));
-        if left_out::is_risky(mode) && !was_risky {
-            notices.add(subject.clone(), format!("{predicate}: a failure can lose its messages"), true);
-        } else {
-            notices.add(subject.clone(), predicate, false);
-        }
-    }
-    for (_, subject) in before.keys().filter(|key| !after.contains_key(*key)) {
-        notices.add(subject.clone(), "was removed", false);
-    }
-}
-
-/// Returns the ack mode of each link, by its virtual host and its description.
-fn links(file: &Json) -> BTreeMap<(&str, String), &str> {
-    let parameters = file["parameters"].as_array().into_iter().flatten();
-    let mut links = BTreeMap::new();
-    for item in parameters {
-        let key = (item["vhost"].as_str().unwrap_or_default(), left_out::describe_parameter(item));
-        links.extend(left_out::ack_mode(item).map(|mode| (key, mode)));
-    }
-    links
 }

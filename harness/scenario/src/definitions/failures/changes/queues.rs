@@ -18,7 +18,7 @@ use crate::{
 impl HostChange<'_> {
     pub(super) fn compare_queues(&self, notices: &mut Notices) {
         for name in self.old.exported.queues.keys().filter(|name| !self.new.exported.queues.contains_key(*name)) {
-            notices.add(self.quoted(name), "was removed", false);
+            notices.add(format!("the queue {}", self.quoted(name)), "was removed", false);
         }
 
         for (index, queue) in self.new.host.queues.iter().enumerate() {

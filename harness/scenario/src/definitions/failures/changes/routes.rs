@@ -115,6 +115,27 @@ impl RouteChange<'_, '_> {
             added.filter(|it| it.is_to_exchange || self.change.old.has_queue(it.destination)).cloned().collect();
         for binding in &added {
             self.notices.add(self.destination(binding), format!("is now bound to {}", binding.describe()), false);
+            self.check_diverted(binding);
+        }
+    }
+
+    /// Reports the messages that a new binding takes from an alternate exchange, and that can then reach no queue.
+    fn check_diverted(&mut self, binding: &Binding<'_>) {
+        let HostChange { old, new, .. } = *self.change;
+        let Binding { source, destination, .. } = *binding;
+        if !binding.is_to_exchange || old.alternate(source).is_none() {
+            return;
+        }
+
+        let keys = example_keys(new.kind(source).unwrap_or_default(), binding.key);
+        for key in keys.iter().filter(|key| old.is_certain(source, key) && !new.is_certain(source, key)) {
+            for queue in old.reached(source, key).difference(&new.reached(source, key)) {
+                let predicate = format!(
+                    "no longer gets the unroutable messages of `{source}`: the new binding to `{destination}` takes \
+                     them, and they can then reach no queue"
+                );
+                self.notices.add(self.change.quoted(queue), predicate, true);
+            }
         }
     }
 
@@ -137,8 +158,8 @@ impl RouteChange<'_, '_> {
         if kind == "headers" || is_plugin_type(kind) {
             // The router cannot tell which messages these take.
             let others = self.new.by_source.get(binding.source).into_iter().flatten();
-            let is_covered =
-                others.filter(|it| it.destination == binding.destination).any(|it| it.covers(binding, kind));
+            let others = others.filter(|it| it.destination == binding.destination);
+            let is_covered = binding.alternatives().iter().all(|part| others.clone().any(|it| it.covers(part, kind)));
             let is_lost = (!is_covered || self.has_new_type(binding)) && self.has_destination(binding);
             if is_lost {
                 let predicate = format!("no longer gets the messages of its binding to {}", binding.describe());
@@ -158,22 +179,24 @@ impl RouteChange<'_, '_> {
     /// Routes `keys` in both configurations. `messages` describes them. Returns whether any no longer arrives.
     fn route(&mut self, exchange: &str, keys: &BTreeSet<String>, messages: &str) -> bool {
         let HostChange { old, new, .. } = *self.change;
-        let mut cut_off = BTreeMap::new();
+        let mut cut_off: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
         let mut ends_nowhere = false;
         for key in keys {
             let before = old.reached(exchange, key);
             let after = new.reached(exchange, key);
             ends_nowhere |= after.is_empty() && !before.is_empty();
             for queue in before.difference(&after).filter(|queue| new.has_queue(queue)) {
-                *cut_off.entry(*queue).or_insert(0) += 1;
+                cut_off.entry(*queue).or_default().push(key);
             }
         }
 
         for (queue, lost_keys) in &cut_off {
-            let is_partial = *lost_keys < keys.iter().filter(|key| old.reached(exchange, key).contains(queue)).count();
-            let part = if is_partial { "all of " } else { "" };
+            let earlier_keys = keys.iter().filter(|key| old.reached(exchange, key).contains(queue)).count();
+            let example = lost_keys.iter().find(|key| !key.is_empty()).filter(|_| lost_keys.len() < earlier_keys);
+            let example = example.map(|key| format!(", such as `{}`", key.replace(ANY_WORD, "x"))).unwrap_or_default();
+            let part = if lost_keys.len() < earlier_keys { "all of " } else { "" };
             let rest = if ends_nowhere { ", and that route now ends nowhere" } else { "" };
-            let predicate = format!("no longer gets {part}{messages} from `{exchange}`{rest}");
+            let predicate = format!("no longer gets {part}{messages} from `{exchange}`{example}{rest}");
             self.notices.add(self.change.quoted(queue), predicate, true);
         }
         if ends_nowhere && cut_off.is_empty() {
@@ -293,6 +316,10 @@ impl<'a> Side<'a> {
         route.queues.iter().map(|index| self.host.queues[*index].name.as_str()).collect()
     }
 
+    fn is_certain(self, exchange: &str, key: &str) -> bool {
+        self.host.router.route(exchange, &Key::Known(key.to_owned())).is_certain
+    }
+
     /// Returns the queues that get the dead letters of a queue directly.
     fn letter_queues(self, queue: usize) -> BTreeSet<&'a str> {
         let next = &self.host.paths[queue][&queue].queues;
@@ -345,7 +372,8 @@ impl<'a> Binding<'a> {
         }
     }
 
-    /// Returns whether it takes every message that `other` took, on a headers exchange or on that of a plugin.
+    /// Returns whether it takes every message that `other` took, on a headers exchange or on that of a plugin. `other`
+    /// must need all of its headers.
     fn covers(&self, other: &Self, kind: &str) -> bool {
         if kind != "headers" {
             // For a hash exchange, the key is only a weight.
@@ -354,12 +382,16 @@ impl<'a> Binding<'a> {
 
         let own = self.conditions();
         let others = other.conditions();
-        match (self.needs_one_header(), other.needs_one_header()) {
-            (false, false) => own.is_subset(&others),
-            (true, false) => !own.is_disjoint(&others),
-            (true, true) => own.is_superset(&others),
-            (false, true) => own.is_empty() || own == others && own.len() == 1,
+        if self.needs_one_header() { !own.is_disjoint(&others) } else { own.is_subset(&others) }
+    }
+
+    /// Returns a binding for each header of `x-match = any`. Several new bindings can replace it together.
+    fn alternatives(&self) -> Vec<Self> {
+        if !self.needs_one_header() {
+            return vec![self.clone()];
         }
+        let with_only = |condition: &(&'a str, String)| Self { arguments: [condition.clone()].into(), ..self.clone() };
+        self.conditions().into_iter().map(with_only).collect()
     }
 
     fn conditions(&self) -> BTreeSet<&(&'a str, String)> {

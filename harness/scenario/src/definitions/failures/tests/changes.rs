@@ -21,7 +21,7 @@ fn shop() -> Json {
             binding("work", "audit", "audit"),
             binding("rest", "unrouted", ""),
         ],
-        "parameters": [{ "vhost": "/", "component": "shovel", "name": "out", "value": { "src-uri": "amqp://u:secret@h" } }],
+        "parameters": [{ "vhost": "/", "component": "shovel", "name": "out", "value": { "src-uri": "amqp://u:secret@h", "src-queue": "audit" } }],
     })
 }
 
@@ -163,6 +163,55 @@ fn a_link_that_acks_early_is_a_risk() {
     assert!(plan(&file).left_out.iter().any(|it| it.starts_with("the shovel `out` (ack mode `on-confirm`)")));
     set("on-publish")(&mut file);
     assert!(plan(&file).risks[0].contains("`on-publish`, so a failure can lose"));
+}
+
+#[test]
+fn the_route_of_a_shovel_must_stay_while_its_source_exists() {
+    assert_harmful(r#"the shovel `out` now has `src-queue` "pay" (it was "audit")"#, |file| {
+        file["parameters"][0]["value"]["src-queue"] = "pay".into();
+    });
+    assert_harmful("the shovel `out` was removed", |file| list(file, "parameters").clear());
+
+    assert_harmless(|file| file["parameters"][0]["name"] = "renamed".into());
+    assert_harmless(|file| {
+        list(file, "parameters").clear();
+        list(file, "queues").remove(2);
+        list(file, "bindings").remove(2);
+    });
+}
+
+#[test]
+fn a_new_binding_may_take_the_messages_of_an_alternate_exchange_only_to_a_queue() {
+    let tap = |kind: &'static str, has_queue: bool| {
+        move |file: &mut Json| {
+            let mut feed = binding("work", "tap", "#");
+            feed["destination_type"] = "exchange".into();
+            list(file, "exchanges").push(exchange("tap", kind));
+            list(file, "bindings").extend([feed].into_iter().chain(has_queue.then(|| binding("tap", "audit", ""))));
+        }
+    };
+
+    assert_harmful("`unrouted` no longer gets the unroutable messages of `work`", tap("fanout", false));
+    assert_harmful("`unrouted` no longer gets the unroutable messages of `work`", tap("headers", true));
+    assert_harmless(tap("fanout", true));
+}
+
+#[test]
+fn several_bindings_can_replace_one_that_needs_any_header() {
+    let with_bindings = |all: &[Json]| {
+        let bound = |arguments: &Json| {
+            let mut bound = binding("amq.headers", "q", "");
+            bound["arguments"] = arguments.clone();
+            bound
+        };
+        let bindings = Vec::from_iter(all.iter().map(bound));
+        plan(&json!({ "queues": [quorum("q", json!({}))], "bindings": bindings })).configuration
+    };
+    let before = with_bindings(&[json!({ "x-match": "any", "country": "de", "zone": "eu" })]);
+    let parts = [json!({ "x-match": "any", "country": "de" }), json!({ "zone": "eu" })];
+
+    assert!(!with_bindings(&parts).changes_since(&before).unwrap()[0].is_harmful);
+    assert!(with_bindings(&parts[..1]).changes_since(&before).unwrap()[0].is_harmful);
 }
 
 #[test]
