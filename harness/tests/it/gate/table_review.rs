@@ -72,15 +72,22 @@ fn one_gate_names_every_obstacle_to_an_upgrade_with_rabbitmq() {
         transient,
     ];
 
-    let old_format = json!({ "name": "v1", "vhost": "/", "pattern": "^old", "definition": { "queue-version": 1 } });
-
     let older = std::env::var("OLDER_RABBITMQ").unwrap();
-    let policy = policy("upgrade") + &format!("cluster.from = '{older}'");
+    let policy = policy("upgrade") + &format!("cluster.from = '{older}'\ncluster.rabbitmq-conf-file = 'rabbitmq.conf'");
     let here = &Workspace::new(&[
-        ("definitions.json", &json!({ "queues": queues, "policies": [old_format] }).to_string()),
+        ("definitions.json", &json!({ "queues": queues }).to_string()),
+        ("rabbitmq.conf", "cluster_partition_handling = pause_minority\nchannel_max = 500\n"),
         ("gate.toml", &policy),
     ]);
-    let refused = ["`thumbnails`", "`feeds`", "`labels`", "`replies`", "the policy `v1`"];
-    let lines = refused.map(|subject| format!("refused: {subject} can no longer be"));
-    expect(here, "gate --out out", VIOLATED, &lines.each_ref().map(String::as_str));
+
+    // RabbitMQ's own build refuses a transient queue, and Debian's has only deprecated it.
+    let texts = [
+        "refused: `thumbnails`",
+        "refused: `feeds`",
+        "refused: `labels`",
+        ": `replies` ",
+        "ignored: `cluster_partition_handling`",
+    ];
+    expect(here, "gate --out out", VIOLATED, &texts);
+    assert!(!here.read("out/summary.md").contains("channel"), "4.3 has renamed `channel_max`, and still reads it");
 }

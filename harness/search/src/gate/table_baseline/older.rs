@@ -47,6 +47,8 @@ fn cell_of(run: &BaselineRun) -> QueueCell {
         seeds: 1,
         lost: count("messages.lost"),
         dropped: count("messages.dropped"),
+        // Ferret 0.1.2 stored no counts.
+        unchecked: u64::from(!run.metrics.contains_key("messages.dropped")),
         repeated: count("messages.repeated"),
         reordered: count("messages.reordered"),
         publish_outage: time("publish-outage.max"),

@@ -226,7 +226,8 @@ impl Symptom {
             return Vec::new();
         }
 
-        let mut possible = vec![Self::Loses, Self::Drops];
+        // With unchecked messages, the earlier counts are not known.
+        let mut possible = if before.unchecked == 0 { vec![Self::Loses, Self::Drops] } else { Vec::new() };
         if has_words {
             possible.extend([Self::Refuses, Self::Stops, Self::Stalls]);
         }

@@ -156,6 +156,15 @@ fn the_table_of_a_baseline_in_format_2_is_compared_by_its_figures() {
 }
 
 #[test]
+fn a_count_that_an_older_baseline_lacks_is_not_zero() {
+    let entry = r#"{"scenario":"queue orders in kill","text_hash":"queue-failures","seed":1,"metrics":{}}"#;
+    let stored = parse_baseline(&format!(r#"{{"version":2,"build":"old","runs":[{entry}]}}"#)).unwrap().table.unwrap();
+
+    let comparison = compare(&stored, DEFINITIONS, &runs(1..=3, |_| 9), &mut NoCellRuns);
+    assert!(comparison.doubts.iter().all(|doubt| !doubt.contains("drops")), "{comparison:?}");
+}
+
+#[test]
 fn the_baselines_that_earlier_builds_have_saved_open_whole() {
     let table = |text| parse_baseline(text).unwrap().table.unwrap();
     let second = table(include_str!("../../../../tests/baselines/format-2-table.json"));
