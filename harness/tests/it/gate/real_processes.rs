@@ -125,7 +125,8 @@ fn only_a_cause_that_the_baseline_lacks_fails_a_gate() {
 
     expect_exit_with(here, &format!("explore {SHOP} --baseline base.json --out again"), Some("ack-early"), 0);
     let record: ExplorationRecord = serde_json::from_str(&here.read("again/exploration.json")).unwrap();
-    assert_eq!(record.points[0].verdict, Verdict::Violated, "a point that failed before runs first");
+    let first = record.points.iter().find(|point| point.folder.contains(".001-")).unwrap();
+    assert_eq!(first.verdict, Verdict::Violated, "a point that failed before runs first");
 
     let other = expect_exit_with(here, "gate --out other", Some("twice"), 100);
     assert!(other.contains("shop has the new cause") && other.contains("shop no longer has the cause"), "{other}");
