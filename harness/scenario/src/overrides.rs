@@ -46,7 +46,7 @@ pub struct TableFiles {
     definitions: String,
     conf: String,
     plugins: Vec<String>,
-    /// What the tested version refuses of them. Only an upgrade goes on after a refusal.
+    /// The parts of the files that the newer version of an upgrade refuses.
     pub refusals: Refusals,
 }
 

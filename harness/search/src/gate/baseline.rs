@@ -185,7 +185,7 @@ impl Baseline {
     }
 
     /// Serialises the baseline as JSON. Each run, queue, binding, cell and cause has one line, so that a diff shows
-    /// what has changed.
+    /// only the changed entries.
     pub fn render(&self) -> String {
         let line = |run: &BaselineRun| serde_json::to_string(run).expect("a run is JSON");
         let lines: Vec<String> = self.runs.iter().map(line).collect();

@@ -19,7 +19,7 @@ pub(crate) struct PlannedTable {
     /// The whole scenarios that the policy's filter selects.
     selected: Vec<Scenario>,
     kept: KeptCells,
-    /// What decides a cell, besides the plan.
+    /// The build of Ferret, the thresholds and the accepted bugs. A cell is kept only if they are unchanged.
     environment: String,
     pub(super) thresholds: Vec<Threshold>,
 }

@@ -1,4 +1,4 @@
-//! Fits the result of a gate with a table into one screen: what has changed, what to do, and the joined rows.
+//! Fits the result of a gate with a table into one screen: the changes, the next steps and the joined rows.
 
 use ferret_reports::{GateRecord, QueueCell, QueueTable, RUNS_CHECK, Verdict, is_accepted_bug};
 use ferret_scenario::text::visible::escape_line;

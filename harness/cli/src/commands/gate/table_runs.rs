@@ -1,4 +1,4 @@
-//! Makes further runs of a table, which are not stored: those that test its advice, and the controls of a baseline.
+//! Makes the runs that test a table's advice, and the control runs of a baseline. These runs are not stored.
 
 use std::{io, path::Path};
 

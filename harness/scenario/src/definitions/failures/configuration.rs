@@ -1,6 +1,6 @@
 //! The user's cluster as a baseline stores it: the files without secrets, and what RabbitMQ has said about them.
 //!
-//! With these, a later gate needs no node to tell what has changed. It can also run the earlier settings as a control.
+//! A later gate compares its own configuration with this one, and runs these settings as a control.
 
 use std::collections::BTreeMap;
 

@@ -61,7 +61,7 @@ pub struct Request<'a> {
     pub conf: &'a str,
     pub plugins: &'a [String],
     pub disabled_flags: &'a [String],
-    /// What the tested version refuses. Only an upgrade has any, and the runs leave those parts out.
+    /// The parts of the files that the newer version of an upgrade refuses. The runs leave them out.
     pub refusals: &'a Refusals,
     /// Selects one virtual host.
     pub vhost: Option<&'a str>,

@@ -1,4 +1,4 @@
-//! What a newer RabbitMQ refuses, ignores or has deprecated of the user's files, and what it does differently.
+//! Reviews the user's files for a newer RabbitMQ: refused, ignored and deprecated parts, and changed behavior.
 //!
 //! An upgrade keeps each existing queue, so the runs cannot show that the next declaration fails. Both versions
 //! therefore get one *trial* for each distinct argument and key of a policy. That finds all refusals at once.
@@ -44,7 +44,7 @@ pub enum Declared {
     Plugin(String),
 }
 
-/// What the tested version refuses.
+/// The parts of the user's files that one version of RabbitMQ refuses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals(pub BTreeSet<Declared>);
 

@@ -25,7 +25,7 @@ use crate::rabbitmq::conf;
 pub struct Notice {
     /// Such as `` `orders` `` or ``the exchange `events` ``.
     pub subjects: Vec<String>,
-    /// What is true of each subject, such as "is no longer bound".
+    /// The rest of the sentence, such as "is no longer bound".
     pub predicate: String,
     /// Whether it fails the gate.
     pub is_harmful: bool,

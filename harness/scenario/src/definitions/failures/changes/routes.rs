@@ -156,7 +156,7 @@ impl RouteChange<'_, '_> {
 
         let kind = self.change.old.kind(binding.source).unwrap_or_default();
         if kind == "headers" || is_plugin_type(kind) {
-            // The router cannot tell which messages these take.
+            // These exchanges do not route by the key alone, so the bindings are compared directly.
             let others = self.new.by_source.get(binding.source).into_iter().flatten();
             let others = others.filter(|it| it.destination == binding.destination);
             let is_covered = binding.alternatives().iter().all(|part| others.clone().any(|it| it.covers(part, kind)));
