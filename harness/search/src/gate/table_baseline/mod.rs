@@ -133,7 +133,11 @@ impl StoredTable {
                 }
                 Err(_) => comparison.doubts.push(DAMAGED_DEFINITIONS.to_owned()),
             },
-            None => comparison.notes.push(WITHOUT_CONFIGURATION.to_owned()),
+            // An earlier Ferret has made both sides, so their comparison is as complete as it was then.
+            None if self.configuration.is_none() && current.plan.is_none() => {
+                comparison.notes.push(WITHOUT_CONFIGURATION.to_owned());
+            }
+            None => comparison.doubts.push(WITHOUT_CONFIGURATION.to_owned()),
         }
 
         let before: BTreeSet<&String> = self.rows.iter().flat_map(|row| row.cells.keys()).collect();

@@ -156,6 +156,13 @@ fn the_table_of_a_baseline_in_format_2_is_compared_by_its_figures() {
 }
 
 #[test]
+fn a_baseline_without_a_configuration_cannot_show_that_the_routes_are_unchanged() {
+    let verdict = |stored| compare(&stored, DEFINITIONS, &runs(1..=3, |_| 0), &mut NoCellRuns).verdict();
+    assert_eq!(verdict(StoredTable { configuration: None, ..stored() }), Verdict::Vacuous);
+    assert_eq!(verdict(stored()), Verdict::Pass);
+}
+
+#[test]
 fn a_count_that_an_older_baseline_lacks_is_not_zero() {
     let entry = r#"{"scenario":"queue orders in kill","text_hash":"queue-failures","seed":1,"metrics":{}}"#;
     let stored = parse_baseline(&format!(r#"{{"version":2,"build":"old","runs":[{entry}]}}"#)).unwrap().table.unwrap();
