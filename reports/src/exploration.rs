@@ -13,8 +13,11 @@ pub struct ExplorationRecord {
     pub scenario: String,
     /// The broker of a live exploration. Absent in the simulation.
     pub broker: Option<String>,
-    /// The number of protocol events in the run without faults.
+    /// The number of protocol events in the run without faults, or of the broker's steps in it.
     pub events: u64,
+    /// Present if the exploration is of the broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_classes: Option<StepClasses>,
     /// One for each run with faults, row by row.
     pub points: Vec<FailurePoint>,
     /// The number of planned runs that the budget or an interruption prevented.
@@ -68,6 +71,33 @@ pub struct ExplorationRecord {
     /// The names of the baseline's causes that no point has any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gone_causes: Vec<String>,
+}
+
+/// The classes of the broker's steps that the runs of an exploration have had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StepClasses {
+    /// The number in the first run, which has only the scenario's own timeline.
+    pub in_first_run: u64,
+    /// The classes that only the runs of points have had, in the order in which they appeared.
+    pub after_faults: Vec<String>,
+    /// The number of points that were tried after the last one with a new class.
+    pub points_since_last_new: u64,
+}
+
+impl StepClasses {
+    /// Returns a sentence that says whether new classes still appeared.
+    pub fn describe(&self) -> String {
+        let first = format!("The first run had {} classes of steps", self.in_first_run);
+        let more = self.after_faults.len();
+        match self.points_since_last_new {
+            _ if more == 0 => format!("{first}, and no point showed another."),
+            0 => format!("{first}, and the points showed {more} more. The last point still showed a new one."),
+            since => format!(
+                "{first}, and the points showed {more} more, none of them in the last {}.",
+                plural(since as usize, "point")
+            ),
+        }
+    }
 }
 
 /// One run of an exploration. The runs with the same `event` and `fault` form a cell of the matrix.

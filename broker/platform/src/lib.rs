@@ -22,7 +22,7 @@ use std::{
 use bytes::Bytes;
 pub use chaos::Chaos;
 pub use members::{GroupMembers, Members, Session};
-pub use observe::{GroupId, LogIndex, Observation, Reason, RecoveredState, Term};
+pub use observe::{GroupId, LogIndex, Observation, Reason, RecoveredState, SentMessage, Term};
 pub use sabotage::Sabotage;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -152,6 +152,9 @@ pub trait Platform: Clone + 'static {
 
     /// Reports the number that a queue has given a message. Like [`Self::observe`], it must not change behaviour.
     fn observe_message(&self, _message: crate::QueuedMessage<'_>) {}
+
+    /// Reports a message of Raft that the node sends. Like [`Self::observe`], it must not change behaviour.
+    fn observe_send(&self, _message: SentMessage) {}
 
     /// Returns the point at which a test makes queues lose messages.
     fn loss_point(&self) -> Option<crate::LossPoint> {

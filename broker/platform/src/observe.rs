@@ -58,6 +58,14 @@ pub struct RecoveredState {
     pub last: (LogIndex, Term),
 }
 
+/// A message of Raft, without its contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentMessage {
+    pub group: GroupId,
+    /// With its article, such as "a vote".
+    pub kind: &'static str,
+}
+
 /// An event inside a node. The platform adds the node id and the time.
 ///
 /// A history holds hundreds of thousands of observations, so rare, large variants are boxed.

@@ -498,6 +498,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
                     HeartbeatCommits => super::planted_bugs::send_full_commit(&group.node, &mut message)
                 );
             }
+            self.platform.observe_send(crate::platform::SentMessage { group: id, kind: kind_of(&message) });
+
             let snapshot = message.msg_type == MessageType::MsgSnapshot;
             if snapshot {
                 self.offer_pages(id, &message);
@@ -516,6 +518,28 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.node.report_snapshot(to.0, SnapshotStatus::Failure);
             }
         }
+    }
+}
+
+fn kind_of(message: &Message) -> &'static str {
+    match (message.msg_type, message.reject) {
+        (MessageType::MsgAppend, _) if message.entries.is_empty() => "a commit index",
+        (MessageType::MsgAppend, _) => "entries",
+        (MessageType::MsgAppendResponse, false) => "an acknowledgement of entries",
+        (MessageType::MsgAppendResponse, true) => "a refusal of entries",
+        (MessageType::MsgRequestPreVote, _) => "a request for a pre-vote",
+        (MessageType::MsgRequestPreVoteResponse, false) => "a pre-vote",
+        (MessageType::MsgRequestPreVoteResponse, true) => "a refusal of a pre-vote",
+        (MessageType::MsgRequestVote, _) => "a request for a vote",
+        (MessageType::MsgRequestVoteResponse, false) => "a vote",
+        (MessageType::MsgRequestVoteResponse, true) => "a refusal of a vote",
+        (MessageType::MsgSnapshot, _) => "a snapshot",
+        (MessageType::MsgHeartbeat, _) => "a heartbeat",
+        (MessageType::MsgHeartbeatResponse, _) => "the answer to a heartbeat",
+        (MessageType::MsgTimeoutNow, _) => "a transfer of its leadership",
+        (MessageType::MsgReadIndex, _) => "a request for the read index",
+        (MessageType::MsgReadIndexResp, _) => "the read index",
+        _ => "another message",
     }
 }
 

@@ -67,8 +67,10 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     async fn load(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
         let began = backend.recorder().now();
         let duration = self.scenario.run.duration;
-        let is_over =
-            |backend: &B| backend.recorder().now().since(began).0 >= nanos(duration + backend.timeline_delay());
+        let is_over = |backend: &B| {
+            let elapsed = backend.recorder().now().since(began).0;
+            elapsed >= nanos(duration + backend.timeline_delay()) || backend.timeline().has_ended_early()
+        };
         backend.wait(self.stop, Duration::MAX, Faults::On, is_over).await?;
         self.finish_steps(backend).await?;
         self.state.phase.set(Phase::Settle);

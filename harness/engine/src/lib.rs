@@ -38,7 +38,7 @@ pub use self::{
     initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},
     measure::{Demand, Meter},
     options::RunOptions,
-    output::{ClientRole, DestroyedData, FinishedRun, RawRun, rebase_fault_times},
+    output::{ClientRole, DestroyedData, FinishedRun, Inside, RawRun, rebase_fault_times},
     phases::{Backend, Faults, Halt, PhaseResult, Workload, completed, run_phases},
     scheduler::{
         BegunStep, Leaders, Roster, Scheduler,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use ferret_check::Invariant;
 use ferret_events::{
-    History, Nanos, Spool,
+    Event, History, Nanos, Spool,
+    broker_steps::BrokerSteps,
     operator::OperatorEffects,
     simulation::{LogLine, Packet, SimError, TraceEvent, WorkCounts},
 };
@@ -43,6 +44,7 @@ pub struct RawRun {
     /// The queues' leaders, if the history does not have the elections.
     pub sampled_leaders: Vec<LeaderSpan>,
     pub destroyed: Vec<DestroyedData>,
+    pub inside: Inside,
     /// Whether the nodes ran a copy of RabbitMQ with a planted bug.
     pub has_planted_bug: bool,
     /// For an application on Warren: why RabbitMQ can have lost some of its messages, as a clause.
@@ -61,6 +63,15 @@ pub struct RawRun {
     pub stopped: bool,
     /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
     pub failure: Option<SimError>,
+}
+
+/// What the nodes have done inside, beyond the history. Its times count from the start of the load.
+#[derive(Default)]
+pub struct Inside {
+    /// The steps during the load. Empty unless the scenario records them.
+    pub steps: BrokerSteps,
+    /// The observations of RabbitMQ's replicas, in time order. Those of Warren are in the history.
+    pub replica_events: Vec<Event>,
 }
 
 impl RawRun {
@@ -119,6 +130,7 @@ pub struct FinishedRun<A = ()> {
     /// The CPU time of the run's threads, if the operating system reports it.
     pub cpu: Option<Duration>,
     pub work: WorkCounts,
+    pub inside: Inside,
     /// The results of an application's run. The engine does not know that type.
     pub observations: A,
 }
@@ -137,11 +149,12 @@ impl<A> FinishedRun<A> {
             log: Vec::new(),
             cpu: None,
             work: WorkCounts::default(),
+            inside: Inside::default(),
         }
     }
 
     pub fn map_observations<B>(self, map: impl FnOnce(A) -> B) -> FinishedRun<B> {
-        let Self { record, trace, packets, machines, history, spool, log, cpu, work, observations } = self;
+        let Self { record, trace, packets, machines, history, spool, log, cpu, work, inside, observations } = self;
         FinishedRun {
             record,
             trace,
@@ -152,6 +165,7 @@ impl<A> FinishedRun<A> {
             log,
             cpu,
             work,
+            inside,
             observations: map(observations),
         }
     }

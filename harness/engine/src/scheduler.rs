@@ -3,6 +3,7 @@
 //! The backend injects the fault, undoes it, and reports its effect.
 
 pub(super) mod application;
+mod ending;
 #[cfg(test)]
 mod tests;
 mod triggers;
@@ -61,6 +62,7 @@ pub struct Scheduler {
     /// For each fault that has begun and can still finish: the index of its step, and the nodes that it starts.
     finishing: BTreeMap<u32, (usize, Vec<NodeId>)>,
     heal: Option<u32>,
+    ending: ending::Ending,
 }
 
 /// How a backend learns which node leads a queue.
@@ -123,6 +125,7 @@ impl Scheduler {
             armed: 0,
             finishing: BTreeMap::new(),
             heal: None,
+            ending: Default::default(),
         };
         let mut repetitions: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for step in steps {
@@ -160,6 +163,7 @@ impl Scheduler {
 
     /// Gives a time to the steps whose trigger has fired. Call it once between two ticks.
     pub fn poll_triggers(&mut self) {
+        self.poll_ending();
         if self.awaiting.is_empty() {
             return;
         }
@@ -232,6 +236,11 @@ impl Scheduler {
         | Action::RollingRestart { node, .. } = &action
         {
             self.finishing.insert(fault, (step.step, node.nodes.clone()));
+        }
+        if self.scenario.steps[step.step].is_last {
+            // Without `for`, a node stays down until the load has ended.
+            let restarted = self.finishing.get(&fault).filter(|_| step.lasts.is_some());
+            self.begin_last_step(fault, restarted.map(|(_, nodes)| nodes.clone()).unwrap_or_default());
         }
         if action == Action::Heal {
             self.heal = Some(fault);

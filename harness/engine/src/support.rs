@@ -16,7 +16,9 @@ impl Support {
     pub(crate) const SIMULATION: Self = Self { only: None, lacks: Vec::new() };
 
     pub fn simulated_warren() -> Self {
-        Self::SIMULATION.without(&[Capability::Runbook], "it needs RabbitMQ's tools")
+        Self::SIMULATION
+            .without(&[Capability::Runbook], "it needs RabbitMQ's tools")
+            .without(&[Capability::ErlangProcesses], "it needs RabbitMQ's Erlang processes")
     }
 
     /// Returns the capabilities of RabbitMQ in virtual time.

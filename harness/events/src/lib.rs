@@ -6,6 +6,7 @@
 //! Append a new kind of event at the end of [`EventKind`], because the trace hash includes the position of each
 //! variant.
 
+pub mod broker_steps;
 pub mod clocks;
 mod close_reason;
 mod cluster_view;

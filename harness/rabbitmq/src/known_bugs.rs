@@ -4,7 +4,7 @@ use ferret_record::{ByWord, InvariantResult};
 use ferret_scenario::KnownBug;
 
 /// Adds the bug and its link to the explanation of a result.
-pub(crate) fn name_in(result: &mut InvariantResult, bug: KnownBug) {
+pub fn name_in(result: &mut InvariantResult, bug: KnownBug) {
     let explanation = result.explanation.get_or_insert_default();
     explanation.push_str(&format!(". {}", describe(bug, false)));
 }

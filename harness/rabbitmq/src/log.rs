@@ -107,7 +107,9 @@ pub fn recognized_crashes(texts: &[&str]) -> Vec<(Crash, Option<KnownBug>)> {
 
 /// Recognizes a bug by the exception and the stack of its crash.
 fn known_bug(exception: &str) -> Option<KnownBug> {
-    const SIGNATURES: [(KnownBug, [&str; 2]); 4] = [
+    const SIGNATURES: [(KnownBug, [&str; 2]); 6] = [
+        (KnownBug::RecoveredMembers, ["previous_cluster", "pre_append_log_follower"]),
+        (KnownBug::UninstalledSnapshot, ["unexpected_sparse_stage", "handle_follower"]),
         (KnownBug::TruncationToSnapshot, ["{not_found,", "handle_follower"]),
         (KnownBug::TruncationToSnapshot, ["false", "set_last_index0"]),
         (KnownBug::ReadAfterSnapshot, ["zipwith", "delivery_effect"]),

@@ -355,6 +355,8 @@ impl<'a> SimBackend<'a> {
         let runbook = self.nemesis.external.as_ref().and_then(|external| external.runbook.result(zero));
         let members = self.members();
         let cluster = self.take_states();
+        let mut steps = self.nemesis.take_steps();
+        steps.steps.iter_mut().for_each(|step| step.at = step.at.since(zero));
         let mut faults = self.nemesis.into_records();
         let mut history = self.recorder.close();
         if is_external {
@@ -390,6 +392,7 @@ impl<'a> SimBackend<'a> {
             machines: self.world.machine_names(),
             found: Vec::from_iter(runbook),
             cluster,
+            inside: ferret_engine::Inside { steps, replica_events: Vec::new() },
             from_outside: is_external,
             has_supervised_nodes: is_external,
             refused_declaration: self.workload_state.refused_declaration(),
@@ -466,7 +469,8 @@ impl Backend for SimBackend<'_> {
 
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         if !self.sees_replicas() {
-            return self.confirm_external_rest(stop).await;
+            self.confirm_external_rest(stop).await?;
+            return self.wait_for_external_replicas(stop).await;
         }
         self.converge(stop).await?;
         if self.liveness_at_rest() == Some(InvariantVerdict::Holds) {

@@ -211,6 +211,8 @@ pub enum MachineFault {
     AimedPowerLoss,
     /// An operator takes the node out of service for maintenance.
     Drain,
+    /// Kills the Erlang process that has made the step of the trigger.
+    KillErlangProcess,
 }
 
 impl MachineFault {
@@ -366,6 +368,7 @@ impl<N> Action<N> {
                 MachineFault::BackUp => &disk::BACK_UP,
                 MachineFault::Restore => &disk::RESTORE,
                 MachineFault::AimedPowerLoss => &disk::AIMED_POWER_LOSS,
+                MachineFault::KillErlangProcess => &process::KILL_ERLANG_PROCESS,
                 MachineFault::Drain => &cluster::DRAIN,
                 MachineFault::DiskFill { .. } => &disk::DISK_FILL,
             },

@@ -284,6 +284,7 @@ impl Checker<'_> {
                 size: self.disk_size(&table.disk.size),
             },
             chaos: table.chaos.or(0.0),
+            records_steps: table.record_steps.or(false),
             liveness: self.duration(&table.liveness, seconds(15), LONG),
             publish_timeout: self.duration(&table.publish_timeout, seconds(10), LONG),
         }

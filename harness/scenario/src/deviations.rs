@@ -124,6 +124,7 @@ impl Scenario {
             ("disk.sector", !is_simulated_warren && run.disk.sector != SECTOR),
             ("disk.size", is_live && run.disk.size != DISK_UNLIMITED),
             ("chaos", !is_simulated_warren && run.chaos > 0.0),
+            ("record-steps", is_live && run.records_steps),
             ("function-coverage", (is_live || !is_rabbitmq) && self.rabbitmq.measures_coverage),
             ("disabled-feature-flags", (is_live || !is_rabbitmq) && !self.rabbitmq.disabled_flags.is_empty()),
             ("compact-after", is_live && cluster.compact_after != COMPACT_AFTER),

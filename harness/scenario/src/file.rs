@@ -130,6 +130,9 @@ pub(super) struct RunTable {
     /// (disabled).
     #[schemars(range(min = 0, max = 20))]
     pub(super) chaos: Field<f64>,
+    /// Whether a simulation counts the broker's own steps, such as its fsyncs and its messages of Raft. The report
+    /// lists their names, for `after = { step = … }`. Default false.
+    pub(super) record_steps: Field<bool>,
     /// The time within which the cluster must recover after the last fault is healed. Default 15s.
     pub(super) liveness: Field<DurationText>,
     /// How long a publisher waits for a confirm before it records the outcome as unknown. Default 10s.

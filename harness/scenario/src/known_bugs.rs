@@ -17,6 +17,9 @@ pub enum KnownBug {
     StreamListener,
     StreamResend,
     FlagsDeadlock,
+    RecoveredMembers,
+    UninstalledSnapshot,
+    TerminatingLeader,
 }
 
 struct Descriptor {
@@ -26,7 +29,7 @@ struct Descriptor {
 }
 
 impl KnownBug {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 15] = [
         Self::StaleWrittenIndex,
         Self::TruncationToSnapshot,
         Self::ReadAfterSnapshot,
@@ -39,6 +42,9 @@ impl KnownBug {
         Self::StreamListener,
         Self::StreamResend,
         Self::FlagsDeadlock,
+        Self::RecoveredMembers,
+        Self::UninstalledSnapshot,
+        Self::TerminatingLeader,
     ];
 
     fn descriptor(self) -> Descriptor {
@@ -100,6 +106,22 @@ impl KnownBug {
                          lose confirmed messages",
                 link: None,
             },
+            Self::RecoveredMembers => Descriptor {
+                name: "ra-recovered-members",
+                effect: "a replica crashed at each start, because a change of members that it had recovered was \
+                         overwritten",
+                link: Some("https://github.com/rabbitmq/ra/commit/5fd31fb3"),
+            },
+            Self::UninstalledSnapshot => Descriptor {
+                name: "ra-692",
+                effect: "a replica crashed at each start, because it had stored a snapshot and not installed it",
+                link: Some("https://github.com/rabbitmq/ra/issues/692"),
+            },
+            Self::TerminatingLeader => Descriptor {
+                name: "ra-terminating-leader",
+                effect: "the leader of a queue that was being deleted stayed leader in a later term",
+                link: Some("https://github.com/rabbitmq/ra/commit/e79e2f4f"),
+            },
             Self::LostRegistration => Descriptor {
                 name: "rabbitmq-17710",
                 effect: "a node lost its replica of a new quorum queue",
@@ -147,6 +169,9 @@ impl KnownBug {
             | Self::UnsyncedAck
             | Self::StalledBoot
             | Self::FlagsDeadlock
+            | Self::RecoveredMembers
+            | Self::UninstalledSnapshot
+            | Self::TerminatingLeader
             | Self::IgnoredSnapshot
             | Self::ReelectedLeader
             | Self::UnsentAcks

@@ -10,6 +10,7 @@
 mod action;
 pub mod application;
 mod broker;
+mod broker_step;
 pub mod catalog;
 mod check;
 mod concrete;
@@ -60,6 +61,7 @@ pub use action::{
     Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Reset, StallScope,
 };
 pub use broker::{RABBITMQ_NODES_MAX, SimulatedBroker, text_for_rabbitmq};
+pub use broker_step::StepTrigger;
 pub use check::line_of;
 pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
 pub(crate) use definitions::DefinitionsSource;

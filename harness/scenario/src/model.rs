@@ -77,6 +77,8 @@ pub struct Run {
     pub disk: DiskSpeed,
     /// A multiplier for the probability of Warren's chaos points. 0 disables them.
     pub chaos: f64,
+    /// The key `record-steps`. [`Scenario::records_steps`] also considers the triggers.
+    pub records_steps: bool,
     /// The time within which the cluster must recover after the last fault is healed.
     pub liveness: Duration,
     /// How long a publisher waits for a confirm before it records the outcome as unknown.
@@ -527,6 +529,8 @@ pub struct Step {
     pub lasts: Option<Spread<Duration>>,
     /// Whether the run can pass even if this step has no effect.
     pub may_miss: bool,
+    /// Whether the timeline ends with this step.
+    pub is_last: bool,
     /// Whether the fault lasts for its whole duration, even past the end of the load.
     pub outlasts_load: bool,
     /// The fault ends early when a message has been retried this often through the broker.

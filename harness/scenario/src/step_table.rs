@@ -46,6 +46,9 @@ pub(super) struct StepTable {
     pub(super) lasts: Field<DurationRangeText>,
     /// Allow the step to have no effect. Default false: a fault without effect fails the run.
     pub(super) may_miss: Field<bool>,
+    /// End the timeline with this step, in a simulation with built-in clients. Once it begins, only other steps with
+    /// `last` can begin, and those in progress may fail. The load ends a second after the faults. Default false.
+    pub(super) last: Field<bool>,
     /// Let the fault last for the whole of `for` after the load, even with `may-miss`. Only with `[[processes]]`.
     pub(super) outlasts_load: Field<bool>,
     /// End a server's outage early, when a message has been retried this often through the broker. Only for `kill` of
@@ -60,6 +63,8 @@ pub(super) struct StepTable {
     pub(super) kill: Field<NodeOrProcessTable>,
     /// Cut the power to the machine of a node, or of a process of the application. Unsynced data is lost.
     pub(super) power_loss: Field<NodeOrProcessTable>,
+    /// Kill the Erlang process of RabbitMQ that has made the `step` of the trigger. Its node keeps running.
+    pub(super) kill_erlang_process: Field<NodeTable>,
     /// Make disk operations hang.
     pub(super) disk_stall: Field<disk::DiskStallTable>,
     /// Slow down fsyncs.
@@ -198,6 +203,7 @@ impl StepTable {
             (&network::ONE_WAY, span(&self.one_way)),
             (&process::KILL, span(&self.kill)),
             (&process::POWER_LOSS, span(&self.power_loss)),
+            (&process::KILL_ERLANG_PROCESS, span(&self.kill_erlang_process)),
             (&disk::DISK_STALL, span(&self.disk_stall)),
             (&disk::DISK_SLOW, span(&self.disk_slow)),
             (&network::RESET, span(&self.reset)),
@@ -267,9 +273,15 @@ pub(super) struct AfterTable {
     /// The number of set-up frames that the application got from the broker, such as `channel.open-ok`.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) frame: Field<u64>,
+    /// The number of steps called `name` that `node` has made during the load, such as its fsyncs of one kind of file.
+    #[schemars(range(min = 1, max = 1_000_000_000))]
+    pub(super) step: Field<u64>,
+    /// The node whose steps are counted.
+    pub(super) node: Field<String>,
     /// Count only the requests to this process.
     pub(super) to: Field<String>,
-    /// Count only the frames with this name, or the requests with this name or first word, such as `POST /charges`.
+    /// Count only the frames or steps with this name, or the requests with this name or first word, such as
+    /// `POST /charges`.
     pub(super) name: Field<String>,
     /// Count only the events of this process of `[[processes]]`.
     pub(super) process: Field<String>,

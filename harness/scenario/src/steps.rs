@@ -44,6 +44,7 @@ impl StepChecker<'_> {
         for (position, table) in tables.iter().enumerate() {
             if let Some(step) = self.step(position, table) {
                 self.check_restart(&step, &steps);
+                self.check_erlang_process(&step, &table.value);
                 steps.push(step);
             }
             self.add_name(&table.value.name);
@@ -88,6 +89,11 @@ impl StepChecker<'_> {
             let label = "it needs `for`, and a scenario with `[[processes]]`";
             self.problems.add(&field.span, "`outlasts-load` has no effect", label, Some("leave it out".into()));
         }
+        let last = table.last.0.as_ref().filter(|at| at.value);
+        if let Some(field) = last.filter(|_| !self.processes.is_empty()) {
+            let label = "an application's load has the same length in each run";
+            self.problems.add(&field.span, "`last` needs the built-in clients", label, Some("leave it out".into()));
+        }
         self.check_process_options(table, &action);
         let StepSchedule { at: begins, trigger, repeat } = begins?;
         Some(Step {
@@ -100,6 +106,7 @@ impl StepChecker<'_> {
             repeat,
             lasts,
             may_miss: table.may_miss.0.as_ref().is_some_and(|at| at.value),
+            is_last: last.is_some(),
             outlasts_load: outlasts_load.is_some(),
             max_retries: table.max_retries.value().copied(),
             action,

@@ -105,6 +105,8 @@ pub enum TriggerEvent {
     Restarted(Option<NodeId>),
     /// A client of the group lost its connection and reconnected.
     Reconnected(String),
+    /// A node has made a step of its own work.
+    BrokerStep(crate::StepTrigger),
 }
 
 /// The syntax and description of each event that `when` accepts.
@@ -299,16 +301,22 @@ impl StepChecker<'_> {
     }
 
     fn count_trigger(&mut self, at: &At<AfterTable>, moment: Moment) -> Option<Trigger> {
-        let AfterTable { published, confirmed, delivered, acked, request, reply, frame, .. } = &at.value;
-        let counts = [published, confirmed, delivered, acked, request, reply, frame];
+        let AfterTable { published, confirmed, delivered, acked, request, reply, frame, step, node, .. } = &at.value;
+        let counts = [published, confirmed, delivered, acked, request, reply, frame, step];
         let given = counts.iter().filter(|field| field.0.is_some()).count();
         if given != 1 {
-            let keys = "`published`, `confirmed`, `delivered`, `acked`, `frame`, `request` or `reply`";
+            let keys = "`published`, `confirmed`, `delivered`, `acked`, `step`, `frame`, `request` or `reply`";
             self.report_not_exactly_one_key(given > 1, &at.span, &format!("`{}`", moment.name()), keys);
             return None;
         }
         let position = counts.iter().position(|field| field.0.is_some())?;
         let nth = *counts[position].value()?;
+        if step.0.is_some() {
+            return self.broker_step_trigger(at, moment, nth);
+        }
+        if let Some(span) = span(node) {
+            self.problems.add(span, "`node` applies only to a `step`", "other counts are of the whole cluster", None);
+        }
         if let Some(&kind) = MessageCounter::ALL.get(position) {
             return Some(ProtocolTrigger { moment, kind, nth, filter: self.event_filter(&at.value) }.into());
         }

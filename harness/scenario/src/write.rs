@@ -120,6 +120,9 @@ impl Scenario {
         if run.client != ClientKind::Native {
             line(out, "client", quoted(run.client.name()));
         }
+        if run.records_steps {
+            line(out, "record-steps", true);
+        }
         if run.chaos != 0.0 {
             line(out, "chaos", run.chaos);
         }

@@ -28,6 +28,7 @@ mod rest;
 mod rng;
 mod shared_host;
 mod stable_hash;
+mod steps;
 mod timers;
 mod trace;
 mod watchdog;
@@ -50,6 +51,7 @@ pub use net::{
 pub use platform::SimPlatform;
 pub(crate) use processor::ProcessorCounters;
 pub use stable_hash::stable_hash;
+pub use steps::{AwaitedStep, StepSource};
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
 pub use watchdog::{abandon_for_lack_of_memory, is_watched_thread, run_watched, skip_tasks_after, without_watchdog};
 pub use world::{World, WorldConfig};

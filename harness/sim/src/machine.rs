@@ -72,6 +72,10 @@ pub(super) struct Machine {
     paused: Cell<bool>,
     /// The wakers of tasks that became ready while the process was paused.
     paused_wakers: RefCell<Vec<Waker>>,
+    /// While the process is held at a [step](crate::steps): the wakers of the tasks that are ready.
+    held: RefCell<Option<Vec<Waker>>>,
+    /// The name of the task that was polled last.
+    pub(super) running_task: Cell<&'static str>,
     counters: Cell<MachineCounters>,
     /// The most message bytes that a process has held since the last sample.
     pub(super) held_peak: Cell<u64>,
@@ -114,6 +118,8 @@ impl Machine {
             upgraded: Cell::new(false),
             paused: Cell::new(false),
             paused_wakers: RefCell::default(),
+            held: RefCell::default(),
+            running_task: Cell::new(""),
             counters: Cell::default(),
             held_peak: Cell::new(0),
             noop_abort_handle: OnceCell::new(),
@@ -246,6 +252,15 @@ impl Machine {
         if let Some(process) = process {
             process.end();
         }
+    }
+
+    /// Stops the process until [`Self::release`]. Unlike a pause, this is no fault.
+    pub(super) fn hold(&self) {
+        self.held.borrow_mut().get_or_insert_default();
+    }
+
+    pub(super) fn release(&self) {
+        self.held.take().into_iter().flatten().for_each(Waker::wake);
     }
 
     pub(super) fn pause(&self) {

@@ -9,9 +9,9 @@
 
 use std::{future::Future, io, rc::Rc, time::Duration};
 
-use ferret_events::Nanos;
+use ferret_events::{Nanos, broker_steps::StepClass};
 use tokio::task::AbortHandle;
-use warren_platform::{Chaos, LossPoint, NodeId, Observation, Platform, QueuedMessage, Sabotage};
+use warren_platform::{Chaos, LossPoint, NodeId, Observation, Platform, QueuedMessage, Sabotage, SentMessage};
 
 use super::{
     MachineId, SimDisk, SimListener, SimStream, TraceKind,
@@ -76,6 +76,12 @@ impl SimPlatform {
     /// Adds an event of the workload to the trace.
     pub fn trace(&self, a: u64, b: u64) {
         self.process.machine.world.trace(Some(self.machine()), TraceKind::Client, a, b);
+    }
+
+    /// Records a step of this node, if the run records steps. Returns whether a fault aims at it. No task of the node is
+    /// then polled until the fault has begun.
+    pub fn report_step(&self, class: StepClass) -> bool {
+        self.process.machine.report_step(class)
     }
 
     /// Returns the hash of the whole simulation's trace so far.
@@ -151,7 +157,17 @@ impl Platform for SimPlatform {
         }
         let machine = &self.process.machine;
         machine.world.trace(Some(machine.id), TraceKind::Observation, stable_hash(&observation), 0);
+        if machine.world.steps.follows_platform() {
+            machine.report_transition(&observation);
+        }
         machine.world.observe(machine.node, observation);
+    }
+
+    fn observe_send(&self, message: SentMessage) {
+        let machine = &self.process.machine;
+        if machine.world.steps.follows_platform() {
+            machine.report_send(message);
+        }
     }
 
     fn paging_divisor(&self) -> u64 {

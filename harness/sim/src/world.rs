@@ -94,6 +94,7 @@ pub(super) struct Shared {
     pub(super) sabotage: Cell<Option<Sabotage>>,
     pub(super) message_hooks: MessageHooks,
     pub(super) chaos: ChaosPoints,
+    pub(super) steps: crate::steps::StepWatch,
     sink: ObservationSink,
     failure: RefCell<Option<SimError>>,
 }
@@ -138,6 +139,10 @@ impl Shared {
 
     pub(super) fn machine(&self, machine: MachineId) -> Rc<Machine> {
         Rc::clone(&self.machines.borrow()[machine.0 as usize])
+    }
+
+    pub(super) fn each_machine(&self, act: impl Fn(&Machine)) {
+        self.machines.borrow().iter().for_each(|machine| act(machine));
     }
 
     pub(super) fn name(&self, machine: MachineId) -> String {
@@ -205,6 +210,7 @@ impl World {
             sabotage: Cell::new(None),
             message_hooks: MessageHooks::default(),
             chaos: ChaosPoints::new(config.seed),
+            steps: Default::default(),
             sink,
             failure: RefCell::default(),
         });
@@ -372,6 +378,10 @@ impl World {
     pub fn clock(&self) -> impl Fn() -> Nanos + use<> {
         let shared = Rc::clone(&self.0.shared);
         move || Nanos(shared.now())
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.0.shared
     }
 
     fn machine(&self, machine: MachineId) -> Rc<Machine> {

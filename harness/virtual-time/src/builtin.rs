@@ -25,7 +25,8 @@ use warren_platform::NodeId;
 use crate::{
     error::{Error, node_error, simulation_error},
     rabbitmq_nodes::{
-        BOOT_SEED, Cluster, Installation, Remains, add_boot_findings, add_findings, add_state_findings, controls,
+        BOOT_SEED, Cluster, Installation, NodeCauses, Remains, add_boot_findings, add_findings, add_state_findings,
+        controls,
         search::{self, Guide, GuidedClients},
         unsynced,
     },
@@ -192,7 +193,7 @@ impl Nodes<'_> {
     /// Adds the nodes' findings, and returns the warnings.
     fn add_to(self, raw: &mut RawRun, scenario: &Scenario) -> Vec<InvariantResult> {
         let Self { installation, remains, booting } = self;
-        let Remains { logs, leaders, replicas, rules, effects, not_upgraded, .. } = remains;
+        let Remains { logs, leaders, replicas, recovery, rules, effects, not_upgraded, .. } = remains;
         raw.sampled_leaders = leaders.since(raw.load_began);
 
         let initial = installation.initial().release();
@@ -203,8 +204,11 @@ impl Nodes<'_> {
         if !raw.stopped && raw.failure.is_none() {
             add_boot_findings(raw, &logs, &booting, scenario);
         }
+        let causes = logs.iter().map(|(node, log)| (*node, NodeCauses::of(log))).collect();
         ferret_sim::without_watchdog(|| add_findings(raw, logs, &replicas, scenario, initial));
         add_state_findings(raw, scenario, &rules.deleted);
+        raw.found.extend(recovery.judge(raw, &causes, scenario));
+        raw.inside.replica_events = replicas.into_events(raw.load_began);
 
         let untested_limit =
             if lifts_default_limit(scenario, initial) { default_limit_note(scenario, &raw.history) } else { None };

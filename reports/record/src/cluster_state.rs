@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the results about the state in which the timeline has left the cluster.
 pub const CLUSTER_STATE: &str = "cluster-state";
+/// The name of the result about the replicas of RabbitMQ that have not recovered.
+pub const REPLICA_RECOVERY: &str = "replica-recovery";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

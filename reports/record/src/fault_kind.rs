@@ -22,6 +22,7 @@ named! {
     FrameLoss = "frame-loss" => Other;
     Kill = "kill" => Stops;
     PowerLoss = "power-loss" => Stops;
+    KillErlangProcess = "kill-erlang-process" => Other;
     Wipe = "wipe" => Other;
     Restart = "restart" => Other;
     RollingRestart = "rolling-restart" => Other;

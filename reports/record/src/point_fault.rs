@@ -24,6 +24,46 @@ pub enum PointFault {
     KillServer,
     KillServerLong,
     Situation(Situation),
+    /// A fault at a step of the broker.
+    Node(NodeFault),
+}
+
+/// The faults that an exploration of the broker tries on the node that has made a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum NodeFault {
+    PowerLoss,
+    Kill,
+    Partition,
+    DiskStall,
+    KillErlangProcess,
+}
+
+impl NodeFault {
+    /// In the order of their columns.
+    pub const ALL: [Self; 5] = [Self::PowerLoss, Self::Kill, Self::Partition, Self::DiskStall, Self::KillErlangProcess];
+
+    /// Each name differs from those of an application's faults.
+    fn name(self) -> &'static str {
+        match self {
+            Self::PowerLoss => "power loss of node",
+            Self::Kill => "kill of node",
+            Self::Partition => "partition",
+            Self::DiskStall => "disk-stall",
+            Self::KillErlangProcess => "kill-erlang-process",
+        }
+    }
+
+    fn description(self) -> &'static str {
+        match self {
+            Self::PowerLoss => "the node loses power and its unsynced writes, and starts again after a second",
+            Self::Kill => "the node is killed, and starts again after a second",
+            Self::Partition => "the node is cut off from the others, until they have had time to elect a leader",
+            Self::DiskStall => "the node's fsyncs hang for 3 s",
+            Self::KillErlangProcess => {
+                "the Erlang process that made the step is killed, and its supervisor restarts it"
+            }
+        }
+    }
 }
 
 impl PointFault {
@@ -54,6 +94,10 @@ impl PointFault {
     ];
 
     pub fn all() -> impl Iterator<Item = Self> {
+        Self::of_applications().chain(NodeFault::ALL.map(Self::Node))
+    }
+
+    pub fn of_applications() -> impl Iterator<Item = Self> {
         Self::OF_EVENTS.into_iter().chain(Situation::ALL.map(Self::Situation)).chain(Self::OF_REQUESTS)
     }
 
@@ -108,6 +152,7 @@ impl PointFault {
             Self::Situation(ServerDown) => "kill server 30s",
             Self::Situation(LongServerDown) => "long kill server",
             Self::Situation(ServerErrors) => "long fail-request",
+            Self::Node(fault) => fault.name(),
         }
     }
 
@@ -163,6 +208,7 @@ impl PointFault {
             Self::Situation(ServerDown) => "the server is down for 30 s",
             Self::Situation(LongServerDown) => "the server is down for 5 min",
             Self::Situation(ServerErrors) => "the server answers each request with an error for 5 min",
+            Self::Node(fault) => fault.description(),
         }
     }
 }
@@ -204,9 +250,8 @@ impl PointFault {
             Self::Situation(BlockedCut) => "blocked cut",
             Self::Situation(SlowQueue) => "slow queue",
             Self::Situation(NoConfirm) => "no confirm",
-            Self::Situation(HalfOpen | OldConnection | NodeDown | ServerDown | LongServerDown | ServerErrors) => {
-                self.name()
-            }
+            Self::Situation(HalfOpen | OldConnection | NodeDown | ServerDown | LongServerDown | ServerErrors)
+            | Self::Node(_) => self.name(),
         }
     }
 

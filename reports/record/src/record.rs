@@ -51,6 +51,10 @@ pub struct RunResult {
     pub coverage: Option<FunctionCoverage>,
     /// `None` unless the run had RabbitMQ nodes in virtual time.
     pub cluster: Option<crate::ClusterStates>,
+    /// The number of the broker's steps of each class. Empty unless the run has recorded them.
+    pub step_counts: std::collections::BTreeMap<String, u64>,
+    /// `None` unless a violation concerns a Raft group.
+    pub replicas: Option<crate::replica_story::ReplicaStory>,
 }
 
 /// The peak resource usage of nodes and queues.

@@ -57,6 +57,7 @@ pub(super) fn first_screen(run: &RunResult, application: Option<&Application>, f
                     @if let Some(main) = &main { (main.heading()) }
                     @else { (prose(&sentence_case(&finding::headline(run)))) }
                 }
+                (super::replicas::summary(run))
                 @for reason in &reasons { (paragraph(reason)) }
             }
         } @else {
@@ -74,6 +75,7 @@ pub(super) fn first_screen(run: &RunResult, application: Option<&Application>, f
                 (command)
             }
         }
+        (super::replicas::section(run))
         section.identity { (parameters(run, record.replayable)) @if main.is_none() { (command) } }
         @for note in &record.notes { p.note { (prose(note)) } }
         @for (index, finding) in listed.iter().enumerate() { (finding.section(run, index == 0 && main.is_none())) }

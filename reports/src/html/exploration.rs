@@ -63,7 +63,16 @@ pub fn render_exploration_html(
             @if let Some(run) = baseline { (baseline_warnings(run.record)) }
             (notes(record))
             @if !record.points.is_empty() {
-                section #matrix { h2 { "Events by faults" } (matrix(record, root, &legend(record))) }
+                section #matrix {
+                    h2 { @if record.step_classes.is_some() { "Steps by faults" } @else { "Events by faults" } }
+                    (matrix(record, root, &legend(record)))
+                }
+            }
+            @if let Some(classes) = record.step_classes.as_ref().filter(|it| !it.after_faults.is_empty()) {
+                details.fold #later-classes {
+                    summary { "The classes of steps that appeared only after a fault" }
+                    ul.more { @for name in &classes.after_faults { li { (name) } } }
+                }
             }
             @if !record.untested.is_empty() {
                 section #untested {
@@ -138,6 +147,14 @@ fn notes(record: &ExplorationRecord) -> Markup {
 
 fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
     let broker = record.broker.clone().or_else(|| baseline?.record.broker_label());
+    if let Some(classes) = &record.step_classes {
+        return html! {
+            p.why {
+                "Explored the steps of " (broker.as_deref().unwrap_or("Warren, simulated")) ". " (classes.describe())
+                @if let Some(run) = baseline { " " a href=(run.page) { "Open the first run" } }
+            }
+        };
+    }
     html! {
         p.why {
             "Explored " @if let Some(broker) = broker { "on " (broker) } @else { "in the simulation" } ". The "

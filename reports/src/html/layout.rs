@@ -33,13 +33,15 @@ const RUN_SCRIPT: &str = concat!(
     include_str!("page/panels.js"),
     include_str!("page/life.js"),
     include_str!("page/search.js"),
+    include_str!("page/replicas.js"),
     include_str!("page/run.js"),
 );
 
 /// The style of the pages that can show an application.
 const APPLICATION_STYLE: &str = include_str!("page/application.css");
 const GATE_STYLE: &str = concat!(include_str!("page/application.css"), include_str!("page/queues.css"));
-const RUN_STYLE: &str = concat!(include_str!("page/application.css"), include_str!("page/story.css"));
+const RUN_STYLE: &str =
+    concat!(include_str!("page/application.css"), include_str!("page/story.css"), include_str!("page/replicas.css"));
 
 /// The additional style and script of the `ferret serve` pages.
 const STORE_STYLE: &str = include_str!("page/store.css");

@@ -24,6 +24,7 @@ mod prose;
 mod queue_table;
 mod recovery;
 mod regions;
+mod replicas;
 mod run;
 mod stalls;
 pub(crate) mod store;

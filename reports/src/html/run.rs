@@ -114,6 +114,7 @@ pub(super) fn body(
             (tables::faults(run, NUMBER))
             (super::cluster_state::section(run))
             (tables::chaos(run))
+            (super::replicas::steps(run))
             // These share a region, so that the pages of earlier versions have the same regions.
             (region(html! { (events.node_logs) (events.losses) }))
             (region(&events.outcomes))

@@ -40,6 +40,7 @@ enum TableKind {
     Events,
     Situations,
     Requests,
+    Steps,
 }
 
 /// The row and the column of a planned point.
@@ -56,7 +57,7 @@ impl<'a> Matrix<'a> {
         let planned: Vec<_> =
             made.chain(skipped).map(|(event, fault)| Position { event, column: record.column(event, fault) }).collect();
 
-        let kinds = [TableKind::Events, TableKind::Situations, TableKind::Requests];
+        let kinds = [TableKind::Events, TableKind::Situations, TableKind::Requests, TableKind::Steps];
         let tables = kinds.into_iter().map(|kind| Table::of(record, kind, &planned));
         Self { tables: tables.filter(|table| !table.rows.is_empty()).collect() }
     }
@@ -110,6 +111,7 @@ impl<'a> Table<'a> {
             TableKind::Events => "Event",
             TableKind::Situations => "Process",
             TableKind::Requests => "Request",
+            TableKind::Steps => "Step",
         };
         Self { heading, columns, rows }
     }
@@ -134,6 +136,7 @@ impl<'a> Column<'a> {
     fn table(self) -> TableKind {
         match self {
             Self::Known(PointFault::Situation(_)) => TableKind::Situations,
+            Self::Known(PointFault::Node(_)) => TableKind::Steps,
             Self::Known(fault) if PointFault::OF_REQUESTS.contains(&fault) => TableKind::Requests,
             Self::Known(_) | Self::Unknown(_) => TableKind::Events,
         }

@@ -61,6 +61,7 @@ macro_rules! plain_methods {
         plain_methods!($mode: chance(point: Chaos) -> bool);
         plain_methods!($mode: sabotaged(sabotage: Sabotage) -> bool);
         plain_methods!($mode: observe_message(message: super::QueuedMessage<'_>));
+        plain_methods!($mode: observe_send(message: super::SentMessage));
         plain_methods!($mode: loss_point() -> Option<super::LossPoint>);
         plain_methods!($mode: destroys(message: super::QueuedMessage<'_>) -> bool);
     };

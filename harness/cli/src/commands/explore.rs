@@ -1,4 +1,4 @@
-//! `ferret explore`: tries a fault at every kind of message and request of an application.
+//! `ferret explore`: tries a fault at every kind of message and request of an application, or of step of the broker.
 
 use std::{
     io,
@@ -39,7 +39,7 @@ use crate::{
         sweep_options::SweepOptions,
     },
     runner::{
-        broker::{self, BrokerName, BrokerOption},
+        broker::{self, BrokerName, BrokerOption, UpgradeOption},
         cpu_meter::CpuMeter,
         cutoff::Cutoff,
         explorer::{Exploration, Explorer},
@@ -57,6 +57,7 @@ use crate::{
         outcome,
         run_object::run_object,
         streams::{MessageFormat, Streams},
+        style::wrapped,
     },
 };
 
@@ -75,16 +76,19 @@ Examples:
       Uses the RabbitMQ that is installed here, in real time. That needs `keep-data = true`.
   ferret explore shop.toml --broker rabbitmq --virtual
       Uses it in virtual time, so that every run can be replayed.
+  ferret explore builtin:rabbitmq/points.toml --budget 20m
+      With built-in clients, it explores the broker. It adds a fault to the scenario's timeline, at
+      each kind of file operation, and each kind of message and transition of Raft.
 
 Each run is saved with a scenario that repeats it. The matrix is in the report and in exploration.json.
 
 Exit codes: as in `ferret run`. If the budget is spent before a failure is found: 5.";
 
-/// Try a fault at each kind of message and request of your application
+/// Try a fault at each kind of message and request of your application, or at each step of the broker
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret explore --help` for examples.")]
 pub(crate) struct ExploreArgs {
-    /// A scenario file with [[processes]]; the default is ./ferret.toml
+    /// A scenario file; the default is ./ferret.toml
     #[arg(value_name = "SCENARIO", value_hint = ValueHint::FilePath, value_parser = scenario_path())]
     path: PathBuf,
     /// The number of faults in one run: 1 or 2
@@ -108,10 +112,12 @@ pub(crate) struct ExploreArgs {
     /// Use virtual time, even with --broker, and fail if this machine does not support it
     #[arg(long = "virtual", conflicts_with_all = ["live", "api", "kill"])]
     is_virtual: bool,
-    /// The broker: warren, rabbitmq, or the URLs of a running cluster. It implies --live, unless --virtual is given
-    /// or a process has an image
+    /// The broker: warren, rabbitmq, or the URLs of a running cluster. For [[processes]], it implies --live, unless
+    /// --virtual is given or a process has an image
     #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
     broker: Option<BrokerArg>,
+    #[command(flatten)]
+    upgrade: UpgradeOption,
     /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
     #[arg(long, value_name = "URL", value_parser = Masked(HttpApi::from_url), requires = "broker")]
     api: Option<HttpApi>,
@@ -150,6 +156,7 @@ pub(crate) fn explore(
     let format = args.message_format;
     let began = now();
     let mut selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
+    args.upgrade.select(&mut selection);
     let virtual_broker = args.virtual_broker(&selection.scenarios)?;
     virtual_broker.inspect(|broker| broker.select(&mut selection));
     require_valid(&selection, format, streams)?;
@@ -226,6 +233,10 @@ pub(super) fn print_result(
     write!(streams.out, "{}", exploration(record, verbose, streams.out_style))?;
     write!(streams.out, "{}", assertions::reached(&Vec::from_iter(runs), "", streams.out_style))?;
 
+    if let Some(classes) = record.step_classes.as_ref().filter(|_| !record.points.is_empty()) {
+        writeln!(streams.out, "{}", wrapped("", &classes.describe(), streams.out_style.width))?;
+    }
+
     let counts = record.counts();
     let verdict = outcome::verdict_name(*verdict);
     let mut result = match counts.tested() {
@@ -241,11 +252,12 @@ pub(super) fn print_result(
 impl ExploreArgs {
     /// Returns the broker for virtual time, or `None` if the options ask for real time.
     fn virtual_broker(&self, scenarios: &[Scenario]) -> Result<Option<BrokerOption>, UsageError> {
-        let has_images = scenarios.iter().any(Scenario::has_containers);
+        let needs_virtual_time =
+            self.upgrade.is_given() || scenarios.iter().any(|it| it.has_containers() || !it.has_processes());
         let broker = match &self.broker {
             _ if self.live => return Ok(None),
             None => None,
-            Some(_) if !self.is_virtual && !has_images => return Ok(None),
+            Some(_) if !self.is_virtual && !needs_virtual_time => return Ok(None),
             Some(BrokerArg::Warren) => Some(BrokerName::Warren),
             Some(BrokerArg::RabbitMq) => Some(BrokerName::Rabbitmq),
             Some(BrokerArg::Existing(_)) => return Err(UsageError::VirtualTimeOfCluster),
@@ -261,8 +273,8 @@ impl ExploreArgs {
         simulate: &dyn Simulate,
         streams: &mut Streams<'_>,
     ) -> Result<Option<Broker>, CommandError> {
-        if !scenario.has_processes() {
-            return Err(UsageError::NoProcesses(scenario.path.clone()).into());
+        if !scenario.has_processes() && virtual_broker.is_none() {
+            return Err(UsageError::StepsInRealTime(scenario.path.clone()).into());
         }
         check_programs(scenario).map_err(UsageError::MissingProgram)?;
         if let Some(broker) = virtual_broker {
@@ -274,6 +286,7 @@ impl ExploreArgs {
                 Err(why)
                     if self.is_virtual
                         || self.partition.is_some()
+                        || !scenario.has_processes()
                         || scenario.uses_rabbitmq()
                         || scenario.has_containers() =>
                 {
@@ -320,7 +333,8 @@ impl ExploreArgs {
             let place = run.broker_label().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
             let verdict = outcome::verdict_name(run.verdict());
             let messages = counted(run.messages.published, "message");
-            writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
+            let timeline = if run.step_counts.is_empty() { "without faults" } else { "with its own timeline" };
+            writeln!(streams.out, "{} {timeline}, {place}: {verdict}, {messages}", run.scenario.name)?;
             write!(streams.out, "{}", failure(run, "", self.verbose, style))?;
         }
         streams.out.flush()

@@ -81,8 +81,10 @@ pub(crate) enum UsageError {
     NotOneScenario(PathBuf),
     #[error("{path} is not a reproducer (it has no [repro]); use `ferret run {path}`", path = .0.shown())]
     NotReproducer(PathBuf),
-    #[error("{0} has no `[[processes]]`. For an example: ferret new shop --template services")]
-    NoProcesses(String),
+    #[error(
+        "{0} has no `[[processes]]`, so the broker is explored, and only virtual time shows its steps. Leave out --live"
+    )]
+    StepsInRealTime(String),
     #[error("a live run has no packet capture: export a run of `ferret run`")]
     PacketsOfLiveRun,
     #[error(

@@ -136,13 +136,15 @@ impl BrokerOption {
         Ok(simulate.check_rabbitmq(scenario)?)
     }
 
-    /// Like [`Self::prepare`]. An exploration does not use the scenario's timeline, but it keeps the thresholds.
+    /// Like [`Self::prepare`]. The exploration of an application does not use the timeline, but it keeps the thresholds.
     pub(crate) fn prepare_for_exploration(
         self,
         scenario: &mut Scenario,
         simulate: &dyn Simulate,
     ) -> Result<(), Refusal> {
-        scenario.steps.clear();
+        if scenario.has_processes() {
+            scenario.steps.clear();
+        }
         self.prepare(scenario, simulate)
     }
 }

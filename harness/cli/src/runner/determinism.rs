@@ -63,6 +63,11 @@ pub(crate) fn simulate_and_verify(
     let options = RunOptions { record_trace: verify != Verify::Failures, ..request.options };
     let run = |request| simulate_and_time(simulate, request, interrupt, progress).simulated;
     let mut first = run(request.with_options(options));
+    if !request.scenario.has_processes() {
+        let replica_events = std::mem::take(&mut first.inside.replica_events);
+        first.record.replicas = ferret_search::explain::replica_story(&first.record, &first.history, &replica_events);
+    }
+
     let is_repeated = match &first.observations {
         _ if is_out_of_memory(&first.record) => false,
         _ if verify == Verify::Strictly => true,

@@ -132,7 +132,7 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, meter: Option<Meter>) -> Fi
     evaluator.check_metrics(&metrics);
     evaluator.judge(results, has_tested_clients);
 
-    let RawRun { history, trace, packets, machines, log, work, .. } = evaluator.raw;
+    let RawRun { history, trace, packets, machines, log, work, inside, .. } = evaluator.raw;
     FinishedRun {
         record: evaluator.record,
         trace,
@@ -143,6 +143,7 @@ pub fn evaluate_measured(evaluation: Evaluation<'_>, meter: Option<Meter>) -> Fi
         log,
         cpu: None,
         work,
+        inside,
         observations: (),
     }
 }
@@ -162,6 +163,7 @@ fn is_about_nodes(name: &str) -> bool {
     name == FindingName::BrokerCrashes.name()
         || name == RUNBOOK
         || name == CLUSTER_STATE
+        || name == ferret_record::REPLICA_RECOVERY
         || REPLICATION_INVARIANTS.contains(&name)
         || KnownBug::from_name(name).is_some()
 }
@@ -173,6 +175,7 @@ impl Evaluator<'_> {
         record.trace_events = raw.trace_events;
         record.chaos = mem::take(&mut raw.chaos);
         record.cluster = raw.cluster.take();
+        record.step_counts = raw.inside.steps.counts();
         record.virtual_seconds = raw.history.events.last().map_or(0.0, |last| last.at.seconds());
         record.messages = mem::take(&mut metrics.messages);
         record.latency = mem::take(&mut metrics.latency);

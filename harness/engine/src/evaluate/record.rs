@@ -46,6 +46,8 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
         figures: None,
         coverage: None,
         cluster: None,
+        step_counts: Default::default(),
+        replicas: None,
     }
 }
 

@@ -138,7 +138,7 @@ impl Scheduler {
 
     /// Returns whether a step has not had its length yet. A step with `may-miss` may be cut short.
     pub fn has_unfinished_step(&self) -> bool {
-        self.active.iter().any(|(fault, has_length)| *has_length && !self.fault_record(*fault).may_miss)
+        self.active.iter().any(|(fault, has_length)| *has_length && self.extends_load(*fault))
     }
 
     /// Returns when the last step without `may-miss` began and ended, unless a fault is still active.
@@ -146,7 +146,8 @@ impl Scheduler {
         if self.has_active_fault() {
             return None;
         }
-        let required = self.records.iter().filter(|record| !record.may_miss);
+        let required =
+            (0..).zip(&self.records).filter(|(fault, _)| self.extends_load(*fault)).map(|(_, record)| record);
         let periods = required.filter_map(|record| Some([Nanos(record.began_ns?), Nanos(record.ended_ns?)]));
         periods.max_by_key(|[_, ended]| *ended)
     }

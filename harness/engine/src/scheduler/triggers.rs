@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_events::{ClientId, Connection, EventKind, History, Settle};
-use ferret_scenario::{DrawnStep, MessageCounter, Scenario, Trigger, TriggerEvent};
+use ferret_scenario::{DrawnStep, MessageCounter, Scenario, StepTrigger, Trigger, TriggerEvent};
 use warren_platform::{GroupId, NodeId, Observation};
 
 /// A timeline step with its fault index.
@@ -56,6 +56,10 @@ impl TriggerTracker {
     /// Notes that a step has ended. It has finished once the nodes that it has `started` are up.
     pub fn end_step(&mut self, step: usize, started: Vec<NodeId>) {
         self.ended.entry(step).or_insert(started);
+    }
+
+    pub(super) fn is_any_node_down(&self, nodes: &[NodeId]) -> bool {
+        nodes.iter().any(|node| self.down.contains(node))
     }
 
     /// Returns whether the condition of the step with this index has been met.
@@ -201,6 +205,9 @@ pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl
             TriggerEvent::Restarted(Some(node)) => format!("{node} was not restarted"),
             TriggerEvent::Restarted(None) => "no node was restarted".into(),
             TriggerEvent::Reconnected(group) => format!("no {group} client reconnected"),
+            TriggerEvent::BrokerStep(StepTrigger { node, name, nth }) => {
+                format!("{node} did not make step {nth} of `{name}`. The report lists the steps that the nodes made")
+            }
         },
     };
     format!("its trigger never fired: {reason}")
@@ -224,6 +231,7 @@ pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> Str
             TriggerEvent::Restarted(Some(node)) => format!("once {node} was restarted"),
             TriggerEvent::Restarted(None) => "once a node was restarted".into(),
             TriggerEvent::Reconnected(group) => format!("once a {group} client reconnected"),
+            TriggerEvent::BrokerStep(StepTrigger { node, name, .. }) => format!("as {name} on {node}"),
         },
     }
 }

@@ -11,7 +11,9 @@ use ferret_record::{ByEvidence, InvariantResult, InvariantVerdict, MessageRefere
 use ferret_scenario::KnownBug;
 use warren_platform::Observation;
 
-use super::{COMPARED_MESSAGES_MAX, Occurrence, Replicas, known_acks::FalseCommit, replica::UNKNOWN_STATE};
+use super::{
+    COMPARED_MESSAGES_MAX, Occurrence, Replicas, StaleLeader, known_acks::FalseCommit, replica::UNKNOWN_STATE,
+};
 use crate::known_bugs::{name_in, warning};
 
 /// The report of a commit and the confirm that follows from it arrive within this time of each other.
@@ -44,6 +46,15 @@ impl Replicas {
 
         let destroyed_by = self.destruction(&results, zero).map(|it| it.bug).filter(|bug| accepted.contains(bug));
         let mut checked = RaftResults { results, destroyed_by };
+        if let Some(StaleLeader { node, group, term, at }) = self.stale_leader {
+            let evidence = format!(
+                "at {:.3} s, {node} acted as the leader of {} in term {}, which it had not won",
+                at.since(zero).seconds(),
+                self.queue_of(group),
+                term.0
+            );
+            checked.add_stale_leader(evidence, accepted.contains(&KnownBug::TerminatingLeader));
+        }
         for bug in known.values().copied().collect::<BTreeSet<_>>() {
             let is_kept = |position, observation: &Observation| {
                 known.get(&position) == Some(&bug) || !matches!(observation, Observation::AppendAcknowledged { .. })
@@ -178,6 +189,18 @@ impl RaftResults {
         } else {
             self.results.push(warning(bug, &violation.explanation.unwrap_or_default(), false));
         }
+    }
+
+    fn add_stale_leader(&mut self, evidence: String, is_accepted: bool) {
+        let bug = KnownBug::TerminatingLeader;
+        let elections = result_of(&mut self.results, Invariant::OneLeaderPerTerm);
+        if is_accepted || elections.verdict() == InvariantVerdict::Violated {
+            self.results.push(warning(bug, &evidence, is_accepted));
+            return;
+        }
+
+        *elections = elections.clone().violated("a queue had two leaders in one term".to_owned(), evidence);
+        name_in(elections, bug);
     }
 
     fn add_accepted(&mut self, bug: KnownBug, violation: InvariantResult) {

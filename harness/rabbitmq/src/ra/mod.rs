@@ -16,6 +16,7 @@ mod replica;
 mod report;
 mod situations;
 mod step_times;
+mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,11 @@ use self::{
     replica::{Replica, TimedObservation},
     report::{Report, Started, Status, Step},
 };
-pub use self::{occurrences::Occurrence, step_times::StepTimes};
+pub use self::{
+    occurrences::Occurrence,
+    step_times::StepTimes,
+    steps::{STEPS_SOURCE, StepLine},
+};
 
 /// The source of the Erlang module `ferret_probe`.
 pub const PROBE_SOURCE: &str = include_str!("probe.erl");
@@ -103,6 +108,10 @@ pub struct Replicas {
     ignored_snapshots: IgnoredSnapshots,
     lost_commands: LostCommands,
     crash_conditions: Vec<CrashCondition>,
+    /// When each replica was started again after the end of its process.
+    restarts: Vec<(NodeId, GroupId, Nanos)>,
+    /// The first replica that has stayed the leader of a deleted queue in a later term.
+    stale_leader: Option<StaleLeader>,
     last_report: Nanos,
     /// The first report that was not understood. The observations are incomplete after it.
     error: Option<ProbeError>,
@@ -112,6 +121,13 @@ pub struct Replicas {
 struct CrashCondition {
     bug: KnownBug,
     node: NodeId,
+    at: Nanos,
+}
+
+struct StaleLeader {
+    node: NodeId,
+    group: GroupId,
+    term: Term,
     at: Nanos,
 }
 
@@ -169,6 +185,13 @@ impl Replicas {
         }
     }
 
+    /// Returns the observations in time order, with times that count from `zero`.
+    pub fn into_events(mut self, zero: Nanos) -> Vec<Event> {
+        self.events.sort_by_key(|event| event.at);
+        self.events.iter_mut().for_each(|event| event.at = event.at.since(zero));
+        self.events
+    }
+
     /// Ends the replicas of a node whose VM has ended.
     pub fn end_node(&mut self, node: NodeId) {
         let ended: Vec<_> = self.running.extract_if(.., |(of, _), _| *of == node).collect();
@@ -195,7 +218,9 @@ impl Replicas {
         *latest = group.max(*latest);
         self.group_by_name.insert(name, *latest);
         self.queues.insert(group, queue.clone());
-        self.created.entry((node, group)).or_insert(now);
+        if *self.created.entry((node, group)).or_insert(now) < now {
+            self.restarts.push((node, group, now));
+        }
 
         // A node that was removed from the queue begins with a new, empty replica. So does a wiped one, which 4.3 gives
         // its old id.
@@ -235,6 +260,9 @@ impl Replicas {
         }
         let observations = replica.step(step, now);
         self.ignored_snapshots.observe(replica, now);
+        if let Some((at, term)) = replica.stale_leadership {
+            self.stale_leader.get_or_insert(StaleLeader { node, group: replica.group, term, at });
+        }
         self.record(node, observations);
     }
 

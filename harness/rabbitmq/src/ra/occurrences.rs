@@ -12,6 +12,8 @@ use super::{Replicas, lost_commands::Stall};
 const ANSWER_TIMEOUT: Nanos = Nanos(5_000_000_000);
 /// A crash that belongs to a step of a replica is logged within this time of it.
 const CRASH_DELAY_MAX: Nanos = Nanos(5_000_000_000);
+/// A supervisor restarts a replica within this time of its crash.
+const RESTART_DELAY_MAX: Nanos = Nanos(100_000_000);
 /// A follower ends its wait after 30 s, and then installs the snapshot. A longer wait is another bug.
 const SNAPSHOT_WAIT_MAX: Nanos = Nanos(35_000_000_000);
 /// From 4.3 on, the leader sends the snapshot again only after 120 s.
@@ -68,10 +70,34 @@ impl Replicas {
 
     /// Returns whether the node's replicas were in the state that leads to the crash of `bug`, near the time `at`.
     pub fn leads_to_crash(&self, bug: KnownBug, node: NodeId, at: Nanos) -> bool {
+        // The exceptions of these bugs have no other cause. They also occur in Khepri, which the probe does not follow.
+        if matches!(bug, KnownBug::RecoveredMembers | KnownBug::UninstalledSnapshot) {
+            return true;
+        }
+
         let is_near = |time: Nanos| time.0.abs_diff(at.0) <= CRASH_DELAY_MAX.0;
         self.crash_conditions
             .iter()
             .any(|condition| (condition.bug, condition.node) == (bug, node) && is_near(condition.at))
+    }
+
+    /// Returns the effect of a bug that has crashed a replica of `node` at each start, from the time `at` on. The
+    /// consumers of that node wait for the replica, which sends their deliveries.
+    pub fn crash_loops(&self, bug: KnownBug, node: NodeId, at: Nanos, zero: Nanos) -> Vec<Occurrence> {
+        let near =
+            self.restarts.iter().filter(|(of, _, time)| *of == node && time.0.abs_diff(at.0) <= RESTART_DELAY_MAX.0);
+        let groups: BTreeSet<GroupId> = near.map(|(_, group, _)| *group).collect();
+
+        let from = at.since(zero);
+        let occurrence = |group| Occurrence {
+            bug,
+            queue: self.queue_of(group),
+            harm: Harm::HeldDeliveries(node),
+            from: from.since(CRASH_DELAY_MAX),
+            to: NEVER,
+            evidence: format!("the replica of {} on {node} crashed at {:.3} s", self.queue_of(group), from.seconds()),
+        };
+        groups.into_iter().map(occurrence).collect()
     }
 
     /// Returns each queue that got a replica on `node`, with the time at which it did.

@@ -14,7 +14,7 @@ start(Port, MessagesMax) ->
     case [Function || {Function, _} <- Required, not exists(Function)] of
         [] ->
             Optional = [Group || Group <- optional_patterns(), lists:all(fun({It, _}) -> exists(It) end, Group)],
-            trace(Port, lists:append([Required | Optional]), #{messages_max => Limit, machines => Machines}),
+            trace(Port, lists:append([Required, ferret_steps:patterns() | Optional]), #{messages_max => Limit, machines => Machines}),
             {ok, case Machines of [] -> <<"logs">>; _ -> <<"states">> end};
         [{Module, Function, Arity} | _] ->
             {error, iolist_to_binary(io_lib:format("it has no function `~s:~s/~b`", [Module, Function, Arity]))}
@@ -82,20 +82,22 @@ patterns(MessagesMax) ->
 serve(Socket, Unsent, Replicas) ->
     Timeout = case Unsent of [] -> infinity; _ -> 0 end,
     receive
-        {trace_ts, Pid, Kind, {_, Function, _}, Value, Time} ->
+        {trace_ts, Pid, Kind, {Module, Function, _}, Value, Time} ->
             {Lines, NewReplicas} =
                 try
-                    handle(Pid, {Kind, Function}, Value, Replicas)
+                    dispatch(Pid, Module, {Kind, Function}, Value, Replicas)
                 catch
                     _:_ -> {[line(#{failed => #{function => Function}})], Replicas}
                 end,
             serve(Socket, dated(Time, Lines, Unsent), NewReplicas);
-        {'DOWN', _, process, Channel, _} ->
-            serve(Socket, dated(erlang:monotonic_time(nanosecond), release(Channel), Unsent), Replicas);
+        {'DOWN', _, process, Pid, _} = Exit ->
+            Lines = release(Pid) ++ ferret_steps:report_exit(Exit),
+            serve(Socket, dated(erlang:monotonic_time(nanosecond), Lines, Unsent), Replicas);
         _ ->
             serve(Socket, Unsent, Replicas)
     after Timeout ->
         gen_tcp:send(Socket, iolist_to_binary(lists:reverse(Unsent))),
+        ferret_steps:obey(Socket),
         serve(Socket, [], Replicas)
     end.
 
@@ -104,6 +106,17 @@ dated(_, [], Unsent) ->
     Unsent;
 dated(Time, Lines, Unsent) ->
     [[$@, integer_to_binary(Time + get(clock_offset)), $\n | Lines] | Unsent].
+
+dispatch(Pid, Module, {_, Function} = Event, Value, Replicas)
+  when Module =:= prim_file; Module =:= file;
+       Module =:= ra_server_proc, Function =/= handle_effects, Function =/= handle_effect ->
+    {ferret_steps:handle(Pid, Event, Value), Replicas};
+dispatch(Pid, ra_log, {call, Function} = Event, Entries, Replicas) when Function =:= append; Function =:= write ->
+    {Lines, NewReplicas} = handle(Pid, Event, Entries, Replicas),
+    Overwrite = ferret_steps:follow_log(Pid, Entries),
+    {Lines ++ [Line || Function =:= write, Line <- Overwrite], NewReplicas};
+dispatch(Pid, _, Event, Value, Replicas) ->
+    handle(Pid, Event, Value, Replicas).
 
 handle(_, {call, start_cluster}, Configurations, Replicas) ->
     {[line(#{declared => #{replicas => [Id || #{uid := Id} <- Configurations]}})], Replicas};
@@ -193,6 +206,8 @@ steps({call, Function}, Entries) when Function =:= append; Function =:= write ->
 %% Ra derives this command from an entry that it is already applying.
 steps({call, apply_with}, {_, _, {'$usr', _, {machine_version, _, _}, none}}) ->
     [];
+steps({call, apply_with}, {_, Term, {'$ra_cluster', _, delete, _}} = Entry) ->
+    [{<<"apply">>, entry(Entry)}, {<<"delete">>, number(Term)}];
 steps({call, apply_with}, {_, Term, Command} = Entry) ->
     [{<<"apply">>, entry(Entry)} | [{<<"register">>, json(Client#{term => Term})} || Client <- registered_by(Command)]];
 steps({return_from, apply}, Result) ->

@@ -30,6 +30,10 @@ pub(super) struct Replica {
     pub truncated_at: Option<Nanos>,
     /// An entry that has been overwritten, and that the replica still names as the last one on its disk.
     pub stale_synced: Option<Position>,
+    /// Whether it has applied the deletion of its queue.
+    is_terminating: bool,
+    /// When it first acted as the leader of a term that it had not won, after that deletion, and the term.
+    pub stale_leadership: Option<(Nanos, Term)>,
     /// The appends since the last status.
     appends: Vec<Append>,
     /// The applied entries and installed snapshots since the last status.
@@ -58,6 +62,8 @@ impl Replica {
             elected_at: None,
             truncated_at: None,
             stale_synced: None,
+            is_terminating: false,
+            stale_leadership: None,
             appends: Vec::new(),
             applies: Vec::new(),
         }
@@ -116,6 +122,7 @@ impl Replica {
                     self.status.vote.map(|candidate| Observation::VoteGranted { group, term, candidate }),
                 );
             }
+            Step::Delete(_) => self.is_terminating = true,
             Step::Register { .. } => {}
             Step::Acknowledge { term, entry, .. } => {
                 return timed(now, [Observation::AppendAcknowledged { group, term, index: entry.index }]);
@@ -175,6 +182,12 @@ impl Replica {
         if before.role == Role::Candidate && role == Role::Leader {
             self.elected_at = Some(now);
             observations.push(Observation::BecameLeader { group, term });
+        }
+
+        // A leader handles the message that ends its term as a leader, and the next one as a follower.
+        let is_still_leader = before.role == Role::Leader && role == Role::Leader && before.term == term;
+        if is_still_leader && self.elected_at.is_none() && self.is_terminating {
+            self.stale_leadership.get_or_insert((now, term));
         }
         observations
     }

@@ -49,6 +49,8 @@ pub(super) enum Step {
     /// The replica tries to append an entry. Its next status shows whether it could.
     Append(Entry),
     Apply(Entry),
+    /// The entry of the last `Apply` deletes the queue.
+    Delete(serde::de::IgnoredAny),
     /// The replica has installed the leader's snapshot.
     Install(Position),
     /// The state after the last `Apply` or `Install`. `None` if the probe has not read it.

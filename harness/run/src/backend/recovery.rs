@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::atomic::AtomicBool,
     task::{Context, Poll, Waker},
     time::Duration,
@@ -13,11 +14,11 @@ use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{Backend, Faults, Halt, PhaseResult};
 use ferret_events::{Event, EventKind, History, Nanos, nanos};
 use ferret_record::InvariantVerdict;
-use ferret_sim::SimError;
+use ferret_sim::{LocalBoxFuture, SimError};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
 use super::{SimBackend, external::RESEND_TIMEOUT};
-use crate::faults::external::RemainingWork;
+use crate::faults::external::{RemainingWork, ReplicaRecovery};
 
 /// The time between two questions to the nodes of another broker, and the time that they have to answer.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,6 +121,38 @@ impl SimBackend<'_> {
         self.wait(stop, time_left, Faults::Off, |_| false).await
     }
 
+    /// Waits until each replica of another broker runs and has caught up. The broker keeps its last answer.
+    pub(super) async fn wait_for_external_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        /// A supervisor restarts a replica at once, and the heal was long ago.
+        const DOWN_MAX: Duration = Duration::from_secs(10);
+        /// RabbitMQ 4.3 sends a snapshot again 120 s after a failed transfer.
+        const BEHIND_MAX: Duration = Duration::from_secs(150);
+
+        // A cell of the table says only what happens to a queue's messages.
+        if self.scenario.is_of_table() {
+            return Ok(());
+        }
+
+        let began = self.world.now();
+        loop {
+            let members = self.members();
+            let reply = Rc::clone(&self.nemesis.outside().broker).read_replicas(&members);
+            let patience = match self.wait_for_reply(stop, reply).await? {
+                Some(ReplicaRecovery::Complete) => return Ok(()),
+                Some(ReplicaRecovery::Down) | None => DOWN_MAX,
+                Some(ReplicaRecovery::Behind) => BEHIND_MAX,
+            };
+
+            let waited = Duration::from_nanos(self.world.now().since(began).0);
+            if waited >= patience {
+                return Ok(());
+            }
+            // Most replicas are only one message behind.
+            self.wait(stop, waited.clamp(QUESTION_INTERVAL / 10, QUESTION_INTERVAL * 5), Faults::Off, |_| false)
+                .await?;
+        }
+    }
+
     /// Returns whether a client still asks for the messages of the queue after the load, and could thus be starved.
     fn has_late_receiver(&self, queue: &str) -> bool {
         let scenario = &self.scenario;
@@ -134,17 +167,25 @@ impl SimBackend<'_> {
 
     async fn ask_for_remaining_work(&mut self, stop: &AtomicBool) -> Result<RemainingWork, Halt<SimError>> {
         let members = self.members();
-        let mut reply = self.nemesis.outside().broker.remaining_work(&members);
+        let reply = self.nemesis.outside().broker.remaining_work(&members);
+        Ok(self.wait_for_reply(stop, reply).await?.unwrap_or(RemainingWork::Any))
+    }
 
-        let mut work = None;
+    /// Returns `None` if the nodes take longer than [`QUESTION_INTERVAL`].
+    async fn wait_for_reply<T>(
+        &mut self,
+        stop: &AtomicBool,
+        mut reply: LocalBoxFuture<'static, T>,
+    ) -> Result<Option<T>, Halt<SimError>> {
+        let mut answer = None;
         let has_answer = |_: &Self| {
-            if let Poll::Ready(answer) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                work = Some(answer);
+            if let Poll::Ready(ready) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                answer = Some(ready);
             }
-            work.is_some()
+            answer.is_some()
         };
         self.wait(stop, QUESTION_INTERVAL, Faults::Off, has_answer).await?;
-        Ok(work.unwrap_or(RemainingWork::Any))
+        Ok(answer)
     }
 
     /// Returns the verdict of `liveness` if the run ended after `silence` without an event. Returns `None` if the first

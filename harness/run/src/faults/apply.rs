@@ -259,6 +259,7 @@ impl Nemesis {
         match trouble {
             MachineFault::BitRot { bits } => self.flip_bits(fault, nodes, *bits),
             MachineFault::LoseFile { prefix } => self.lose_file(fault, nodes, prefix),
+            MachineFault::KillErlangProcess => self.kill_erlang_process(fault, nodes),
             MachineFault::BackUp => self.back_up(fault, nodes),
             MachineFault::Restore => self.restore(fault, nodes),
             lasting => {

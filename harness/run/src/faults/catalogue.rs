@@ -63,6 +63,12 @@ pub const TRIGGERS: &[CatalogueEntry] = &[
     ),
     entry(
         "when a step begins",
+        "after",
+        "once a node has made a step of its own work so many times; `record-steps` lists the names",
+        r#"{ after = { step = 1, node = "n2", name = "a replica of a queue sends a vote" }, kill = { node = "n2" } }"#,
+    ),
+    entry(
+        "when a step begins",
         "when",
         "once a queue's leader changed, plus an optional delay",
         r#"{ when = "leader-changed:orders", delay = "0s..500ms", pause = { node = "leader:orders" }, for = "1s" }"#,

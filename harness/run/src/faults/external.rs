@@ -71,6 +71,15 @@ pub trait ExternalBroker {
     /// Asks each of `nodes` what it still has to do. A node may never answer.
     fn remaining_work(&self, nodes: &[NodeId]) -> LocalBoxFuture<'static, RemainingWork>;
 
+    /// Asks each of `nodes` for its replicas of Raft groups, and returns those that have not recovered.
+    fn read_replicas(self: Rc<Self>, nodes: &[NodeId]) -> LocalBoxFuture<'static, ReplicaRecovery>;
+
+    /// Kills the Erlang process at whose step the node is held.
+    fn kill_process_of_step(&self, node: NodeId);
+
+    /// Returns whether that process has died of the kill since the last call.
+    fn take_killed_process(&self, node: NodeId) -> bool;
+
     /// Returns the members of the cluster, as most nodes report them.
     fn members(&self) -> Vec<NodeId>;
 
@@ -94,6 +103,16 @@ pub enum RemainingWork {
     OnlyReadyMessages { queues: BTreeSet<String> },
     /// The cluster may be recovering, or a message is on its way.
     Any,
+}
+
+/// The worst state of the replicas on the nodes that serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReplicaRecovery {
+    Complete,
+    /// A replica does not run.
+    Down,
+    /// A replica runs, and lacks entries that its leader has applied.
+    Behind,
 }
 
 pub(crate) struct ExternalNodes {
@@ -128,6 +147,8 @@ pub(crate) struct ExternalNodes {
     reported_members: Vec<NodeId>,
     /// The nodes whose present disk alarm has been counted as the effect of a fault.
     counted_alarms: BTreeSet<NodeId>,
+    /// The faults whose Erlang process has not died yet, each with its node.
+    pub(super) pending_kills: Vec<(u32, NodeId)>,
 }
 
 impl ExternalNodes {
@@ -148,6 +169,7 @@ impl ExternalNodes {
             states: ClusterStates::default(),
             runbook: RunbookResults::default(),
             counted_alarms: BTreeSet::new(),
+            pending_kills: Vec::new(),
             booting: BTreeMap::new(),
             failed: BTreeSet::new(),
             disturbed: BTreeSet::new(),
@@ -174,6 +196,7 @@ impl Nemesis {
         self.poll_boots();
         self.follow_members();
         self.count_disk_alarms();
+        self.count_killed_processes();
         self.poll_procedures();
     }
 

@@ -7,6 +7,7 @@
 mod actuator;
 mod aimed_power_loss;
 mod apply;
+mod broker_steps;
 mod catalogue;
 mod data_folder;
 mod effect;

@@ -56,6 +56,8 @@ pub struct Nemesis {
     pub(super) acted: bool,
     /// Set if the nodes run another broker than Warren.
     pub(crate) external: Option<ExternalNodes>,
+    /// The broker's steps, once the load has ended.
+    pub(super) steps: ferret_events::broker_steps::BrokerSteps,
 }
 
 /// The simulated machines that faults act on.
@@ -128,6 +130,7 @@ impl Nemesis {
             operator,
             acted: true,
             external: broker.map(ExternalNodes::new),
+            steps: Default::default(),
         }
     }
 
@@ -139,6 +142,7 @@ impl Nemesis {
     /// Starts the timeline. Step times are relative to this call.
     pub fn begin(&mut self) {
         self.scheduler.begin();
+        self.begin_recording_steps();
         if let Some(external) = &self.external {
             external.broker.request_state(&self.cluster_nodes());
         }
@@ -167,6 +171,7 @@ impl Nemesis {
             self.end(position);
         }
         self.run_recurring(now);
+        self.poll_broker_steps();
         self.scheduler.poll_triggers();
         while let Some(due) = self.scheduler.next_due() {
             let members = self.cluster_nodes();
@@ -209,11 +214,14 @@ impl Nemesis {
     /// Like [`Self::heal`], at the end of the load. It leaves the work of a runbook as it is.
     pub(crate) fn end_load(&mut self) {
         self.external.iter_mut().for_each(|external| external.has_load_ended = true);
+        self.end_recording_steps();
         self.heal();
     }
 
     /// Records replies to admin requests that arrive after the final heal.
     pub fn poll_admin_replies(&mut self) {
+        // A node must not stay held while no fault can begin.
+        self.poll_broker_steps();
         self.run_recurring(self.world.now());
     }
 
@@ -392,7 +400,7 @@ impl Nemesis {
     }
 
     /// Writes the fault's measured effect into its record.
-    fn record_effect(&mut self, fault: u32) {
+    pub(super) fn record_effect(&mut self, fault: u32) {
         let masked = self.impairments.was_masked(fault);
         let effect: &Effect = self.impairments.effect(fault);
         let description =

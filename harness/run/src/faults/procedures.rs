@@ -355,6 +355,9 @@ impl Nemesis {
                 effect.notes.push(format!("it {}", record.ending()));
                 let step = self.scheduler.fault_record(fault).step;
                 let now = self.world.now();
+                if self.scheduler.is_interrupted(fault) {
+                    return Progress::Done;
+                }
                 if !self.outside().runbook.judge(step, line, &record, now) {
                     self.scheduler.fail_step(fault);
                 }

@@ -112,7 +112,7 @@ type MachineResource = fn(MachineId) -> FaultResource;
 impl Impairment {
     /// Returns the resource that `fault` impairs while it lasts, and how. Returns `None` if it impairs none.
     pub fn of(fault: &MachineFault) -> Option<(MachineResource, Self)> {
-        use MachineFault::{AimedPowerLoss, BackUp, BitRot, Drain, LoseFile, Restore};
+        use MachineFault::{AimedPowerLoss, BackUp, BitRot, Drain, KillErlangProcess, LoseFile, Restore};
         Some(match fault {
             MachineFault::SlowCpu { poll } => (FaultResource::Processor, Self::SlowCpu(*poll)),
             MachineFault::DiskError(error) => {
@@ -129,7 +129,9 @@ impl Impairment {
             MachineFault::ClockDrift { gain } => (FaultResource::Clock, Self::Rate(ClockRate::Drift(*gain))),
             MachineFault::ClockFreeze { wall_only: true } => (FaultResource::WallProgress, Self::WallFreeze),
             MachineFault::ClockFreeze { wall_only: false } => (FaultResource::Clock, Self::Rate(ClockRate::Frozen)),
-            BitRot { .. } | LoseFile { .. } | BackUp | Restore | AimedPowerLoss | Drain => return None,
+            BitRot { .. } | LoseFile { .. } | BackUp | Restore | AimedPowerLoss | Drain | KillErlangProcess => {
+                return None;
+            }
         })
     }
 

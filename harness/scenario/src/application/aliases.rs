@@ -13,7 +13,9 @@ pub(crate) fn step_key(input: &str) -> Option<&'static str> {
         "crash" => ProcessFault::Kill,
         // In a step, this is more likely a misplaced target than the alias of "kill node".
         "node" => return None,
-        _ => step_fault(PointFault::all().find(|it| [it.name(), it.alias()].map(normalize).contains(&input))?),
+        _ => step_fault(
+            PointFault::of_applications().find(|it| [it.name(), it.alias()].map(normalize).contains(&input))?,
+        ),
     };
     Some(fault.key())
 }
@@ -25,6 +27,7 @@ fn step_fault(column: PointFault) -> ProcessFault {
         | PointFault::KillAfter
         | PointFault::KillLater
         | PointFault::KillNode
+        | PointFault::Node(_)
         | PointFault::KillServer
         | PointFault::KillServerLong
         | PointFault::Situation(Situation::NodeDown | Situation::ServerDown | Situation::LongServerDown) => {

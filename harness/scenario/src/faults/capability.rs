@@ -45,6 +45,10 @@ pub enum Capability {
     Runbook,
     /// Reducing the free space of a node's disk.
     DiskSpace,
+    /// Seeing the steps inside a node, and ending the load early.
+    BrokerSteps,
+    /// Killing one Erlang process of a node.
+    ErlangProcesses,
 }
 
 impl Step {
@@ -55,6 +59,7 @@ impl Step {
         needs.extend(fault.option.iter().filter(|option| (option.is_set)(&self.action)).map(|option| option.needs));
         let _ = self.action.map(|targets| needs.extend(targets.iter().filter_map(target_needs)));
         needs.extend(self.trigger.as_ref().and_then(trigger_needs));
+        needs.extend(self.is_last.then_some(Capability::BrokerSteps));
         needs
     }
 }
@@ -79,6 +84,7 @@ fn trigger_needs(trigger: &Trigger) -> Option<Capability> {
             TriggerEvent::Down(_) | TriggerEvent::Restarted(_) | TriggerEvent::Redelivered(_) => None,
             TriggerEvent::LeaderChanged(_) => Some(Capability::QueueRoles),
             TriggerEvent::SnapshotInstalled(_) | TriggerEvent::Compacted(_) => Some(Capability::LogEvents),
+            TriggerEvent::BrokerStep(_) => Some(Capability::BrokerSteps),
             TriggerEvent::Reconnected(_) => Some(Capability::BuiltinClients),
         },
     }

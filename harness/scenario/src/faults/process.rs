@@ -13,7 +13,8 @@ use crate::{
     write::time,
 };
 
-pub(super) const FAULTS: &[Fault] = &[KILL, POWER_LOSS, WIPE, RESTART, ROLLING_RESTART, PAUSE, SLOW_CPU];
+pub(super) const FAULTS: &[Fault] =
+    &[KILL, POWER_LOSS, KILL_ERLANG_PROCESS, WIPE, RESTART, ROLLING_RESTART, PAUSE, SLOW_CPU];
 
 pub(crate) const KILL: Fault = Fault {
     kind: FaultKind::Kill,
@@ -53,6 +54,31 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     describe: |action, _| {
         let Action::PowerLoss { node } = action else { unreachable!() };
         format!("cut the power of {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const KILL_ERLANG_PROCESS: Fault = Fault {
+    kind: FaultKind::KillErlangProcess,
+    examples: &[(
+        "the Erlang process that has just made a step is killed; its node keeps running",
+        concat!(
+            r#"{ after = { step = 9, node = "n1", name = "ra_log_wal syncs quorum/*.wal" }, "#,
+            r#"kill-erlang-process = { node = "n1" } }"#
+        ),
+    )],
+    notes: "It needs a [`step`](../guides/explore-the-broker.md#aim-at-a-step) of the same node as its trigger. The \
+            process is killed when it next waits, which is at the latest in its next file operation.",
+    needs: Some(Capability::ErlangProcesses),
+    accepts_for: false,
+    no_effect: "the process had already ended",
+    parse: |checker, step| {
+        checker.machine_fault(&step.kill_erlang_process.value()?.node, Some(MachineFault::KillErlangProcess))
+    },
+    write: write_node,
+    describe: |action, _| {
+        let Action::Trouble { node, .. } = action else { unreachable!() };
+        format!("kill an Erlang process of {node}")
     },
     ..DEFAULTS
 };

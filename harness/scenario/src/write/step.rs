@@ -28,6 +28,9 @@ impl Scenario {
         if let Some(retries) = step.max_retries.filter(|_| step.lasts.is_some()) {
             let _ = write!(text, ", max-retries = {retries}");
         }
+        if step.is_last {
+            text.push_str(", last = true");
+        }
         if step.may_miss {
             text.push_str(", may-miss = true");
         }
@@ -51,7 +54,7 @@ impl Scenario {
             }
             Some(Trigger::Request(trigger)) => return trigger.to_toml() + &delay,
             Some(Trigger::Frame(trigger)) => return trigger.to_toml() + &delay,
-            Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
+            Some(Trigger::Happened(happening)) => return self.format_event(happening) + &delay,
             Some(Trigger::Finished(name)) => {
                 let event = format!("finished:{}", name.as_deref().unwrap_or(PREVIOUS_STEP));
                 return format!("when = {}{delay}", quoted(&event));
@@ -71,12 +74,14 @@ impl Scenario {
         text
     }
 
+    /// Returns the entry of a step that waits for the event.
     fn format_event(&self, happening: &TriggerEvent) -> String {
         let of_queue = |event: &str, queue: usize| quoted(&format!("{event}:{}", self.queues[queue].name));
         let of_node = |event: &str, node: &Option<NodeId>| {
             quoted(&node.map_or_else(|| format!("{event}:any"), |node| format!("{event}:{node}")))
         };
-        match happening {
+        let event = match happening {
+            TriggerEvent::BrokerStep(trigger) => return trigger.to_toml(),
             TriggerEvent::LeaderChanged(queue) => of_queue("leader-changed", *queue),
             TriggerEvent::Redelivered(queue) => of_queue("redelivered", *queue),
             TriggerEvent::SnapshotInstalled(queue) => of_queue("snapshot-installed", *queue),
@@ -84,7 +89,8 @@ impl Scenario {
             TriggerEvent::Down(node) => of_node("down", node),
             TriggerEvent::Restarted(node) => of_node("restarted", node),
             TriggerEvent::Reconnected(client) => quoted(&format!("reconnected:{client}")),
-        }
+        };
+        format!("when = {event}")
     }
 
     fn format_action(&self, action: &Action<Vec<Target>>) -> String {

@@ -46,7 +46,7 @@ impl Narrator<'_> {
     }
 
     /// Returns the last entry that was first appended between the publish and the confirm, and was never applied.
-    fn replaced_entry(&self, last: Entry, published: Nanos, confirmed: Nanos) -> Option<Entry> {
+    pub(super) fn replaced_entry(&self, last: Entry, published: Nanos, confirmed: Nanos) -> Option<Entry> {
         let applied = self.entries(last.group);
         let mut seen = std::collections::BTreeSet::new();
         let mut found = None;

@@ -11,6 +11,7 @@ mod first_entry;
 mod formats;
 pub mod life;
 mod narrator;
+mod replica_story;
 mod replicas;
 mod settles;
 mod stored_subjects;
@@ -23,4 +24,5 @@ pub use crate::explain::{
     explanation::Story,
     formats::{history, openmetrics, pcap, perfetto},
     narrator::{MessageError, Narrator},
+    replica_story::replica_story,
 };

@@ -117,6 +117,10 @@ impl Explored<'_> {
     /// It has the code that must change, the finding or check with its tables, and the remedy. Without a remedy, it has
     /// the process that the fault has hit, and the kind of fault. None of those depends on the order of the points.
     pub fn names(&self) -> Vec<String> {
+        if self.point.is_of_broker() {
+            return self.broker_names();
+        }
+
         let advice = self.diagnosis.advice.as_ref();
         let place = advice.and_then(|it| it.site.as_ref().or(it.process.as_ref())).unwrap_or(&self.point.group);
         let remedy = advice.and_then(|it| Some(serde_json::json!(it.remedy).as_str()?.to_owned()));
@@ -130,6 +134,12 @@ impl Explored<'_> {
             names.extend(tables.is_empty().then(|| format!("{place}/{}/{kind}", result.name)));
         }
         names
+    }
+
+    /// The broker has no remedies that tell its mistakes apart. So a violation at another class of steps is a new one.
+    fn broker_names(&self) -> Vec<String> {
+        let violated = self.run.violated().filter(|_| self.run.verdict() == Verdict::Violated);
+        violated.map(|result| format!("{}/{}/{}", self.point.event, result.name, self.point.fault.name())).collect()
     }
 }
 

@@ -5,9 +5,12 @@
 //! its first and its last event, where start-up and shutdown code runs. `requests` plans the points between processes,
 //! and `situations` the longer and combined faults that each process gets once. `order` sorts the points.
 //! `schedule` hands them out, and leaves the optional ones out of a large plan.
+//!
+//! With the built-in clients, `broker` plans the points instead, at the steps inside the nodes.
 
 pub(crate) mod advice;
 mod behaviour;
+pub(crate) mod broker;
 pub(crate) mod causes;
 pub(crate) mod coverage;
 pub(crate) mod data_coverage;

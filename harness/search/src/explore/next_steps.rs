@@ -6,6 +6,10 @@ use super::point::Point;
 
 /// Returns an instruction for the failed run of a point, without a full stop.
 pub fn step_without_remedy(point: &Point, run: &RunResult) -> String {
+    if point.is_of_broker() {
+        return "Open the run's report, which shows what the replicas did".to_owned();
+    }
+
     let group = &point.group;
     let read_output = format!("Add `--show-output` to the command that reproduces it, and read what {group} prints");
     let Some(failure) = run.violated().next() else {
@@ -33,9 +37,13 @@ pub fn step_without_remedy(point: &Point, run: &RunResult) -> String {
 }
 
 /// Returns how to get past the run without faults, unless it has passed or was interrupted.
-pub fn step_after_failed_start(run: &RunResult) -> Option<String> {
+pub fn step_after_failed_start(run: &RunResult, has_processes: bool) -> Option<String> {
     if matches!(run.verdict(), Verdict::Pass | Verdict::Incomplete) {
         return None;
+    }
+
+    if !has_processes {
+        return Some("The scenario's own timeline must pass, before Ferret adds a fault to it".to_owned());
     }
 
     let fix = "Fix that, and explore again. `--show-output` prints the output of your processes";

@@ -336,6 +336,7 @@ impl Planner<'_> {
                     round,
                     request: None,
                     follow_up: None,
+                    broker_faults: Vec::new(),
                     site: Some(EventSite {
                         trigger: trigger.clone(),
                         route: class.route.clone(),

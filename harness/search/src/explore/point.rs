@@ -6,14 +6,14 @@ use ferret_record::PointFault;
 use ferret_reports::{RequestRow, RowDetails};
 use ferret_scenario::application::{AimedStep, ProcessFault, ProtocolEvent, ProtocolTrigger, Situation};
 
-use super::situations::FollowUp;
+use super::{broker::AimedFault, situations::FollowUp};
 
 const AFTER_FAULT: &str = "after a fault: ";
 
 /// One run of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Point {
-    /// The run's timeline.
+    /// The timeline of an application's run.
     pub steps: Vec<AimedStep>,
     /// "billing acks a message from orders".
     pub event: String,
@@ -34,6 +34,9 @@ pub struct Point {
     pub(super) follow_up: Option<FollowUp>,
     /// `None` for a point at a request.
     pub(super) site: Option<EventSite>,
+    /// The steps that an exploration of the broker adds to the scenario's timeline.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) broker_faults: Vec<AimedFault>,
 }
 
 /// Of the waiting points, those of the earliest round are tried first.
@@ -81,7 +84,11 @@ pub(super) struct RequestSite {
 impl Point {
     /// Returns each step as an inline TOML table.
     pub fn timeline(&self) -> Vec<String> {
-        self.steps.iter().map(AimedStep::to_toml).collect()
+        self.steps.iter().map(AimedStep::to_toml).chain(self.broker_faults.iter().map(AimedFault::to_toml)).collect()
+    }
+
+    pub fn is_of_broker(&self) -> bool {
+        !self.broker_faults.is_empty()
     }
 
     pub(super) fn situation(&self) -> Option<Situation> {
@@ -115,6 +122,7 @@ impl Point {
     /// Returns the point that has the faults of `first`, and then this one's.
     pub(super) fn preceded_by(mut self, first: &Self) -> Self {
         self.steps.splice(..0, first.steps.iter().cloned());
+        self.broker_faults.splice(..0, first.broker_faults.iter().cloned());
         self.condition = format!("{}, and then {}", first.condition, self.condition);
         self.event.insert_str(0, AFTER_FAULT);
         if let Some(request) = &mut self.request {
@@ -123,12 +131,15 @@ impl Point {
         self
     }
 
-    fn is_second_fault(&self) -> bool {
+    pub fn is_second_fault(&self) -> bool {
         matches!(self.round, Round::Recovery | Round::Pair)
     }
 
     /// Returns a name for files, such as `billing-ack-crash-after`.
     pub fn slug(&self) -> String {
+        if self.is_of_broker() {
+            return format!("{}-{}", self.subject, self.fault.slug());
+        }
         format!("{}-{}-{}", self.group, self.subject, self.fault.slug())
     }
 

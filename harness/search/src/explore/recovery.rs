@@ -94,6 +94,9 @@ impl Point {
         if self.round != Round::Recovery {
             return None;
         }
+        if let Some(fault) = self.broker_faults.last() {
+            return Some(fault.trigger.name.clone());
+        }
         let Some(site) = &self.site else { return self.request.as_ref()?.recovery_class.clone() };
 
         // The loss of a retry is harmless if the first attempt has done the work, so both cases are tried.

@@ -152,9 +152,8 @@ impl Schedule {
         let in_recovery = self.left_out.iter().filter(|point| point.round == Round::Recovery).count();
         let similar = self.left_out.len() - in_recovery;
         if similar > 0 {
-            notes.push(format!(
-                "{similar} of the points that resemble others, or are at background requests. `--depth 2` tries them"
-            ));
+            let at_requests = if self.left_out[0].is_of_broker() { "" } else { ", or are at background requests" };
+            notes.push(format!("{similar} of the points that resemble others{at_requests}. `--depth 2` tries them"));
         }
         if in_recovery > 0 {
             notes.push(format!("{in_recovery} of the points in recovery code. `--depth 2` tries them"));

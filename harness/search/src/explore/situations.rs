@@ -414,6 +414,7 @@ impl SituationPlanner<'_> {
             round: Round::Typical,
             request: None,
             follow_up: None,
+            broker_faults: Vec::new(),
             site: None,
         })
     }

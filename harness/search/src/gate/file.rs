@@ -99,7 +99,7 @@ pub(super) struct LiveTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["scenarios"]))]
 pub(super) struct ExploreTable {
-    /// Scenario files or folders, relative to the policy's folder. Each scenario needs `[[processes]]`.
+    /// Scenario files or folders, relative to the policy's folder. Without `[[processes]]`, the broker is explored.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
     /// The number of faults in one run. Default: 1.

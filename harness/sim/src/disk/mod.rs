@@ -35,6 +35,7 @@ pub(crate) use contents::SyncPlan;
 pub use contents::{Contents, Loss, SECTOR_BYTES};
 pub(crate) use fault::SimDiskControl;
 pub use fault::{DiskCounters, DiskFault, PowerLoss};
+use ferret_events::broker_steps::StepKind;
 pub use folder::FolderCopy;
 use warren_platform::{Disk, File, OpenMode};
 
@@ -157,6 +158,23 @@ impl DiskState {
 
     fn trace(&self, kind: TraceKind, a: u64, b: u64) {
         self.world.trace(Some(self.machine), kind, a, b);
+    }
+
+    /// Records a [step](crate::steps). If a fault aims at it, the caller continues only after that has begun.
+    async fn step(&self, kind: StepKind, verb: &str, file: &str) {
+        if !self.world.steps.follows_platform() {
+            return;
+        }
+
+        let mut is_held = self.world.machine(self.machine).report_file_step(kind, verb, file);
+        poll_fn(|context| {
+            if !mem::take(&mut is_held) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
     }
 
     fn has_fault(&self, fault: &DiskFault) -> bool {
@@ -386,10 +404,11 @@ impl Disk for SimDisk {
                 disk.inodes.set(disk.inodes.get() + 1);
                 let inode = Rc::new(Inode { number: disk.inodes.get(), contents: RefCell::default() });
                 disk.change_names(1, NameChange::Create(name.to_owned(), Rc::clone(&inode)));
+                disk.step(StepKind::Names, "creates", name).await;
                 inode
             }
         };
-        Ok(SimFile { disk: Rc::clone(disk), inode })
+        Ok(SimFile { disk: Rc::clone(disk), inode, name: name.into() })
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -399,6 +418,7 @@ impl Disk for SimDisk {
         }
         if from != to {
             self.0.change_names(2, NameChange::Rename(from.to_owned(), to.to_owned()));
+            self.0.step(StepKind::Names, "renames", from).await;
         }
         Ok(())
     }
@@ -409,6 +429,7 @@ impl Disk for SimDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         self.0.change_names(3, NameChange::Remove(name.to_owned()));
+        self.0.step(StepKind::Names, "removes", name).await;
         Ok(())
     }
 
@@ -421,6 +442,7 @@ impl Disk for SimDisk {
         let disk = &self.0;
         // Use absolute positions in the sequence of directory changes, because a concurrent fsync may finish first.
         let goal = disk.name_changes_synced.get() + disk.name_changes.borrow().len() as u64;
+        disk.step(StepKind::Sync, "syncs", "the folder").await;
         if let Err(error) = disk.sync_latency().await {
             disk.trace(TraceKind::DiskFailed, 0, error.raw_os_error().unwrap_or(0) as u64);
             return Err(error);
@@ -446,6 +468,8 @@ impl Disk for SimDisk {
 pub struct SimFile {
     disk: Rc<DiskState>,
     inode: Rc<Inode>,
+    /// The name with which it was opened.
+    name: Box<str>,
 }
 
 impl File for SimFile {
@@ -463,12 +487,14 @@ impl File for SimFile {
         self.disk.check_free_space(&self.inode, offset + bytes.len() as u64)?;
         self.inode.contents.borrow_mut().write(offset, bytes);
         self.disk.trace(TraceKind::DiskWrite, self.inode.number, offset.rotate_left(32) ^ bytes.len() as u64);
+        self.disk.step(StepKind::Write, "writes", &self.name).await;
         Ok(())
     }
 
     async fn sync(&self) -> io::Result<()> {
         // The fsync covers the file as of this call, even if a stall delays it.
         let plan = self.inode.contents.borrow().begin_sync();
+        self.disk.step(StepKind::Sync, "syncs", &self.name).await;
         match self.disk.sync_latency().await {
             Ok(()) => {
                 self.disk.trace(TraceKind::DiskSynced, self.inode.number, plan.bytes());
@@ -495,6 +521,7 @@ impl File for SimFile {
         self.disk.file_changes.update(|count| count + u64::from(truncates));
         self.inode.contents.borrow_mut().set_len(len);
         self.disk.trace(TraceKind::DiskWrite, self.inode.number, len);
+        self.disk.step(StepKind::Names, "resizes", &self.name).await;
         Ok(())
     }
 }

@@ -132,6 +132,10 @@ impl TaskWrapper {
         if crate::watchdog::must_skip_tasks() {
             return Poll::Pending;
         }
+        if let Some(wakers) = &mut *machine.held.borrow_mut() {
+            wakers.push(context.waker().clone());
+            return Poll::Pending;
+        }
         let mut counters = machine.counters.get();
         if machine.paused.get() {
             counters.polls_held += 1;
@@ -153,6 +157,7 @@ impl TaskWrapper {
         let mut slot = self.task.future.borrow_mut();
         let Some(future) = slot.as_mut() else { return Poll::Ready(()) };
         self.label.mark_running();
+        machine.running_task.set(self.name);
         log::set_current_machine(machine.id, machine.now());
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
         match polled {

@@ -26,8 +26,9 @@ use crate::{
     supervisor::{Setup, SnapshotError},
 };
 
-/// A longer recording ends early. The rest of the run is then never replayed.
-const RECORDING_BYTES_MAX: usize = 16 << 20;
+/// A longer recording ends early. The rest of the run is then never replayed. A node of RabbitMQ that reports its steps
+/// needs about 0.3 MiB for each virtual second, and an exploration branches from all of its run.
+const RECORDING_BYTES_MAX: usize = 64 << 20;
 /// A snapshot is not taken to save less work than this.
 const SAVING_MIN: Duration = Duration::from_millis(25);
 /// If a snapshot has been refused, one is also attempted this many steps before the end of a catch-up.

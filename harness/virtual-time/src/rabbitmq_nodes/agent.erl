@@ -138,6 +138,11 @@ spawn(fun() ->
             <<>>;
         ($W, _) ->
             rabbit_json:encode(ferret_remaining_work:read());
+        ($H, _) ->
+            rabbit_json:encode(ferret_replicas:read());
+        ($J, _) ->
+            ferret_steps:start(),
+            <<>>;
         ($G, _) ->
             rabbit_json:encode(ferret_state:enabled_flags(FlagsToDisable()));
         ($F, _) ->

@@ -20,7 +20,9 @@ use crate::{driver::Connection, rabbitmq_nodes::reports::Report};
 pub(super) const SOURCE: &str = include_str!("agent.erl");
 
 /// The modules that the agent calls. They would be too slow if they were evaluated.
-pub(super) const MODULES: [&str; 6] = [
+pub(super) const MODULES: [&str; 8] = [
+    ferret_rabbitmq::ra::STEPS_SOURCE,
+    include_str!("replicas.erl"),
     include_str!("coverage.erl"),
     include_str!("thresholds.erl"),
     include_str!("state.erl"),
@@ -50,6 +52,10 @@ pub(super) enum Request<'a> {
     ReportState,
     /// Lists the messages of the node's replicas, as `remaining_work.rs` describes.
     ListRemainingWork,
+    /// Lists the node's replicas of Raft groups, as `recovery.rs` describes.
+    ListReplicas,
+    /// Makes the probe report the node's steps from now on.
+    WatchSteps,
     /// Lists the feature flags that the first boot was to leave disabled, and has not.
     ListEnabledFlags,
     /// Begins to report the functions that the node has not called.
@@ -98,6 +104,8 @@ impl Request<'_> {
             Self::WatchDefinitions => (b'P', ""),
             Self::ReportState => (b'V', ""),
             Self::ListRemainingWork => (b'W', ""),
+            Self::ListReplicas => (b'H', ""),
+            Self::WatchSteps => (b'J', ""),
             Self::ListEnabledFlags => (b'G', ""),
             Self::SetUsableSpace(bytes) => (b'D', bytes),
             Self::CountRunningNodes => (b'N', ""),

@@ -21,7 +21,7 @@ use ferret_rabbitmq::{
     ra::{LogEvent, Replicas},
 };
 use ferret_record::{ClusterState, CommandRecord, FunctionCoverage, NodeService, ReportedNode};
-use ferret_run::{Command, ExternalBroker, NodeStatus, RemainingWork, Service, disk_free_limit};
+use ferret_run::{Command, ExternalBroker, NodeStatus, RemainingWork, ReplicaRecovery, Service, disk_free_limit};
 use ferret_scenario::{Action, MachineFault, Scenario, TriggerEvent, chain::Situation};
 use ferret_sim::{LocalBoxFuture, LogLine, SimPlatform, entropy::EPOCH};
 use ferret_supervisor::{Disk, Reuse, Session, Setup, Summary};
@@ -38,6 +38,7 @@ use super::{
     import,
     installation::Installation,
     node::{self, Node},
+    recovery::Recovery,
     remaining_work,
     reports::Statuses,
     rules::ReportedRules,
@@ -84,6 +85,7 @@ pub struct Cluster {
     /// The disturbances other than those that `statuses` counts.
     disturbances: Cell<u64>,
     reading: RefCell<StateReading>,
+    recovery: RefCell<Recovery>,
     coverage: RefCell<FunctionCoverage>,
     pub(super) commands: RefCell<Commands>,
     summaries: RefCell<Vec<Summary>>,
@@ -95,6 +97,7 @@ pub(super) struct Watched {
     pub status: bool,
     pub definitions: bool,
     pub coverage: bool,
+    pub steps: bool,
 }
 
 impl Watched {
@@ -113,6 +116,7 @@ impl Watched {
             status: has_operator || disk_free_limit(scenario) > 0,
             definitions: scenario.has_runbook(),
             coverage: scenario.rabbitmq.measures_coverage,
+            steps: scenario.records_steps(),
         }
     }
 }
@@ -151,6 +155,7 @@ pub struct Remains {
     pub logs: BTreeMap<NodeId, NodeLog>,
     pub leaders: LeaderSpans,
     pub replicas: Replicas,
+    pub recovery: Recovery,
     pub rules: ReportedRules,
     pub effects: OperatorEffects<String>,
     /// Empty if the nodes have not measured it.
@@ -186,6 +191,7 @@ impl Cluster {
             effects: RefCell::default(),
             disturbances: Cell::new(0),
             reading: RefCell::default(),
+            recovery: RefCell::default(),
             coverage: RefCell::default(),
             commands: RefCell::default(),
             shared: Arc::clone(shared),
@@ -213,7 +219,12 @@ impl Cluster {
         }
         self.for_each_session(|NodeId(node), session| session.reseed(self.seed.wrapping_mul(16).wrapping_add(node)));
 
-        self.nodes.borrow().values().flat_map(|state| &state.process).for_each(|node| node.begin_reports());
+        for node in self.nodes.borrow().values().flat_map(|state| &state.process) {
+            node.begin_reports();
+            if self.watched.steps {
+                drop(node.agent.ask(&Request::WatchSteps));
+            }
+        }
     }
 
     /// Ends the nodes.
@@ -230,6 +241,7 @@ impl Cluster {
             logs,
             leaders: self.leaders.take(),
             replicas: self.replicas.take(),
+            recovery: self.recovery.take(),
             rules: self.rules.take(),
             effects: self.effects.take().0,
             coverage: self.coverage.take(),
@@ -528,6 +540,25 @@ impl ExternalBroker for Cluster {
             }
             remaining_work::combine(&replies)
         })
+    }
+
+    fn read_replicas(self: Rc<Self>, nodes: &[NodeId]) -> LocalBoxFuture<'static, ReplicaRecovery> {
+        let pending: Vec<_> = nodes.iter().map(|node| (*node, self.ask(*node, &Request::ListReplicas))).collect();
+        Box::pin(async move {
+            let mut replies = Vec::new();
+            for (node, reply) in pending {
+                replies.push((node, reply.await));
+            }
+            self.recovery.borrow_mut().update(&replies)
+        })
+    }
+
+    fn kill_process_of_step(&self, node: NodeId) {
+        self.process(node).inspect(|node| node.kill_process_of_step());
+    }
+
+    fn take_killed_process(&self, node: NodeId) -> bool {
+        self.process(node).is_some_and(|node| node.has_killed_process.take())
     }
 
     fn members(&self) -> Vec<NodeId> {

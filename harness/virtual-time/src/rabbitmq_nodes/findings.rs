@@ -38,7 +38,7 @@ pub struct NodeLog {
 }
 
 impl NodeLog {
-    fn shows_lost_registration(&self) -> bool {
+    pub(super) fn shows_lost_registration(&self) -> bool {
         self.lines.iter().any(|line| line.text.contains(NOT_REGISTERED))
     }
 }
@@ -66,12 +66,14 @@ pub fn add_findings(
     let mut occurrences = replicas.stalls(&raw.history, raw.load_began);
     if !scenario.has_processes() {
         occurrences.extend(lost_replicas(raw, &logs, replicas));
+        occurrences.extend(crash_loops(&logs, replicas, raw.load_began));
         occurrences.extend(stream_bugs::occurrences(&raw.history, &disconnects(&logs, raw.load_began)));
         raw.history.conditions.unsynced_losses = crate::rabbitmq_nodes::unsynced::allowed_losses(raw, scenario);
     }
     occurrences.retain(|occurrence| unfixed.contains(&occurrence.bug));
 
-    let mut named = BTreeSet::new();
+    // The bugs that crash a process have their warnings already.
+    let mut named = BTreeSet::from_iter(raw.found.iter().filter_map(|result| KnownBug::from_name(&result.name)));
     for occurrence in occurrences.iter().filter(|occurrence| named.insert(occurrence.bug)) {
         raw.found.push(known_bugs::warning(occurrence.bug, &occurrence.evidence, accepted.contains(&occurrence.bug)));
     }
@@ -154,6 +156,17 @@ fn lost_replicas(raw: &RawRun, logs: &BTreeMap<NodeId, NodeLog>, replicas: &Repl
         }
         let unsaved = created.into_iter().filter(|(_, at)| *at <= event.at && event.at.since(*at) <= REGISTERED_WITHIN);
         found.extend(unsaved.map(|(queue, _)| Occurrence::of_lost_replica(queue, node, event.at)));
+    }
+    found
+}
+
+/// Finds the replicas that a known bug has crashed at each start.
+fn crash_loops(logs: &BTreeMap<NodeId, NodeLog>, replicas: &Replicas, zero: Nanos) -> Vec<Occurrence> {
+    let mut found = Vec::new();
+    for crash in all_crashes(logs, replicas, Nanos(0)) {
+        if let Some(bug @ (KnownBug::RecoveredMembers | KnownBug::UninstalledSnapshot)) = crash.known_bug {
+            found.extend(replicas.crash_loops(bug, crash.node, crash.at, zero));
+        }
     }
     found
 }

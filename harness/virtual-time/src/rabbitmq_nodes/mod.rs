@@ -5,7 +5,7 @@
 //! - `cluster` keeps what outlasts a node's process, and `boot` forms the cluster and gives it the `import`.
 //! - `command` runs the `lines` of an operator. `reports`, `rules` and `effects` follow what they do.
 //! - `state` reads the cluster before and after the timeline, and `leftovers` judges the result.
-//! - `remaining_work` asks the nodes whether the settle phase can end.
+//! - `remaining_work` asks the nodes whether the settle phase can end, and `recovery` whether each replica is back.
 //! - `findings` and `hung_boots` read the nodes' logs, and `survey` asks a node about the user's definitions.
 //! - `programs` performs the commands of the programs on which two releases are compared.
 //! - `search` aims the faults of a swarm at the states of the replicas, and `plant` patches a copy of RabbitMQ.
@@ -32,6 +32,7 @@ mod paths;
 mod plant;
 mod ports;
 mod programs;
+mod recovery;
 mod remaining_work;
 mod reports;
 mod rules;
@@ -57,6 +58,7 @@ pub(crate) use self::{
     findings::{add_state_findings, forgotten_replica_note},
     hung_boots::add_boot_findings,
     installation::InstallationError,
+    recovery::NodeCauses,
 };
 pub use self::{
     error::Error,

@@ -21,7 +21,7 @@ use std::{
 use ferret_events::{Nanos, nanos};
 use ferret_rabbitmq::{
     epmd::{self, PortMapper},
-    ra::StepTimes,
+    ra::{StepLine, StepTimes},
     settings::node_name,
 };
 use ferret_sim::{SimPlatform, without_watchdog};
@@ -65,6 +65,10 @@ pub(super) struct Node {
     /// The probe's bytes after its last complete report.
     partial_report: RefCell<Vec<u8>>,
     step_times: RefCell<StepTimes>,
+    /// The Erlang process of the last step that a fault was aimed at.
+    process_of_step: RefCell<String>,
+    /// Whether a process has died of [`Self::kill_process_of_step`].
+    pub has_killed_process: Cell<bool>,
     was_told_to_stop: Cell<bool>,
     exited: Notify,
 }
@@ -132,6 +136,8 @@ impl Node {
             stalled_calls: Cell::new(None),
             partial_line: RefCell::default(),
             partial_report: RefCell::default(),
+            process_of_step: RefCell::default(),
+            has_killed_process: Cell::new(false),
             was_told_to_stop: Cell::new(false),
             exited: Notify::new(),
             id,
@@ -162,6 +168,11 @@ impl Node {
             let _ = node.agent.serve(connection, |report| node.cluster.read_report(node.id, report)).await;
         });
         self.spawn("boot", async |node| {
+            // The recovery of a restarted node has steps too.
+            if node.cluster.watched.steps && node.cluster.has_timeline_begun() {
+                let _ = node.agent.ask(&Request::WatchSteps).await;
+            }
+
             let boot = node.agent.ask(&Request::Boot(&node_name(node.id)));
             let reply = tokio::select! {
                 biased;
@@ -197,6 +208,31 @@ impl Node {
         }
         if self.cluster.watched.coverage {
             drop(self.agent.ask(&Request::WatchCoverage));
+        }
+    }
+
+    /// The probe reads the address right after its report of the step, at which the node is held.
+    pub fn kill_process_of_step(&self) {
+        let process = self.process_of_step.take();
+        if let Some(probe) = self.vm.probe.filter(|_| !process.is_empty()) {
+            // The fault then has no effect, which the run reports.
+            let _ = self.driver.change(|session| session.write(probe, process.as_bytes()));
+        }
+    }
+
+    fn read_probe_line(&self, line: &[u8]) {
+        match StepLine::parse(line) {
+            Some(StepLine::Step { class, process }) => {
+                if self.platform.report_step(class) {
+                    self.process_of_step.replace(process.to_owned());
+                }
+            }
+            Some(StepLine::Killed) => self.has_killed_process.set(true),
+            None => {
+                if let Some(at) = self.step_times.borrow_mut().date(line) {
+                    self.cluster.replicas.borrow_mut().read(self.id, line, at);
+                }
+            }
         }
     }
 
@@ -319,9 +355,7 @@ impl Observer for Node {
 
         let complete = reports.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
         for report in reports[..complete].split_inclusive(|byte| *byte == b'\n') {
-            if let Some(at) = self.step_times.borrow_mut().date(report) {
-                self.cluster.replicas.borrow_mut().read(self.id, report, at);
-            }
+            self.read_probe_line(report);
         }
         reports.drain(..complete);
     }

@@ -45,6 +45,8 @@ impl From<RunRecord> for RunResult {
             figures: None,
             coverage: None,
             cluster: None,
+            step_counts: Default::default(),
+            replicas: None,
             invariants: Results::stored(results.clone(), Vec::new(), Vec::new()),
             faults: record.faults.into_iter().map(Into::into).collect(),
             version: record.version,

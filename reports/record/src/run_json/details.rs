@@ -1,5 +1,7 @@
 //! The form of a record in `run.json`: the documented fields, and the typed facts behind their sentences.
 
+use std::{collections::BTreeMap, mem};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +39,12 @@ struct Details {
     /// The nodes and queues of RabbitMQ in virtual time, before and after the timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<crate::ClusterStates>,
+    /// The number of the broker's steps of each class, if the run has recorded them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    step_counts: BTreeMap<String, u64>,
+    /// What the replicas of a Raft group did before the violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replicas: Option<crate::replica_story::ReplicaStory>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -105,6 +113,8 @@ impl From<RunResult> for StoredRecord {
         let figures = record.figures.take();
         let coverage = record.coverage.take();
         let cluster = record.cluster.take();
+        let step_counts = mem::take(&mut record.step_counts);
+        let replicas = record.replicas.take();
 
         let has_details = |result: &&InvariantResult| {
             result.explanation.is_some() || result.finding != Finding::default() || result.severity() != Severity::Fail
@@ -130,6 +140,8 @@ impl From<RunResult> for StoredRecord {
             figures,
             coverage,
             cluster,
+            step_counts,
+            replicas,
         };
         Self { fields: record.into(), details: Some(details) }
     }
@@ -142,6 +154,8 @@ impl From<StoredRecord> for RunResult {
         record.figures = details.figures;
         record.coverage = details.coverage;
         record.cluster = details.cluster;
+        record.step_counts = details.step_counts;
+        record.replicas = details.replicas;
 
         let is_unchanged = Verdict::of(&details.reasons) == record.verdict();
         let reasons = if is_unchanged { details.reasons } else { record.reasons().to_vec() };

@@ -182,10 +182,11 @@ impl Task {
                 has_app |= !command.is_empty();
                 found.extend(live_obstacles(scenario, command, broker));
             }
-            Mode::Explore { .. } if has_app && self.is_simulated() => return found,
+            Mode::Explore { .. } if self.is_simulated() => return found,
             Mode::Explore { .. } if has_app => {}
             Mode::Explore { .. } => found.push(format!(
-                "{path} has no `[[processes]]` to explore. For an example: ferret new shop --template services"
+                "{path} has no `[[processes]]`, so the broker is explored, and only virtual time shows its steps. Add \
+                 `live = false` to the entry"
             )),
         }
         found.extend(
@@ -210,7 +211,7 @@ impl Task {
 
     /// An exploration whose entry or scenario selects a broker for virtual time never uses real time instead.
     fn needs_virtual_time(&self) -> bool {
-        let has_broker = self.entry.names_broker || self.scenario.uses_rabbitmq();
+        let has_broker = self.entry.names_broker || self.scenario.uses_rabbitmq() || !self.scenario.has_processes();
         has_broker && matches!(self.entry.mode, Mode::Explore { live: false, .. })
     }
 }

@@ -228,7 +228,11 @@ impl Execution<'_> {
         }
 
         let has_virtual_time = matches!(self.explorer.backend, Backend::Simulation(_));
-        self.search.add_baseline(&run.record, run.observations.unwrap_or_default(), has_virtual_time);
+        if self.explorer.scenario.has_processes() {
+            self.search.add_baseline(&run.record, run.observations.unwrap_or_default(), has_virtual_time);
+        } else {
+            self.search.add_broker_baseline(&run.record, &run.inside.steps);
+        }
         if let Some(slice) = self.explorer.slice {
             self.search.keep_part(|family| slice.holds(family));
         }
@@ -240,7 +244,12 @@ impl Execution<'_> {
 
     fn add_point(&mut self, index: usize, mut run: FinishedRun<Option<Observations>>) {
         let verdict = run.record.verdict();
-        self.search.add_run(index, &run.record, run.observations.get_or_insert_default());
+        let has_processes = self.explorer.scenario.has_processes();
+        if has_processes {
+            self.search.add_run(index, &run.record, run.observations.get_or_insert_default());
+        } else {
+            self.search.add_broker_run(index, &run.record, &run.inside.steps);
+        }
         self.examples.add_duration(&run.record);
         if verdict == Verdict::Incomplete {
             return;
@@ -257,7 +266,7 @@ impl Execution<'_> {
         if let Some(cause) = causes.iter().find(|cause| cause.points == [index]) {
             self.display.remark(&format!("found: {} Reproduce: {}", cause.sentence, cause.reproduce));
         }
-        if let Backend::Simulation(_) = self.explorer.backend {
+        if has_processes && matches!(self.explorer.backend, Backend::Simulation(_)) {
             self.examples.update(&causes, index, run);
         }
     }

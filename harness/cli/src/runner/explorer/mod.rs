@@ -13,7 +13,7 @@ use ferret_app::LiveBaseline;
 use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_record::RunResult;
 use ferret_reports::{ExplorationRecord, Slice, Verdict};
-use ferret_scenario::{Scenario, faults::Capability, text::problem::Problem};
+use ferret_scenario::{Invariant, Scenario, faults::Capability, text::problem::Problem};
 use ferret_search::{Point, StoredExploration};
 use ferret_virtual_time::Effort;
 use warren_protocol::text::quoted;
@@ -29,7 +29,7 @@ use crate::{
 };
 
 pub(crate) struct Explorer<'a> {
-    /// Its timeline is not used.
+    /// The timeline of an application is not used. That of the built-in clients makes the broker do its rare work.
     pub(crate) scenario: &'a Scenario,
     /// The names of the runs and of their folders begin with this.
     pub(crate) name: &'a str,
@@ -162,9 +162,18 @@ pub(crate) fn quoted_scenario_file(folder: &Path) -> String {
     quoted(&folder.join(DRAWN_FILE).to_string_lossy())
 }
 
-/// Replaces the timeline with a point's steps. A run passes if it does not reach them, but a saved copy does not.
+/// Replaces the timeline of an application with a point's steps, or adds them to that of the built-in clients. A run
+/// passes if it does not reach them, but a saved copy does not.
 pub(crate) fn with_fault_steps(scenario: &Scenario, steps: &[String], seed: u64) -> Result<Scenario, Vec<Problem>> {
-    let mut scenario = scenario.with_steps(steps, seed)?;
-    scenario.steps.iter_mut().for_each(|step| step.may_miss = true);
+    let mut scenario = if scenario.has_processes() {
+        scenario.with_steps(steps, seed)
+    } else {
+        scenario.with_further_steps(steps, seed)
+    }?;
+    scenario.steps.iter_mut().rev().take(steps.len()).for_each(|step| step.may_miss = true);
+    if !scenario.has_processes() && !steps.is_empty() {
+        // A node that is joining, for example, has promised nothing that `durability` could check.
+        scenario.expect.invariants.remove(&Invariant::Durability);
+    }
     Ok(scenario)
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io};
 use ferret_record::NEEDS_RABBITMQ;
 use ferret_record::{ApplicationRecord, DataLine, RunResult, traffic::Traffic};
 use ferret_reports::{
-    CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, Verdict,
+    CauseDetails, CauseStacks, ExplorationRecord, FailureCause, FailurePoint, SkippedPoint, Slice, StepClasses, Verdict,
 };
 use ferret_scenario::{Scenario, application::Application};
 use ferret_search::{
@@ -50,6 +50,9 @@ pub(crate) struct Plan {
     pub(super) known_failures: BTreeSet<(String, String)>,
     /// Whether the runs with faults get `shortcuts = true`.
     pub(crate) has_shortcuts: bool,
+    /// The classes of the broker's steps in that run. Empty for an application.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) step_classes: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -72,6 +75,9 @@ pub(crate) struct PlannedPoint {
     /// A difference of the data, if the run was interrupted before that was decided.
     #[serde(default)]
     pub(super) provisional: Option<String>,
+    /// The classes of the broker's steps that its run has, and the first run lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) new_classes: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,6 +113,7 @@ impl PlannedPoint {
             outage_gap: None,
             stacks: None,
             provisional: None,
+            new_classes: Vec::new(),
         }
     }
 }
@@ -120,10 +127,16 @@ impl Evidence {
         record.events = self.plan.events;
         record.runs = (self.runs > 0).then_some(self.runs);
         record.simulated_seconds = record.runs.map(|_| self.simulated_seconds.round());
-        record.next_step = self.without_faults.as_ref().and_then(step_after_failed_start);
+        let first_run = self.without_faults.as_ref();
+        record.next_step = first_run.and_then(|run| step_after_failed_start(run, scenario.has_processes()));
         record.provisional.extend(self.points.iter().flat_map(|planned| planned.provisional.clone()));
         self.add_findings(&mut record, &scenario.application);
-        self.add_gaps(&mut record, &scenario.application, scope);
+        if scenario.has_processes() {
+            self.add_gaps(&mut record, &scenario.application, scope);
+        } else {
+            record.stacks.clear();
+            self.add_step_classes(&mut record, scope);
+        }
         let shortfall = note_untested_points(&mut record, self.without_faults.as_ref(), scope);
         record.shortfall = (shortfall != Verdict::Pass).then_some(shortfall);
 
@@ -231,6 +244,29 @@ impl Evidence {
         }
     }
 
+    fn add_step_classes(&self, record: &mut ExplorationRecord, scope: Scope) {
+        let mut classes = StepClasses { in_first_run: self.plan.step_classes.len() as u64, ..StepClasses::default() };
+        let mut seen = BTreeSet::new();
+        for planned in self.points.iter().filter(|planned| planned.run.is_some()) {
+            let known = classes.after_faults.len();
+            classes.after_faults.extend(planned.new_classes.iter().filter(|name| seen.insert(*name)).cloned());
+            classes.points_since_last_new =
+                if classes.after_faults.len() > known { 0 } else { classes.points_since_last_new + 1 };
+        }
+
+        record.untested = self.plan.untested.iter().chain(&self.left_out).cloned().collect();
+        if !self.plan.is_deep && !classes.after_faults.is_empty() {
+            let count = classes.after_faults.len();
+            record
+                .untested
+                .push(format!("the classes of steps that only a fault causes ({count}). `--depth 2` tries them"));
+        }
+        if let Scope::Part(slice) = scope {
+            record.untested.push(format!("the points outside {slice}: `ferret merge` joins the parts"));
+        }
+        record.step_classes = Some(classes);
+    }
+
     fn add_gaps(&self, record: &mut ExplorationRecord, application: &Application, scope: Scope) {
         let mut coverage = Coverage::default();
         let mut data = DataCoverage::default();
@@ -289,7 +325,11 @@ fn skipped_point(point: &Point) -> SkippedPoint {
 
 fn failure_point(explored: Explored<'_>) -> FailurePoint {
     let Explored { point, run, .. } = explored;
-    let is_unreached = run.verdict() == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
+    // The steps of a point are the last of the timeline.
+    let last_step = run.faults.iter().map(|fault| fault.step as usize).max().unwrap_or_default();
+    let own_steps = last_step.saturating_sub(point.timeline().len());
+    let mut aimed_faults = run.faults.iter().filter(|fault| fault.step as usize > own_steps);
+    let is_unreached = run.verdict() == Verdict::Pass && aimed_faults.any(|fault| !fault.bit);
     FailurePoint {
         event: point.event.clone(),
         fault: point.fault.alias().to_owned(),

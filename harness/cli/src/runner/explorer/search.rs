@@ -1,10 +1,12 @@
 //! Plans the points of an exploration from its finished runs, and collects their evidence.
 
 use ferret_app::{LiveBaseline, Observations};
+use ferret_events::broker_steps::BrokerSteps;
 use ferret_record::{FindingName, RunResult, Verdict};
 use ferret_scenario::{Scenario, application::Application};
 use ferret_search::{
-    FailedRun, Failover, KnownTraffic, Observed, Planner, Point, PointResult, Reaction, Schedule, SituationPlanner,
+    BrokerPlanner, FailedRun, Failover, KnownTraffic, Observed, Planner, Point, PointResult, Reaction, Schedule,
+    SituationPlanner,
 };
 
 use super::record::{Evidence, PlannedPoint};
@@ -64,7 +66,36 @@ impl<'a> Search<'a> {
 
         self.evidence.plan.traffic = observations.application.traffic;
         self.reference = Some(LiveBaseline { flow: observations.flow, doubts: observations.doubts });
+        self.start_schedule(points);
+    }
 
+    /// Records the first run of an exploration of the broker, and plans the points at its steps.
+    pub(super) fn add_broker_baseline(&mut self, run: &RunResult, steps: &BrokerSteps) {
+        if run.verdict() != Verdict::Pass {
+            return;
+        }
+
+        let planner = BrokerPlanner { run, steps };
+        self.evidence.plan.events = steps.steps.len() as u64;
+        self.evidence.plan.untested = planner.unreached();
+        self.evidence.plan.step_classes = run.step_counts.keys().cloned().collect();
+        self.start_schedule(planner.first_faults());
+    }
+
+    /// Records the run of the point `index` of such an exploration.
+    pub(super) fn add_broker_run(&mut self, index: usize, run: &RunResult, steps: &BrokerSteps) {
+        let known = &self.evidence.plan.step_classes;
+        let planned = &mut self.evidence.points[index];
+        planned.new_classes = run.step_counts.keys().filter(|name| !known.contains(*name)).cloned().collect();
+
+        planned.result = PointResult { has_failed: run.verdict() == Verdict::Violated, ..PointResult::default() };
+        if self.is_deep && run.verdict() == Verdict::Pass && !planned.point.is_second_fault() {
+            planned.result.next = BrokerPlanner { run, steps }.second_faults(&planned.point, known);
+        }
+        self.schedule.add_result(index, planned.result.clone());
+    }
+
+    fn start_schedule(&mut self, points: Vec<Point>) {
         self.evidence.plan.points.clone_from(&points);
         self.evidence.plan.is_deep = self.is_deep;
         self.schedule = Schedule::with_known_failures(points, self.is_deep, &self.evidence.plan.known_failures);

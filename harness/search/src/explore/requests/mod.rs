@@ -227,6 +227,7 @@ impl<'a> RequestPlanner<'a> {
             rank: probe.rank() + if is_unlikely { UNLIKELY_RANK } else { 0 },
             round,
             follow_up: None,
+            broker_faults: Vec::new(),
             site: None,
         }
     }
