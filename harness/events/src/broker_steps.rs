@@ -1,7 +1,7 @@
 //! The steps that a broker's nodes make inside: their file operations, and the messages and transitions of Raft.
 //!
-//! Steps with the same name form a *class*. A timeline can aim a fault at the nth step of a class on one node. Steps are
-//! not events of the history, because no checker reads them.
+//! Steps with the same name form a *class*. A timeline can aim a fault at the nth step of a class on one node. Steps
+//! are not events of the history, because no checker reads them.
 
 use std::collections::BTreeMap;
 

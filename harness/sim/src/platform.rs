@@ -78,8 +78,8 @@ impl SimPlatform {
         self.process.machine.world.trace(Some(self.machine()), TraceKind::Client, a, b);
     }
 
-    /// Records a step of this node, if the run records steps. Returns whether a fault aims at it. No task of the node is
-    /// then polled until the fault has begun.
+    /// Records a step of this node, if the run records steps. Returns whether a fault aims at it. No task of the node
+    /// is then polled until the fault has begun.
     pub fn report_step(&self, class: StepClass) -> bool {
         self.process.machine.report_step(class)
     }

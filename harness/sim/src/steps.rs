@@ -1,4 +1,4 @@
-//! Records the [steps](ferret_events::broker_steps) of the broker's nodes, and holds a node at a step that a fault aims at.
+//! Records the [steps](ferret_events::broker_steps) of the nodes, and holds a node at a step that a fault aims at.
 //!
 //! A held node runs no task until the tick has ended and the fault has begun. Nothing here draws a number or enters the
 //! trace. So a run with a fault is the same as the run without it, up to the step.

@@ -4,6 +4,7 @@ mod broker;
 mod shipped_files;
 
 use std::{
+    collections::BTreeMap,
     ffi::OsString,
     fs,
     io::Read,
@@ -205,6 +206,8 @@ fn passing_record(scenario: &Scenario, seed: u64) -> RunResult {
         timeline: Timeline::default(),
         latency: Latency::default(),
         growth: None,
+        step_counts: BTreeMap::new(),
+        replicas: None,
     }
 }
 

@@ -6,6 +6,7 @@ mod as_written;
 mod availability;
 mod bad_input;
 mod banned_words;
+mod broker_points;
 mod chaos;
 mod cli;
 mod client_behavior;

@@ -290,6 +290,7 @@ impl<'a> Finding<'a> {
             (self.evidence(run, self.events, true))
             dt { "Next step" }
             @if run.broker_label().is_some() { dd { "Read the logs of the nodes at these times." } }
+            @else if run.replicas.is_some() { dd { "See " a href="#replicas" { "what each replica did" } "." } }
             @else { dd { "Run " code { "ferret explain" } " on this run's folder, to see what each replica did." } }
         }
     }

@@ -37,6 +37,8 @@ pub(super) fn section(run: &RunResult) -> Markup {
                     thead { tr {
                         (number_column("At"))
                         @for node in &story.nodes { th.line.(node_class(run, node)) aria-hidden="true" { (node) } }
+                        // A narrow page hides the last column but one, which is "Who" in the other tables of events.
+                        th hidden {}
                         (column("What"))
                     } }
                     tbody { @for (index, event) in story.events.iter().enumerate() { (row(run, story, index, event)) } }

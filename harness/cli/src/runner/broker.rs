@@ -136,7 +136,7 @@ impl BrokerOption {
         Ok(simulate.check_rabbitmq(scenario)?)
     }
 
-    /// Like [`Self::prepare`]. The exploration of an application does not use the timeline, but it keeps the thresholds.
+    /// Like [`Self::prepare`]. The exploration of an application drops the timeline, and keeps the thresholds.
     pub(crate) fn prepare_for_exploration(
         self,
         scenario: &mut Scenario,

@@ -14,7 +14,8 @@ start(Port, MessagesMax) ->
     case [Function || {Function, _} <- Required, not exists(Function)] of
         [] ->
             Optional = [Group || Group <- optional_patterns(), lists:all(fun({It, _}) -> exists(It) end, Group)],
-            trace(Port, lists:append([Required, ferret_steps:patterns() | Optional]), #{messages_max => Limit, machines => Machines}),
+            Patterns = lists:append([Required, ferret_steps:patterns() | Optional]),
+            trace(Port, Patterns, #{messages_max => Limit, machines => Machines}),
             {ok, case Machines of [] -> <<"logs">>; _ -> <<"states">> end};
         [{Module, Function, Arity} | _] ->
             {error, iolist_to_binary(io_lib:format("it has no function `~s:~s/~b`", [Module, Function, Arity]))}

@@ -86,7 +86,7 @@ file_step(Pid, Function, File) ->
     end,
     [line(Kind, Pid, [Verb, File])].
 
-%% Returns the path below the node's folder, without its generated parts: quorum/checkpoints/snapshot.dat, or quorum/*.wal.
+%% Returns the path below the node's folder, without its generated parts, such as quorum/*.wal.
 file_pattern(Path) ->
     case string:split(unicode:characters_to_binary(filename:flatten(Path)), <<"@localhost/">>) of
         [_, Below] ->
@@ -101,7 +101,8 @@ file_pattern(Path) ->
     end.
 
 is_generated(Name) ->
-    lists:any(fun(Character) -> Character < $_ andalso Character =/= $- andalso Character =/= $. end, binary_to_list(Name)).
+    IsDigitOrCapital = fun(Character) -> Character < $_ andalso Character =/= $- andalso Character =/= $. end,
+    lists:any(IsDigitOrCapital, binary_to_list(Name)).
 
 message({append_entries_rpc, _, _, _, _, _, []}) -> "an empty append_entries_rpc";
 message({append_entries_reply, _, false, _, _, _}) -> "a failed append_entries_reply";
@@ -116,8 +117,8 @@ message({command, {'$usr', _, _, _}}) -> "a command";
 message({transfer_leadership, _}) -> "a request to transfer the leadership";
 message(election_timeout) -> "election_timeout";
 message(Message) when is_tuple(Message) ->
-    Kinds = [append_entries_rpc, append_entries_reply, request_vote_rpc, request_vote_result, pre_vote_rpc, pre_vote_result,
-             install_snapshot_rpc, install_snapshot_result, heartbeat_rpc, heartbeat_reply],
+    Kinds = [append_entries_rpc, append_entries_reply, request_vote_rpc, request_vote_result, pre_vote_rpc,
+             pre_vote_result, install_snapshot_rpc, install_snapshot_result, heartbeat_rpc, heartbeat_reply],
     case lists:member(element(1, Message), Kinds) of
         true -> atom_to_binary(element(1, Message));
         false -> none
@@ -151,7 +152,8 @@ look_up(Pid) ->
         {ra_server_proc, _} -> {"queue", true, Address};
         {proc_lib, _} -> describe_helper(process_info(Pid, parent));
         _ ->
-            IsServer = lists:member(Function, [init, init_it]),
+            %% A table of dets belongs to OTP, which by design never restarts its process.
+            IsServer = lists:member(Function, [init, init_it]) andalso Module =/= dets,
             Label = case is_generated(Name) of true -> atom_to_binary(Module); false -> Name end,
             {Label, false, [Address || IsServer]}
     end.

@@ -1,9 +1,9 @@
 //! Plans the points of an exploration of the broker, from the steps that its nodes have made in a run.
 //!
 //! Each class of steps gets its faults at one typical step. A node behaves differently while it is cut off, so a class
-//! that occurs there gets them once more. Depth 1 tries the faults that fit the kind of step, and only one of the points
-//! that hit a node at the same instant. The points are sorted by time, so that each run continues from a snapshot of
-//! the previous one.
+//! that occurs there gets them once more. Depth 1 tries the faults that fit the kind of step, and only one of the
+//! points that hit a node at the same instant. The points are sorted by time, so that each run continues from a
+//! snapshot of the previous one.
 
 use std::{collections::BTreeSet, time::Duration};
 

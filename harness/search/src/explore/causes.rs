@@ -7,6 +7,8 @@
 //!
 //! Otherwise the faults must hit the same process, and the remedies must be related. If either run has no remedy, one
 //! fault must include the other, as an outage includes a cut.
+//!
+//! The failures of a broker share a cause if they have the same first symptom in the same queues.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +44,8 @@ struct Signature<'a> {
     fault: PointFault,
     symptom: Symptom<'a>,
     findings: BTreeSet<&'a str>,
+    /// The queues that the violations name. `None` unless the point is one of the broker.
+    broker_queues: Option<BTreeSet<&'a String>>,
     /// The demand of the point itself, and then the simpler ones that it includes.
     demands: Vec<Demand>,
     diagnosis: &'a Diagnosis,
@@ -146,7 +150,9 @@ impl Explored<'_> {
 impl<'a> Signature<'a> {
     fn of(Explored { point, run, diagnosis }: Explored<'a>) -> Self {
         let findings = run.violated().filter(|result| !is_check(result));
+        let queues = run.violated().flat_map(|result| &result.finding.subjects.queues);
         Self {
+            broker_queues: point.is_of_broker().then(|| queues.collect()),
             group: &point.group,
             fault: match point.fault {
                 PointFault::LoseAck | PointFault::LoseConfirm => PointFault::Reset,
@@ -175,8 +181,8 @@ impl<'a> Signature<'a> {
 
     /// Returns whether the mistake that this failure shows would also cause `other`, whose point is no simpler.
     fn explains(&self, other: &Self) -> bool {
-        if matches!(self.symptom, Symptom::Unread(_)) {
-            return self.symptom == other.symptom;
+        if matches!(self.symptom, Symptom::Unread(_)) || self.broker_queues.is_some() {
+            return self.symptom == other.symptom && self.broker_queues == other.broker_queues;
         }
 
         // One change at one place is one mistake, whichever fault exposes it.
@@ -288,8 +294,15 @@ fn describe(mut group: Vec<Member<'_>>) -> FailureCause {
     group[..=example].rotate_right(1);
 
     let Explored { point, run, diagnosis } = group[0].explored;
+    let mut effect = consequence(run);
+    if let Some(evidence) =
+        run.violated().next().and_then(|it| it.explanation.as_ref()).filter(|_| point.is_of_broker())
+    {
+        effect = format!("{effect}: {}", evidence.trim_end_matches('.'));
+    }
+
     FailureCause {
-        sentence: format!("If {}, {}.{}{}", point.condition, consequence(run), others(run), further_check(&group)),
+        sentence: format!("If {}, {effect}.{}{}", point.condition, others(run), further_check(&group)),
         invariant: run.violated().next().map(|result| result.name.clone()).unwrap_or_default(),
         remedy: diagnosis.advice.as_ref().map(ToString::to_string).unwrap_or_default(),
         points: group.iter().map(|member| member.index).collect(),

@@ -31,7 +31,7 @@ fn check_and_gate_refuse_an_entry_that_cannot_run_in_full() {
         ("live = [{ scenarios = ['step'] }]", "step:7: not possible with this broker"),
         ("live = [{ scenarios = ['limit'] }]", "cannot measure disk.max"),
         ("explore = [{ scenarios = ['shop'] }]", "no program `no-such-program`"),
-        ("explore = [{ scenarios = ['plain'] }]", "has no `[[processes]]`"),
+        ("explore = [{ scenarios = ['plain'], live = true }]", "only virtual time shows its steps"),
         ("explore = [{ scenarios = ['shop'], depth = 3 }]", "`depth`"),
     ] {
         workspace.write("gate.toml", &format!("{HEAD}{entry}"));

@@ -137,6 +137,9 @@ impl Execution<'_> {
             Task::WithoutFaults => format!("{} without faults", scenario.name),
             Task::Point { .. } | Task::Stacks { .. } => scenario.name.clone(),
         };
+        if !scenario.has_processes() {
+            self.display.hide_stage();
+        }
         let monitor = self.display.watch(number, label);
         if let Task::Stacks { .. } = task {
             monitor.update(|status| status.stage = Stage::Stacks);

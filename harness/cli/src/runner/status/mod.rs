@@ -35,6 +35,8 @@ const ROTATION_SECONDS: u64 = 2;
 pub(crate) struct StatusDisplay {
     began: Instant,
     shows_output: bool,
+    /// Only a run with processes reports its stage.
+    shows_stage: bool,
     /// The jobs in progress, by their numbers.
     jobs: BTreeMap<usize, WatchedJob>,
     /// The job whose output was printed last.
@@ -70,6 +72,7 @@ impl StatusDisplay {
         Self {
             began: now(),
             shows_output,
+            shows_stage: true,
             jobs: BTreeMap::new(),
             speaker: None,
             held: Vec::new(),
@@ -77,6 +80,10 @@ impl StatusDisplay {
             next_log_line: QUICK,
             is_drawn: false,
         }
+    }
+
+    pub(crate) fn hide_stage(&mut self) {
+        self.shows_stage = false;
     }
 
     /// Returns the monitor for a job that starts.
@@ -145,7 +152,7 @@ impl StatusDisplay {
         let not_ready = lines::not_ready(&status);
         let mut parts = vec![lines::clock(elapsed)];
         parts.extend(count.map(|count| count.line(streams.progress)));
-        parts.push(lines::stage(&status));
+        parts.extend(self.shows_stage.then(|| lines::stage(&status)));
 
         if streams.progress {
             let turn = (elapsed.as_secs() / ROTATION_SECONDS) as usize % not_ready.len().max(1);
