@@ -70,8 +70,8 @@ fn all_faults() -> impl Iterator<Item = &'static Fault> {
     GROUPS
         .iter()
         .flat_map(|(_, faults)| *faults)
-        // Only RabbitMQ runs a runbook.
-        .filter(|fault| fault.key() != "runbook")
+        // Only RabbitMQ runs a runbook, or has Erlang processes.
+        .filter(|fault| !["runbook", "kill-erlang-process"].contains(&fault.key()))
 }
 
 /// Returns the keys that the scenario schema allows in the table at `path`.

@@ -4,6 +4,8 @@ use serde_json::Value;
 
 use crate::{exit, workspace::Workspace};
 
+const VACUOUS: u8 = 104;
+
 const SCENARIO: &str = r#"
 version = 1
 name = "small"
@@ -59,7 +61,20 @@ fn a_fault_begins_at_its_step_and_a_misspelled_step_gives_no_pass() {
     let fault = &json(&workspace, "right/small/seed-1/run.json")["faults"][0];
     assert!(fault["began_ns"].as_u64().is_some_and(|began| began > 0), "{fault}");
 
-    expect(&workspace, "run wrong.toml", 102, &["the task log syncs wal-*"]);
+    expect(&workspace, "run wrong.toml --out wrong", VACUOUS, &["n2 did not make step 3"]);
+    assert!(workspace.read("wrong/small/seed-1/report.html").contains("the task log syncs wal-*"));
+}
+
+#[test]
+fn recording_the_steps_does_not_change_a_run() {
+    let recorded = format!("{SCENARIO}run.record-steps = true");
+    let workspace = Workspace::new(&[("plain.toml", SCENARIO), ("recorded.toml", &recorded)]);
+
+    let traces = ["plain", "recorded"].map(|name| {
+        expect(&workspace, &format!("run {name}.toml --out {name}"), exit::PASS, &[]);
+        json(&workspace, &format!("{name}/small/seed-1/run.json"))["trace_hash"].clone()
+    });
+    assert!(traces[0].is_string() && traces[0] == traces[1], "{traces:?}");
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn every_action_of_the_format_is_listed_with_an_example_of_it() {
     }
     let schema = serde_json::to_value(ferret_scenario::schema()).unwrap();
     let steps = schema["$defs"]["StepTable"]["properties"].as_object().expect("the schema names the steps' keys");
-    let about = ["name", "delay", "count", "until", "for", "may-miss", "outlasts-load", "max-retries"];
+    let about = ["name", "delay", "count", "until", "for", "last", "may-miss", "outlasts-load", "max-retries"];
     let keys: BTreeSet<&str> = steps.keys().map(String::as_str).filter(|key| !about.contains(key)).collect();
     let of_application = ProcessFault::with_links().map(ProcessFault::key).chain(["before"]);
     assert_eq!(keys, CATALOGUE.iter().chain(TRIGGERS).map(|listed| listed.kind).chain(of_application).collect());

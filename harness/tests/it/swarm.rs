@@ -232,10 +232,11 @@ fn generated_steps_do_not_conflict_with_explicit_membership_steps() {
 }
 
 #[test]
-fn all_but_five_actions_are_fault_kinds_of_the_swarm() {
+fn all_but_six_actions_are_fault_kinds_of_the_swarm() {
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
     let listed: BTreeSet<&str> = ferret_run::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
-    assert_eq!(&listed - &known, BTreeSet::from(["disk-fill", "frame-loss", "heal", "restart", "runbook"]));
+    let others = ["disk-fill", "frame-loss", "heal", "kill-erlang-process", "restart", "runbook"];
+    assert_eq!(&listed - &known, BTreeSet::from(others));
     assert_eq!(&known - &listed, BTreeSet::new());
 }
 

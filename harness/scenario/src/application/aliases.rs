@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_column_has_the_name_of_its_step() {
         // The step of a slow job depends on the process.
-        for column in PointFault::all().filter(|column| *column != PointFault::Situation(Situation::SlowJob)) {
+        for column in PointFault::of_applications().filter(|it| *it != PointFault::Situation(Situation::SlowJob)) {
             assert!(column.name().split(' ').any(|word| word == step_fault(column).key()), "{column:?}");
             assert_eq!(PointFault::from_name(column.name()), Some(column));
         }

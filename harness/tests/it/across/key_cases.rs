@@ -353,6 +353,7 @@ fn steps() -> Vec<Case> {
         Case::measured("timeline.steps.at", "'1s'", last!(FaultBegan { .. }), 1000..=1001).with(PAUSE),
         Case::measured("timeline.steps.for", "'1s'", last!(FaultEnded { .. }), 1200..=1201).with(PAUSE),
         Case::measured("timeline.steps.every", "'500ms'", count!(FaultBegan { .. }), 4..=4).with(PAUSE),
+        Case::measured("timeline.steps.last", "true", last!(LoadStopped), 1300..=1500).with(PAUSE),
         Case::measured("timeline.steps.count", "2", count!(FaultBegan { .. }), 2..=2).with(REPEATED),
         Case::measured("timeline.steps.until", "'1s'", count!(FaultBegan { .. }), 3..=3).with(REPEATED),
         Case::measured("timeline.steps.after", "{ confirmed = 50 }", last!(FaultBegan { .. }), 950..=1150).with(AFTER),

@@ -27,14 +27,14 @@ const TABLES: &str = "run run.net run.disk cluster queues exchanges exchanges.bi
 
 /// The keys that select, name or judge runs, or that copy another file into the scenario.
 const OUTSIDE_THE_HISTORY: &str = "version name description tags extends expect repro left-out matching-sabotage \
-    timeline.steps.name \
+    timeline.steps.name run.record-steps \
     run.seeds run.liveness timeline.steps.may-miss cluster.definitions cluster.defined-by cluster.enabled-plugins-file \
     cluster.rabbitmq-conf-file cluster.rabbitmq-conf-copy queues.exported";
 
 /// The keys that need a program other than this one. The tests in `services` and `ferret-upgrades` have them.
 const OF_OTHER_PROGRAMS: &str = "application processes services hosts load checks cluster.from cluster.user \
     cluster.password cluster.vhost timeline.steps.before timeline.steps.max-retries timeline.steps.outlasts-load \
-    cluster.connect-through timeline.steps.runbook";
+    cluster.connect-through timeline.steps.runbook timeline.steps.kill-erlang-process";
 
 pub type Measure = fn(&FinishedRun) -> u64;
 
