@@ -12,7 +12,7 @@ name = "small"
 cluster.nodes = 3
 run.duration = "1s"
 queues = [{ name = "orders" }]
-publishers = [{ name = "shop", queue = "orders", rate = 10 }]
+publishers = [{ name = "shop", count = 3, queue = "orders", rate = 4 }]
 consumers = [{ name = "billing", queue = "orders" }]
 "#;
 

@@ -84,7 +84,7 @@ Each run is saved with a scenario that repeats it. The matrix is in the report a
 
 Exit codes: as in `ferret run`. If the budget is spent before a failure is found: 5.";
 
-/// Try a fault at each kind of message and request of your application, or at each step of the broker
+/// Try a fault at each kind of step of your application, or of the broker
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret explore --help` for examples.")]
 pub(crate) struct ExploreArgs {
